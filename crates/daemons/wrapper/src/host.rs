@@ -22,6 +22,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::pace::{Need, Pace};
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::{Report, reading};
 use zeta_bft_host::clock;
@@ -32,7 +33,6 @@ use zeta_bft_net::grpc::sizes::MAX_LINE;
 use zeta_bft_net::v1::{HostedResult, RunRequest, TickName};
 use zeta_bft_posts::memory::workspace::{Workspace, read_text};
 use zeta_bft_posts::memory::{MAX_CHANGES_BYTES, MAX_NOTES};
-use zeta_bft_posts::pace::{Need, Pace};
 use zeta_bft_posts::settings::PostsConfig;
 
 /// How often an idle wrapper checks that its socket still exists.

@@ -7,7 +7,7 @@ use crate::tick::{Job, TickLoop};
 use crate::{probe, until};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::Ordering;
-use zeta_bft_posts::pace::Need;
+use zeta_bft_harness::pace::Need;
 use zeta_bft_status::overview::Overview;
 
 impl TickLoop {

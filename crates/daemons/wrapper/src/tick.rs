@@ -16,11 +16,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::evidence::{FaultClass, TickEnd};
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::pace::Need;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::Reporting;
 use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Harness, Report, ToolUse, reading};
 use zeta_bft_net::grpc::server::SocketFile;
-use zeta_bft_posts::pace::Need;
 use zeta_bft_status::recent_ticks::RecentTicks;
 use zeta_bft_status::wrapper_notes::{Notes, Obstacle};
 

@@ -26,7 +26,6 @@ pub mod facts;
 pub mod holds;
 pub mod layout;
 pub mod memory;
-pub mod pace;
 pub mod plan;
 pub mod problems;
 pub mod questions;

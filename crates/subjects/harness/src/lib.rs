@@ -3,7 +3,7 @@
 //! A [`Harness`] builds the command line. While a tick runs, a [`Capture`] keeps a bounded summary of its output. A
 //! [`Classifier`] turns that into a [`Report`]. The data for each CLI is one file under `clis/`.
 //!
-//! [`checks`] turns a persona's [`fragments`] into its [`settings`]. [`daily`] and [`node_brief`] serve both the
+//! [`checks`] turns a persona's [`fragments`] into its [`settings`]. [`daily`], [`pace`] and [`node_brief`] serve both the
 //! wrapper's own tick loop and the guard posts. Only [`relay`], which forwards a tick's output, and [`node_brief`] do I/O.
 //! All output is untrusted: memory is bounded and no input can cause a panic.
 
@@ -24,6 +24,7 @@ mod json_stream;
 mod locks;
 pub mod node_brief;
 mod outcome;
+pub mod pace;
 mod pattern;
 pub mod preset;
 mod probe;

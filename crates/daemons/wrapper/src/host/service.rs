@@ -10,6 +10,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 use zeta_bft_backend::Backend as _;
 use zeta_bft_backend::process::ProcessBackend;
+use zeta_bft_harness::pace::{Need, Pace};
 use zeta_bft_harness::relay::{Relay, Sink};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::{Peer, older_peers, server};
@@ -19,7 +20,6 @@ use zeta_bft_net::v1::{
 };
 use zeta_bft_posts::layout;
 use zeta_bft_posts::memory::Change;
-use zeta_bft_posts::pace::{Need, Pace};
 
 #[derive(Debug)]
 pub(crate) struct HostService {

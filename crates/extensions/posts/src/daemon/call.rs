@@ -4,7 +4,6 @@ use super::{PostConfig, brief};
 use crate::layout;
 use crate::memory::history::History;
 use crate::memory::{MAX_HANDED_BYTES, hand_over};
-use crate::pace::Need;
 use crate::plan::Tier;
 use crate::state::{Claim, State};
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use std::time::Duration;
 use tonic::Code;
 use tonic::transport::Channel;
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::pace::Need;
 use zeta_bft_harness::relay::Sink;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
@@ -61,7 +61,7 @@ impl Call {
         let keep = stranded.map(|other| other.instance.clone()).collect();
         let memory_notes =
             state.personas.get(&claim.persona).map(|entry| entry.memory_notes.clone()).unwrap_or_default();
-        Self { config, need: Need::of(&claim, state), claim, view, keep, memory_notes }
+        Self { config, need: need_of(&claim, state), claim, view, keep, memory_notes }
     }
 
     pub async fn run(self) -> CallEnd {
@@ -155,4 +155,14 @@ impl Call {
             )
             .ok()
     }
+}
+
+/// A tick is routine unless the posts wait for its result.
+fn need_of(claim: &Claim, state: &State) -> Need {
+    let is_proven = state.personas.get(&claim.persona).is_some_and(|entry| {
+        entry.last_ok == Some(true)
+            && (claim.repair.is_none() || claim.repair == entry.tested_repair)
+            && !entry.cooldowns.iter().any(|cooldown| cooldown.covers(&claim.placement))
+    });
+    if is_proven && !claim.trial && claim.incident.is_none() { Need::Routine } else { Need::Result }
 }

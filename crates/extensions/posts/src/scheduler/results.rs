@@ -3,12 +3,12 @@
 
 use super::Scheduler;
 use super::placing::ranked;
-use crate::pace::Pace;
 use crate::plan::{Failover, PersonaPlan, Placement, millis};
 use crate::state::{Away, Cause, Claim, Cooldown, Diagnosis, PersonaState, State};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::Reading;
 use zeta_bft_harness::daily::Used;
+use zeta_bft_harness::pace::Pace;
 use zeta_bft_host::backoff::doubled;
 
 /// The delay before the next attempt, if a tick did not start or was interrupted.

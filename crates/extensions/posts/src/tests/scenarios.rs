@@ -3,7 +3,6 @@
 use super::world::{MINUTE, SECOND, START, Tick, World, catalogue, lines, plan};
 use crate::catalogue::Preferences;
 use crate::facts::{Pause, SpentLadder};
-use crate::pace::Pace;
 use crate::plan::{Dimension, Limits, Rotation, RotationPolicy, Tier};
 use crate::scheduler::{Outcome, Scheduler, TickResult};
 use crate::state::{Claim, DailyUsage};
@@ -11,6 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::daily::{DayCount, Used};
+use zeta_bft_harness::pace::Pace;
 use zeta_bft_harness::{Reading, reading};
 
 const OUTAGE: Reading = reading::environment(Reason::VendorDown);

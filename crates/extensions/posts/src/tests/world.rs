@@ -3,12 +3,12 @@
 use crate::board::Board;
 use crate::catalogue::{Catalogue, Member, Preferences};
 use crate::facts::{Committee, Facts};
-use crate::pace::Pace;
 use crate::plan::{Failover, Limits, PersonaPlan, Plan};
 use crate::scheduler::{Outcome, Scheduler, TickResult};
 use crate::state::{Claim, Deadline, State};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use zeta_bft_harness::pace::Pace;
 use zeta_bft_harness::{BLOCKED_RETRY_MAX, Reading};
 
 pub(crate) const MEMBERS: [(&str, &str, &str); 3] =

@@ -1,7 +1,4 @@
-//! A wrapper's report that a tick was skipped, or that the next tick should wait longer. Also a post's [`Need`]
-//! for a tick.
-
-use crate::state::{Claim, State};
+//! When a tick may be skipped, and how much longer the next one should wait.
 
 const MAX_SLOW_DOWN: u32 = 64;
 
@@ -11,17 +8,6 @@ pub enum Need {
     Routine,
     /// The posts wait for the result: a diagnosis, or proof that a vendor or a repaired wrapper works.
     Result,
-}
-
-impl Need {
-    pub(crate) fn of(claim: &Claim, state: &State) -> Self {
-        let is_proven = state.personas.get(&claim.persona).is_some_and(|entry| {
-            entry.last_ok == Some(true)
-                && (claim.repair.is_none() || claim.repair == entry.tested_repair)
-                && !entry.cooldowns.iter().any(|cooldown| cooldown.covers(&claim.placement))
-        });
-        if is_proven && !claim.trial && claim.incident.is_none() { Self::Routine } else { Self::Result }
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
