@@ -52,7 +52,7 @@ where
         let Text { message, fields } = text;
         let process = self.process;
         let line = match *event.metadata().level() {
-            _ if event.metadata().name() == zeta_bft_paging::page::LOG_EVENT => message,
+            _ if event.metadata().name() == zeta_bft_paging::pager::LOG_EVENT => message,
             Level::ERROR => format!("{process}: error: {message}{fields}"),
             Level::WARN => format!("{process}: warning: {message}{fields}"),
             _ => message + &fields,

@@ -4,12 +4,12 @@ mod warden;
 
 use crate::commands::error::Failure;
 use std::process::ExitCode;
+use zeta_bft_backend::page::{Page, write_failure};
 use zeta_bft_config::Settings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
 use zeta_bft_paging::destination::Destination;
-use zeta_bft_paging::notice::{self, Notice, Topic, Undelivered};
-use zeta_bft_paging::page::Page;
+use zeta_bft_paging::notice::{Notice, Topic, Undelivered};
 use zeta_bft_paging::send;
 use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_report::page as page_text;
@@ -55,7 +55,7 @@ pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         Err(failure) => {
             // Save the failure for the warden to read. If saving fails, the warden refers the operator to this unit's
             // log.
-            let _ = notice::write_failure(paths, &args.number, &failure.to_line());
+            let _ = write_failure(paths, &args.number, &failure.to_line());
             Err(Failure::new(failure.why))
         }
     }

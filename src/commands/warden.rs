@@ -73,7 +73,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             let backend = SystemdBackend::new(policy, paths.clone())
                 .with_runbook_units(zeta_bft_setup::root_policy::runbook_units(&settings))
                 .remembering_stops();
-            let courier = Courier::new(backend.clone(), |unit, notice| async move { unit.deliver(&notice).await });
+            let courier = Courier::new(backend.clone(), |unit, notice| async move {
+                unit.send_page(notice.to_json().as_bytes()).await
+            });
             warden::run(warden_settings(settings, courier), roster, key, journal, backend, shutdown).await
         };
 

@@ -10,13 +10,14 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::broadcast::error::RecvError;
+use zeta_bft_backend::page::DeliveryRequest;
 use zeta_bft_backend::process::protocol::{self, Answer, LineError, OwnerReport, Request, UnitReport};
 use zeta_bft_backend::process::runbook::{NotDone, RunbookRequest};
 use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_host::paths::{Paths, with_fallback};
 use zeta_bft_host::rate::Sparing;
 use zeta_bft_host::{clock, files};
-use zeta_bft_paging::notice::DeliveryRequest;
+use zeta_bft_paging::notice::Notice;
 
 /// How long a client may take to send its request.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
@@ -70,7 +71,7 @@ pub async fn serve(listener: UnixListener, served: Served) {
 
 enum Asked {
     Request(Request),
-    Delivery(DeliveryRequest),
+    Delivery(DeliveryRequest<Notice>),
     Runbook(RunbookRequest),
 }
 

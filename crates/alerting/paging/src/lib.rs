@@ -6,7 +6,6 @@
 pub mod courier;
 pub mod destination;
 pub mod notice;
-pub mod page;
 pub mod pager;
 pub mod send;
 pub mod settings;

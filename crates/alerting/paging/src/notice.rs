@@ -4,25 +4,16 @@
 //! `zeta-bft-page@NUMBER.service`, which reads the notice from one file and writes any error to another. Under `up`,
 //! the process is a child of `up` and uses no files.
 
-use super::page::Page;
 use crate::destination::Destination;
 use serde::{Deserialize, Serialize};
-use std::io;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
 use std::time::Duration;
-use zeta_bft_host::files;
-use zeta_bft_host::paths::Paths;
+use zeta_bft_backend::page::Page;
 use zeta_bft_untrusted as untrusted;
 
 /// Separates the fields of a page's text.
 pub const SEPARATOR: &str = " | ";
 /// The `cause` value of a page sent by `zeta-bft test-page`.
 pub(crate) const TEST: &str = "test";
-/// A failed page delivery leaves its error in a file for the warden. This many files are kept, which must stay below
-/// their tmpfs's limit of 64 inodes. Deleting older ones is safe, because the warden reads each as soon as the delivery
-/// unit exits.
-const KEPT_FAILURES: usize = 32;
 
 /// Identifies the problem that a page reports. Pages with the same topic are repeats of each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -162,38 +153,8 @@ impl<T: Into<String>> From<T> for Undelivered {
     }
 }
 
-/// Asks `zeta-bft up` to deliver a notice. It is sent on the same socket as the other requests to `up`, which replies
-/// once the delivery has succeeded or failed.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct DeliveryRequest {
-    pub deliver: Notice,
-}
-
 /// Formats a time as RFC 3339.
 pub fn time(unix_ms: u64) -> String {
     let at = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     at.unwrap_or_default().to_string()
-}
-
-fn failures(paths: &Paths) -> PathBuf {
-    paths.run().join("page")
-}
-
-/// Saves the reason for a failed page delivery in a file that the warden reads. This runs in the systemd unit that
-/// sends pages. It also removes old failure files, because the warden has no permission to delete them.
-pub fn write_failure(paths: &Paths, number: &str, why: &str) -> io::Result<()> {
-    let mut earlier: Vec<_> = std::fs::read_dir(failures(paths))?.flatten().map(|entry| entry.path()).collect();
-    earlier.sort();
-    for old in earlier.iter().rev().skip(KEPT_FAILURES) {
-        let _ = std::fs::remove_file(old);
-    }
-    let file = failures(paths).join(number);
-    std::fs::write(&file, why)?;
-    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644))
-}
-
-/// Reads the saved failure reason. The page command can write this file too, so its content is untrusted.
-pub fn read_failure(paths: &Paths, number: &str) -> Option<String> {
-    let bytes = files::read_limited(files::open_plain(&failures(paths).join(number)).ok()?, 4096).ok()?;
-    Some(untrusted::line(&String::from_utf8_lossy(&bytes))).filter(|why| !why.is_empty())
 }

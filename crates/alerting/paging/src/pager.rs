@@ -52,6 +52,9 @@ use zeta_bft_status::causes::{Cause, PageSeverity};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::warnings::Reports;
 
+/// The name of the log event that records a page.
+pub const LOG_EVENT: &str = "page";
+
 /// How often to check whether the problems behind recent pages still exist.
 const POLL: Duration = Duration::from_secs(2);
 /// How often the `[page]` settings are reloaded between pages. Otherwise a heartbeat newly configured there would not
@@ -225,7 +228,7 @@ async fn spool_first(events: &mut mpsc::UnboundedReceiver<Event>) -> Vec<Event> 
 }
 
 fn log_page(topic: &Topic, text: &str) {
-    error!(name: crate::page::LOG_EVENT, cause = topic.cause, subject = topic.subject_or_node(), "page: {text}");
+    error!(name: LOG_EVENT, cause = topic.cause, subject = topic.subject_or_node(), "page: {text}");
 }
 
 /// Those of `destinations` that should get a message. A page about a failing destination goes only to the others.

@@ -8,11 +8,11 @@ pub use fragment::PageFragment;
 
 use crate::courier::Routes;
 use crate::destination::Destination;
-use crate::page::CommandSettings;
 use crate::url::Url;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
+use zeta_bft_backend::page::CommandSettings;
 
 /// The value in `node.toml` that means "read this URL from its secret file".
 pub(crate) const SECRET: &str = "secret";

@@ -19,7 +19,7 @@ use zeta_bft_policy::never::Grounds;
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_runbooks::settings::RunbookSettings;
 
-pub use zeta_bft_paging::page::CommandSettings;
+pub use zeta_bft_backend::page::CommandSettings;
 
 #[derive(Clone, Debug)]
 pub struct Settings {

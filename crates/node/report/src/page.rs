@@ -4,12 +4,12 @@
 use super::{Label, Report, findings, is_k3s_finding};
 use crate::client;
 use std::time::Duration;
+use zeta_bft_backend::page::Page;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::pods;
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_paging::notice::SEPARATOR;
-use zeta_bft_paging::page::Page;
 use zeta_bft_runbooks::hints;
 use zeta_bft_runbooks::settings::RunbookSettings;
 use zeta_bft_status::attention::Attention;

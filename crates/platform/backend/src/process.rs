@@ -4,6 +4,7 @@ pub mod protocol;
 pub mod runbook;
 
 use super::{ActReport, Backend, BackendError, BackendEvent};
+use crate::page::DeliveryRequest;
 use protocol::{Answer, LineError, Request};
 use runbook::{Commands, NotDone, RunbookRequest};
 use serde::de::DeserializeOwned;
@@ -18,7 +19,6 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
 use zeta_bft_host::backoff::Backoff;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_paging::notice::{DeliveryRequest, Notice};
 use zeta_bft_policy::steps::RunbookStep;
 
 /// The delay between attempts to reconnect to `up`.
@@ -93,7 +93,7 @@ impl ProcessBackend {
     }
 
     /// Asks `up` to deliver a notice, and waits for the result.
-    pub async fn deliver(&self, notice: Notice) -> Result<(), BackendError> {
+    pub async fn deliver(&self, notice: impl serde::Serialize) -> Result<(), BackendError> {
         match self.ask(&DeliveryRequest { deliver: notice }).await? {
             Answer::Done { .. } => Ok(()),
             other => Err(unexpected(&other)),

@@ -21,7 +21,6 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::proxy::{SERVICE, SYSTEMD, UNIT};
 use zeta_bft_host::systemd::request::{self, ActionRequest};
 use zeta_bft_host::systemd::{Client, Expectations, Wanted, bus, refused};
-use zeta_bft_paging::notice::Notice;
 
 /// The backend for units that systemd runs.
 #[derive(Clone, Debug)]
@@ -49,11 +48,6 @@ impl SystemdBackend {
     #[must_use]
     pub fn remembering_stops(self) -> Self {
         Self { state_directory: self.paths.journal().parent().map(PathBuf::from), ..self }
-    }
-
-    /// Delivers a notice through the page unit, and waits for the result.
-    pub async fn deliver(&self, notice: &Notice) -> Result<(), BackendError> {
-        self.send_page(notice.to_json().as_bytes()).await
     }
 
     /// Writes `content` to a page file and runs the systemd unit that sends the page.

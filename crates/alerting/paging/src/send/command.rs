@@ -3,7 +3,7 @@
 use super::secret::SecretFile;
 use crate::destination::Destination;
 use crate::notice::{self, Notice};
-use crate::page::{CommandSettings, Page};
+use zeta_bft_backend::page::{CommandSettings, Page};
 use zeta_bft_host::paths::Paths;
 
 pub(super) async fn run(settings: &CommandSettings, paths: &Paths, notice: &Notice) -> Result<(), String> {

@@ -3,11 +3,11 @@
 use super::fragment::PageFragment;
 use super::{Address, PageSettings, SECRET};
 use crate::destination::{Destination, MAX_ALERTMANAGERS};
-use crate::page::CommandSettings;
 use crate::url::Url;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
+use zeta_bft_backend::page::CommandSettings;
 use zeta_bft_settings::merged::{ConfigError, Merged, duration};
 use zeta_bft_settings::toml_source::{Complaint, Place};
 

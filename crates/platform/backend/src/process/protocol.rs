@@ -8,13 +8,13 @@
 //! Any process that can open the socket may read. [`Request::Act`] and [`Request::Page`] are accepted only from the
 //! process that the server started as the warden, identified by `SO_PEERCRED`.
 
+use crate::page::Page;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use zeta_bft_core::protocol::evidence::{Activity, Enablement, FaultClass, LastExit, UnitState};
 use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
-use zeta_bft_paging::page::Page;
 use zeta_bft_policy::encoding::EncodedAction;
 
 /// Longest line that either end reads, in bytes.

@@ -4,6 +4,7 @@
 //! root-owned configuration. At most [`WAITING`] files may exist, so undeliverable pages cannot fill `/run`.
 
 use crate::BackendError;
+use crate::page::read_failure;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::oneshot;
 use zeta_bft_host::paths::Paths;
@@ -11,7 +12,6 @@ use zeta_bft_host::systemd::bus::{self, manager};
 use zeta_bft_host::systemd::proxy::FAIL;
 use zeta_bft_host::systemd::{Ask, Live, refused};
 use zeta_bft_host::{clock, files};
-use zeta_bft_paging::notice::read_failure;
 
 const WAITING: usize = 64;
 

@@ -1,18 +1,23 @@
-//! A page: an alert for the operator, delivered by the `[page]` command.
+//! What passes between the warden and the process that delivers a page: the request, and the reason for a failure.
 //!
 //! Under systemd the warden has no network access. It writes the page to a file and starts `zeta-bft-page@NUMBER.service`,
 //! which reads the file and runs the command with the cause, subject and text.
 
 use std::io::{self, Read as _};
-use std::path::Path;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
-
-/// The name of the log event that records a page.
-pub const LOG_EVENT: &str = "page";
+use zeta_bft_host::files;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_untrusted as untrusted;
 
 /// Maximum size of a page file, in bytes.
 const MAX_BYTES: u64 = 16 * 1024;
+/// A failed page delivery leaves its error in a file for the warden. This many files are kept, which must stay below
+/// their tmpfs's limit of 64 inodes. Deleting older ones is safe, because the warden reads each as soon as the delivery
+/// unit exits.
+const KEPT_FAILURES: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -35,7 +40,7 @@ impl Page {
     /// An I/O error, or `InvalidData` if the file is too long or is not a page.
     pub fn read(path: &Path) -> io::Result<Self> {
         let mut bytes = Vec::new();
-        zeta_bft_host::files::open_plain(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
+        files::open_plain(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
         if bytes.len() as u64 > MAX_BYTES {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("page file exceeds {MAX_BYTES} bytes")));
         }
@@ -60,6 +65,36 @@ pub struct CommandSettings {
     /// The program and its arguments. No shell is involved.
     pub argv: Vec<String>,
     pub limit: Duration,
+}
+
+/// Asks `zeta-bft up` to deliver a notice. It is sent on the same socket as the other requests to `up`, which replies
+/// once the delivery has succeeded or failed.
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
+pub struct DeliveryRequest<N> {
+    pub deliver: N,
+}
+
+fn failures(paths: &Paths) -> PathBuf {
+    paths.run().join("page")
+}
+
+/// Saves the reason for a failed page delivery in a file that the warden reads. This runs in the systemd unit that
+/// sends pages. It also removes old failure files, because the warden has no permission to delete them.
+pub fn write_failure(paths: &Paths, number: &str, why: &str) -> io::Result<()> {
+    let mut earlier: Vec<_> = std::fs::read_dir(failures(paths))?.flatten().map(|entry| entry.path()).collect();
+    earlier.sort();
+    for old in earlier.iter().rev().skip(KEPT_FAILURES) {
+        let _ = std::fs::remove_file(old);
+    }
+    let file = failures(paths).join(number);
+    std::fs::write(&file, why)?;
+    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644))
+}
+
+/// Reads the saved failure reason. The page command can write this file too, so its content is untrusted.
+pub(crate) fn read_failure(paths: &Paths, number: &str) -> Option<String> {
+    let bytes = files::read_limited(files::open_plain(&failures(paths).join(number)).ok()?, 4096).ok()?;
+    Some(untrusted::line(&String::from_utf8_lossy(&bytes))).filter(|why| !why.is_empty())
 }
 
 #[cfg(test)]
