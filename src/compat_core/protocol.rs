@@ -55,8 +55,10 @@ pub mod policy {
 }
 
 pub mod warden {
-    pub use zeta_bft_core::compat::warden::{ActionPermit, Answer, Warden, WardenConfig, WardenEffect, WardenInput};
+    pub use zeta_bft_core::compat::warden::{
+        ActionPermit, Answer, Page, Warden, WardenConfig, WardenEffect, WardenInput,
+    };
     pub use zeta_bft_core::protocol::warden::{
-        Attempt, NotDone, Page, PeerFacts, PeerUnit, PlacedHold, Recovered, ReplyTo, WardenEvent,
+        Attempt, NotDone, PeerFacts, PeerUnit, PlacedHold, Recovered, ReplyTo, WardenEvent,
     };
 }

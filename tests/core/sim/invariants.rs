@@ -456,17 +456,17 @@ impl Checker {
 
     /// Records that a page was resolved, so that a recurrence may page at once.
     pub fn resolved(&mut self, page: &Page) {
-        self.pages.remove(&(page.cause, page.subject.clone()));
+        self.pages.remove(&(page.cause.as_str(), page.subject.clone()));
     }
 
     /// Checks a page. The warden may page only once per `page_interval` for each cause and subject, and once more when
     /// a person must take over. It may page about the journal only if it is `damaged`.
     pub fn paged(&mut self, page: &Page, damaged: bool, world: u64, warden_began: u64) {
-        if page.cause == "journal" && !damaged {
+        if page.cause.as_str() == "journal" && !damaged {
             self.broken("S10", format_args!("nobody damaged the journal: {}", page.text));
         }
         let interval = u64::try_from(self.policy.timing.page_interval.as_nanos()).unwrap_or(u64::MAX);
-        let key = (page.cause, page.subject.clone());
+        let key = (page.cause.as_str(), page.subject.clone());
         let asks = page.text.contains(MUST_ACT);
         if let Some((last, had_asked)) = self.pages.insert(key, (world, asks))
             && (had_asked || !asks)

@@ -186,12 +186,14 @@ impl Run {
     /// Opens and resolves pages as the pager does.
     fn follow_pages(&mut self) {
         let pages = std::mem::take(&mut self.node.pages);
-        self.open.extend(pages.iter().filter(|page| page.subject.as_ref() == Some(&self.name)).map(|page| page.cause));
+        self.open.extend(
+            pages.iter().filter(|page| page.subject.as_ref() == Some(&self.name)).map(|page| page.cause.as_str()),
+        );
 
         for cause in self.open.clone() {
+            let cause = PageCause::from_word(cause).expect("the core paged with it");
             if self.node.warden.0.cause_state(cause, Some(&self.name)) == CauseState::Ended {
-                self.open.remove(cause);
-                let cause = PageCause::from_word(cause).expect("the core paged with it");
+                self.open.remove(cause.as_str());
                 self.node.step(WardenInput::PageLimitLifted { cause, subject: Some(self.name.clone()) });
             }
         }

@@ -4,9 +4,9 @@ use crate::inquiry::{Inquiry, Member, Target, has_responded};
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::SubjectView;
 use zeta_bft_paging::notice::Topic;
-use zeta_bft_status::causes::Cause;
 use zeta_bft_status::health::{self, FirstTick, Health};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Severity};
@@ -31,8 +31,8 @@ pub(crate) fn subject<'a>(node: &'a Overview, name: &str) -> Option<&'a SubjectV
 
 /// The failing subject or workload that a page is about. `None` if the page needs no diagnosis.
 pub(crate) fn target_of(page: &Topic, node: &Overview) -> Option<Target> {
-    let cause = Cause::from_word(&page.cause)?;
-    if cause == Cause::Workload {
+    let cause = page.known_cause()?;
+    if cause == PageCause::Workload {
         let problem = node.problems.iter().find(|it| it.kind == Kind::Workload && it.key == page.reason)?;
         return Some(Target { subject: problem.subject.clone()?, workload: page.reason.clone() });
     }
@@ -46,11 +46,19 @@ pub(crate) fn target_of(page: &Topic, node: &Overview) -> Option<Target> {
 
     let is_failing = match cause {
         // These prove a fault, even if the subject is up between two crashes.
-        Cause::Failing | Cause::StillDown | Cause::CrashLoop | Cause::WantsHuman | Cause::Environment => true,
-        Cause::LadderPage | Cause::LadderSpent | Cause::BudgetSpent | Cause::ApprovalWanted | Cause::TicksFail => true,
-        Cause::CopiedAside | Cause::LeftStopped => true,
+        PageCause::Failing
+        | PageCause::StillDown
+        | PageCause::CrashLoop
+        | PageCause::WantsHuman
+        | PageCause::Environment => true,
+        PageCause::LadderPage
+        | PageCause::LadderSpent
+        | PageCause::BudgetSpent
+        | PageCause::ApprovalWanted
+        | PageCause::TicksFail => true,
+        PageCause::CopiedAside | PageCause::LeftStopped => true,
         // These are about the means of watching the subject.
-        Cause::Credential | Cause::CheckFails | Cause::Equivocation => false,
+        PageCause::Credential | PageCause::CheckFails | PageCause::Equivocation => false,
         _ => matches!(found.health, Health::Failing | Health::Blocked),
     };
     is_failing.then(|| Target { subject: subject.name.clone(), workload: None })

@@ -8,6 +8,7 @@ use crate::destination::Destination;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use zeta_bft_backend::page::Page;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_untrusted as untrusted;
 
 /// Separates the fields of a page's text.
@@ -18,6 +19,7 @@ pub(crate) const TEST: &str = "test";
 /// Identifies the problem that a page reports. Pages with the same topic are repeats of each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Topic {
+    /// The name as it is stored and sent. See [`Self::known_cause`].
     pub cause: String,
     /// The affected subject, or `None` if the page concerns the whole node.
     pub subject: Option<String>,
@@ -27,6 +29,11 @@ pub struct Topic {
 impl Topic {
     pub(crate) fn of_node(cause: &str) -> Self {
         Self { cause: cause.to_owned(), subject: None, reason: None }
+    }
+
+    /// `None` for a test page, a heartbeat, or a saved page whose cause only another version has.
+    pub fn known_cause(&self) -> Option<PageCause> {
+        PageCause::from_word(&self.cause)
     }
 
     pub(crate) fn subject_or_node(&self) -> &str {

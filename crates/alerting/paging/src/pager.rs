@@ -44,11 +44,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, info};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::causes::CauseState;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_net::v1::{PageResult, UndeliveredPages};
-use zeta_bft_status::causes::{Cause, PageSeverity};
+use zeta_bft_status::causes::PageSeverity;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::warnings::Reports;
 
@@ -233,7 +234,8 @@ fn log_page(topic: &Topic, text: &str) {
 
 /// Those of `destinations` that should get a message. A page about a failing destination goes only to the others.
 fn receivers(message: &Message, destinations: &[Destination]) -> Vec<Destination> {
-    let failing = message.topic.reason.as_ref().filter(|_| message.topic.cause == Cause::PagesUndelivered.as_str());
+    let failing =
+        message.topic.reason.as_ref().filter(|_| message.topic.known_cause() == Some(PageCause::PagesUndelivered));
     destinations.iter().copied().filter(|to| failing != Some(&to.to_string())).collect()
 }
 

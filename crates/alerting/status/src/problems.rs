@@ -10,7 +10,7 @@
 //!    user. It may read small files, usually one that a daemon publishes under `/run`, and must not wait for
 //!    another process.
 //! 2. Use a [`Kind`] that fits, or add one here and to the table in docs/commands.md. The compiler then asks whether it
-//!    pages, in [`Cause::of_problem`].
+//!    pages, in [`Problem::page_cause`].
 //! 3. Give a next step that is safe to follow as written: it must not start a unit that the operator stopped.
 //!
 //! ```text
@@ -38,12 +38,12 @@ mod wire;
 pub mod wrappers;
 
 use crate::attention::Attention;
-use crate::causes::Cause;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::policy::Policy;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::UndeliveredPages;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_untrusted as untrusted;
@@ -173,7 +173,7 @@ pub struct Problem {
     /// elsewhere.
     pub is_explained: bool,
     /// The cause of this problem's page, if its kind has several.
-    pub cause: Option<Cause>,
+    pub cause: Option<PageCause>,
     /// Whether only the operator's hold causes this problem. It then sends no page, but keeps an earlier one open.
     pub is_due_to_hold: bool,
     pub is_normal_at_start: bool,
@@ -218,7 +218,7 @@ impl Problem {
         Self { is_normal_at_start: is_normal, ..self }
     }
 
-    pub fn paged_as(self, cause: Cause) -> Self {
+    pub fn paged_as(self, cause: PageCause) -> Self {
         Self { cause: Some(cause), ..self }
     }
 

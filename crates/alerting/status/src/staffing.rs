@@ -2,11 +2,11 @@
 //! posts publish this data, and the warden pages if too few are staffed.
 
 use crate::attention::Attention;
-use crate::causes::Cause;
 use crate::problems::{Kind, Problem, Severity};
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_core::protocol::warden::PageCause;
 
 /// The minimum number of guard posts on a node. The warden pages if fewer posts than this have a working persona, or if
 /// those posts use fewer vendors than this.
@@ -59,12 +59,12 @@ impl Summary {
             let is_due_to_hold = self.staffed.saturating_add(self.held) >= MIN_POSTS;
             let severity = if self.staffed == 0 && !is_due_to_hold { Severity::Error } else { Severity::Warning };
             let attention = is_due_to_hold.then_some(Attention::IfUnintended);
-            let problem = problem(severity, "guard posts are staffed").paged_as(Cause::PostsUnstaffed);
+            let problem = problem(severity, "guard posts are staffed").paged_as(PageCause::PostsUnstaffed);
             return Some(Problem { is_due_to_hold, attention, ..problem.normal_at_start(true) });
         }
 
         let has_few_vendors = self.vendors_working.saturating_add(self.held) < MIN_POSTS && self.failed_over > 0;
-        has_few_vendors.then(|| problem(Severity::Notice, "vendors are working").paged_as(Cause::FewVendors))
+        has_few_vendors.then(|| problem(Severity::Notice, "vendors are working").paged_as(PageCause::FewVendors))
     }
 }
 

@@ -7,6 +7,7 @@ use zeta_bft_core::fixture::{SECOND, all_well, detailed_receipt, healthy, now, p
 use zeta_bft_core::protocol::roster::fixture::{persona, roster, subject};
 use zeta_bft_core::protocol::statement::{Receipt, ReceiptKind, StateName};
 use zeta_bft_core::protocol::view::HeldBy;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::decode_envelope;
 
 fn shown(view: &WardenView) -> v1::QuorumView {
@@ -327,7 +328,7 @@ fn an_out_of_range_time_is_shown_as_a_number() {
 
 fn workload_warning(key: &str) -> problems::Problem {
     let warning = warnings::Warning { key: key.into(), text: key.into(), page: true, ..warnings::Warning::default() };
-    warning.problem(warnings::Cause::Workload, &subject("k3s"))
+    warning.problem(PageCause::Workload, &subject("k3s"))
 }
 
 #[test]
@@ -357,10 +358,14 @@ fn a_warning_degrades_the_node_but_no_subject() {
 }
 
 #[test]
-fn every_fleet_alert_and_agent_warning_is_a_page_cause() {
-    let alerts = zeta_bft_core::protocol::warden::gate::Alert::ALL.iter().map(|alert| alert.as_str());
-    let warnings = warnings::Cause::ALL.iter().map(|cause| cause.as_str());
-    for name in alerts.chain(warnings) {
-        assert!(causes::Cause::from_word(name).is_some(), "{name}");
+fn the_table_of_causes_asks_the_core_and_the_agents_only_about_their_own_causes() {
+    for &cause in PageCause::ALL {
+        let case = causes::Case { cause, has_subject: true, subject_kind: None, detail: None, is_error: false };
+        let resolution = case.rule().resolution;
+        let is_warning = PageCause::WARNINGS.contains(&cause);
+
+        assert_eq!(resolution != causes::Resolution::Core, cause.is_only_listed(), "{cause}");
+        assert_eq!(resolution == causes::Resolution::Checked, is_warning, "{cause}");
+        assert_eq!(warnings::kind(cause) != problems::Kind::Other, is_warning, "{cause}");
     }
 }

@@ -14,9 +14,9 @@ use zeta_bft_core::protocol::ladder::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_core::protocol::warden::explanation::Explanation;
-use zeta_bft_core::protocol::warden::gate::Alert;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 
 /// For at most this long after the warden starts, missing agents and unknown health are reported only as "starting".
@@ -80,7 +80,7 @@ impl Tracker {
 
     /// Stores the fleet layer's current faults, each as an alert and its text. A fault with no alert means that the
     /// fleet process has stopped reporting.
-    pub fn set_fleet_faults(&self, faults: Vec<(Option<Alert>, String)>) {
+    pub fn set_fleet_faults(&self, faults: Vec<(PageCause, String)>) {
         let mut state = self.state();
         let listed = state.surveyed.as_deref().unwrap_or_default();
         state.fleet = super::problems::fleet::of_faults(faults, listed, state.site.on_systemd);

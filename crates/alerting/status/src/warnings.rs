@@ -20,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp, VendorId};
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::{Dated, PolledFile};
 use zeta_bft_untrusted as untrusted;
@@ -35,48 +35,29 @@ const REWRITE: Duration = Duration::from_secs(30);
 /// An agent's warnings file is ignored once it is older than this.
 const FRESH: Duration = Duration::from_secs(90);
 
-closed_set!(
-    /// The kind of a warning. Its name is the page's cause and the metrics' label.
-    Cause {
-        /// Disk space, memory or process ids are close to the kubelet's eviction threshold, or to zero.
-        EvictionNear = "eviction_near",
-        /// A condition of the Node object other than Ready reports a problem.
-        NodeCondition = "node_condition",
-        /// Pods on this node fail.
-        Workload = "workload",
-        /// The agents cannot list the pods that they should watch, for example because they lack permission.
-        PodsUnreadable = "pods_unreadable",
-        /// The agents' credential for the subject fails.
-        Credential = "credential",
-        /// The agents cannot run the subject's probe.
-        CheckFails = "check_fails",
-        /// A configuration file of a running k3s no longer parses, or has a key that k3s ignores.
-        K3sConfig = "k3s_config",
+/// The kind of problem under which a warning is listed.
+pub const fn kind(cause: PageCause) -> Kind {
+    match cause {
+        PageCause::EvictionNear | PageCause::NodeCondition => Kind::Pressure,
+        PageCause::Workload | PageCause::PodsUnreadable => Kind::Workload,
+        PageCause::Credential => Kind::Credential,
+        PageCause::CheckFails => Kind::CheckFails,
+        PageCause::K3sConfig => Kind::K3sConfig,
+        _ => Kind::Other,
     }
-);
+}
 
-impl Cause {
-    pub const fn kind(self) -> Kind {
-        match self {
-            Self::EvictionNear | Self::NodeCondition => Kind::Pressure,
-            Self::Workload | Self::PodsUnreadable => Kind::Workload,
-            Self::Credential => Kind::Credential,
-            Self::CheckFails => Kind::CheckFails,
-            Self::K3sConfig => Kind::K3sConfig,
-        }
-    }
-
-    /// A generic description, used when no quorum agrees on a warning's own text.
-    const fn headline(self) -> &'static str {
-        match self {
-            Self::EvictionNear => "a resource of the node is running out",
-            Self::NodeCondition => "a Node condition reports a problem",
-            Self::Workload => "pods are failing",
-            Self::PodsUnreadable => "some pods are not watched",
-            Self::Credential => "a credential fails",
-            Self::CheckFails => "a probe cannot run",
-            Self::K3sConfig => "k3s's configuration has a mistake",
-        }
+/// A generic description, used when no quorum agrees on a warning's own text.
+const fn headline(cause: PageCause) -> &'static str {
+    match cause {
+        PageCause::EvictionNear => "a resource of the node is running out",
+        PageCause::NodeCondition => "a Node condition reports a problem",
+        PageCause::Workload => "pods are failing",
+        PageCause::PodsUnreadable => "some pods are not watched",
+        PageCause::Credential => "a credential fails",
+        PageCause::CheckFails => "a probe cannot run",
+        PageCause::K3sConfig => "k3s's configuration has a mistake",
+        _ => cause.as_str(),
     }
 }
 
@@ -96,15 +77,14 @@ pub struct Warning {
 }
 
 impl Warning {
-    pub fn problem(&self, cause: Cause, subject: &SubjectName) -> Problem {
+    pub fn problem(&self, cause: PageCause, subject: &SubjectName) -> Problem {
         let severity = match cause {
             _ if !self.page => Severity::Notice,
-            Cause::Credential => Severity::Error,
+            PageCause::Credential => Severity::Error,
             _ => Severity::Warning,
         };
-        let problem = Problem::new(cause.kind(), severity, &self.text, &self.next_step).about(subject.as_str());
-        let cause = crate::causes::Cause::from_word(cause.as_str());
-        Problem { error: self.error.clone(), key: Some(self.key.clone()), cause, ..problem }
+        let problem = Problem::new(kind(cause), severity, &self.text, &self.next_step).about(subject.as_str());
+        Problem { error: self.error.clone(), key: Some(self.key.clone()), ..problem.paged_as(cause) }
     }
 }
 
@@ -141,28 +121,28 @@ impl Dated for Published {
 impl Published {
     fn read(path: &Path) -> Option<Self> {
         let mut published: Self = PolledFile::new(path, MAX_BYTES).read_fresh().ok()?;
-        published.causes.retain(|cause, _| Cause::from_word(cause).is_some());
+        published.causes.retain(|name, _| PageCause::WARNINGS.iter().any(|cause| cause.as_str() == name));
         published.causes.values_mut().flatten().for_each(sanitise);
         Some(published)
     }
 
     /// The part of an agent's [`probes_file`] that concerns `subject`. It says nothing about other causes.
     fn about_probe(&self, subject: &SubjectName) -> Self {
-        let own = self.find(Cause::CheckFails, subject.as_str());
-        let warnings = |cause: Cause| (cause == Cause::CheckFails).then(|| own.into_iter().cloned().collect());
-        let causes = Cause::ALL.iter().map(|&cause| (cause.to_string(), warnings(cause))).collect();
+        let own = self.find(PageCause::CheckFails, subject.as_str());
+        let warnings = |cause: PageCause| (cause == PageCause::CheckFails).then(|| own.into_iter().cloned().collect());
+        let causes = PageCause::WARNINGS.iter().map(|&cause| (cause.to_string(), warnings(cause))).collect();
         Self { causes, ..Self::default() }
     }
 
-    fn of(&self, cause: Cause) -> Option<&[Warning]> {
+    fn of(&self, cause: PageCause) -> Option<&[Warning]> {
         self.causes.get(cause.as_str()).map_or(Some(&[]), Option::as_deref)
     }
 
-    fn unknown_keys(&self, cause: Cause) -> &[String] {
+    fn unknown_keys(&self, cause: PageCause) -> &[String] {
         self.unknown.get(cause.as_str()).map(Vec::as_slice).unwrap_or_default()
     }
 
-    fn find(&self, cause: Cause, key: &str) -> Option<&Warning> {
+    fn find(&self, cause: PageCause, key: &str) -> Option<&Warning> {
         self.of(cause)?.iter().find(|warning| warning.key == key)
     }
 }
@@ -192,7 +172,7 @@ impl Board {
         Self::at(file(paths, persona, subject))
     }
 
-    /// The board for [`Cause::CheckFails`] of all units. Each warning's key is its subject's name.
+    /// The board for [`PageCause::CheckFails`] of all units. Each warning's key is its subject's name.
     pub fn of_probes(paths: &Paths, persona: &PersonaId) -> Self {
         Self::at(probes_file(paths, persona))
     }
@@ -208,7 +188,7 @@ impl Board {
 
     /// Replaces all warnings of `cause`. Pass `None` if the agent could not check, so that an existing page is not
     /// resolved.
-    pub fn set(&self, cause: Cause, mut warnings: Option<Vec<Warning>>) {
+    pub fn set(&self, cause: PageCause, mut warnings: Option<Vec<Warning>>) {
         warnings.iter_mut().for_each(sanitise);
         let mut state = self.state();
         if state.published.of(cause) != warnings.as_deref() {
@@ -219,7 +199,7 @@ impl Board {
 
     /// Records which warnings of `cause` this agent could not check, identified by their keys. Existing pages for those
     /// warnings are then not resolved.
-    pub fn set_unknown(&self, cause: Cause, keys: Vec<String>) {
+    pub fn set_unknown(&self, cause: PageCause, keys: Vec<String>) {
         let mut state = self.state();
         if state.published.unknown_keys(cause) != keys.as_slice() {
             state.published.unknown.insert(cause.to_string(), keys);
@@ -228,14 +208,14 @@ impl Board {
     }
 
     /// The number of warnings of `cause`. `None` if the agent found none but could not check everything.
-    pub fn count(&self, cause: Cause) -> Option<usize> {
+    pub fn count(&self, cause: PageCause) -> Option<usize> {
         let state = self.state();
         let count = state.published.of(cause)?.len();
         (count > 0 || state.published.unknown_keys(cause).is_empty()).then_some(count)
     }
 
     /// Whether a warning of `cause` has a key that starts with `prefix`. `None` if the agent cannot tell.
-    pub fn has(&self, cause: Cause, prefix: &str) -> Option<bool> {
+    pub fn has(&self, cause: PageCause, prefix: &str) -> Option<bool> {
         let state = self.state();
         let found = state.published.of(cause)?.iter().any(|warning| warning.key.starts_with(prefix));
         (found || !state.published.unknown_keys(cause).iter().any(|key| key.starts_with(prefix))).then_some(found)
@@ -284,9 +264,9 @@ impl Reports {
 
     /// The warnings that a quorum agrees on. A warning's `error` field needs no quorum, and may come from a single
     /// agent.
-    pub fn agreed(&self) -> Vec<(Cause, Warning)> {
+    pub fn agreed(&self) -> Vec<(PageCause, Warning)> {
         let mut agreed = Vec::new();
-        for &cause in Cause::ALL {
+        for &cause in PageCause::WARNINGS {
             let all = self.files.iter().filter_map(|(_, file)| file.of(cause)).flatten();
             let keys: BTreeSet<_> = all.map(|warning| warning.key.as_str()).collect();
             agreed.extend(keys.into_iter().filter_map(|key| Some((cause, self.merge(cause, key)?))));
@@ -296,7 +276,7 @@ impl Reports {
 
     /// Merges the agents' reports of one warning. Returns `None` unless a quorum of vendors agrees on the advice for
     /// the operator (`next_step`) and on whether to page.
-    fn merge(&self, cause: Cause, key: &str) -> Option<Warning> {
+    fn merge(&self, cause: PageCause, key: &str) -> Option<Warning> {
         let reports: Vec<_> =
             self.files.iter().filter_map(|(vendor, file)| Some((vendor, file.find(cause, key)?))).collect();
         let reports = agreement::agreed(&reports, self.quorum, |a, b| a.next_step == b.next_step && a.page == b.page)?;
@@ -306,11 +286,7 @@ impl Reports {
         let Some(same_words) = same_words else {
             let error = common.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
             let error = untrusted::line(&format!("one agent reports: {}{error}", common.text));
-            return Some(Warning {
-                text: format!("{}: {key}", cause.headline()),
-                error: Some(error),
-                ..common.clone()
-            });
+            return Some(Warning { text: format!("{}: {key}", headline(cause)), error: Some(error), ..common.clone() });
         };
 
         let by_vendor: BTreeMap<_, _> = same_words.into_iter().collect();
@@ -318,7 +294,7 @@ impl Reports {
         Some(Warning { text: figures::median(&texts), ..common.clone() })
     }
 
-    pub fn has_ended(&self, cause: Cause, key: &str) -> bool {
+    pub fn has_ended(&self, cause: PageCause, key: &str) -> bool {
         let lists = |file: &Published| file.find(cause, key).is_some();
         let has_checked =
             |file: &Published| file.of(cause).is_some() && file.unknown_keys(cause).iter().all(|other| other != key);
@@ -330,7 +306,7 @@ impl Reports {
 mod tests {
     use super::*;
 
-    const CAUSE: Cause = Cause::EvictionNear;
+    const CAUSE: PageCause = PageCause::EvictionNear;
 
     fn warning(next_step: &str) -> Warning {
         Warning { key: "/".into(), text: "fills up".into(), next_step: next_step.into(), error: None, page: true }
@@ -424,7 +400,7 @@ mod tests {
         assert_eq!([35, 40].map(writes), [true, false]);
         let read = PolledFile::<Published>::new(&path, MAX_BYTES).read().unwrap();
         assert_eq!(read.of(CAUSE), Some(&vec![warning("free space"); MAX_WARNINGS][..]));
-        assert_eq!(read.of(Cause::Workload), Some(&[][..]));
+        assert_eq!(read.of(PageCause::Workload), Some(&[][..]));
         assert_eq!([40, 126].map(|seconds| read.check_age(at(seconds)).is_ok()), [true, false]);
 
         assert!(writes(u32::MAX.into()));

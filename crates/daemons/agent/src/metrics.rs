@@ -6,6 +6,7 @@ use zeta_bft_core::protocol::evidence::Verdict;
 use zeta_bft_core::protocol::guardian::GuardianEvent;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_k3s::check::Check;
 use zeta_bft_k3s::pods::{Fault, Report};
 use zeta_bft_k3s::pressure::Resource;
@@ -14,7 +15,7 @@ use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::grpc::tls::{Material, Outcome};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, Meanings};
 use zeta_bft_net::metrics::{Closed, FloatGauge, register, registry, unix_seconds};
-use zeta_bft_status::warnings::{Board, Cause};
+use zeta_bft_status::warnings::Board;
 
 /// The value of the `check` label for the containerd probe. It is not a variant of [`Check`], because adding one would
 /// break the public API.
@@ -64,7 +65,8 @@ impl AgentMetrics {
         let k3s_probe = Closed::per_subject(&mut r, "zeta_bft_k3s_probe", help, &k3s, "check", &checks);
 
         let help = "This agent's warnings about the k3s node, by cause; -1 if unknown";
-        let k3s_warnings = Closed::per_subject(&mut r, "zeta_bft_k3s_warnings", help, &k3s, "cause", Cause::ALL);
+        let k3s_warnings =
+            Closed::per_subject(&mut r, "zeta_bft_k3s_warnings", help, &k3s, "cause", PageCause::WARNINGS);
 
         let help = "A condition of the Node object that reports a problem: 1 true, 0 false, -1 unknown";
         let conditions = node::PROBLEMS.map(|(kind, _)| kind);
@@ -86,7 +88,7 @@ impl AgentMetrics {
             Fault::ALL.iter().for_each(|fault| k3s_workloads.set([name, fault.as_str()], -1));
             k3s_pods.set([name], -1);
             checks.iter().for_each(|check| k3s_probe.set([name, check], -1));
-            Cause::ALL.iter().for_each(|cause| k3s_warnings.set([name, cause.as_str()], -1));
+            PageCause::WARNINGS.iter().for_each(|cause| k3s_warnings.set([name, cause.as_str()], -1));
             conditions.iter().for_each(|kind| k3s_condition.set([name, kind], -1));
             resources.iter().for_each(|resource| k3s_headroom.set_float([name, resource], -1.0));
         }
@@ -168,7 +170,7 @@ impl AgentMetrics {
     }
 
     pub(crate) fn k3s_warned(&self, subject: &SubjectName, board: &Board) {
-        for &cause in Cause::ALL {
+        for &cause in PageCause::WARNINGS {
             let count = board.count(cause).and_then(|count| count.try_into().ok());
             self.k3s_warnings.set([subject.as_str(), cause.as_str()], count.unwrap_or(-1));
         }

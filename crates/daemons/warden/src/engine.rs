@@ -400,13 +400,13 @@ impl<B: Backend> Engine<B> {
 
     fn page(&mut self, page: &Page) {
         let Page { cause, text, .. } = page;
-        let reason = match self.core.cause_state(cause, page.subject.as_ref()) {
+        let reason = match self.core.cause_state(*cause, page.subject.as_ref()) {
             CauseState::Lasts(reason) => reason.map(|reason| reason.to_string()),
             CauseState::Unknown | CauseState::Ended => None,
         };
-        let topic = Topic { cause: (*cause).into(), subject: page.subject.as_ref().map(ToString::to_string), reason };
+        let topic = Topic { cause: cause.to_string(), subject: page.subject.as_ref().map(ToString::to_string), reason };
         if self.parts.pager.request(topic, text.clone()) {
-            self.parts.metrics.on_page(cause);
+            self.parts.metrics.on_page(cause.as_str());
             self.timelines.on_page(clock::unix_ms(), page);
         }
     }

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft_core::protocol::types::{EpisodeId, Timestamp};
-use zeta_bft_core::protocol::warden::gate::{Alert, FleetHold, FleetOptions, FleetReport, Grant, last_restart};
+use zeta_bft_core::protocol::warden::gate::{FleetHold, FleetOptions, FleetReport, Grant, last_restart};
 use zeta_bft_core::protocol::warden::{Answer, PageCause, Recovered, WardenInput};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::paths::{Manager, Paths};
@@ -144,16 +144,17 @@ impl FleetGateService for FleetSocket {
         let v1::FleetReport { grant, hold, blocker, alerts, cleared, newest_silence_ns } =
             older_peers::read_request(request);
         let hold_serial = self.apply_hold(hold).await?;
-        let alert = |alert: &v1::FleetAlert| Some((Alert::from_word(&alert.cause)?, untrusted::line(&alert.text)));
+        let allowed = |name: &str| PageCause::from_word(name).filter(|cause| PageCause::FLEET_ALERTS.contains(cause));
+        let alert = |alert: &v1::FleetAlert| Some((allowed(&alert.cause)?, untrusted::line(&alert.text)));
         let report = FleetReport {
             grant: grant
                 .map(|grant| Grant { episode: EpisodeId(grant.episode), until: Timestamp::from_nanos(grant.until_ns) }),
             blocker: blocker.as_deref().map(untrusted::line),
             alerts: alerts.iter().filter_map(alert).collect(),
-            cleared: cleared.iter().filter_map(|cause| Alert::from_word(cause)).collect(),
+            cleared: cleared.iter().filter_map(|cause| allowed(cause)).collect(),
         };
 
-        let names_silent_nodes = report.alerts.iter().any(|(alert, _)| *alert == Alert::Stale);
+        let names_silent_nodes = report.alerts.iter().any(|(alert, _)| *alert == PageCause::FleetStale);
         let is_news = match newest_silence_ns {
             Some(newest) if names_silent_nodes => self.silences.lock().await.admit(newest, clock::now()),
             _ => false,

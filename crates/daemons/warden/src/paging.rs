@@ -13,7 +13,6 @@ use zeta_bft_core::protocol::warden::{Page, PageCause, WardenInput};
 use zeta_bft_diagnosis::coordinator::Input;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_paging::pager::{self, PageChange, WardenLink};
-use zeta_bft_status::causes::Cause;
 
 #[derive(Clone)]
 pub(crate) struct Link {
@@ -25,7 +24,10 @@ pub(crate) struct Link {
 impl WardenLink for Link {
     async fn cause_states(&self, topics: BTreeSet<Topic>) -> Option<Vec<(CauseState, Topic)>> {
         let states = self.mailbox.with_core(move |core| {
-            let state = |topic: Topic| (core.cause_state(&topic.cause, subject_of(&topic).as_ref()), topic);
+            let state = |topic: Topic| {
+                let cause = topic.known_cause().unwrap_or(PageCause::Other);
+                (core.cause_state(cause, subject_of(&topic).as_ref()), topic)
+            };
             topics.into_iter().map(state).collect()
         });
         states.await.ok()
@@ -34,7 +36,7 @@ impl WardenLink for Link {
     async fn lift_page_limits(&self, topics: Vec<Topic>) {
         for topic in topics {
             // The core limits only its own pages.
-            let Some(cause) = PageCause::from_word(&topic.cause) else { continue };
+            let Some(cause) = topic.known_cause().filter(|cause| !cause.is_only_listed()) else { continue };
             let _ = self.mailbox.tell(WardenInput::PageLimitLifted { cause, subject: subject_of(&topic) }).await;
         }
     }
@@ -46,7 +48,7 @@ impl WardenLink for Link {
     fn paged(&self, topic: &Topic, text: &str) {
         self.metrics.on_page(&topic.cause);
 
-        let cause = Cause::from_word(&topic.cause).unwrap_or(Cause::Other).as_str();
+        let cause = topic.known_cause().unwrap_or(PageCause::Other);
         self.mailbox.note_page(Page { cause, subject: subject_of(topic), text: text.to_owned() });
     }
 

@@ -100,7 +100,12 @@ impl Timelines {
 
     pub fn on_page(&mut self, wall_ms: u64, page: &Page) {
         if let Some(subject) = &page.subject {
-            self.add(subject, wall_ms, Kind::Fact, format!("page ({}): {}", page.cause.replace('_', " "), page.text));
+            self.add(
+                subject,
+                wall_ms,
+                Kind::Fact,
+                format!("page ({}): {}", page.cause.as_str().replace('_', " "), page.text),
+            );
         }
     }
 

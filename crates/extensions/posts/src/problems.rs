@@ -6,7 +6,7 @@ use crate::layout::{self, MAX_POSTS};
 use crate::plan::RefusedPlacement;
 use crate::status;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_status::causes::Cause;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_status::problems::disk::FullDisk;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity, ticks, unix_ms};
 use zeta_bft_untrusted as untrusted;
@@ -22,7 +22,7 @@ pub fn problems(node: &Node) -> Vec<Problem> {
     let problem = |severity, text: &str| Problem::new(Kind::Post, severity, untrusted::line(text), SEE_POSTS);
     let Some(board) = status::board(&node.paths, count) else {
         let problem = problem(Severity::Error, "no guard post is running, so no persona ticks");
-        return vec![problem.paged_as(Cause::PostsUnstaffed).normal_at_start(true)];
+        return vec![problem.paged_as(PageCause::PostsUnstaffed).normal_at_start(true)];
     };
 
     let summary = status::summary(&node.paths, count);
@@ -31,7 +31,9 @@ pub fn problems(node: &Node) -> Vec<Problem> {
         && let Some(disk) = FullDisk::at(&layout::state_dir(&node.paths))
     {
         let text = format!("no tick can start, because {disk}");
-        return vec![Problem::new(Kind::Post, Severity::Error, text, disk.next_step()).paged_as(Cause::PostsUnstaffed)];
+        return vec![
+            Problem::new(Kind::Post, Severity::Error, text, disk.next_step()).paged_as(PageCause::PostsUnstaffed),
+        ];
     }
 
     let mut problems = Vec::from_iter(summary.shortage());

@@ -5,6 +5,7 @@ use super::{Label, Report, findings, is_k3s_finding};
 use crate::client;
 use std::time::Duration;
 use zeta_bft_backend::page::Page;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::pods;
@@ -13,7 +14,7 @@ use zeta_bft_paging::notice::SEPARATOR;
 use zeta_bft_runbooks::hints;
 use zeta_bft_runbooks::settings::RunbookSettings;
 use zeta_bft_status::attention::Attention;
-use zeta_bft_status::causes::{Case, Cause, NextStep};
+use zeta_bft_status::causes::{Case, NextStep};
 use zeta_bft_status::health;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
@@ -35,14 +36,14 @@ pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_m
     let settings = zeta_bft_config::load(paths).ok();
     let runbooks = settings.as_ref().map(|settings| &settings.runbooks[..]).unwrap_or_default();
     let subject = view.subjects.iter().find(|subject| subject.name == page.subject);
-    let cause = Cause::from_word(&page.cause);
+    let cause = PageCause::from_word(&page.cause);
 
     // The text can quote a file, such as a line of an invalid configuration.
     let mut fields: Vec<_> =
         page.text.split(SEPARATOR).map(|field| untrusted::mask::mask(field).into_owned()).collect();
-    let mut hint = reason.and_then(|key| match cause {
-        Some(Cause::Workload) if pods::reports_crash_loop(key, &page.text) => hints::hint_for_crash_loop(key, runbooks),
-        _ => hints::hint_for_warning(&page.cause, key, runbooks),
+    let mut hint = reason.and_then(|key| match cause? {
+        PageCause::Workload if pods::reports_crash_loop(key, &page.text) => hints::hint_for_crash_loop(key, runbooks),
+        cause => hints::hint_for_warning(cause, key, runbooks),
     });
     let case =
         |cause| Case { cause, has_subject: subject.is_some(), subject_kind: None, detail: None, is_error: false };
@@ -80,8 +81,8 @@ pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_m
 /// The agents have no finding while k3s restarts. A page that was completed just then would name no cause, and the next
 /// one is an hour away, so this waits briefly for the finding to return.
 async fn await_finding(paths: &Paths, page: &Page, started_ms: u64, limit: Duration) -> (Overview, Option<Report>) {
-    let is_from_rule =
-        matches!(Cause::from_word(&page.cause), Some(Cause::Environment | Cause::WantsHuman | Cause::CopiedAside));
+    let cause = PageCause::from_word(&page.cause);
+    let is_from_rule = matches!(cause, Some(PageCause::Environment | PageCause::WantsHuman | PageCause::CopiedAside));
     let age = Duration::from_millis(clock::unix_ms().saturating_sub(started_ms));
     let deadline = clock::now() + FINDING_WAIT.saturating_sub(age);
 
@@ -94,7 +95,7 @@ async fn await_finding(paths: &Paths, page: &Page, started_ms: u64, limit: Durat
 
         let report = Report::collect(paths, &overview.view, k3s, limit).await;
         let rule = findings::agreed(&overview.view, &report.looks, |one, other| one.says == other.says);
-        let is_blocked = Cause::from_word(&page.cause) == Some(Cause::Environment);
+        let is_blocked = cause == Some(PageCause::Environment);
         let names_cause =
             report.finding.is_some() && rule.is_some_and(|rule| !is_blocked || rule.fault_class.is_some());
         if names_cause || clock::now() >= deadline {
@@ -106,12 +107,12 @@ async fn await_finding(paths: &Paths, page: &Page, started_ms: u64, limit: Durat
 
 /// Whether a listed problem belongs in a page with another cause. A full disk can cause any fault, and a warning can be
 /// why a runbook applies.
-fn is_related(problem: &Problem, cause: Cause, subject: &str) -> bool {
+fn is_related(problem: &Problem, cause: PageCause, subject: &str) -> bool {
     let is_warning = problem.kind.is_node_warning() && problem.subject.as_deref() == Some(subject);
     match cause {
         _ if problem.severity == Severity::Notice => false,
-        Cause::DiskFull | Cause::EvictionNear => false,
-        Cause::RunbookApproval if is_warning => true,
+        PageCause::DiskFull | PageCause::EvictionNear => false,
+        PageCause::RunbookApproval if is_warning => true,
         _ => problem.kind == Kind::Disk,
     }
 }

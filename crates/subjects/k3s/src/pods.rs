@@ -28,8 +28,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use warnings::Pages;
 use zeta_bft_core::protocol::evidence::closed_set;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
-use zeta_bft_status::warnings::{Board, Cause};
+use zeta_bft_status::warnings::Board;
 
 /// The entry of `pod_namespaces` that stands for every namespace.
 pub(crate) const ALL_NAMESPACES: &str = "*";
@@ -162,15 +163,15 @@ impl Watcher {
     /// Watches the pods until this future is dropped. Every two seconds it updates the pod warnings on `board` and
     /// passes a new report to `publish`.
     pub async fn run(self, board: Board, publish: impl Fn(Report)) {
-        board.set(Cause::Workload, None);
-        board.set(Cause::PodsUnreadable, None);
+        board.set(PageCause::Workload, None);
+        board.set(PageCause::PodsUnreadable, None);
         let reporting = async {
             let mut pages = Pages::default();
             loop {
                 tokio::time::sleep(INTERVAL).await;
                 let report = Report::of(&self.namespaces, clock::unix().as_secs());
-                board.set(Cause::Workload, pages.of_workloads(&report, clock::now()));
-                board.set(Cause::PodsUnreadable, warnings::of_unreadable(&report));
+                board.set(PageCause::Workload, pages.of_workloads(&report, clock::now()));
+                board.set(PageCause::PodsUnreadable, warnings::of_unreadable(&report));
                 publish(report);
             }
         };

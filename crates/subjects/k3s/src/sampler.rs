@@ -31,9 +31,10 @@ use tracing::{info, warn};
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_core::protocol::evidence::{Activity, ExitZero, FaultClass, LastExit, ServiceReading, UnitState};
 use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::LookView;
 use zeta_bft_host::clock;
-use zeta_bft_status::warnings::{Board, Cause};
+use zeta_bft_status::warnings::Board;
 
 /// Delay before an incomplete sample is retried, and the maximum number of consecutive retries.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
@@ -211,18 +212,21 @@ impl Sampler {
     fn publish_warnings(&self, board: &Board, sample: &Sample) {
         let is_starting = sample.age.is_none_or(|age| age < self.grace);
         let unknown = node::unknown(sample.conditions.as_deref().unwrap_or_default(), is_starting);
-        board.set_unknown(Cause::NodeCondition, unknown);
-        board.set(Cause::NodeCondition, sample.conditions.as_deref().and_then(|all| node::warnings(all, is_starting)));
+        board.set_unknown(PageCause::NodeCondition, unknown);
         board.set(
-            Cause::EvictionNear,
+            PageCause::NodeCondition,
+            sample.conditions.as_deref().and_then(|all| node::warnings(all, is_starting)),
+        );
+        board.set(
+            PageCause::EvictionNear,
             sample.levels.as_deref().and_then(|all| pressure::warnings(all, self.has_credential)),
         );
-        board.set(Cause::Credential, self.credential.credential_warnings(self.observer.target().node.as_deref()));
-        board.set(Cause::CheckFails, self.credential.probe_warnings(sample));
+        board.set(PageCause::Credential, self.credential.credential_warnings(self.observer.target().node.as_deref()));
+        board.set(PageCause::CheckFails, self.credential.probe_warnings(sample));
 
         // A start counts as accepting the files, so the warning must not end unless k3s works.
         let mistakes = self.observer.mistakes.as_ref().filter(|_| !sample.livez.fails() && !sample.kubelet.fails());
-        board.set(Cause::K3sConfig, mistakes.map(|all| all.iter().map(Mistake::warning).collect()));
+        board.set(PageCause::K3sConfig, mistakes.map(|all| all.iter().map(Mistake::warning).collect()));
 
         if let Some(write) = board.pending_write(sample.at) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));

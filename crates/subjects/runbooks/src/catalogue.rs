@@ -3,6 +3,7 @@
 mod symptoms;
 
 use symptoms::{API, BAD_RELEASE, CONTAINERD, EXITS, NETWORK, NODE, STUCK_START, WRONG_SETTING};
+use zeta_bft_core::protocol::warden::PageCause;
 
 /// The program that every entry's commands call.
 pub const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
@@ -16,7 +17,7 @@ pub(crate) const ROLL_BACK_CONFIG: &str = "roll-back-config";
 pub(crate) const ROLL_BACK_ANY_CONFIG: &str = "roll-back-config-any";
 /// The (cause, key prefix) that matches a low-disk-space warning. The cause alone would also match memory warnings. A
 /// disk warning's key begins with its mount point, hence `/`.
-pub(crate) const DISK_WARNING: (&str, &str) = ("eviction_near", "/");
+pub(crate) const DISK_WARNING: (PageCause, &str) = (PageCause::EvictionNear, "/");
 
 #[derive(Debug)]
 pub struct Entry {
@@ -28,7 +29,7 @@ pub struct Entry {
     symptoms: &'static [&'static [&'static str]],
     /// Ties the runbook to a k3s warning, given as (cause, prefix of the warning's key). If set, the precondition holds
     /// only while such a warning is active.
-    pub(crate) warning: Option<(&'static str, &'static str)>,
+    pub(crate) warning: Option<(PageCause, &'static str)>,
     /// Whether the runbook has an undo command. If not, it must be harmless to repeat.
     pub(crate) has_undo: bool,
     pub(crate) remembers: bool,
@@ -197,7 +198,7 @@ pub const ENTRIES: &[Entry] = &[
         name: RESTART_WORKLOAD,
         description: "Delete a listed workload's crash-looping pods on this node.",
         symptoms: &[&["cni-not-ready", "node-not-ready"]],
-        warning: Some(("workload", "")),
+        warning: Some((PageCause::Workload, "")),
         has_undo: false,
         ..PREVENT
     },

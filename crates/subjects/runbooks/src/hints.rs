@@ -5,6 +5,7 @@ use crate::catalogue::{
     split_workload,
 };
 use crate::settings::RunbookSettings;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_settings::platform::platform;
 
 impl Entry {
@@ -33,7 +34,7 @@ pub fn hint_for_fault(rule: &str, binary_changed: bool, configured: &[RunbookSet
 }
 
 /// Suggests the built-in runbooks that free disk space, if a warning's cause and key meet their precondition.
-pub fn hint_for_warning(cause: &str, key: &str, configured: &[RunbookSettings]) -> Option<String> {
+pub fn hint_for_warning(cause: PageCause, key: &str, configured: &[RunbookSettings]) -> Option<String> {
     let (disk_cause, key_prefix) = DISK_WARNING;
     if cause != disk_cause || !key.starts_with(key_prefix) {
         return None;

@@ -11,6 +11,7 @@ use toml::Spanned;
 use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::question::NONE;
 use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_RUNBOOKS, Runbook, to_json};
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_policy::never;
 use zeta_bft_policy::types::{NameError, NodeId, SubjectName};
 use zeta_bft_settings::duration::Length;
@@ -42,7 +43,7 @@ pub struct RunbookSettings {
     pub remember: Vec<String>,
     /// Ties the runbook to a warning, given as (cause, prefix of the warning's key). If set, an agent reports the
     /// precondition as true only while it also sees such a warning.
-    pub warning: Option<(String, String)>,
+    pub warning: Option<(PageCause, String)>,
 }
 
 /// The facts about a k3s subject that the built-in runbooks need.

@@ -32,7 +32,7 @@ use zeta_bft_host::paths::Manager;
 use zeta_bft_net::grpc::client::connect_quietly;
 use zeta_bft_net::runbook_v1::VoteRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
-use zeta_bft_status::warnings::{Board, Cause};
+use zeta_bft_status::warnings::Board;
 use zeta_bft_untrusted as untrusted;
 
 /// How long to wait for the collector's results before voting without them.
@@ -191,7 +191,7 @@ impl<O: Observer> Voter<O> {
     /// warning, or `None` if it cannot tell. True if the runbook requires no warning.
     fn has_warning(&self, runbook: &RunbookSettings) -> Option<bool> {
         let Some((cause, prefix)) = &runbook.warning else { return Some(true) };
-        self.boards.get(&runbook.runbook.subject)?.has(Cause::from_word(cause)?, prefix)
+        self.boards.get(&runbook.runbook.subject)?.has(*cause, prefix)
     }
 
     /// Sends a ballot to the warden. `warden` caches the connection, which is kept only if the ballot is accepted.

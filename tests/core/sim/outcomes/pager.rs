@@ -32,8 +32,9 @@ impl Pager {
 
     /// Whether an open page says that zeta-bft will do nothing more for the subject.
     pub fn asks_for_person(&self, subject: &SubjectName) -> bool {
-        self.open(subject)
-            .any(|Alert { page, .. }| page.text.contains(MUST_ACT) || matches!(page.cause, "failing" | "wants_human"))
+        self.open(subject).any(|Alert { page, .. }| {
+            page.text.contains(MUST_ACT) || matches!(page.cause.as_str(), "failing" | "wants_human")
+        })
     }
 
     pub fn poll(&mut self, world: &mut World) {
@@ -47,7 +48,7 @@ impl Pager {
 
         for alert in self.alerts.values_mut().filter(|alert| alert.resolved_at.is_none()) {
             let Page { cause, subject, .. } = &alert.page;
-            let state = world.core().map(|warden| warden.cause_state(cause, subject.as_ref()));
+            let state = world.core().map(|warden| warden.cause_state(*cause, subject.as_ref()));
             alert.ended_at = (state == Some(CauseState::Ended)).then(|| alert.ended_at.unwrap_or(now));
 
             if alert.ended_at.is_some_and(|at| now - at >= alert.calm) {
@@ -60,7 +61,7 @@ impl Pager {
     }
 
     fn raise(&mut self, page: Page, interval: Duration) {
-        let topic = (page.cause, page.subject.clone());
+        let topic = (page.cause.as_str(), page.subject.clone());
         let calm = match self.alerts.get(&topic) {
             Some(open) if open.resolved_at.is_none() => open.calm,
             Some(resolved) => (resolved.calm * 6).min(interval),

@@ -10,6 +10,7 @@ use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitStat
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::subject;
 use zeta_bft_core::protocol::runbook::ChosenBy;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::WardenInput;
 use zeta_bft_core::protocol::warden::causes::CauseState;
 
@@ -179,6 +180,6 @@ fn a_step_that_was_blamed_for_another_subjects_fault_runs_again_only_if_its_undo
 fn the_page_about_a_failed_runbook_resolves_while_a_later_one_is_verified() {
     let mut node = Node::new(with_default_verify(&[Fails, Fixes]));
     node.expect(&[Break, Run(40)], &["run r0", "undo r0", "run r1"]).page("runbook_failed");
-    let state = node.warden.0.cause_state("runbook_failed", Some(&subject("tunnel")));
+    let state = node.warden.0.cause_state(PageCause::RunbookFailed, Some(&subject("tunnel")));
     assert_eq!((state, node.open_runbooks()), (CauseState::Ended, 1));
 }

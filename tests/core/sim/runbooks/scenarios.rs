@@ -28,7 +28,7 @@ impl Node {
 
     #[track_caller]
     pub(super) fn page(&self, cause: &str) -> &str {
-        &self.pages.iter().rfind(|page| page.cause == cause).unwrap_or_else(|| panic!("{:?}", self.pages)).text
+        &self.pages.iter().rfind(|page| page.cause.as_str() == cause).unwrap_or_else(|| panic!("{:?}", self.pages)).text
     }
 
     fn gate(&mut self, grant: Option<Grant>) -> GateStatus {
@@ -64,7 +64,7 @@ fn at_most_three_runbooks_are_tried_once_each_even_across_reboots() {
 fn a_fault_and_the_request_to_approve_its_runbook_are_one_page_despite_a_release() {
     let mut node = Node::new(Setup::new(ChosenBy::Operator, &[Fixes]));
     node.expect(&[Break, Run(200), Release, Run(200), OrderRun(0), Run(30)], &["run r0"]);
-    assert_eq!(Vec::from_iter(node.pages.iter().map(|page| page.cause)), ["runbook_approval"]);
+    assert_eq!(Vec::from_iter(node.pages.iter().map(|page| page.cause.as_str())), ["runbook_approval"]);
 }
 
 #[test]

@@ -17,8 +17,8 @@ use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_core::protocol::statement::{Codec, Receipt, ReceiptKind, Session};
 use zeta_bft_core::protocol::types::{EpisodeId, Nonce};
 use zeta_bft_core::protocol::warden::{
-    Answer, Page, PageCause, PeerFacts, PeerUnit, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent,
-    WardenInput, WardenOptions,
+    Answer, Page, PeerFacts, PeerUnit, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput,
+    WardenOptions,
 };
 
 /// When to crash the warden.
@@ -48,7 +48,7 @@ impl World {
         self.checker.resolved(page);
         let now = self.boottime();
         let wall = self.wall_ms();
-        let cause = PageCause::from_word(page.cause).expect("the core sent this page");
+        let cause = page.cause;
         if let Some(process) = &mut self.warden {
             process.warden.step(now, wall, WardenInput::PageLimitLifted { cause, subject: page.subject.clone() });
         }

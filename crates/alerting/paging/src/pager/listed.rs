@@ -9,8 +9,9 @@ use crate::notice::Topic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::causes::CauseState;
-use zeta_bft_status::causes::{Cause, ERROR_GRACE, NextStep, PageSeverity, Repeat, Resolution, Rule};
+use zeta_bft_status::causes::{ERROR_GRACE, NextStep, PageSeverity, Repeat, Resolution, Rule};
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Problem};
@@ -141,7 +142,8 @@ impl Listed {
         if problem.kind.is_node_warning() {
             // A page about k3s quotes the warnings that were listed when it was sent.
             let first_seen = self.followed.get(topic).map_or(now, |followed| followed.first_seen);
-            return recent.any(|(other, at)| other.cause == Cause::RunbookApproval.as_str() && at >= first_seen);
+            return recent
+                .any(|(other, at)| other.known_cause() == Some(PageCause::RunbookApproval) && at >= first_seen);
         }
 
         let is_fault = rule.resolution == Resolution::Core || problem.kind == Kind::TicksFail;
@@ -166,7 +168,9 @@ impl Listed {
             Resolution::Core => true,
             Resolution::Unlisted => self.can_tell(topic),
             Resolution::Checked => self.can_tell(topic) && self.agents_found_nothing(topic),
-            Resolution::Staffed => self.can_tell(topic) && !self.has(&Topic::of_node(Cause::PostsUnstaffed.as_str())),
+            Resolution::Staffed => {
+                self.can_tell(topic) && !self.has(&Topic::of_node(PageCause::PostsUnstaffed.as_str()))
+            }
         };
         if has_ended && !self.has(topic) { CauseState::Ended } else { CauseState::Unknown }
     }
@@ -189,20 +193,20 @@ impl Listed {
     }
 
     fn agents_found_nothing(&self, topic: &Topic) -> bool {
-        let Some(cause) = warnings::Cause::from_word(&topic.cause) else { return true };
+        let Some(cause) = topic.known_cause() else { return true };
         let Some(key) = &topic.reason else { return true };
         let Some((overview, reports)) = self.overview.as_ref().zip(self.reports.as_ref()) else { return false };
 
         let sources = overview.view.subjects.iter().filter(|subject| match &topic.subject {
             Some(name) => subject.name == *name,
-            None => cause.kind().is_node_warning() && subject.kind == "k3s",
+            None => warnings::kind(cause).is_node_warning() && subject.kind == "k3s",
         });
         sources.filter_map(|subject| reports.get(&subject.name)).all(|reports| reports.has_ended(cause, key))
     }
 }
 
 fn topic_of(problem: &Problem) -> Option<Topic> {
-    let cause = Cause::of_problem(problem)?;
+    let cause = problem.page_cause()?;
     Some(Topic {
         cause: cause.to_string(),
         // A warning about a k3s node is listed under k3s, but its page is about the node.

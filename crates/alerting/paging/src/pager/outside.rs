@@ -17,9 +17,10 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::{clock, files};
-use zeta_bft_status::causes::{CALM, Cause, Repeat};
+use zeta_bft_status::causes::{CALM, Repeat};
 use zeta_bft_status::problems::warden::{Fault, LastError};
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
@@ -180,7 +181,7 @@ impl Watch {
 }
 
 fn topic() -> Topic {
-    Topic::of_node(Cause::WardenDown.as_str())
+    Topic::of_node(PageCause::WardenDown.as_str())
 }
 
 /// Carries the state from one check to the next. `up` keeps it in memory instead.

@@ -4,7 +4,8 @@ use crate::notice::Topic;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Policy;
-use zeta_bft_status::causes::{Case, Cause, Repeat, Rule};
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_status::causes::{Case, Repeat, Rule};
 use zeta_bft_status::problems::{Problem, Severity};
 
 #[derive(Clone)]
@@ -35,7 +36,7 @@ impl Rules {
     fn case<'a>(&'a self, topic: &'a Topic) -> Case<'a> {
         let subject = topic.subject.as_deref().and_then(|name| self.0.subject(&self.0.named(name).ok()?));
         Case {
-            cause: Cause::from_word(&topic.cause).unwrap_or(Cause::Other),
+            cause: topic.known_cause().unwrap_or(PageCause::Other),
             has_subject: topic.subject.is_some(),
             subject_kind: subject.map(|subject| &subject.kind),
             detail: topic.reason.as_deref(),

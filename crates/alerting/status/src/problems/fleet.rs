@@ -5,7 +5,7 @@
 
 use super::{Kind, Node, Problem, Severity};
 use serde::{Deserialize, Serialize};
-use zeta_bft_core::protocol::warden::gate::Alert;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
@@ -86,32 +86,34 @@ impl MemberDown {
 pub(super) fn problems(node: &Node) -> Option<Problem> {
     let fault = MemberDown::read(&node.paths)?.fault;
     let text = format!("this node's member of the fleet's etcd is down: {}", fault.describe());
-    Some(problem(Some(Alert::EtcdMember), text, fault.next_step()))
+    Some(problem(PageCause::FleetEtcdMember, text, fault.next_step()))
 }
 
-/// Converts the faults from the fleet process's reports, except those that are already `listed`. A fault without an
-/// alert means that the fleet process is silent.
-pub(crate) fn of_faults(faults: Vec<(Option<Alert>, String)>, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
+/// Converts the faults from the fleet process's reports, except those that are already `listed`.
+pub(crate) fn of_faults(faults: Vec<(PageCause, String)>, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
     let is_listed = |new: &Problem| listed.iter().any(|old| old.kind == new.kind && old.key == new.key);
     let problems = faults.into_iter().map(|(alert, text)| problem(alert, text, next_step(alert, on_systemd)));
     problems.filter(|problem| !is_listed(problem)).collect()
 }
 
-fn problem(alert: Option<Alert>, text: String, next_step: &str) -> Problem {
-    let key = alert.map(|alert| alert.to_string());
+fn problem(alert: PageCause, text: String, next_step: &str) -> Problem {
+    let key = (alert != PageCause::FleetProcess).then(|| alert.to_string());
     Problem { key, ..Problem::new(Kind::Fleet, Severity::Warning, text, next_step) }
 }
 
-fn next_step(alert: Option<Alert>, on_systemd: bool) -> &'static str {
+fn next_step(alert: PageCause, on_systemd: bool) -> &'static str {
     match alert {
-        None if on_systemd => "See `journalctl -u zeta-bft-fleet`, then run `systemctl restart zeta-bft-fleet`.",
-        None => "Start `zeta-bft fleet serve`, with the same --dir.",
-        Some(Alert::Unreachable) => UNREACHABLE_ADVICE,
-        Some(Alert::Breaker) => BREAKER_ADVICE,
-        Some(Alert::StuckSlot) => SLOT_ADVICE,
-        Some(Alert::Stale) => SILENT_ADVICE,
-        Some(Alert::Credential) => CERTIFICATE_ADVICE,
-        Some(Alert::EtcdMember) => MEMBER_ADVICE,
-        Some(Alert::EtcdAlarm) => ALARM_ADVICE,
+        PageCause::FleetProcess if on_systemd => {
+            "See `journalctl -u zeta-bft-fleet`, then run `systemctl restart zeta-bft-fleet`."
+        }
+        PageCause::FleetProcess => "Start `zeta-bft fleet serve`, with the same --dir.",
+        PageCause::FleetUnreachable => UNREACHABLE_ADVICE,
+        PageCause::FleetBreaker => BREAKER_ADVICE,
+        PageCause::FleetSlotStuck => SLOT_ADVICE,
+        PageCause::FleetStale => SILENT_ADVICE,
+        PageCause::FleetCredential => CERTIFICATE_ADVICE,
+        PageCause::FleetEtcdMember => MEMBER_ADVICE,
+        PageCause::FleetEtcdAlarm => ALARM_ADVICE,
+        _ => "See `zeta-bft fleet`.",
     }
 }

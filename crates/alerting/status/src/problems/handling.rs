@@ -2,35 +2,35 @@
 
 use super::{Kind, Problem, Severity};
 use crate::attention::Attention;
-use crate::causes::Cause;
+use zeta_bft_core::protocol::warden::PageCause;
 
-impl Cause {
-    /// The cause under which a listed problem pages. `None` if it does not page.
-    pub fn of_problem(problem: &Problem) -> Option<Self> {
-        let degrades = problem.severity > Severity::Notice;
-        let cause = match problem.kind {
-            Kind::Configuration => Some(Self::ConfigInvalid),
-            Kind::ExecutorDown => Some(Self::ExecutorDown),
-            Kind::CollectorDown => Some(Self::CollectorDown),
-            Kind::WardenDown => Some(Self::WardenDown),
-            Kind::Journal => Some(Self::Journal),
-            Kind::JournalLost => Some(Self::JournalLost),
-            Kind::NoQuorum => Some(Self::NoQuorum),
-            Kind::PagesUndelivered => Some(Self::PagesUndelivered),
-            Kind::SettingsDamaged | Kind::SettingsRestored => Some(Self::Settings),
-            Kind::Stalled => Some(Self::Stalled),
-            Kind::TooSlow => Some(Self::TooSlow),
-            Kind::Failing | Kind::NoGoodTick | Kind::Blocked => Some(Self::StillDown),
-            Kind::CheckFails => degrades.then_some(Self::CheckFails),
-            Kind::Credential => degrades.then_some(Self::Credential),
-            Kind::K3sConfig => degrades.then_some(Self::K3sConfig),
-            Kind::Disk => degrades.then_some(Self::DiskFull),
-            Kind::TicksFail => degrades.then_some(Self::TicksFail),
+impl Problem {
+    /// The cause under which this problem pages. `None` if it does not page.
+    pub fn page_cause(&self) -> Option<PageCause> {
+        let degrades = self.severity > Severity::Notice;
+        let cause = match self.kind {
+            Kind::Configuration => Some(PageCause::ConfigInvalid),
+            Kind::ExecutorDown => Some(PageCause::ExecutorDown),
+            Kind::CollectorDown => Some(PageCause::CollectorDown),
+            Kind::WardenDown => Some(PageCause::WardenDown),
+            Kind::Journal => Some(PageCause::Journal),
+            Kind::JournalLost => Some(PageCause::JournalLost),
+            Kind::NoQuorum => Some(PageCause::NoQuorum),
+            Kind::PagesUndelivered => Some(PageCause::PagesUndelivered),
+            Kind::SettingsDamaged | Kind::SettingsRestored => Some(PageCause::Settings),
+            Kind::Stalled => Some(PageCause::Stalled),
+            Kind::TooSlow => Some(PageCause::TooSlow),
+            Kind::Failing | Kind::NoGoodTick | Kind::Blocked => Some(PageCause::StillDown),
+            Kind::CheckFails => degrades.then_some(PageCause::CheckFails),
+            Kind::Credential => degrades.then_some(PageCause::Credential),
+            Kind::K3sConfig => degrades.then_some(PageCause::K3sConfig),
+            Kind::Disk => degrades.then_some(PageCause::DiskFull),
+            Kind::TicksFail => degrades.then_some(PageCause::TicksFail),
             // These kinds have several causes, so the problem's source names one.
-            Kind::Pressure | Kind::Workload => problem.cause.filter(|_| degrades),
-            Kind::Post | Kind::Fleet => problem.cause,
+            Kind::Pressure | Kind::Workload => self.cause.filter(|_| degrades),
+            Kind::Post | Kind::Fleet => self.cause,
             // Only the rollback of a configuration pages, because it takes back the operator's own edit.
-            Kind::RolledBack => problem.cause,
+            Kind::RolledBack => self.cause,
             // The operator's own doing.
             Kind::Hold | Kind::Unapplied | Kind::OldVersion => None,
             // The protocol core's clock pages these, unless the operator's intent is shown.
@@ -42,7 +42,7 @@ impl Cause {
             Kind::NotSetUp | Kind::NoAccess => None,
             Kind::Starting | Kind::CliChanged | Kind::Idle | Kind::Other => None,
         };
-        cause.or((problem.severity == Severity::Error).then_some(Self::Other))
+        cause.or((self.severity == Severity::Error).then_some(PageCause::Other))
     }
 }
 

@@ -4,11 +4,11 @@
 //! problem ends with the override, whatever ended it.
 
 use super::{Kind, Node, Problem, Severity};
-use crate::causes::Cause;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Manager;
 
@@ -30,7 +30,7 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
         for found in drop_ins(Path::new("/run"), unit).into_iter().chain(replaced) {
             let text = format!("{name} is rolled back: {}", found.text);
             let problem = Problem::new(Kind::RolledBack, Severity::Warning, text, found.next_step);
-            let cause = found.is_configuration.then_some(Cause::K3sConfigRolledBack);
+            let cause = found.is_configuration.then_some(PageCause::K3sConfigRolledBack);
             problems.push(Problem { cause, key: Some(found.file), ..problem.about(name.as_str()) });
         }
     }

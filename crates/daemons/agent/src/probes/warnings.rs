@@ -5,9 +5,10 @@ use super::streak::Status;
 use std::time::Duration;
 use tracing::warn;
 use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_status::warnings::{Board, Cause, Warning};
+use zeta_bft_status::warnings::{Board, Warning};
 
 const POLL: Duration = Duration::from_secs(5);
 
@@ -18,7 +19,7 @@ pub(crate) async fn publish(board: Board, subjects: Vec<SubjectName>, results: P
         tokio::time::sleep(POLL).await;
 
         let warnings = subjects.iter().filter_map(|subject| warning(subject, &results));
-        board.set(Cause::CheckFails, Some(warnings.collect()));
+        board.set(PageCause::CheckFails, Some(warnings.collect()));
         if let Some(write) = board.pending_write(clock::now()) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));
         }

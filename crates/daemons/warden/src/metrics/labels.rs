@@ -1,7 +1,7 @@
 //! The fixed sets of metric label values for refused repairs and for page causes.
 
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::Refusal;
-use zeta_bft_status::causes::Cause;
 
 /// The names of all variants of a closed set, as a constant.
 macro_rules! names {
@@ -20,24 +20,11 @@ macro_rules! names {
 pub const REFUSED: &[&str] = &names!(Refusal);
 
 /// Labels of `zeta_bft_pages_total`; anything else is counted as `other`.
-pub const PAGES: &[&str] = &names!(Cause);
+pub const PAGES: &[&str] = &names!(PageCause);
 
 const OTHER: &str = "other";
 
 /// Returns `word` if it is in `set`, otherwise the label value `"other"`.
 pub(super) fn closed(set: &[&'static str], word: &str) -> &'static str {
     set.iter().copied().find(|member| *member == word).unwrap_or(OTHER)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use zeta_bft_core::protocol::warden::PageCause;
-
-    #[test]
-    fn every_page_cause_of_the_core_has_a_row_in_the_table_and_a_label() {
-        for cause in PageCause::ALL {
-            assert!(PAGES.contains(&cause.as_str()), "{cause}");
-        }
-    }
 }

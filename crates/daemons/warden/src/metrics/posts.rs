@@ -2,10 +2,11 @@
 
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_status::staffing::Summary;
 
 /// The extra page causes that `zeta_bft_pages_total` is labelled with when `[posts]` is configured.
-pub(super) const PAGES: &[&str] = &["posts_unstaffed", "few_vendors"];
+pub(super) const PAGES: &[&str] = &[PageCause::PostsUnstaffed.as_str(), PageCause::FewVendors.as_str()];
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct PostsMetrics {

@@ -7,13 +7,13 @@ use crate::name_some;
 use crate::slot::Held;
 use crate::switch::Switch;
 use std::time::Duration;
-use zeta_bft_core::protocol::warden::gate::Alert;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_net::v1::FleetAlert;
 use zeta_bft_status::problems::fleet::{MemberFault, SILENT_ADVICE};
 use zeta_bft_untrusted as untrusted;
 
 /// Builds an alert. `text` may quote etcd, so it is truncated to fit into a report to the warden.
-fn alert(cause: Alert, text: String) -> FleetAlert {
+fn alert(cause: PageCause, text: String) -> FleetAlert {
     FleetAlert { cause: cause.as_str().to_owned(), text: untrusted::line(&text) }
 }
 
@@ -24,7 +24,7 @@ pub(super) fn unreachable(outage: Duration, problem: &str) -> FleetAlert {
         outage.as_secs(),
         untrusted::quoted(problem)
     );
-    alert(Alert::Unreachable, text)
+    alert(PageCause::FleetUnreachable, text)
 }
 
 pub(super) fn member_down(member: &MemberHealth, etcd: &EtcdHealth) -> FleetAlert {
@@ -34,7 +34,7 @@ pub(super) fn member_down(member: &MemberHealth, etcd: &EtcdHealth) -> FleetAler
     let problem = untrusted::quoted(member.problem.as_deref().unwrap_or_default());
     let text =
         format!("the fleet's etcd member {name} is down; {up} of {all} are up. {} Error: {problem}", member.advice());
-    alert(Alert::EtcdMember, text)
+    alert(PageCause::FleetEtcdMember, text)
 }
 
 pub(super) fn own_member_down(node: &str, fault: MemberFault, etcd: &EtcdHealth) -> FleetAlert {
@@ -45,11 +45,11 @@ pub(super) fn own_member_down(node: &str, fault: MemberFault, etcd: &EtcdHealth)
         fault.describe(),
         fault.next_step()
     );
-    alert(Alert::EtcdMember, text)
+    alert(PageCause::FleetEtcdMember, text)
 }
 
 pub(super) fn alarm(alarm: Alarm) -> FleetAlert {
-    alert(Alert::EtcdAlarm, format!("{}. {ALARM_ADVICE}", alarm.describe()))
+    alert(PageCause::FleetEtcdAlarm, format!("{}. {ALARM_ADVICE}", alarm.describe()))
 }
 
 pub(super) fn breaker(breaker: &Switch) -> Option<FleetAlert> {
@@ -58,7 +58,7 @@ pub(super) fn breaker(breaker: &Switch) -> Option<FleetAlert> {
             "the fleet's circuit breaker has tripped: {}. No running k3s is restarted until `zeta-bft fleet resume --reason ...`",
             untrusted::quoted(&breaker.reason)
         );
-        alert(Alert::Breaker, text)
+        alert(PageCause::FleetBreaker, text)
     })
 }
 
@@ -74,7 +74,7 @@ pub(super) fn stuck_slot<'a>(
         stuck.describe(now_ms),
         stuck.slot
     );
-    Some(alert(Alert::StuckSlot, text))
+    Some(alert(PageCause::FleetSlotStuck, text))
 }
 
 pub(super) fn stale(absences: &Absences, enrolled: usize) -> Option<FleetAlert> {
@@ -90,5 +90,5 @@ pub(super) fn stale(absences: &Absences, enrolled: usize) -> Option<FleetAlert> 
         sentences
             .push(format!("Added to the fleet, but never joined: {}. {JOIN_ADVICE}", name_some(&absences.unjoined)));
     }
-    (!absences.is_empty()).then(|| alert(Alert::Stale, sentences.join(" ")))
+    (!absences.is_empty()).then(|| alert(PageCause::FleetStale, sentences.join(" ")))
 }

@@ -15,7 +15,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PublicKey, Timestamp};
-use zeta_bft_core::protocol::warden::gate::Alert;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::FleetReport;
 use zeta_bft_status::problems::fleet::{MemberDown, MemberFault};
@@ -88,11 +88,11 @@ impl Findings {
     pub(super) fn add_alarm_to(&self, report: &mut FleetReport) {
         match self.health.alarms.as_deref() {
             None => {}
-            Some([]) => report.cleared.push(Alert::EtcdAlarm.to_string()),
+            Some([]) => report.cleared.push(PageCause::FleetEtcdAlarm.to_string()),
             Some([alarm, ..]) => {
                 // Drop the "etcd is unreachable" alert. An alarm makes writes fail, so the same problem would otherwise
                 // page twice.
-                report.alerts.retain(|alert| alert.cause != Alert::Unreachable.as_str());
+                report.alerts.retain(|alert| alert.cause != PageCause::FleetUnreachable.as_str());
                 report.alerts.push(alerts::alarm(*alarm));
             }
         }

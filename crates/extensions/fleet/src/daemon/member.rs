@@ -22,7 +22,8 @@ use tracing::{info, warn};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::gate::{Alert, GateStatus, Grant};
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::gate::{GateStatus, Grant};
 use zeta_bft_host::clock;
 use zeta_bft_net::v1;
 use zeta_bft_untrusted as untrusted;
@@ -430,10 +431,10 @@ impl Member {
         }
         let stuck = alerts::stuck_slot(self.shared.slots.iter(), self.settings.page_after, clock::unix_ms());
         let checks = [
-            (Alert::Unreachable, true),
-            (Alert::Breaker, self.saved.breaker.as_ref().is_none_or(|breaker| !breaker.on)),
-            (Alert::StuckSlot, stuck.is_none()),
-            (Alert::Stale, self.survey.as_ref().map_or(self.skips_survey, |_| self.absences.is_empty())),
+            (PageCause::FleetUnreachable, true),
+            (PageCause::FleetBreaker, self.saved.breaker.as_ref().is_none_or(|breaker| !breaker.on)),
+            (PageCause::FleetSlotStuck, stuck.is_none()),
+            (PageCause::FleetStale, self.survey.as_ref().map_or(self.skips_survey, |_| self.absences.is_empty())),
         ];
         checks.into_iter().filter(|(_, cleared)| *cleared).map(|(alert, _)| alert.to_string()).collect()
     }

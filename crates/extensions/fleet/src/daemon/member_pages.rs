@@ -10,7 +10,7 @@ use crate::settings::FleetSettings;
 use crate::survey::Survey;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::gate::Alert;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_net::v1::{FleetAlert, FleetReport};
 
 /// A monitor waits this many intervals before it takes over a page. Nodes probe at different moments, so it would
@@ -47,7 +47,7 @@ impl<'a> MemberPages<'a> {
             |member: &MemberHealth| survey.is_some_and(|survey| survey.down_members.contains(&member.endpoint));
         let unattended: Vec<_> = health.down().filter(|member| !is_paged_by_host(member)).collect();
         if unattended.is_empty() && findings.own.is_none() {
-            report.cleared.push(Alert::EtcdMember.to_string());
+            report.cleared.push(PageCause::FleetEtcdMember.to_string());
         }
 
         let node = self.settings.node.as_str();

@@ -6,7 +6,7 @@ use crate::settings::FleetSettings;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::gate::Alert;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::{clock, files};
 use zeta_bft_net::v1::{FleetAlert, FleetReport};
 
@@ -87,11 +87,11 @@ impl Reminder {
             self.problem = expiries.iter().find_map(|expiry| expiry.within(PAGE_DAYS, clock::unix().as_secs()));
         }
         match &self.problem {
-            None if self.all_readable => report.cleared.push(Alert::Credential.to_string()),
+            None if self.all_readable => report.cleared.push(PageCause::FleetCredential.to_string()),
             Some(problem) if warden_listens && now >= self.page_at => {
                 self.page_at = now + Duration::from_secs(DAY);
                 let text = format!("the fleet certificate {problem}; {RENEW}");
-                report.alerts.push(FleetAlert { cause: Alert::Credential.to_string(), text });
+                report.alerts.push(FleetAlert { cause: PageCause::FleetCredential.to_string(), text });
             }
             _ => {}
         }

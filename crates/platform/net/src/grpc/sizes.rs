@@ -4,7 +4,7 @@
 //! places it. A crate that bounds its own data asserts at compile time that the data fits.
 
 use zeta_bft_core::protocol::runbook::question::Note;
-use zeta_bft_core::protocol::warden::gate::Alert;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::{MAX_ATTESTATIONS as MAX_SUBJECTS, MAX_GUARDIANS};
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
@@ -66,7 +66,7 @@ impl Method {
             Self::QuestionAsk | Self::QuestionDiagnose => Limit::carrying(MAX_EVIDENCE),
             Self::DiagnosisReport => Limit::carrying(MAX_DIAGNOSIS),
             Self::RunbookVote => Limit::carrying(Note::MAX_PER_AGENT),
-            Self::FleetGateReport => Limit::carrying(Alert::ALL.len() * MAX_LINE),
+            Self::FleetGateReport => Limit::carrying(PageCause::FLEET_ALERTS.len() * MAX_LINE),
 
             Self::DiagnosisStart
             | Self::FleetGateOverride

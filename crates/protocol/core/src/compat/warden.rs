@@ -10,7 +10,7 @@ use crate::protocol::signing::SigningKey;
 use crate::protocol::statement::{Envelope, EquivocationProof, JournalHead};
 use crate::protocol::types::{BootId, Digest, Incarnation, Nonce, SubjectName, Timestamp};
 use crate::protocol::view::WardenView;
-use crate::protocol::warden::{self as current, Attempt, NotDone, Page, PeerFacts, Recovered, ReplyTo, WardenEvent};
+use crate::protocol::warden::{self as current, Attempt, NotDone, PeerFacts, Recovered, ReplyTo, WardenEvent};
 use std::hash::Hasher;
 use std::sync::Arc;
 
@@ -116,6 +116,16 @@ impl From<WardenInput> for current::WardenInput {
     }
 }
 
+/// An alert for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Page {
+    /// The reason for the page, from a fixed set of names. Also used as a metric label.
+    pub cause: &'static str,
+    /// `None` means the whole node.
+    pub subject: Option<SubjectName>,
+    pub text: String,
+}
+
 /// Work that the warden asks its daemon to do.
 #[derive(Debug, PartialEq)]
 pub enum WardenEffect {
@@ -144,7 +154,9 @@ impl From<current::WardenEffect> for WardenEffect {
             current::WardenEffect::ReadCpu { pid, nonce, hear_out } => Self::ReadCpu { pid, nonce, hear_out },
             current::WardenEffect::Reread { attempt, subject } => Self::Reread { attempt, subject },
             current::WardenEffect::Act(permit) => Self::Act(permit.into()),
-            current::WardenEffect::Page(value) => Self::Page(value),
+            current::WardenEffect::Page(current::Page { cause, subject, text }) => {
+                Self::Page(Page { cause: cause.as_str(), subject, text })
+            }
             current::WardenEffect::Event(value) => Self::Event(value),
         }
     }

@@ -58,7 +58,7 @@ pub(super) fn read(
         persona_unit: None,
         restart: entry.restart,
         remember: if entry.remembers { command("remember") } else { Vec::new() },
-        warning: entry.warning.map(|(cause, key)| (cause.to_owned(), key.to_owned())),
+        warning: entry.warning.map(|(cause, key)| (cause, key.to_owned())),
     };
     let all = match table.get(|it| &it.workloads).filter(|at| !at.value.is_empty()) {
         Some(at) => {

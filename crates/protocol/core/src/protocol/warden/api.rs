@@ -220,14 +220,21 @@ impl WardenInput {
 
 /// An alert for the operator. At most one is sent per cause and subject in
 /// [`crate::protocol::policy::Timing::page_interval`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Page {
-    /// The reason for the page, from a fixed set of names. Also used as a metric label.
-    pub cause: &'static str,
+    pub cause: PageCause,
     /// `None` means the whole node.
     pub subject: Option<SubjectName>,
     /// The message for the operator.
     pub text: String,
+}
+
+/// Shows the cause under the name that operators and the simulator's traces use.
+impl std::fmt::Debug for Page {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { cause, subject, text } = self;
+        f.debug_struct("Page").field("cause", &cause.as_str()).field("subject", subject).field("text", text).finish()
+    }
 }
 
 /// Work that the warden asks its daemon to do.

@@ -3,7 +3,6 @@
 //!
 //! A cause ends only on evidence of recovery. Silence, a hold, a stopped unit or a warden restart is not such evidence.
 
-use super::gate::Alert;
 use super::{PageCause, State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{FaultClass, Reason};
@@ -19,9 +18,8 @@ pub enum CauseState {
 
 impl<C: StatementCodec> Warden<C> {
     /// Whether the cause of a page persists. It is `Unknown` for a cause that the core does not page for.
-    pub fn cause_state(&self, cause: &str, subject: Option<&SubjectName>) -> CauseState {
-        let Some(cause) = PageCause::from_word(cause) else { return CauseState::Unknown };
-        if !self.booted || self.journal_trouble().is_some() {
+    pub fn cause_state(&self, cause: PageCause, subject: Option<&SubjectName>) -> CauseState {
+        if cause.is_only_listed() || !self.booted || self.journal_trouble().is_some() {
             return CauseState::Unknown;
         }
 
@@ -58,8 +56,8 @@ impl<C: StatementCodec> Warden<C> {
             (PageCause::Journal | PageCause::JournalWaits, None) => true,
             (PageCause::MassAccusation, None) => self.now >= self.soft_from && self.mass_accusation.is_none(),
             (PageCause::MutualAccusation, None) => self.now >= self.soft_from && self.disputes_have_ended(),
-            (PageCause::FleetProcess, None) => self.fleet_has_cleared(None),
-            (_, None) => Alert::from_word(cause.as_str()).is_some_and(|alert| self.fleet_has_cleared(Some(alert))),
+            (PageCause::FleetProcess, None) => self.fleet_has_cleared(cause),
+            (_, None) => PageCause::FLEET_ALERTS.contains(&cause) && self.fleet_has_cleared(cause),
         };
         if ended { CauseState::Ended } else { CauseState::Unknown }
     }

@@ -13,7 +13,7 @@ use super::orders::Hold;
 use super::{PageCause, Recovered, State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Phase};
-use crate::protocol::evidence::{FaultClass, Reason, UnitReading, closed_set};
+use crate::protocol::evidence::{FaultClass, Reason, UnitReading};
 use crate::protocol::markers::Holder;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::record::{OperatorOrder, Record};
@@ -34,40 +34,6 @@ const DEGRADED_AFTER: Duration = Duration::from_secs(15);
 const SILENT_MESSAGE: &str = "the fleet process is silent, so a running k3s cannot be restarted";
 /// The reason shown in the status while k3s waits for the fleet's permission to restart (a slot).
 pub const WAITS_FOR_SLOT: &str = "fleet_slot";
-
-closed_set!(
-    /// The pages that the fleet process may ask for.
-    Alert {
-        /// etcd does not answer.
-        Unreachable = "fleet_unreachable",
-        /// The fleet's circuit breaker has tripped, so no running k3s is restarted until `zeta-bft fleet resume`.
-        Breaker = "fleet_breaker",
-        /// A node has kept its repair slot, the fleet's permission to restart k3s, for too long.
-        StuckSlot = "fleet_slot_stuck",
-        /// A node of the fleet has stopped reporting.
-        Stale = "fleet_stale",
-        /// One of this node's certificates for etcd expires soon.
-        Credential = "fleet_credential",
-        /// A member of etcd is down.
-        EtcdMember = "fleet_etcd_member",
-        /// etcd has raised an alarm.
-        EtcdAlarm = "fleet_etcd_alarm",
-    }
-);
-
-impl Alert {
-    pub(super) const fn cause(self) -> PageCause {
-        match self {
-            Self::Unreachable => PageCause::FleetUnreachable,
-            Self::Breaker => PageCause::FleetBreaker,
-            Self::StuckSlot => PageCause::FleetSlotStuck,
-            Self::Stale => PageCause::FleetStale,
-            Self::Credential => PageCause::FleetCredential,
-            Self::EtcdMember => PageCause::FleetEtcdMember,
-            Self::EtcdAlarm => PageCause::FleetEtcdAlarm,
-        }
-    }
-}
 
 /// The fleet process's permission for one k3s restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -100,9 +66,9 @@ pub struct FleetReport {
     pub grant: Option<Grant>,
     /// Why the fleet has not granted this node a repair slot, the permission to restart k3s. The text is used in pages.
     pub blocker: Option<String>,
-    pub alerts: Vec<(Alert, String)>,
+    pub alerts: Vec<(PageCause, String)>,
     /// Alerts whose condition the fleet process has checked and found absent.
-    pub cleared: Vec<Alert>,
+    pub cleared: Vec<PageCause>,
 }
 
 /// The state of this node's k3s, as the warden reports it to the fleet process.
@@ -136,9 +102,9 @@ pub(super) struct Gate {
     reported_at: Timestamp,
     blocker: Option<String>,
     /// The alerts that do not apply, according to the fleet process's latest report. `None` before its first report.
-    cleared: Option<Vec<Alert>>,
+    cleared: Option<Vec<PageCause>>,
     /// The alerts in the fleet process's latest report, for display.
-    alerts: Vec<(Alert, String)>,
+    alerts: Vec<(PageCause, String)>,
     /// When the fleet process last reported that etcd is reachable.
     reachable_at: Timestamp,
     hold: Option<Hold>,
@@ -191,7 +157,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn take_fleet_report(&mut self, report: FleetReport) -> Option<GateStatus> {
         let status = self.gate_status();
         let gate = self.gate.as_mut()?;
-        if report.cleared.contains(&Alert::Unreachable) {
+        if report.cleared.contains(&PageCause::FleetUnreachable) {
             gate.reachable_at = self.now;
         }
         gate.alerts.clone_from(&report.alerts);
@@ -202,7 +168,7 @@ impl<C: StatementCodec> Warden<C> {
             gate.grant = Some(grant);
         }
         for (alert, text) in report.alerts {
-            self.page(alert.cause(), None, &text);
+            self.page(alert, None, &text);
         }
         status
     }
@@ -348,18 +314,19 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Problems that stop, or may soon stop, this node from getting the fleet's permission to restart k3s. Each comes
-    /// with its message. The alert is `None` if the problem is that the fleet process has stopped reporting.
-    pub fn fleet_faults(&self, now: Timestamp) -> Vec<(Option<Alert>, String)> {
+    /// with its message.
+    pub fn fleet_faults(&self, now: Timestamp) -> Vec<(PageCause, String)> {
         let Some(gate) = &self.gate else { return Vec::new() };
         if now.saturating_since(gate.reported_at) >= DEGRADED_AFTER {
-            return vec![(None, SILENT_MESSAGE.to_owned())];
+            return vec![(PageCause::FleetProcess, SILENT_MESSAGE.to_owned())];
         }
-        let serious = |alert: &Alert| matches!(alert, Alert::Breaker | Alert::EtcdMember | Alert::EtcdAlarm);
-        let alerts =
-            gate.alerts.iter().filter(|(alert, _)| serious(alert)).map(|(alert, text)| (Some(*alert), text.clone()));
+        let serious = |alert: &PageCause| {
+            matches!(alert, PageCause::FleetBreaker | PageCause::FleetEtcdMember | PageCause::FleetEtcdAlarm)
+        };
+        let alerts = gate.alerts.iter().filter(|(alert, _)| serious(alert)).cloned();
         let unreachable = (now.saturating_since(gate.reachable_at) >= DEGRADED_AFTER).then(|| {
             (
-                Some(Alert::Unreachable),
+                PageCause::FleetUnreachable,
                 "the fleet's etcd cannot be used, so a running k3s cannot be restarted".to_owned(),
             )
         });
@@ -370,12 +337,12 @@ impl<C: StatementCodec> Warden<C> {
         self.holds.get(&None).filter(|hold| hold.is_in_force(self.now, self.wall_ms))
     }
 
-    /// Whether the fleet process has reported recently and lists `alert` as resolved. If `alert` is `None`, a recent
+    /// Whether the fleet process has reported recently and lists `alert` as resolved. For `FleetProcess`, a recent
     /// report is enough. Always true if the node is not in a fleet.
-    pub(super) fn fleet_has_cleared(&self, alert: Option<Alert>) -> bool {
+    pub(super) fn fleet_has_cleared(&self, alert: PageCause) -> bool {
         let Some(gate) = &self.gate else { return true };
         let cleared =
             gate.cleared.as_ref().filter(|_| self.now.saturating_since(gate.reported_at) < PAGE_AFTER_SILENCE);
-        cleared.is_some_and(|cleared| alert.is_none_or(|alert| cleared.contains(&alert)))
+        cleared.is_some_and(|cleared| alert == PageCause::FleetProcess || cleared.contains(&alert))
     }
 }

@@ -1,13 +1,42 @@
-//! The causes for which the warden's state machine asks for a page.
+//! The causes of pages, whether the core, the problem list, the agents or the fleet process raises them.
 
 use crate::protocol::evidence::closed_set;
 
 closed_set!(
-    /// Each has a row of the same name in the status crate's table of causes, which also has the pages that the core
-    /// does not ask for. docs/causes.md describes them.
+    /// A page's `cause`, which is also the label of `zeta_bft_pages_total`.
+    ///
+    /// Each has a row in the status crate's table of causes. docs/causes.md describes them.
     PageCause {
         Journal = "journal",
         JournalWaits = "journal_waits",
+        ConfigInvalid = "config_invalid",
+        JournalLost = "journal_lost",
+        WardenDown = "warden_down",
+        ExecutorDown = "executor_down",
+        CollectorDown = "collector_down",
+        DiskFull = "disk_full",
+        TooSlow = "too_slow",
+        PagesUndelivered = "pages_undelivered",
+        /// The agents' credential for the subject fails.
+        Credential = "credential",
+        /// The agents cannot run the subject's probe.
+        CheckFails = "check_fails",
+        TicksFail = "ticks_fail",
+        Stalled = "stalled",
+        Settings = "settings",
+        PostsUnstaffed = "posts_unstaffed",
+        FewVendors = "few_vendors",
+        /// Disk space, memory or process ids are close to the kubelet's eviction threshold, or to zero.
+        EvictionNear = "eviction_near",
+        /// A condition of the Node object other than Ready reports a problem.
+        NodeCondition = "node_condition",
+        /// Pods on this node fail.
+        Workload = "workload",
+        /// The agents cannot list the pods that they should watch, for example because they lack permission.
+        PodsUnreadable = "pods_unreadable",
+        /// A configuration file of a running k3s no longer parses, or has a key that k3s ignores.
+        K3sConfig = "k3s_config",
+        K3sConfigRolledBack = "k3s_config_rolled_back",
         Equivocation = "equivocation",
         NoVote = "no_vote",
         MassAccusation = "mass_accusation",
@@ -36,12 +65,75 @@ closed_set!(
         FleetWait = "fleet_wait",
         FleetCertificate = "fleet_certificate",
         FleetProcess = "fleet_process",
+        /// etcd does not answer.
         FleetUnreachable = "fleet_unreachable",
+        /// The fleet's circuit breaker has tripped, so no running k3s is restarted until `zeta-bft fleet resume`.
         FleetBreaker = "fleet_breaker",
+        /// A node has kept its repair slot, the fleet's permission to restart k3s, for too long.
         FleetSlotStuck = "fleet_slot_stuck",
+        /// A node of the fleet has stopped reporting.
         FleetStale = "fleet_stale",
+        /// One of this node's certificates for etcd expires soon.
         FleetCredential = "fleet_credential",
+        /// A member of etcd is down.
         FleetEtcdMember = "fleet_etcd_member",
+        /// etcd has raised an alarm.
         FleetEtcdAlarm = "fleet_etcd_alarm",
+        /// An error that has no cause of its own.
+        Other = "other",
     }
 );
+
+impl PageCause {
+    /// The causes that an agent may warn of.
+    pub const WARNINGS: &[Self] = &[
+        Self::EvictionNear,
+        Self::NodeCondition,
+        Self::Workload,
+        Self::PodsUnreadable,
+        Self::Credential,
+        Self::CheckFails,
+        Self::K3sConfig,
+    ];
+
+    /// The pages that the fleet process may ask for.
+    pub const FLEET_ALERTS: &[Self] = &[
+        Self::FleetUnreachable,
+        Self::FleetBreaker,
+        Self::FleetSlotStuck,
+        Self::FleetStale,
+        Self::FleetCredential,
+        Self::FleetEtcdMember,
+        Self::FleetEtcdAlarm,
+    ];
+
+    /// Whether only the problem list raises this cause, so that the core knows nothing about it.
+    pub fn is_only_listed(self) -> bool {
+        Self::WARNINGS.contains(&self)
+            || matches!(
+                self,
+                Self::ConfigInvalid
+                    | Self::JournalLost
+                    | Self::WardenDown
+                    | Self::ExecutorDown
+                    | Self::CollectorDown
+                    | Self::DiskFull
+                    | Self::TooSlow
+                    | Self::PagesUndelivered
+                    | Self::TicksFail
+                    | Self::Stalled
+                    | Self::Settings
+                    | Self::PostsUnstaffed
+                    | Self::FewVendors
+                    | Self::K3sConfigRolledBack
+                    | Self::Other
+            )
+    }
+}
+
+/// Writes the name. A runbook's precondition can name a cause, and is part of the policy digest.
+impl serde::Serialize for PageCause {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
+}

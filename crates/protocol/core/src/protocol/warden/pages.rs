@@ -54,11 +54,7 @@ impl<C: StatementCodec> Warden<C> {
             return;
         }
         self.pages.insert((cause, subject.cloned()), self.now);
-        self.out.push(WardenEffect::Page(Page {
-            cause: cause.as_str(),
-            subject: subject.cloned(),
-            text: text.to_owned(),
-        }));
+        self.out.push(WardenEffect::Page(Page { cause, subject: subject.cloned(), text: text.to_owned() }));
     }
 
     pub(super) fn is_page_due(&self, cause: PageCause, subject: Option<&SubjectName>) -> bool {

@@ -202,9 +202,9 @@ impl Bench {
                         self.step(WardenInput::Acted { attempt, result: Ok(()), output: String::new() });
                     }
                 }
-                WardenEffect::Page(Page { cause: "no_vote", subject, .. }) => self.voteless.extend(subject),
+                WardenEffect::Page(Page { cause: PageCause::NoVote, subject, .. }) => self.voteless.extend(subject),
                 WardenEffect::Page(page) => {
-                    self.pages.push(page.cause);
+                    self.pages.push(page.cause.as_str());
                     self.page_text = page.text;
                 }
                 WardenEffect::Event(event) => self.events.push(event),

@@ -4,14 +4,14 @@ use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
 use crate::protocol::warden::causes::CauseState;
-use crate::protocol::warden::gate::{Alert, FleetReport};
+use crate::protocol::warden::gate::FleetReport;
 
 const OTTO: Option<&str> = Some("otto");
 const K3S: Option<&str> = Some("k3s");
 
 fn has_ended(bench: &Bench, cause: &str, about: Option<&str>) -> bool {
     let name = bench.policy.subjects.keys().find(|name| Some(name.as_str()) == about);
-    bench.warden.cause_state(cause, name) == CauseState::Ended
+    bench.warden.cause_state(PageCause::from_word(cause).unwrap(), name) == CauseState::Ended
 }
 
 /// Repeats `fault` four times a second until the warden pages for `cause`, then runs `fix`. The page must resolve
@@ -255,7 +255,7 @@ fn fleet_pages_resolve_after_recovery_or_when_the_node_leaves_the_fleet() {
         bench.step(WardenInput::FleetReported { report, reply: ReplyTo(0) });
     };
     resolves(in_fleet(), "fleet_process", None, no_fix, |bench| report(bench, FleetReport::default()));
-    for alert in Alert::ALL.iter().copied() {
+    for alert in PageCause::FLEET_ALERTS.iter().copied() {
         let raise = |bench: &mut Bench| {
             report(bench, FleetReport { alerts: vec![(alert, "t".into())], ..FleetReport::default() });
         };

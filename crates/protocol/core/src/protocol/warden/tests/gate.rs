@@ -4,7 +4,7 @@ use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
 use crate::protocol::types::EpisodeId;
-use crate::protocol::warden::gate::{Alert, FleetHold, FleetReport, GRANT_LIFE, GateStatus, Grant, last_restart};
+use crate::protocol::warden::gate::{FleetHold, FleetReport, GRANT_LIFE, GateStatus, Grant, last_restart};
 
 const PAGE_AFTER: Duration = Duration::from_secs(90);
 
@@ -79,15 +79,15 @@ fn a_silent_fleet_process_and_etcd_problems_are_reported_as_fleet_faults() {
     let faults = |bench: &Bench| -> Vec<_> {
         bench.warden.fleet_faults(bench.now).into_iter().map(|(alert, _)| alert).collect()
     };
-    let reachable = || FleetReport { cleared: vec![Alert::Unreachable], ..FleetReport::default() };
+    let reachable = || FleetReport { cleared: vec![PageCause::FleetUnreachable], ..FleetReport::default() };
     assert_eq!(faults(&bench), []);
     bench.tick(15 * S);
-    assert_eq!(faults(&bench), [None]);
+    assert_eq!(faults(&bench), [PageCause::FleetProcess]);
     bench.gate();
-    assert_eq!(faults(&bench), [Some(Alert::Unreachable)]);
-    let alerts = [Alert::Stale, Alert::EtcdAlarm].map(|alert| (alert, String::new())).into();
+    assert_eq!(faults(&bench), [PageCause::FleetUnreachable]);
+    let alerts = [PageCause::FleetStale, PageCause::FleetEtcdAlarm].map(|alert| (alert, String::new())).into();
     bench.report(FleetReport { alerts, ..reachable() });
-    assert_eq!(faults(&bench), [Some(Alert::EtcdAlarm)]);
+    assert_eq!(faults(&bench), [PageCause::FleetEtcdAlarm]);
     bench.report(reachable());
     assert_eq!(faults(&bench), []);
 }
@@ -190,7 +190,10 @@ fn a_silent_fleet_process_causes_a_page_and_fleet_alerts_are_rate_limited() {
     let mut bench = in_fleet();
     bench.pass(61 * S);
     for _ in 0..2 {
-        bench.report(FleetReport { alerts: vec![(Alert::Stale, "b is silent".into())], ..FleetReport::default() });
+        bench.report(FleetReport {
+            alerts: vec![(PageCause::FleetStale, "b is silent".into())],
+            ..FleetReport::default()
+        });
     }
     assert_eq!(bench.pages, ["fleet_process", "fleet_stale"]);
 }
@@ -212,10 +215,11 @@ fn a_fleet_page_ends_only_when_the_fleet_process_clears_it() {
     use crate::protocol::warden::causes::CauseState::{Ended, Unknown};
     let mut bench = in_fleet();
     bench.report(FleetReport::default());
-    assert_eq!(bench.warden.cause_state("fleet_stale", None), Unknown);
-    bench.report(FleetReport { cleared: vec![Alert::Stale], ..FleetReport::default() });
+    assert_eq!(bench.warden.cause_state(PageCause::FleetStale, None), Unknown);
+    bench.report(FleetReport { cleared: vec![PageCause::FleetStale], ..FleetReport::default() });
     let states = |bench: &Bench| {
-        ["fleet_stale", "fleet_breaker", "fleet_process"].map(|cause| bench.warden.cause_state(cause, None))
+        [PageCause::FleetStale, PageCause::FleetBreaker, PageCause::FleetProcess]
+            .map(|cause| bench.warden.cause_state(cause, None))
     };
     assert_eq!(states(&bench), [Ended, Unknown, Ended]);
     bench.tick(61 * S);

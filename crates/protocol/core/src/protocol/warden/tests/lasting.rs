@@ -58,7 +58,7 @@ fn spend_ladder(bench: &mut Bench, name: &str) {
 }
 
 fn has_ended(bench: &Bench, cause: &str, name: &str) -> bool {
-    bench.warden.cause_state(cause, Some(&subject(name))) == CauseState::Ended
+    bench.warden.cause_state(PageCause::from_word(cause).unwrap(), Some(&subject(name))) == CauseState::Ended
 }
 
 #[test]

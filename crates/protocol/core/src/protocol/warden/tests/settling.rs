@@ -55,7 +55,7 @@ fn an_unconfirmed_repair_does_not_replace_the_page_about_the_outage() {
     }
 
     let otto = subject("otto");
-    assert_eq!(bench.warden.cause_state("unconfirmed", Some(&otto)), CauseState::Lasts(None));
+    assert_eq!(bench.warden.cause_state(PageCause::Unconfirmed, Some(&otto)), CauseState::Lasts(None));
     assert!(bench.warden.pages.contains_key(&(PageCause::StillDown, Some(otto))));
 }
 
