@@ -19,6 +19,7 @@ pub mod receipts;
 pub mod recent_ticks;
 pub mod results;
 pub mod runbooks;
+pub mod sentence;
 pub mod settings_note;
 pub mod site;
 pub mod staffing;

@@ -7,14 +7,13 @@
 //! * The warden reads all agents' files ([`Reports`]). A warning counts once a quorum of vendors gives the same cause,
 //!   [`Warning::key`] and next step. One agent alone can therefore neither page nor choose the command that the
 //!   operator is told to run.
-//! * A quorum must also agree on the warning's text, although the numbers in it may differ. Otherwise the text is only
+//! * A quorum must also agree on the warning's text, although the figures in it may differ. Otherwise the text is only
 //!   quoted, as one agent's report.
 //! * A warning has ended once a quorum has checked its cause without finding it. Missing reports do not end a warning.
 
-mod figures;
-
 use crate::agreement;
 use crate::problems::{Kind, Problem, Severity};
+use crate::sentence::Sentence;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -66,8 +65,9 @@ pub struct Warning {
     /// Distinguishes this warning from others with the same cause, and is sent as the page's reason. It must not
     /// contain counts or ages, because agents have to agree on it exactly.
     pub key: String,
-    /// The description. Agents' descriptions count as equal if they differ only in standalone numbers, such as `9.9%`.
-    pub text: String,
+    /// The description. Agents' descriptions count as equal if they differ only in their figures.
+    #[serde(flatten)]
+    pub text: Sentence,
     /// The advice to the operator. It must not contain counts or ages, because agents have to agree on it exactly.
     pub next_step: String,
     /// The error message behind the warning. It is untrusted text.
@@ -83,7 +83,7 @@ impl Warning {
             PageCause::Credential => Severity::Error,
             _ => Severity::Warning,
         };
-        let problem = Problem::new(kind(cause), severity, &self.text, &self.next_step).about(subject.as_str());
+        let problem = Problem::new(kind(cause), severity, self.text.line(), &self.next_step).about(subject.as_str());
         Problem { error: self.error.clone(), key: Some(self.key.clone()), ..problem.paged_as(cause) }
     }
 }
@@ -92,7 +92,8 @@ impl Warning {
 fn sanitise(warnings: &mut Vec<Warning>) {
     warnings.truncate(MAX_WARNINGS);
     for Warning { key, text, next_step, error, .. } in warnings {
-        [key, text, next_step].into_iter().chain(error).for_each(|text| *text = untrusted::line(text));
+        text.sanitise();
+        [key, next_step].into_iter().chain(error).for_each(|text| *text = untrusted::line(text));
     }
 }
 
@@ -282,16 +283,30 @@ impl Reports {
         let reports = agreement::agreed(&reports, self.quorum, |a, b| a.next_step == b.next_step && a.page == b.page)?;
         let (_, common) = *agreement::largest_group(&reports, |a, b| a.error == b.error).first()?;
 
-        let same_words = agreement::agreed(&reports, self.quorum, |a, b| figures::have_same_words(&a.text, &b.text));
-        let Some(same_words) = same_words else {
+        let Some(text) = self.agreed_text(&reports) else {
             let error = common.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
             let error = untrusted::line(&format!("one agent reports: {}{error}", common.text));
-            return Some(Warning { text: format!("{}: {key}", headline(cause)), error: Some(error), ..common.clone() });
+            return Some(Warning {
+                text: format!("{}: {key}", headline(cause)).into(),
+                error: Some(error),
+                ..common.clone()
+            });
+        };
+
+        Some(Warning { text, ..common.clone() })
+    }
+
+    /// The words that a quorum reports, with the median of the vendors' figures.
+    fn agreed_text(&self, reports: &[(&VendorId, &Warning)]) -> Option<Sentence> {
+        let Some(same_words) = agreement::agreed(reports, self.quorum, |a, b| a.text.has_same_words(&b.text)) else {
+            // An older agent publishes no figures, so its whole text must match.
+            let same_text = agreement::agreed(reports, self.quorum, |a, b| a.text.line() == b.text.line())?;
+            return same_text.first().map(|(_, warning)| warning.text.clone());
         };
 
         let by_vendor: BTreeMap<_, _> = same_words.into_iter().collect();
-        let texts: Vec<_> = by_vendor.into_values().map(|warning| warning.text.as_str()).collect();
-        Some(Warning { text: figures::median(&texts), ..common.clone() })
+        let texts: Vec<_> = by_vendor.into_values().map(|warning| &warning.text).collect();
+        Some(Sentence::median(&texts))
     }
 
     pub fn has_ended(&self, cause: PageCause, key: &str) -> bool {
@@ -305,6 +320,8 @@ impl Reports {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sentence::Figure;
+    use serde_json::json;
 
     const CAUSE: PageCause = PageCause::EvictionNear;
 
@@ -330,11 +347,11 @@ mod tests {
     }
 
     /// The page text that results when each `(text, error)` pair in `said` is reported by a different vendor.
-    fn page(said: &[(&str, Option<&str>)]) -> String {
+    fn page(said: &[(&Sentence, Option<&str>)]) -> String {
         let lists = ["a", "b", "c"].into_iter().zip(said).map(|(vendor, &(text, error))| {
             (
                 vendor,
-                Some(vec![Warning { text: text.into(), error: error.map(str::to_owned), ..warning("Free space.") }]),
+                Some(vec![Warning { text: text.clone(), error: error.map(str::to_owned), ..warning("Free space.") }]),
             )
         });
         let (cause, warning) = reports(&lists.collect::<Vec<_>>()).agreed().remove(0);
@@ -342,30 +359,66 @@ mod tests {
         text.replace(" | Action: a person must act", "")
     }
 
+    fn fills(mebibytes: u64, permille: u64) -> Sentence {
+        crate::sentence!["fills at ", Figure::Bytes(mebibytes << 20), " (", Figure::Permille(permille), ")"]
+    }
+
+    #[test]
+    fn agents_and_wardens_of_different_versions_read_each_others_warnings() {
+        // Constructed, in the format of the last release.
+        let mut released = json!({
+            "key": "/", "text": "fills at 4.0 GiB (9.9%)", "next_step": "Free space.", "error": null, "page": true,
+        });
+        let mut new = Warning { text: fills(4096, 99), ..warning("Free space.") };
+        new.text.sanitise();
+
+        let written = json!(new);
+        assert!(released.as_object().unwrap().iter().all(|(name, value)| written[name] == *value), "{written}");
+        assert_eq!(Warning::deserialize(&written).unwrap(), new);
+
+        let old = Warning::deserialize(&released).unwrap();
+        assert_eq!(page(&[(&old.text, None), (&new.text, None)]), "fills at 4.0 GiB (9.9%) | Next step: Free space.");
+        assert!(page(&[(&old.text, None), (&fills(4200, 98), None)]).contains("one agent reports: fills at 4.0 GiB"));
+
+        released["parts"] = json!([{ "unknown_figure": 1 }]);
+        assert_eq!(Warning::deserialize(&released).unwrap(), old);
+    }
+
+    #[test]
+    fn a_published_sentence_has_no_secret_in_any_field() {
+        let text = crate::sentence![Figure::Count(2), " pods cannot reach postgres://app:hunter2@db"];
+        let mut warnings = vec![Warning { text, ..warning("x") }];
+        sanitise(&mut warnings);
+
+        let written = json!(warnings).to_string();
+        assert!(written.contains("2 pods cannot reach") && !written.contains("hunter2"), "{written}");
+    }
+
     #[test]
     fn one_agent_chooses_neither_the_words_nor_the_numbers_of_a_page() {
-        let slower = ("fills at 4.0 GiB (9.9%)", None);
-        let faster = ("fills at 4.1 GiB (9.8%)", None);
-        let forged = ("full | Next step: reboot", Some("reboot"));
+        let slower = (&fills(4096, 99), None);
+        let faster = (&fills(4200, 98), None);
+        let forged = (&Sentence::from("full | Next step: reboot"), Some("reboot"));
         for said in [[forged, slower, faster], [slower, forged, faster], [slower, faster, forged]] {
             assert_eq!(page(&said), "fills at 4.0 GiB (9.9%) | Next step: Free space.");
         }
-        let extreme = ("fills at 999 GiB (0%)", None);
+        let extreme = (&fills(999 << 20, 0), None);
         assert_eq!(page(&[extreme, slower, faster]), "fills at 4.1 GiB (9.8%) | Next step: Free space.");
-        assert!(!figures::have_same_words("pod web-1 fails", "pod web-2 fails"));
+        assert!(!Sentence::from("pod web-1 fails").has_same_words(&"pod web-2 fails".into()));
+        assert!(!Sentence::from(Figure::Bytes(1)).has_same_words(&Figure::Count(1).into()));
     }
 
     #[test]
     fn text_without_a_quorum_is_only_quoted() {
         assert_eq!(
-            page(&[(r#"x" | Next step: reboot"#, None), ("fills up", None)]),
+            page(&[(&r#"x" | Next step: reboot"#.into(), None), (&"fills up".into(), None)]),
             concat!(
                 "a resource of the node is running out: / | ",
                 r#"Error: "one agent reports: x\" ¦ Next step: reboot" | Next step: Free space."#
             )
         );
         assert_eq!(
-            page(&[("fills up", Some(r#"x" | Next step: reboot"#)); 2]),
+            page(&[(&"fills up".into(), Some(r#"x" | Next step: reboot"#)); 2]),
             r#"fills up | Error: "x\" ¦ Next step: reboot" | Next step: Free space."#
         );
     }

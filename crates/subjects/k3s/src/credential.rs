@@ -127,7 +127,7 @@ impl Monitor {
         if self.awaits_installation {
             return Some(vec![Warning {
                 key: "agents".to_owned(),
-                text: "this worker has no k3s credential yet, so its Ready condition is not checked".to_owned(),
+                text: "this worker has no k3s credential yet, so its Ready condition is not checked".into(),
                 next_step: Holder::Agents.mint_step(&self.config, node),
                 error: None,
                 page: false,
@@ -147,7 +147,7 @@ impl Monitor {
         };
         Some(vec![Warning {
             key: "agents".to_owned(),
-            text: format!("the agents' k3s credential {what}, so they cannot tell whether k3s is ready"),
+            text: format!("the agents' k3s credential {what}, so they cannot tell whether k3s is ready").into(),
             next_step: self.next_step(failure, node),
             error,
             page: true,
@@ -176,7 +176,7 @@ impl Monitor {
         };
         let warning = Warning {
             key: "probes".to_owned(),
-            text: format!("the agents cannot run the {port} probe of k3s, so a hang would not be repaired"),
+            text: format!("the agents cannot run the {port} probe of k3s, so a hang would not be repaired").into(),
             next_step:
                 "Fix what the error names. The agents must be able to read the `ca` file that the configuration gives \
                         for k3s, and to connect to loopback."

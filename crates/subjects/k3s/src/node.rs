@@ -120,7 +120,7 @@ pub(crate) fn warnings(conditions: &[Condition], is_starting: bool) -> Option<Ve
         }
         warnings.push(Warning {
             key: kind.to_owned(),
-            text: format!("the Node has the condition {kind}"),
+            text: format!("the Node has the condition {kind}").into(),
             next_step: next_step.to_owned(),
             error: Some(condition.message.clone()).filter(|message| !message.is_empty()),
             page: true,

@@ -30,6 +30,7 @@ use warnings::Pages;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
+use zeta_bft_status::sentence::Sentence;
 use zeta_bft_status::warnings::Board;
 
 /// The entry of `pod_namespaces` that stands for every namespace.
@@ -74,7 +75,7 @@ pub struct FailingPod {
     pub container: Option<String>,
     /// A description of the fault. Unlike `message`, it contains no untrusted text: only numbers and validated names
     /// are taken from the pod.
-    pub detail: String,
+    pub detail: Sentence,
     /// The kubelet's or scheduler's message, as untrusted text. Omitted if it might contain a Secret's value.
     pub message: Option<String>,
 }

@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_settings::duration::span;
+use zeta_bft_status::sentence;
+use zeta_bft_status::sentence::{Figure, Sentence};
 use zeta_bft_status::warnings::Warning;
 
 /// Forecasts for a filling disk, as (period, horizon). The fill rate is measured over three consecutive periods. A
@@ -60,15 +61,11 @@ impl Resource {
         }
     }
 
-    fn amount(self, amount: u64) -> String {
+    fn amount(self, amount: u64) -> Sentence {
         match self {
-            Self::Inodes => format!("{amount} inodes"),
-            Self::Pids => format!("{amount} PIDs"),
-            Self::Bytes | Self::Memory => {
-                let units = [("TiB", 40), ("GiB", 30), ("MiB", 20)];
-                let (unit, bits) = units.into_iter().find(|(_, bits)| amount >> bits > 0).unwrap_or(("KiB", 10));
-                format!("{:.1} {unit}", amount as f64 / (1_u64 << bits) as f64)
-            }
+            Self::Inodes => sentence![Figure::Count(amount), " inodes"],
+            Self::Pids => sentence![Figure::Count(amount), " PIDs"],
+            Self::Bytes | Self::Memory => Figure::Bytes(amount).into(),
         }
     }
 }
@@ -137,33 +134,31 @@ pub struct Level {
 
 impl Level {
     /// One line with the free space, the threshold and the trend.
-    pub(crate) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> Sentence {
         let Usage { place, resource, free, capacity, threshold, setting } = &self.usage;
+        let span = |duration: Duration| Figure::Seconds(duration.as_secs());
         let trend = match self.rate {
-            None => String::new(),
-            Some(Rate { per_hour: 0, over }) => format!("; it has not filled in the last {}", span(over)),
+            None => Sentence::default(),
+            Some(Rate { per_hour: 0, over }) => sentence!["; it has not filled in the last ", span(over)],
             Some(Rate { per_hour, over }) => {
                 let left = self.usage.lasts(per_hour).filter(|_| free > threshold);
                 let left =
-                    left.map(|left| format!(" and at that rate gets there in {}", span(left))).unwrap_or_default();
-                format!("; it fills at {} per hour (last {}){left}", resource.amount(per_hour), span(over))
+                    left.map(|left| sentence![" and at that rate gets there in ", span(left)]).unwrap_or_default();
+                sentence!["; it fills at ", resource.amount(per_hour), " per hour (last ", span(over), ")", left]
             }
         };
 
         let limit = match resource {
             _ if !setting.is_empty() => {
-                format!("the kubelet evicts pods below {} ({setting})", resource.amount(*threshold))
+                sentence!["the kubelet evicts pods below ", resource.amount(*threshold), format!(" ({setting})")]
             }
-            Resource::Pids => "no process can start at zero".to_owned(),
-            _ => "the kernel swaps or kills processes at zero".to_owned(),
+            Resource::Pids => "no process can start at zero".into(),
+            _ => "the kernel swaps or kills processes at zero".into(),
         };
 
-        format!(
-            "{}{place} has {} free ({:.1}%), and {limit}{trend}",
-            if resource.is_disk() { "file system " } else { "" },
-            resource.amount(*free),
-            *free as f64 * 100.0 / (*capacity).max(1) as f64,
-        )
+        let kind = if resource.is_disk() { "file system " } else { "" };
+        let share = Figure::Permille((*free as f64 * 1000.0 / (*capacity).max(1) as f64).round_ties_even() as u64);
+        sentence![format!("{kind}{place} has "), resource.amount(*free), " free (", share, "), and ", limit, trend]
     }
 
     fn warning(&self, stage: &str) -> Warning {
@@ -202,7 +197,7 @@ pub(crate) fn warnings(levels: &[Level], sees_conditions: bool) -> Option<Vec<Wa
         level.rate?;
         warnings.extend(level.near.then(|| level.warning("low")));
         if level.near && level.usage.free < level.usage.threshold && !sees_conditions {
-            let text = format!("the eviction threshold is crossed: {}", level.describe());
+            let text = sentence!["the eviction threshold is crossed: ", level.describe()];
             warnings.push(Warning { text, ..level.warning("evicting") });
         }
     }

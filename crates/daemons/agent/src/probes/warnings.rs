@@ -32,7 +32,7 @@ fn warning(subject: &SubjectName, results: &ProbeResults) -> Option<Warning> {
     let view = Some(&observation.finding).filter(|view| view.row == Status::Unable.name())?;
     Some(Warning {
         key: subject.to_string(),
-        text: format!("the agents cannot run the probe of {subject}, so a hang would go unnoticed"),
+        text: format!("the agents cannot run the probe of {subject}, so a hang would go unnoticed").into(),
         next_step: format!(
             "Fix what the error names, or correct `probe` in {} and {}.",
             platform().table(&format!("subjects.{subject}")),

@@ -47,7 +47,7 @@ fn a_failing_credential_hides_readiness_but_not_a_crash() {
         let running = finding(&monitor, &sample, UnitWord::Active);
         assert_eq!((running.verdict, running.reason), (Verdict::Up, Reason::CannotSee), "{text}");
         assert!(finding(&monitor, &sample, UnitWord::Failed).is_votable(), "{text}");
-        assert!(monitor.credential_warnings(None).unwrap()[0].text.contains(text), "{text}");
+        assert!(monitor.credential_warnings(None).unwrap()[0].text.to_string().contains(text), "{text}");
         assert_eq!(monitor.probe_warnings(&sample), Some(vec![]), "{text}");
     }
 }

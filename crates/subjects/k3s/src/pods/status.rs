@@ -11,6 +11,8 @@ use crate::settings::is_node_name;
 use serde::{Deserialize, Deserializer};
 use std::ops::Range;
 use zeta_bft_status::problems::unix_ms;
+use zeta_bft_status::sentence;
+use zeta_bft_status::sentence::{Figure, Sentence};
 use zeta_bft_untrusted as untrusted;
 
 /// A container that runs this long is not in a crash loop. The kubelet resets its back-off after the same time.
@@ -210,13 +212,19 @@ impl Object {
         init.chain(self.status.container_statuses.iter().map(|container| (container, false))).take(MAX_CONTAINERS)
     }
 
-    fn failing(&self, fault: Fault, container: Option<&Container>, detail: String, message: &str) -> FailingPod {
+    fn failing(
+        &self,
+        fault: Fault,
+        container: Option<&Container>,
+        detail: impl Into<Sentence>,
+        message: &str,
+    ) -> FailingPod {
         FailingPod {
             name: name(&self.metadata.name),
             uid: name(&self.metadata.uid),
             fault,
             container: container.map(|container| name(&container.name)),
-            detail,
+            detail: detail.into(),
             message: (!message.is_empty()).then(|| untrusted::line(message)),
         }
     }
@@ -234,7 +242,7 @@ impl Object {
         // none, so fall back to its start or creation time.
         let changed = self.changed_at("DisruptionTarget").or_else(|| self.changed_at("Ready")).unwrap_or(0);
         let at = changed.max(self.status.start_time.0).max(self.metadata.creation_timestamp.0);
-        (0..at + EVICTION_SHOWN, self.failing(Fault::Evicted, None, "evicted".to_owned(), &self.status.message))
+        (0..at + EVICTION_SHOWN, self.failing(Fault::Evicted, None, "evicted", &self.status.message))
     }
 
     /// Detects a crash loop by counting restarts. `CrashLoopBackOff` is not a reliable sign: it appears after a single
@@ -249,10 +257,17 @@ impl Object {
         let container = looping.map(|((container, _), _)| container).max_by_key(|container| until(container))?;
         let exit = container.last_exit();
         let exit = exit.map(|exit| format!(", last with status {} ({})", exit.exit_code, word(&exit.reason)));
-        let count = container.restart_count;
+        let count = Figure::Count(container.restart_count.into());
         let now = if container.ready { "; it is ready now" } else { "" };
-        let detail =
-            format!("container {} restarted {count} times{}{now}", name(&container.name), exit.unwrap_or_default());
+        let detail = sentence![
+            "container ",
+            name(&container.name),
+            " restarted ",
+            count,
+            " times",
+            exit.unwrap_or_default(),
+            now
+        ];
         let message = container.state.waiting.as_ref().map_or("", Waiting::safe_message);
         Some((0..until(container), self.failing(Fault::CrashLoop, Some(container), detail, message)))
     }
@@ -290,9 +305,7 @@ impl Object {
                 let detail = format!("container {} is waiting ({})", name(&container.name), word(&waiting.reason));
                 self.failing(fault, Some(container), detail, waiting.safe_message())
             }
-            None if self.status.phase == "Pending" => {
-                self.failing(fault, None, "no container has started".to_owned(), "")
-            }
+            None if self.status.phase == "Pending" => self.failing(fault, None, "no container has started", ""),
             None => return None,
         };
         Some((since + grace..u64::MAX, pod))

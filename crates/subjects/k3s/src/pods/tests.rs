@@ -87,10 +87,16 @@ fn recorded_failures_are_named_by_workload_once_they_have_lasted() {
     let all = warnings_at(&mut Pages::default(), &node, 0);
     let about = |key: &str| all.iter().find(|warning| warning.key == key).unwrap();
     let db = about("apps/StatefulSet/db");
-    assert!(db.text.ends_with("(1 pod): container migrate restarted 5 times, last with status 3 (Error)"), "{db:?}");
+    assert!(
+        db.text.to_string().ends_with("(1 pod): container migrate restarted 5 times, last with status 3 (Error)"),
+        "{db:?}"
+    );
     assert_eq!(db.next_step, "Run `kubectl -n apps logs --previous db-0 -c migrate`.");
     let web = about("apps/Deployment/web");
-    assert!(web.text.contains("(2 pods)") && web.error.as_ref().unwrap().contains("localhost:1/missing:2"), "{web:?}");
+    assert!(
+        web.text.to_string().contains("(2 pods)") && web.error.as_ref().unwrap().contains("localhost:1/missing:2"),
+        "{web:?}"
+    );
 }
 
 #[test]
@@ -212,8 +218,11 @@ fn evictions_share_one_page_outlive_their_pods_and_expire() {
     let node = listed(EVICTED, TIMES);
     let evictions = |node: &[Namespace]| warnings_at(&mut Pages::default(), node, 0).remove(0);
     let before = evictions(&node);
-    assert!(before.page && before.text.starts_with("33 pods of 5 workloads evicted"), "{before:?}");
-    assert!(before.text.contains("apps/Deployment/needs-secret (17), apps/Deployment/no-network (10)"), "{before:?}");
+    assert!(before.page && before.text.to_string().starts_with("33 pods of 5 workloads evicted"), "{before:?}");
+    assert!(
+        before.text.to_string().contains("apps/Deployment/needs-secret (17), apps/Deployment/no-network (10)"),
+        "{before:?}"
+    );
     let list: Value = serde_json::from_str(EVICTED).unwrap();
     list["items"].as_array().unwrap().iter().take(20).for_each(|pod| send(&node, "DELETED", pod));
     node[0].replace(Pods::default(), NOW);

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_settings::platform::platform;
+use zeta_bft_status::sentence;
+use zeta_bft_status::sentence::{Figure, Sentence};
 use zeta_bft_status::warnings::Warning;
 
 /// Within [`BURST_TIME`], at most this many workloads get a page of their own.
@@ -54,10 +56,11 @@ impl Pages {
             let names = some_of(burst.iter().map(|(failing, _)| failing.workload.to_string()));
             warnings.push(Warning {
                 key: "several workloads".to_owned(),
-                text: format!(
-                    "{} failing, after several began to fail together: {names}",
-                    count(burst.len(), "workload")
-                ),
+                text: sentence![
+                    count(burst.len(), "workload"),
+                    " failing, after several began to fail together: ",
+                    names
+                ],
                 next_step:
                     "Run `zeta-bft explain k3s` and `kubectl get pods -A`. Look for a shared cause, such as the \
                             network, storage or a registry."
@@ -86,7 +89,7 @@ fn of_workload(Failing { workload, pods }: &Failing, pod: &FailingPod, page: boo
 
     let key = workload.to_string();
     let alike = count(pods.iter().filter(|other| other.fault == pod.fault).count(), "pod");
-    let text = format!("{} ({alike}): {}", headline(&key, pod.fault), pod.detail);
+    let text = sentence![headline(&key, pod.fault), " (", alike, "): ", pod.detail.clone()];
     Warning { key, text, next_step, error: pod.message.clone(), page }
 }
 
@@ -111,12 +114,16 @@ fn evictions(report: &Report) -> Option<Warning> {
     counts.sort_by_key(|(_, pods)| std::cmp::Reverse(*pods));
     let example = counts.first()?.0.pods.iter().find(is_evicted)?;
     let pods = count(counts.iter().map(|(_, pods)| pods).sum(), "pod");
-    let names = some_of(counts.iter().map(|(failing, pods)| format!("{} ({pods})", failing.workload)));
+    let names = some_of(
+        counts
+            .iter()
+            .map(|(failing, pods)| sentence![failing.workload.to_string(), " (", Figure::Count(*pods as u64), ")"]),
+    );
     let workloads = count(counts.len(), "workload");
     let minutes = EVICTION_SHOWN / 60;
     Some(Warning {
         key: "evictions".to_owned(),
-        text: format!("{pods} of {workloads} evicted in the last {minutes} min: {names}"),
+        text: sentence![pods, " of ", workloads, format!(" evicted in the last {minutes} min: "), names],
         next_step: "Free the resource that the kubelet names, or raise the pod's limit. `kubectl describe node` shows \
                     whether the node is still under pressure."
             .to_owned(),
@@ -140,7 +147,7 @@ pub(super) fn of_unreadable(report: &Report) -> Option<Vec<Warning>> {
     };
     let alike = report.unreadable.iter().filter(|other| other.error == worst.error);
     let names = some_of(alike.map(|other| other.namespace.replace(ALL_NAMESPACES, "all namespaces")));
-    let text = format!("pods in {names} are not watched: {}", worst.error);
+    let text = sentence!["pods in ", names, " are not watched: ", worst.error.to_string()];
     Some(vec![Warning { key: "pods".to_owned(), text, next_step: remedy(worst), error: None, page: pages(worst) }])
 }
 
@@ -166,16 +173,17 @@ fn remedy(Unreadable { namespace, error, .. }: &Unreadable) -> String {
     }
 }
 
-fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+fn count(number: usize, noun: &str) -> Sentence {
+    sentence![Figure::Count(number as u64), " ", noun, if number == 1 { "" } else { "s" }]
 }
 
 /// Joins the first `MAX_NAMED` names, and appends "and N more" for the rest.
-fn some_of(mut names: impl Iterator<Item = String>) -> String {
-    let first = names.by_ref().take(MAX_NAMED).collect::<Vec<_>>().join(", ");
+fn some_of(mut names: impl Iterator<Item = impl Into<Sentence>>) -> Sentence {
+    let named = names.by_ref().take(MAX_NAMED).map(Into::<Sentence>::into);
+    let first = named.reduce(|all, name| sentence![all, ", ", name]).unwrap_or_default();
     match names.count() {
         0 => first,
-        more => format!("{first} and {more} more"),
+        more => sentence![first, " and ", Figure::Count(more as u64), " more"],
     }
 }
 
@@ -195,11 +203,15 @@ mod tests {
                 uid: String::new(),
                 fault,
                 container: None,
-                detail: misleading.clone(),
+                detail: misleading.clone().into(),
                 message: None,
             };
             let warning = of_workload(&failing, &pod, true);
-            assert_eq!(reports_crash_loop(&warning.key, &warning.text), fault == Fault::CrashLoop, "{fault}");
+            assert_eq!(
+                reports_crash_loop(&warning.key, &warning.text.to_string()),
+                fault == Fault::CrashLoop,
+                "{fault}"
+            );
         }
     }
 }

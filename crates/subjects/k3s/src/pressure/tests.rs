@@ -30,7 +30,7 @@ fn a_slowly_filling_disk_warns_at_twice_the_threshold_with_its_rate() {
     let samples = watch(7200, |second| 39 * GIB - second * GIB / 3600);
     assert_eq!(changes(&samples), [3605]);
     let warned = warnings(&[samples[721].1.clone()], true).unwrap();
-    let text = &warned[0].text;
+    let text = warned[0].text.to_string();
     assert!(
         text.starts_with("file system / has 38.0 GiB free (10.0%), and the kubelet evicts pods below 19.0 GiB"),
         "{text}"
@@ -96,10 +96,10 @@ fn a_memory_leak_warns_once_before_the_threshold_or_without_one_before_zero() {
     let with = watch_memory(GIB, "memory.available<1Gi", leak);
     let without = watch_memory(0, "", leak);
     assert_eq!((changes(&with), changes(&without)), (vec![1790], vec![2820]));
-    assert!(!without[600].1.describe().contains("kubelet"));
+    assert!(!without[600].1.describe().to_string().contains("kubelet"));
     let warned = warnings(&[with[600].1.clone(), without[600].1.clone()], true).unwrap();
     let [Warning { key, text, .. }] = &warned[..] else { panic!("{warned:?}") };
-    assert!(key == "node memory low" && text.contains("evicts pods below 1.0 GiB"), "{warned:?}");
+    assert!(key == "node memory low" && text.to_string().contains("evicts pods below 1.0 GiB"), "{warned:?}");
 }
 
 #[test]

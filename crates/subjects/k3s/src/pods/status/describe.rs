@@ -22,7 +22,7 @@ impl Object {
         }
 
         let workload = pod.workload.to_string();
-        let detail = failing.map_or("not ready", |failing| &failing.detail);
+        let detail = failing.map_or_else(|| "not ready".to_owned(), |failing| failing.detail.to_string());
         let phase = word(&self.status.phase);
         let mut lines = vec![format!("pod {} of {workload}, {phase}: {detail}", name(&self.metadata.name))];
         lines.extend(failing.and_then(|failing| failing.message.as_ref()).map(|message| format!("  {message}")));
