@@ -71,7 +71,7 @@ fn probe(data: &mut Reader<'_>) -> Probe {
         1 => Probe::Refused,
         2 => Probe::TimedOut,
         3 => Probe::Stranger,
-        4 => Probe::Unable("no descriptor".to_owned()),
+        4 => Probe::Unable("no descriptor".into()),
         5 => Probe::Status { code: 200, said: "ok".to_owned() },
         _ => {
             let code = 100 + data.u16() % 900;

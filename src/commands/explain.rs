@@ -129,7 +129,7 @@ async fn explain(
     let report = Report::collect(paths, &view, &subject, PATIENCE).await;
     explanation.looks.clone_from(&report.looks);
     warnings.retain(|problem| {
-        let is_in_headline = problem.text.starts_with(&report.headline);
+        let is_in_headline = report.headline_problem.as_ref() == Some(problem);
         let is_warning = problem.kind.is_node_warning()
             || matches!(problem.kind, Kind::Credential | Kind::CheckFails | Kind::RolledBack);
         is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)

@@ -1,11 +1,19 @@
 //! Keeps the public API `zeta_bft::k3s` of earlier releases working.
 
 pub use crate::compat::k3s::collected as lookout;
-pub use zeta_bft_k3s::compat::Look;
+pub use zeta_bft_k3s::compat::{Look, Probe};
 pub use zeta_bft_k3s::{
-    Certificate, Credential, FileFacts, Files, K3sSettings, Mount, Observer, Probe, Role, SettingsError, UnitRun,
-    holders, is_key_or_certificate, probe_over, ready_condition,
+    Certificate, Credential, FileFacts, Files, K3sSettings, Mount, Observer, Role, SettingsError, UnitRun, holders,
+    is_key_or_certificate, ready_condition,
 };
+
+/// Probes `path` over a connection that is already open.
+pub async fn probe_over<T>(stream: T, path: &str, limit: std::time::Duration) -> Probe
+where
+    T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
+{
+    zeta_bft_k3s::probe_over(stream, path, limit).await.into()
+}
 
 released! {
     check = zeta_bft_k3s::check::{Check};

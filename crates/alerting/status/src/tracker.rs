@@ -14,9 +14,8 @@ use zeta_bft_core::protocol::ladder::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_core::protocol::warden::explanation::Explanation;
+use zeta_bft_core::protocol::warden::{PageCause, WardenEvent};
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 
 /// For at most this long after the warden starts, missing agents and unknown health are reported only as "starting".

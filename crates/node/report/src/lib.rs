@@ -54,6 +54,9 @@ pub struct Report {
     pub health: &'static str,
     #[serde(skip)]
     pub headline: String,
+    /// The listed problem that `headline` states, if any.
+    #[serde(skip)]
+    pub headline_problem: Option<Problem>,
     /// The subject's last error line. The text is untrusted, and has already passed through
     /// [`zeta_bft_untrusted::line`].
     pub error_line: Option<String>,
@@ -183,6 +186,7 @@ impl Report {
     fn add_listed(&mut self, found: Assessment, problems: &[Problem]) {
         if let Some(problem) = problems.iter().find(|problem| problem.is_explained) {
             self.headline.clone_from(&problem.text);
+            self.headline_problem = Some(problem.clone());
             self.repair.clone_from(&problem.repair);
             self.next_step.clone_from(&problem.next_step);
             self.attention = Some(problem.attention());
@@ -204,6 +208,7 @@ impl Report {
 
         if problem.severity == Severity::Error && found.health == Health::Ok {
             self.headline = problem.text.trim_end_matches('.').to_owned();
+            self.headline_problem = Some(problem.clone());
         }
         self.since_ms = problem.since_ms;
         self.error_line = problem.error.clone().or(self.error_line.take());

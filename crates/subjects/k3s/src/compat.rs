@@ -11,13 +11,64 @@ use crate::pattern::Pattern;
 use crate::schedule::Turn;
 use crate::table::{Row, parse};
 use crate::when::{self, LinePattern, Port, UnitWord, When};
-use crate::{Certificate, FileFacts, K3sSettings, Mount, Observer, Probe, Role, Sample, SettingsError, UnitRun};
+use crate::{Certificate, FileFacts, K3sSettings, Mount, Observer, Role, Sample, SettingsError, UnitRun};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 use zeta_bft_settings::toml_source::Complaint;
+
+/// The result of probing one health endpoint, with the reason for `Unable` as text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Probe {
+    Off,
+    Status { code: u16, said: String },
+    Refused,
+    TimedOut,
+    Stranger,
+    Unable(String),
+}
+
+impl Probe {
+    pub fn is_ok(&self) -> bool {
+        crate::Probe::from(self.clone()).is_ok()
+    }
+
+    pub fn answers(&self) -> bool {
+        crate::Probe::from(self.clone()).answers()
+    }
+
+    pub fn fails(&self) -> bool {
+        crate::Probe::from(self.clone()).fails()
+    }
+}
+
+impl From<Probe> for crate::Probe {
+    fn from(probe: Probe) -> Self {
+        match probe {
+            Probe::Off => Self::Off,
+            Probe::Status { code, said } => Self::Status { code, said },
+            Probe::Refused => Self::Refused,
+            Probe::TimedOut => Self::TimedOut,
+            Probe::Stranger => Self::Stranger,
+            Probe::Unable(why) => Self::Unable(why.into()),
+        }
+    }
+}
+
+impl From<crate::Probe> for Probe {
+    fn from(probe: crate::Probe) -> Self {
+        match probe {
+            crate::Probe::Off => Self::Off,
+            crate::Probe::Status { code, said } => Self::Status { code, said },
+            crate::Probe::Refused => Self::Refused,
+            crate::Probe::TimedOut => Self::TimedOut,
+            crate::Probe::Stranger => Self::Stranger,
+            crate::Probe::Unable(why) => Self::Unable(why.to_string()),
+        }
+    }
+}
 
 macro_rules! look {
     ($($field:ident: $type:ty,)*) => {
@@ -28,13 +79,14 @@ macro_rules! look {
         pub fn sample(look: &Look) -> Sample {
             let Look { $($field,)* } = look.clone();
             Sample {
-                $($field,)* log: None, api_query: None, mismatches: Vec::new(), empty_password: false,
+                $($field: $field.into(),)*
+                log: None, api_query: None, mismatches: Vec::new(), empty_password: false,
                 conditions: None, levels: None, runtime: None, cut_off: None, lost_link: None, etcd: None,
             }
         }
 
         fn to_look(Sample { $($field,)* .. }: Sample) -> Look {
-            Look { $($field,)* }
+            Look { $($field: $field.into(),)* }
         }
     };
 }

@@ -10,9 +10,8 @@ mod tests;
 
 use crate::classify::{Finding, NO_ROW, Withheld};
 use crate::options::K3sConfig;
-use crate::sample::CERTIFICATE_REJECTED;
 use crate::words::Port;
-use crate::{Credential, Probe, Role, Sample};
+use crate::{Credential, Probe, ProbeError, Role, Sample};
 use renewal::Holder;
 use zeta_bft_core::protocol::evidence::{Reason, UnitState, Verdict};
 use zeta_bft_status::rfc3339_s;
@@ -94,7 +93,7 @@ impl Monitor {
             Probe::Status { code: 401, .. } => Some(Failure::Rejected),
             Probe::Status { code: 403, .. } => Some(Failure::Forbidden),
             Probe::Status { .. } => None,
-            Probe::Unable(why) if why.starts_with(CERTIFICATE_REJECTED) => Some(Failure::Rejected),
+            Probe::Unable(ProbeError::CertificateRejected(_)) => Some(Failure::Rejected),
             _ => self.failure.clone().filter(|last| matches!(last, Failure::Rejected | Failure::Forbidden)),
         }
     }
@@ -181,7 +180,7 @@ impl Monitor {
                 "Fix what the error names. The agents must be able to read the `ca` file that the configuration gives \
                         for k3s, and to connect to loopback."
                     .to_owned(),
-            error: Some(why.to_owned()),
+            error: Some(why.to_string()),
             page: true,
         };
         (self.unable_samples >= self.config.failed_looks).then(|| vec![warning])
@@ -189,9 +188,9 @@ impl Monitor {
 }
 
 /// The first probe that could not run, and why.
-fn unable_probe(sample: &Sample) -> Option<(Port, &str)> {
+fn unable_probe(sample: &Sample) -> Option<(Port, &ProbeError)> {
     Port::probes(sample).find_map(|(port, probe)| match probe {
-        Probe::Unable(why) => Some((port, why.as_str())),
+        Probe::Unable(why) => Some((port, why)),
         _ => None,
     })
 }

@@ -11,7 +11,7 @@
 
 use super::listener::{Listeners, Owner};
 use super::tls::{Identity, Refusal};
-use super::{Certificate, Probe};
+use super::{Certificate, Probe, ProbeError};
 use hyper::Request;
 use hyper::header::{AUTHORIZATION, HOST, USER_AGENT};
 use std::io::{self, ErrorKind};
@@ -65,7 +65,7 @@ pub(super) struct Response {
 enum Failed {
     TimedOut,
     /// The connection closed. Holds the reason if the server rejected our certificate.
-    Closed(Option<String>),
+    Closed(Option<ProbeError>),
     NotHttp,
 }
 
@@ -87,7 +87,7 @@ where
     let Get { path, keep, limit } = get;
     let end = clock::deadline(limit);
     let request = Request::get(path).header(HOST, "127.0.0.1").body(String::new());
-    let request = request.map_err(|error| Probe::Unable(format!("cannot request {path:?}: {error}")))?;
+    let request = request.map_err(|error| Probe::Unable(format!("cannot request {path:?}: {error}").into()))?;
     Ok(Held::new(stream, None, None).await?.ask(request, keep, end).await.map_err(Probe::from)?.0)
 }
 
@@ -138,7 +138,7 @@ impl Endpoint {
         if let Some(bearer) = identity.and_then(|identity| identity.bearer.clone()) {
             request = request.header(AUTHORIZATION, bearer);
         }
-        request.body(String::new()).map_err(|error| Probe::Unable(format!("cannot request {path:?}: {error}")))
+        request.body(String::new()).map_err(|error| Probe::Unable(format!("cannot request {path:?}: {error}").into()))
     }
 
     /// Sends the request on a new connection, and returns the connection too if it can be reused.
@@ -211,7 +211,7 @@ impl Endpoint {
             // If there are too many sockets to find the owner, assume that the owner is not k3s.
             Owner::Stranger(_) | Owner::Crowded => Err(Probe::Stranger),
             Owner::Unknown(reason) => {
-                Err(Probe::Unable(format!("cannot tell which user listens on {}: {reason}", self.address)))
+                Err(Probe::Unable(format!("cannot tell which user listens on {}: {reason}", self.address).into()))
             }
         }
     }
@@ -224,7 +224,7 @@ fn connect_failure(address: SocketAddr, error: &io::Error) -> Probe {
         ErrorKind::ConnectionRefused => Probe::Refused,
         ErrorKind::TimedOut => Probe::TimedOut,
         ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable if !address.ip().is_loopback() => Probe::TimedOut,
-        _ => Probe::Unable(format!("{address}: {error}")),
+        _ => Probe::Unable(format!("{address}: {error}").into()),
     }
 }
 
@@ -242,7 +242,7 @@ impl Held {
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let http = Connection::open(stream, HEAD_MAX).await;
-        let http = http.map_err(|error| Probe::Unable(format!("HTTP handshake failed: {error}")))?;
+        let http = http.map_err(|error| Probe::Unable(format!("HTTP handshake failed: {error}").into()))?;
         Ok(Self { http, identity, until: clock::now() + HOLD_MAX, leaf_ends })
     }
 
@@ -277,7 +277,7 @@ impl Held {
     }
 
     /// Looks for a TLS alert that rejects our certificate, both in `error` and in the connection task's error.
-    async fn rejection(&mut self, error: &hyper::Error, end: Instant) -> Option<String> {
+    async fn rejection(&mut self, error: &hyper::Error, end: Instant) -> Option<ProbeError> {
         let identity = self.identity.clone()?;
         if let Some(reason) = identity.rejection(error) {
             return Some(reason);

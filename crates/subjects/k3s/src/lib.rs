@@ -61,7 +61,7 @@ pub use files::{FileFacts, Files, is_key_or_certificate};
 pub use listener::holders;
 pub use observer::{Observer, UnitRun};
 pub use probe::{probe_over, ready_condition};
-pub use sample::{Certificate, Mount, Probe, Sample};
+pub use sample::{Certificate, Mount, Probe, ProbeError, Sample};
 pub use settings::{Credential, K3sSettings, Role, SettingsError};
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub(super) async fn https(
 ) -> Probe {
     match identity {
         Ok(identity) => seen(endpoint.get(Some(identity), Get { path, keep: BODY_MAX, limit }).await),
-        Err(reason) => Probe::Unable(reason.clone()),
+        Err(reason) => Probe::Unable(reason.into()),
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) async fn node(
 ) -> (Probe, Option<Vec<Condition>>) {
     let identity = match identity {
         Ok(identity) => identity,
-        Err(reason) => return (Probe::Unable(reason.clone()), None),
+        Err(reason) => return (Probe::Unable(reason.into()), None),
     };
     let path = format!("/api/v1/nodes/{node}");
     match endpoint.get(Some(identity), Get { path: &path, keep: NODE_MAX, limit }).await {

@@ -13,11 +13,30 @@ use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 
-/// The [`Probe::Unable`] message for a connection that was reset after the client certificate was sent.
-pub(crate) const CONNECTION_RESET: &str = "the connection was reset, possibly because of our client certificate";
+/// Why the agent could not run a probe.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProbeError {
+    #[error("the API server rejects our client certificate: {0:?}")]
+    CertificateRejected(rustls::AlertDescription),
+    /// The connection was reset after the client certificate was sent.
+    #[error("the connection was reset, possibly because of our client certificate")]
+    ConnectionReset,
+    #[error("{0}")]
+    Other(String),
+}
 
-/// The start of the [`Probe::Unable`] message for a TLS alert about the client certificate.
-pub(crate) const CERTIFICATE_REJECTED: &str = "the API server rejects our client certificate";
+impl<T: Into<String>> From<T> for ProbeError {
+    fn from(why: T) -> Self {
+        Self::Other(why.into())
+    }
+}
+
+/// Shows the message, because agents sign a digest of a sample's `Debug` text.
+impl std::fmt::Debug for ProbeError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?}", self.to_string())
+    }
+}
 
 /// The result of probing one health endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +57,7 @@ pub enum Probe {
     /// socket. An expired certificate also gives this result, and is then listed in [`Sample::certificates`].
     Stranger,
     /// The agent could not run the probe, for example for lack of a CA file, a credential or a file descriptor.
-    Unable(String),
+    Unable(ProbeError),
 }
 
 impl Probe {
@@ -189,7 +208,7 @@ impl Sample {
     /// has no server to forward to.
     pub(crate) fn failed_query(&self) -> Option<&Probe> {
         self.api_query.as_ref().filter(|probe| match probe {
-            Probe::Unable(why) => why == CONNECTION_RESET,
+            Probe::Unable(why) => *why == ProbeError::ConnectionReset,
             probe => probe.fails() || **probe == Probe::Stranger,
         })
     }

@@ -329,7 +329,7 @@ fn facts(sample: &Sample) -> Vec<String> {
         format!("conditions: {}", conditions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
     });
     let runtime = sample.runtime.as_ref().map(|runtime| runtime.state.to_string());
-    let levels = sample.levels.iter().flatten().map(pressure::Level::describe);
+    let levels = sample.levels.iter().flatten().map(|level| level.describe().to_string());
     conditions.into_iter().chain(runtime).chain(levels).collect()
 }
 

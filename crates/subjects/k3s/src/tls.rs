@@ -7,7 +7,7 @@
 //! * Changes are detected with `stat`. An unreadable or invalid file stops the probes; an older CA or credential is never
 //!   used in its place.
 
-use super::sample::{CERTIFICATE_REJECTED, CONNECTION_RESET};
+use super::sample::ProbeError;
 use super::stamp::Stamp;
 use super::{Certificate, Credential, K3sSettings, certificates};
 use hyper::header::HeaderValue;
@@ -52,7 +52,7 @@ pub(super) enum Refusal {
     /// expired.
     Stranger(Option<Certificate>),
     /// The server rejects our credential.
-    Rejected(String),
+    Rejected(ProbeError),
 }
 
 impl Identity {
@@ -74,21 +74,21 @@ impl Identity {
         }
     }
 
-    /// Returns a message if `error` shows that the server rejected our client certificate, or required one that we
+    /// Returns the reason if `error` shows that the server rejected our client certificate, or required one that we
     /// lack.
     ///
     /// The server sends a TLS alert, but a TCP reset can arrive first. So if we presented a certificate, a reset also
     /// counts as a rejection, not as a server fault.
-    pub(super) fn rejection(&self, error: &(dyn std::error::Error + 'static)) -> Option<String> {
+    pub(super) fn rejection(&self, error: &(dyn std::error::Error + 'static)) -> Option<ProbeError> {
         let mut source = Some(error);
         while let Some(error) = source {
             if let Some(rustls::Error::AlertReceived(alert)) = error.downcast_ref() {
-                return concerns_our_certificate(*alert).then(|| format!("{CERTIFICATE_REJECTED}: {alert:?}"));
+                return concerns_our_certificate(*alert).then_some(ProbeError::CertificateRejected(*alert));
             }
             let io = error.downcast_ref::<io::Error>();
             let reset = [io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe];
             if self.has_certificate && io.is_some_and(|io| reset.contains(&io.kind())) {
-                return Some(CONNECTION_RESET.to_owned());
+                return Some(ProbeError::ConnectionReset);
             }
             // Use `get_ref` to reach the error inside an `io::Error`, because `io::Error::source` skips it.
             let inner = io.and_then(io::Error::get_ref).map(|inner| inner as &(dyn std::error::Error + 'static));

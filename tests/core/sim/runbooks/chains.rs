@@ -10,9 +10,8 @@ use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitStat
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::subject;
 use zeta_bft_core::protocol::runbook::ChosenBy;
-use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::WardenInput;
 use zeta_bft_core::protocol::warden::causes::CauseState;
+use zeta_bft_core::protocol::warden::{PageCause, WardenInput};
 
 fn with_default_verify(effects: &[Effect]) -> Setup {
     let mut setup = Setup::new(ChosenBy::Check, effects);

@@ -57,7 +57,7 @@ pub(super) async fn act(live: Live, executor: &Executor, request: &ActionRequest
     };
 
     let (subject, RungPolicy { action, .. }) = allowed(&executor.policy, &request.subject, number)?;
-    let mut execution = Execution { live, executor, subject, action, request, begun: false };
+    let mut execution = Execution { live, executor, subject, action, request, begun: false, was_start_rejected: false };
     match execution.take_step().await {
         Err(error) if execution.begun => Err(execution.unfinished(error).await),
         result => result,
@@ -131,6 +131,8 @@ struct Execution<'a> {
     request: &'a ActionRequest,
     /// Whether this action has changed anything yet.
     begun: bool,
+    /// Whether systemd itself, and not the bus, refused to start the step's unit.
+    was_start_rejected: bool,
 }
 
 impl Execution<'_> {

@@ -1,7 +1,6 @@
 //! The fixed sets of metric label values for refused repairs and for page causes.
 
-use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::Refusal;
+use zeta_bft_core::protocol::warden::{PageCause, Refusal};
 
 /// The names of all variants of a closed set, as a constant.
 macro_rules! names {

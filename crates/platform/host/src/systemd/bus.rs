@@ -184,3 +184,8 @@ pub enum Lost {
     #[error("cannot read the boot ID: {0}")]
     Boot(#[from] std::io::Error),
 }
+
+/// Whether systemd itself answered a call with `error`, as opposed to the bus.
+pub fn is_from_systemd(error: &zbus::Error) -> bool {
+    matches!(error, zbus::Error::MethodError(name, ..) if name.starts_with("org.freedesktop.systemd1."))
+}

@@ -36,7 +36,7 @@ fn a_failing_credential_hides_readiness_but_not_a_crash() {
         (status(401), Ok(Some(1)), "expired at 1970"),
         (status(401), Ok(None), "is rejected"),
         (status(403), Ok(None), "lacks its rights"),
-        (Probe::Unable(CERTIFICATE_REJECTED.into()), Ok(None), "is rejected"),
+        (Probe::Unable(ProbeError::CertificateRejected(rustls::AlertDescription::UnknownCA)), Ok(None), "is rejected"),
         (Probe::Unable("no key".into()), Err("no key".to_owned()), "cannot be loaded"),
     ] {
         let mut monitor = monitor_of(Role::Server);

@@ -5,7 +5,7 @@ use super::splitter::Splitter;
 use super::status::describe::PodDescription;
 use super::status::{Metadata, Object, Times};
 use super::{ALL_NAMESPACES, ReadError};
-use crate::sample::CONNECTION_RESET;
+use crate::sample::ProbeError;
 use crate::tls::{Identity, Refusal};
 use http_body_util::BodyExt as _;
 use hyper::Request;
@@ -222,8 +222,11 @@ async fn connect(identity: &Identity, address: SocketAddr) -> Result<Connection,
 
 /// Classifies a connection failure as a rejected credential or an unreachable server. A reset counts as unreachable,
 /// because a worker's load balancer resets connections while it has no server.
-fn rejected(reason: Option<String>) -> ReadError {
-    reason.filter(|reason| reason != CONNECTION_RESET).map_or(ReadError::Unreachable, ReadError::Credential)
+fn rejected(reason: Option<ProbeError>) -> ReadError {
+    match reason {
+        None | Some(ProbeError::ConnectionReset) => ReadError::Unreachable,
+        Some(reason) => ReadError::Credential(reason.to_string()),
+    }
 }
 
 fn refused(code: u16) -> ReadError {

@@ -79,7 +79,7 @@ async fn a_renewed_ca_file_is_loaded_without_a_restart() {
     place.write("ca.crt", &old.pem);
     assert_eq!(livez().await, Probe::Stranger);
     std::fs::remove_file(place.dir.path().join("ca.crt")).unwrap();
-    assert!(matches!(livez().await, Probe::Unable(reason) if reason.contains("ca.crt")));
+    assert!(matches!(livez().await, Probe::Unable(reason) if reason.to_string().contains("ca.crt")));
     place.write("ca.crt", &new.pem);
     assert_eq!(livez().await, status(200, "ok"));
 }
@@ -116,7 +116,7 @@ async fn the_token_is_sent_and_reloaded_when_it_changes() {
     for wrong in ["", "two words", "two\nlines", "caf\u{e9}"] {
         place.write("token", wrong);
         let sample = observer.sample(|| None).await;
-        assert!(matches!(sample.readyz, Probe::Unable(reason) if reason.contains("token")), "{wrong:?}");
+        assert!(matches!(sample.readyz, Probe::Unable(reason) if reason.to_string().contains("token")), "{wrong:?}");
     }
 }
 
@@ -136,7 +136,10 @@ async fn a_client_certificate_is_presented_on_request() {
     // A rejected client certificate says nothing about k3s's health, so the probe must report `Unable`, not a failure.
     for unwelcome in [shown(&authority.leaf(&["observer"])), Place::of(authority)] {
         let (probe, _) = judged(&unwelcome, config()).await;
-        assert!(matches!(&probe, Probe::Unable(reason) if reason.contains("client certificate")), "{probe:?}");
+        assert!(
+            matches!(&probe, Probe::Unable(reason) if reason.to_string().contains("client certificate")),
+            "{probe:?}"
+        );
     }
     let key_of_another = shown(&clients.leaf(&["observer"]));
     key_of_another.write("client-key.pem", &clients.leaf(&["other"]).key_pem);

@@ -39,7 +39,7 @@ pub(super) async fn act(
     let unknown = || BackendError::Untouched(format!("the configuration has no runbook {} of {name}", step.index));
     let (runbook, subject) = runbook.zip(policy.subject(name)).ok_or_else(unknown)?;
     let action = &Action::Run { argv: Vec::new(), limit: runbook.limit };
-    let mut execution = Execution { live, executor, subject, action, request, begun: false };
+    let mut execution = Execution { live, executor, subject, action, request, begun: false, was_start_rejected: false };
 
     let _alone = executor.runbook_lock.lock().await;
     let on_disk = executor.ask_store(Store::recompile).await?;
@@ -89,7 +89,15 @@ pub(in crate::executor) async fn resume(executor: &Executor) -> Option<Result<()
         ordered_at: clock::now(),
     };
     let subject = executor.policy.subject(&runbook.subject)?;
-    let mut execution = Execution { live, executor, subject, action: &Action::Restart, request, begun: true };
+    let mut execution = Execution {
+        live,
+        executor,
+        subject,
+        action: &Action::Restart,
+        request,
+        begun: true,
+        was_start_rejected: false,
+    };
     let ended = execution.wait_until_down(&unit, clock::deadline(runbook.limit * 2 + JOB_LIMIT)).await?;
 
     let _alone = executor.runbook_lock.try_lock().ok()?;
@@ -141,7 +149,7 @@ impl Execution<'_> {
             Some(why) if self.begun => Err(BackendError::Untouched(why.to_owned())),
             // If systemd rejected the start, for example because the unit is masked, no job was queued. Report that
             // nothing changed.
-            _ if !self.begun && why.contains("(org.freedesktop.systemd1.") => Err(BackendError::Untouched(why.clone())),
+            _ if !self.begun && self.was_start_rejected => Err(BackendError::Untouched(why.clone())),
             _ => result,
         }
     }

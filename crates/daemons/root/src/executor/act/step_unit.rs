@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
-use zeta_bft_host::systemd::bus::manager;
+use zeta_bft_host::systemd::bus::{is_from_systemd, manager};
 use zeta_bft_host::systemd::proxy::FAIL;
 use zeta_bft_host::systemd::{ActReport, BackendError, is_lost, refused};
 use zeta_bft_host::{clock, files};
@@ -52,7 +52,10 @@ impl Execution<'_> {
 
     async fn run_job(&mut self, unit: &str, limit: Duration) -> Result<(), BackendError> {
         let manager = manager(&self.live.connection).await.map_err(refused)?;
-        let job = manager.start_unit(unit, FAIL).await.map_err(refused)?;
+        let job = manager.start_unit(unit, FAIL).await;
+        self.was_start_rejected = job.as_ref().is_err_and(is_from_systemd);
+
+        let job = job.map_err(refused)?;
         self.begun = true;
 
         match self.done(job.to_string(), limit, || unit.to_owned()).await {
