@@ -139,7 +139,7 @@ fn a_warning_that_becomes_an_error_pages_again_once() {
 
 #[test]
 fn a_request_to_approve_a_runbook_covers_only_the_warnings_before_it() {
-    let disk = || problem(Kind::Pressure, Warning).about("k3s").paged_as(Cause::EvictionNear);
+    let disk = || problem(Kind::Pressure, Warning).about("k3s").paged_as(PageCause::EvictionNear);
     assert!(Bench::new().list(20, disk()).paged("runbook_approval", "k3s").list(600, disk()).sent.is_empty());
     assert_eq!(
         Bench::new().paged("runbook_approval", "k3s").list(5, None).list(600, disk()).sent,
