@@ -180,6 +180,8 @@ pub struct Problem {
     /// Distinguishes this problem from others of the same kind and subject, so that each has its own start time and
     /// page.
     pub key: Option<String>,
+    /// Whether the workload that `key` names is in a crash loop.
+    pub is_crash_loop: bool,
 }
 
 impl Problem {
@@ -200,6 +202,7 @@ impl Problem {
             is_due_to_hold: false,
             is_normal_at_start: false,
             key: None,
+            is_crash_loop: false,
         }
     }
 

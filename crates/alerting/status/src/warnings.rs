@@ -74,6 +74,9 @@ pub struct Warning {
     pub error: Option<String>,
     /// Whether to page the operator. If false, the warning is only listed and the node still counts as healthy.
     pub page: bool,
+    /// Whether the workload that `key` names is in a crash loop, which a restart may end.
+    #[serde(default)]
+    pub is_crash_loop: bool,
 }
 
 impl Warning {
@@ -84,7 +87,12 @@ impl Warning {
             _ => Severity::Warning,
         };
         let problem = Problem::new(kind(cause), severity, self.text.line(), &self.next_step).about(subject.as_str());
-        Problem { error: self.error.clone(), key: Some(self.key.clone()), ..problem.paged_as(cause) }
+        Problem {
+            error: self.error.clone(),
+            key: Some(self.key.clone()),
+            is_crash_loop: self.is_crash_loop,
+            ..problem.paged_as(cause)
+        }
     }
 }
 
@@ -283,17 +291,21 @@ impl Reports {
         let reports = agreement::agreed(&reports, self.quorum, |a, b| a.next_step == b.next_step && a.page == b.page)?;
         let (_, common) = *agreement::largest_group(&reports, |a, b| a.error == b.error).first()?;
 
+        let crash_loops = reports.iter().filter(|(_, warning)| warning.is_crash_loop);
+        let is_crash_loop = agreement::is_quorum(crash_loops.map(|(vendor, _)| vendor), self.quorum);
+
         let Some(text) = self.agreed_text(&reports) else {
             let error = common.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
             let error = untrusted::line(&format!("one agent reports: {}{error}", common.text));
             return Some(Warning {
                 text: format!("{}: {key}", headline(cause)).into(),
                 error: Some(error),
+                is_crash_loop,
                 ..common.clone()
             });
         };
 
-        Some(Warning { text, ..common.clone() })
+        Some(Warning { text, is_crash_loop, ..common.clone() })
     }
 
     /// The words that a quorum reports, with the median of the vendors' figures.
@@ -322,11 +334,18 @@ mod tests {
     use super::*;
     use crate::sentence::Figure;
     use serde_json::json;
+    use zeta_bft_core::wire::v1::ProblemView;
 
     const CAUSE: PageCause = PageCause::EvictionNear;
 
     fn warning(next_step: &str) -> Warning {
-        Warning { key: "/".into(), text: "fills up".into(), next_step: next_step.into(), error: None, page: true }
+        Warning {
+            key: "/".into(),
+            text: "fills up".into(),
+            next_step: next_step.into(),
+            page: true,
+            ..Warning::default()
+        }
     }
 
     fn reports(lists: &[(&str, Option<Vec<Warning>>)]) -> Reports {
@@ -344,6 +363,18 @@ mod tests {
         assert_eq!(reports(&[("a", honest.clone()), ("a", honest.clone()), ("b", forged.clone())]).agreed(), []);
         let all = reports(&[("a", honest.clone()), ("b", honest), ("c", forged)]);
         assert_eq!(all.agreed(), [(CAUSE, warning("free space"))]);
+    }
+
+    #[test]
+    fn a_client_learns_of_a_crash_loop_only_if_two_vendors_report_it() {
+        for said in [[true, false], [false, true], [true, true]] {
+            let [one, other] = said.map(|is_crash_loop| Some(vec![Warning { is_crash_loop, ..warning("x") }]));
+            let (cause, agreed) = reports(&[("a", one), ("b", other)]).agreed().remove(0);
+            let sent = ProblemView::from(agreed.problem(cause, &SubjectName::new("k3s").unwrap()));
+
+            let received = Problem::from(sent);
+            assert_eq!((received.key.as_deref(), received.is_crash_loop), (Some("/"), said == [true, true]));
+        }
     }
 
     /// The page text that results when each `(text, error)` pair in `said` is reported by a different vendor.

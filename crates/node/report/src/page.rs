@@ -8,7 +8,6 @@ use zeta_bft_backend::page::Page;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_k3s::pods;
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_paging::notice::SEPARATOR;
 use zeta_bft_runbooks::hints;
@@ -41,8 +40,9 @@ pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_m
     // The text can quote a file, such as a line of an invalid configuration.
     let mut fields: Vec<_> =
         page.text.split(SEPARATOR).map(|field| untrusted::mask::mask(field).into_owned()).collect();
+    let is_crash_loop = problems.iter().any(|problem| problem.is_crash_loop && problem.key.as_deref() == reason);
     let mut hint = reason.and_then(|key| match cause? {
-        PageCause::Workload if pods::reports_crash_loop(key, &page.text) => hints::hint_for_crash_loop(key, runbooks),
+        PageCause::Workload if is_crash_loop => hints::hint_for_crash_loop(key, runbooks),
         cause => hints::hint_for_warning(cause, key, runbooks),
     });
     let case =

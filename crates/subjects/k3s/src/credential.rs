@@ -128,8 +128,8 @@ impl Monitor {
                 key: "agents".to_owned(),
                 text: "this worker has no k3s credential yet, so its Ready condition is not checked".into(),
                 next_step: Holder::Agents.mint_step(&self.config, node),
-                error: None,
                 page: false,
+                ..Warning::default()
             }]);
         }
 
@@ -150,6 +150,7 @@ impl Monitor {
             next_step: self.next_step(failure, node),
             error,
             page: true,
+            ..Warning::default()
         }])
     }
 
@@ -182,6 +183,7 @@ impl Monitor {
                     .to_owned(),
             error: Some(why.to_string()),
             page: true,
+            ..Warning::default()
         };
         (self.unable_samples >= self.config.failed_looks).then(|| vec![warning])
     }

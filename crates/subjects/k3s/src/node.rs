@@ -124,6 +124,7 @@ pub(crate) fn warnings(conditions: &[Condition], is_starting: bool) -> Option<Ve
             next_step: next_step.to_owned(),
             error: Some(condition.message.clone()).filter(|message| !message.is_empty()),
             page: true,
+            ..Warning::default()
         });
     }
     conditions.iter().any(|condition| condition.status.is_some()).then_some(warnings)

@@ -14,8 +14,6 @@ mod splitter;
 mod status;
 mod warnings;
 
-pub use warnings::reports_crash_loop;
-
 pub(crate) use client::{Target, describe_failing};
 pub(crate) use status::describe::PodDescription;
 

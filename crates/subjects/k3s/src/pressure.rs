@@ -182,8 +182,8 @@ impl Level {
             key: format!("{place} {} {stage}", resource.as_str()),
             text: self.describe(),
             next_step: format!("{next_step}{more}"),
-            error: None,
             page: true,
+            ..Warning::default()
         }
     }
 }

@@ -31,6 +31,8 @@ impl From<Problem> for ProblemView {
             attention: attention.into(),
             next_step: problem.next_step,
             is_explained: problem.is_explained,
+            key: problem.key,
+            is_crash_loop: problem.is_crash_loop,
         }
     }
 }
@@ -61,6 +63,8 @@ impl From<ProblemView> for Problem {
             attention,
             next_step: view.next_step,
             is_explained: view.is_explained,
+            key: view.key,
+            is_crash_loop: view.is_crash_loop,
             ..Self::new(kind, severity, view.text, "")
         }
     }

@@ -40,5 +40,6 @@ fn warning(subject: &SubjectName, results: &ProbeResults) -> Option<Warning> {
         ),
         error: Some(view.seen.clone()),
         page: true,
+        ..Warning::default()
     })
 }

@@ -29,7 +29,7 @@ impl Findings {
 
         let (mut own, others): (Vec<_>, Vec<_>) =
             overview.problems.into_iter().partition(|problem| problem.subject.as_deref() == Some(name));
-        own.sort_by_key(|problem| !workload.is_some_and(|key| problem.text.contains(key)));
+        own.sort_by_key(|problem| workload.is_some() && problem.key.as_deref() != workload);
         let since_ms = report.since_ms.or_else(|| own.first()?.since_ms);
         Ok(Self { report, own, others, since_ms, is_running: subject.pid.is_some() })
     }

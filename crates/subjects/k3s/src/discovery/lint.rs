@@ -26,16 +26,16 @@ impl Mistake {
                 text: format!("{file} no longer parses (line {line}), so the next start of k3s is likely to fail")
                     .into(),
                 next_step: "Correct the file before k3s restarts or the node reboots.".to_owned(),
-                error: None,
                 page: true,
+                ..Warning::default()
             },
             Self::UnknownKey { file, key, on_server } => Warning {
                 key: format!("{file}:{key}"),
                 text: format!("k3s ignores the unknown key `{key}` in {file}").into(),
                 next_step: "Correct the key and restart k3s, or remove the key.".to_owned(),
-                error: None,
                 // A worker may share its servers' file, and then skips their keys.
                 page: *on_server,
+                ..Warning::default()
             },
         }
     }

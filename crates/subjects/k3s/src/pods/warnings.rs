@@ -65,8 +65,8 @@ impl Pages {
                     "Run `zeta-bft explain k3s` and `kubectl get pods -A`. Look for a shared cause, such as the \
                             network, storage or a registry."
                         .to_owned(),
-                error: None,
                 page: true,
+                ..Warning::default()
             });
         }
         warnings.extend(single.iter().map(|(failing, pod)| of_workload(failing, pod, true)));
@@ -90,7 +90,7 @@ fn of_workload(Failing { workload, pods }: &Failing, pod: &FailingPod, page: boo
     let key = workload.to_string();
     let alike = count(pods.iter().filter(|other| other.fault == pod.fault).count(), "pod");
     let text = sentence![headline(&key, pod.fault), " (", alike, "): ", pod.detail.clone()];
-    Warning { key, text, next_step, error: pod.message.clone(), page }
+    Warning { key, text, next_step, error: pod.message.clone(), page, is_crash_loop: pod.fault == Fault::CrashLoop }
 }
 
 fn headline(workload: &str, fault: Fault) -> String {
@@ -99,12 +99,6 @@ fn headline(workload: &str, fault: Fault) -> String {
         Fault::ImagePull => format!("{workload} cannot pull an image"),
         Fault::Pending | Fault::Evicted => format!("{workload} does not start"),
     }
-}
-
-/// Whether the workload warning with this key and text reports a crash loop. A stored page has no field for the fault,
-/// so this builds the headline again and compares.
-pub fn reports_crash_loop(key: &str, text: &str) -> bool {
-    text.starts_with(&headline(key, Fault::CrashLoop))
 }
 
 fn evictions(report: &Report) -> Option<Warning> {
@@ -129,6 +123,7 @@ fn evictions(report: &Report) -> Option<Warning> {
             .to_owned(),
         error: example.message.clone(),
         page: true,
+        ..Warning::default()
     })
 }
 
@@ -148,7 +143,13 @@ pub(super) fn of_unreadable(report: &Report) -> Option<Vec<Warning>> {
     let alike = report.unreadable.iter().filter(|other| other.error == worst.error);
     let names = some_of(alike.map(|other| other.namespace.replace(ALL_NAMESPACES, "all namespaces")));
     let text = sentence!["pods in ", names, " are not watched: ", worst.error.to_string()];
-    Some(vec![Warning { key: "pods".to_owned(), text, next_step: remedy(worst), error: None, page: pages(worst) }])
+    Some(vec![Warning {
+        key: "pods".to_owned(),
+        text,
+        next_step: remedy(worst),
+        page: pages(worst),
+        ..Warning::default()
+    }])
 }
 
 fn remedy(Unreadable { namespace, error, .. }: &Unreadable) -> String {
@@ -207,11 +208,7 @@ mod tests {
                 message: None,
             };
             let warning = of_workload(&failing, &pod, true);
-            assert_eq!(
-                reports_crash_loop(&warning.key, &warning.text.to_string()),
-                fault == Fault::CrashLoop,
-                "{fault}"
-            );
+            assert_eq!(warning.is_crash_loop, fault == Fault::CrashLoop, "{fault}");
         }
     }
 }
