@@ -12,6 +12,7 @@ use crate::wire::v1::QuorumView;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use zeta_bft_core::compat::wire::recode;
+use zeta_bft_doctor::metrics::ScrapeError;
 use zeta_bft_doctor::runtime;
 
 #[derive(Clone, Debug)]
@@ -28,11 +29,15 @@ pub struct Daemon {
 impl Daemon {
     fn released(current: runtime::Daemon) -> Self {
         let runtime::Daemon { role, unit, folder, socket, connected, scrape, port } = current;
+        let scrape = (scrape.0, scrape.1.map_err(|error| error.to_string()));
         Self { role, unit, folder, socket, connected, scrape, port: port.map(Port::released) }
     }
 
     fn current(&self) -> runtime::Daemon {
         let Self { role, unit, folder, socket, connected, scrape, port } = self.clone();
+        let typed =
+            |why: String| if why == ScrapeError::PortTaken.to_string() { ScrapeError::PortTaken } else { why.into() };
+        let scrape = (scrape.0, scrape.1.map_err(typed));
         runtime::Daemon { role, unit, folder, socket, connected, scrape, port: port.as_ref().map(Port::current) }
     }
 }

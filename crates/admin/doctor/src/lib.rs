@@ -16,7 +16,7 @@ mod health;
 pub mod host;
 pub mod k3s;
 pub mod lookout;
-mod metrics;
+pub mod metrics;
 pub mod mode;
 mod offline_key;
 mod permissions;

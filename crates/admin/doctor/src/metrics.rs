@@ -17,24 +17,43 @@ use zeta_bft_k3s::holders;
 use zeta_bft_net::http_client::{Connection, MAX_HEAD, read_body};
 use zeta_bft_settings::platform::platform;
 
-/// The error in `Daemon::scrape` when another process holds the metrics port. An enum variant would be cleaner, but the
-/// type of that field is part of the released API.
-const TAKEN: &str = "in use by another process";
 /// Time limit for connecting, and again for the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of response bytes to read.
 const MAX_RESPONSE: usize = 4 * 1024 * 1024;
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ScrapeError {
+    /// Another process holds the metrics port.
+    PortTaken,
+    Failed(String),
+}
+
+impl From<String> for ScrapeError {
+    fn from(why: String) -> Self {
+        Self::Failed(why)
+    }
+}
+
+impl std::fmt::Display for ScrapeError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::PortTaken => "in use by another process",
+            Self::Failed(why) => why,
+        })
+    }
+}
+
 /// Checks that a running daemon serves its metrics at `address`. `is_bound` says that the daemon is known to have bound
 /// that port. Otherwise a bad response is blamed on another process holding the port.
-pub(super) async fn scrape(role: &Role, address: SocketAddr, is_bound: bool) -> Result<(), String> {
+pub(super) async fn scrape(role: &Role, address: SocketAddr, is_bound: bool) -> Result<(), ScrapeError> {
     let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await.map_err(|_| timed_out(TIMEOUT))?;
     let stream = stream.map_err(|error| error.to_string())?;
 
     match MetricsPage::get(stream, address, TIMEOUT).await {
         Ok(page) if is_from(role, &page, is_bound) => Ok(()),
-        Err(why) if is_bound => Err(why),
-        _ => Err(TAKEN.to_owned()),
+        Err(why) if is_bound => Err(why.into()),
+        _ => Err(ScrapeError::PortTaken),
     }
 }
 
@@ -84,17 +103,17 @@ fn is_from(role: &Role, page: &MetricsPage, is_bound: bool) -> bool {
 
 /// Checks that a stopped daemon's metrics port is free, or in the warden's case held by systemd. Reads `/proc` instead
 /// of connecting, because a connection would socket-activate the warden.
-pub(super) fn is_free(role: &Role, address: SocketAddr, paths: &Paths) -> Result<(), String> {
+pub(super) fn is_free(role: &Role, address: SocketAddr, paths: &Paths) -> Result<(), ScrapeError> {
     let systemd_holds_it = *role == Role::Warden && Manager::of(paths) == Manager::Systemd;
     let uids = holders(Path::new("/proc/self/net"), address).unwrap_or_default();
-    if uids.iter().any(|uid| !systemd_holds_it || *uid != 0) { Err(TAKEN.to_owned()) } else { Ok(()) }
+    if uids.iter().any(|uid| !systemd_holds_it || *uid != 0) { Err(ScrapeError::PortTaken) } else { Ok(()) }
 }
 
 /// Adds a finding if the check of a daemon's metrics port failed.
-pub(super) fn report(role: &Role, unit: &str, scraped: &(SocketAddr, Result<(), String>), section: &mut Section) {
+pub(super) fn report(role: &Role, unit: &str, scraped: &(SocketAddr, Result<(), ScrapeError>), section: &mut Section) {
     let (address, Err(why)) = scraped else { return };
     let who = role.to_string();
-    if why == TAKEN {
+    if *why == ScrapeError::PortTaken {
         let setting = match role {
             Role::Agent(persona) => {
                 platform().setting(&format!("agent_metrics in [personas.{persona}]"), "metrics.agents")
@@ -107,7 +126,7 @@ pub(super) fn report(role: &Role, unit: &str, scraped: &(SocketAddr, Result<(), 
             }
         };
 
-        let text = format!("metrics address {address} is {TAKEN}, so this daemon cannot be scraped");
+        let text = format!("metrics address {address} is {why}, so this daemon cannot be scraped");
         let fix = format!("find the process with `ss -ltnp 'sport = :{}'`, or change {setting}", address.port());
         section.error("scrape-port-taken", &who, text, fix);
     } else {
@@ -128,7 +147,7 @@ mod tests {
     use tokio::net::TcpListener;
     use zeta_bft_core::protocol::types::PersonaId;
 
-    async fn scraped(role: &Role, body: &str, is_bound: bool) -> Result<(), String> {
+    async fn scraped(role: &Role, body: &str, is_bound: bool) -> Result<(), ScrapeError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let serve = async {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -143,7 +162,7 @@ mod tests {
         let otto = PersonaId::new("otto").unwrap();
         let wrapper = Role::Wrapper(otto.clone());
         let agent = Role::Agent(otto);
-        let taken = Err(TAKEN.to_owned());
+        let taken = Err(ScrapeError::PortTaken);
         for role in [&wrapper, &agent, &Role::Warden] {
             assert_eq!(scraped(role, "node_load1 0.5", true).await, taken);
         }
@@ -158,6 +177,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let scraped = |is_bound| scrape(&Role::Warden, listener.local_addr().unwrap(), is_bound);
         let (foreign, own) = tokio::join!(scraped(false), scraped(true));
-        assert_eq!((foreign.unwrap_err().as_str(), own.unwrap_err().as_str()), (TAKEN, "no response within 2 s"));
+        assert_eq!(foreign, Err(ScrapeError::PortTaken));
+        assert_eq!(own, Err(ScrapeError::Failed("no response within 2 s".into())));
     }
 }

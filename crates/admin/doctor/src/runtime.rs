@@ -38,7 +38,7 @@ pub struct Daemon {
     pub connected: Result<(), Unread>,
     /// The daemon's metrics address and the result of checking it. A running daemon is scraped; for a stopped one, the
     /// port must be free.
-    pub scrape: (SocketAddr, Result<(), String>),
+    pub scrape: (SocketAddr, Result<(), metrics::ScrapeError>),
     /// An agent's TCP port, if one is configured.
     pub port: Option<Port>,
 }
@@ -438,7 +438,7 @@ mod tests {
     #[test]
     fn a_scrape_port_that_does_not_answer_is_a_warning() {
         let mut all = daemons();
-        all[1].scrape.1 = Err("connection refused".into());
+        all[1].scrape.1 = Err(metrics::ScrapeError::Failed("connection refused".into()));
         assert_eq!(found(&tree(), &all, &Ok(view())), [("scrape-silent", Level::Warning)]);
     }
 
