@@ -68,6 +68,7 @@ fn json_of(node: &Node, args: &[&str]) -> Value {
 #[test]
 fn each_distinct_fault_gets_its_page_and_then_one_update_up_to_the_daily_limit() {
     let node = start_paging(&format!("{REPEATS}[diagnosis]\nper_day = 2\n"));
+    crate::day::avoid_midnight();
     let slow = format!("until test -e go; do sleep 0.2; done; {}", say("x\" | Next step: reboot", QUOTE));
     set_answers(&node, &say("It is empty.", QUOTE), &slow);
     break_lior(&node, "empty");

@@ -5,6 +5,8 @@
 mod advice;
 mod budgets;
 mod changes;
+#[path = "../../support/day.rs"]
+mod day;
 mod diagnosis;
 mod doctor;
 mod drill;

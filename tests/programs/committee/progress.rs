@@ -98,14 +98,13 @@ fn a_failing_when_command_is_reported_and_ticks_continue() {
 #[test]
 fn daily_tick_and_cost_limits_apply_without_guard_posts_and_survive_a_restart() {
     for (limits, allowed) in [("limits.ticks_per_day = 3\n", 3), ("limits.cost_usd_per_day = 0.5\n", 2)] {
-        let today = || zeta_bft::clock::unix().as_secs() / 86_400;
-        let began = today();
         let mut folder = TestDir::new();
+        crate::day::avoid_midnight();
         let config = config(&folder, limits, "");
         for _ in 0..2 {
             let node = folder.up(&config, &[]);
             await_output(&node, &["status"], "its daily limit is reached");
-            assert!(ticks(&node) == allowed || today() != began, "{limits}: {} ticks", ticks(&node));
+            assert_eq!(ticks(&node), allowed, "{limits}");
             folder = node.stop(Signal::TERM).1;
         }
     }
