@@ -102,11 +102,13 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
 }
 
 async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered> {
+    let headline = page_text::masked(page_text::headline(&notice.text));
+    notice.diagnosis = notice.diagnosis.as_deref().map(page_text::masked);
     notice.text = match notice.ended_ms {
         _ if notice.destination == Destination::Heartbeat => String::new(),
-        Some(_) => format!("{}: resolved: {}", node.node, page_text::headline(&notice.text)),
+        Some(_) => format!("{}: resolved: {headline}", node.node),
         None if notice.is_update && !notice.destination.replaces_text() => {
-            format!("{}: update: {}", node.node, page_text::headline(&notice.text))
+            format!("{}: update: {headline}", node.node)
         }
         None => {
             let reason = notice.topic.reason.as_deref();

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_net::v1::TimelineEntry;
 use zeta_bft_status::rfc3339_s;
+use zeta_bft_untrusted::mask::mask;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -27,6 +28,7 @@ pub(crate) struct OrderEntry {
     episode: Option<String>,
     until: Option<String>,
     uid: u32,
+    /// As in the journal, where earlier releases stored it unmasked.
     reason: String,
 }
 
@@ -45,7 +47,7 @@ impl OrderEntry {
 
     /// If this command is an approval, returns the approved episode and an entry for the timeline of `explain`.
     pub(crate) fn approval(self) -> Option<(String, TimelineEntry)> {
-        let text = format!("approved by uid {}: {}", self.uid, self.reason);
+        let text = format!("approved by uid {}: {}", self.uid, mask(&self.reason));
         Some((self.episode?, TimelineEntry { at: self.at, text }))
     }
 
@@ -60,6 +62,6 @@ impl OrderEntry {
             Kind::Readmit => format!("readmission of {subject}"),
         };
         let separator = if reason.is_empty() { "" } else { ": " };
-        plain(&format!("{seq}  {at}  {command} (uid {uid}){separator}{reason}"))
+        plain(&format!("{seq}  {at}  {command} (uid {uid}){separator}{}", mask(reason)))
     }
 }

@@ -1,6 +1,7 @@
 //! Tests `zeta-bft-root rung`, which runs one repair step, with a policy compiled by the real `zeta-bft`.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
@@ -78,4 +79,11 @@ fn after_an_invalid_edit_a_step_uses_the_last_valid_configuration_or_none() {
     node.save();
     fs::remove_file(node.at("state/last-valid-config.json")).unwrap();
     assert!(node.step(ROOT).contains("typo.toml:1"), "{}", node.step(ROOT));
+}
+
+#[test]
+fn only_its_owner_can_read_a_steps_unmasked_output() {
+    let node = Node::new();
+    assert_eq!(node.step(ROOT), "first\n");
+    assert_eq!(fs::metadata(node.at("run/rung/tunnel-0")).unwrap().permissions().mode() & 0o777, 0o600);
 }

@@ -7,7 +7,6 @@ use crate::step::runbook::Task;
 use crate::step::{self, RungError};
 use sd_notify::NotifyState;
 use std::io::{self, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -201,11 +200,10 @@ pub fn run_step(store: &Store, program: &Path, instance: &str, persona_only: boo
     result.map(drop).map_err(|_| output.into())
 }
 
-/// Saves a step's output. The file is world-readable, like the receipt that will quote it.
+/// Saves a step's output. Only root may read the file, because the text is not masked until it reaches the warden.
 fn save_output(file: &Path, output: &str) -> io::Result<()> {
     file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-    files::replace(file, output.as_bytes(), 0o644)?;
-    std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o644))
+    files::replace(file, output.as_bytes(), 0o600)
 }
 
 /// Prints any error in `result` as a warning, because a step must not fail just because its output cannot be saved, for

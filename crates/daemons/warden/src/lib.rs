@@ -271,6 +271,10 @@ fn start_core(
     mut recovered: Recovered,
 ) -> Result<(Warden<Proto>, Vec<WardenEffect>), WardenError> {
     drill::lift(&mut recovered.ledgers, &settings.policy);
+    // Earlier releases stored the reason unmasked.
+    for hold in &mut recovered.holds {
+        hold.reason = zeta_bft_untrusted::mask::mask_lines(&hold.reason);
+    }
 
     let options = WardenOptions {
         default_limits: settings.default_limits.clone(),

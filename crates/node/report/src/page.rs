@@ -28,6 +28,11 @@ pub fn headline(text: &str) -> &str {
     text.split(SEPARATOR).next().unwrap_or(text)
 }
 
+/// Masks each field of a queued text. It can quote an invalid configuration, or an earlier release can have queued it.
+pub fn masked(text: &str) -> String {
+    text.split(SEPARATOR).map(untrusted::mask::mask_lines).collect::<Vec<_>>().join(SEPARATOR)
+}
+
 /// Adds the node's name and the details to a page, on one line. `started_ms` is the time of the first page on this
 /// problem, and `reason` is that of its topic. Each source gets `limit` to answer.
 pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_ms: u64, limit: Duration) -> Page {
@@ -37,9 +42,7 @@ pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_m
     let subject = view.subjects.iter().find(|subject| subject.name == page.subject);
     let cause = PageCause::from_word(&page.cause);
 
-    // The text can quote a file, such as a line of an invalid configuration.
-    let mut fields: Vec<_> =
-        page.text.split(SEPARATOR).map(|field| untrusted::mask::mask(field).into_owned()).collect();
+    let mut fields = vec![masked(&page.text)];
     let is_crash_loop = problems.iter().any(|problem| problem.is_crash_loop && problem.key.as_deref() == reason);
     let mut hint = reason.and_then(|key| match cause? {
         PageCause::Workload if is_crash_loop => hints::hint_for_crash_loop(key, runbooks),

@@ -13,7 +13,9 @@ const MAX_INPUT: usize = 16 * 1024;
 
 /// One line of at most 300 characters, with secrets masked and without control characters.
 pub fn line(text: &str) -> String {
-    let visible = printable(cut(text, MAX_INPUT));
+    // A key's body and a value in YAML are recognised only while they are on a line of their own.
+    let text = cut(text, MAX_INPUT);
+    let visible = if text.contains('\n') { printable(&mask::mask_lines(text)) } else { printable(text) };
     let joined = visible.split_whitespace().collect::<Vec<_>>().join(" ");
     // Mask before shortening, because a secret that was cut in half would not be recognised.
     let masked = mask::mask(&joined);
@@ -66,6 +68,12 @@ mod tests {
     fn the_limit_on_the_input_does_not_expose_half_a_password() {
         let text = format!("failed:{}postgres://app:hunter2@db", " ".repeat(MAX_INPUT - 28));
         assert_eq!(line(&text), "failed:");
+    }
+
+    #[test]
+    fn joining_lines_hides_no_secret() {
+        let text = format!("bad file\ntoken: swordfish\n{}\nexit 1", "Zq7x".repeat(16));
+        assert_eq!(line(&text), "bad file token: [masked] [masked] exit 1");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use zeta_bft_core::protocol::runbook::question::{ModelAnswer, Question};
 use zeta_bft_core::protocol::statement::{Codec as _, Envelope, Outcome, Receipt};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_core::wire::v1::HistoryEntry;
+use zeta_bft_untrusted::mask::mask_lines;
 use zeta_bft_untrusted::quoted;
 
 /// Text output shows this many lines of the evidence that the models were given when asked to choose a runbook. JSON
@@ -147,7 +148,7 @@ impl RunbookRecord {
         let authority = match (&self.operator, self.chosen_by, &self.undone_because) {
             (Some(Operator { uid, reason }), ..) => format!(", ordered by uid {uid}: {}", quoted(reason)),
             (_, Some(chosen_by), _) => format!(", chosen by {chosen_by}, votes of {}", self.voters.join(", ")),
-            (.., Some(why)) => format!(", because {why}"),
+            (.., Some(why)) => format!(", because {}", mask_lines(why)),
             _ => String::new(),
         };
         format!("{} (episode {}{authority}){}", self.headline(), self.receipt.episode, self.output())
@@ -155,7 +156,8 @@ impl RunbookRecord {
 
     /// The first line of the receipt's detail. A failure also gets the last line, where a command's error usually is.
     fn output(&self) -> String {
-        let mut lines = self.receipt.detail.lines().filter(|line| !line.trim().is_empty());
+        let detail = mask_lines(&self.receipt.detail);
+        let mut lines = detail.lines().filter(|line| !line.trim().is_empty());
         let Some(first) = lines.next() else { return String::new() };
         let last = lines.next_back().filter(|_| self.receipt.outcome != Some(Outcome::Ok));
         format!(": {}{}", quoted(first), last.map(|last| format!(" … {}", quoted(last))).unwrap_or_default())

@@ -42,7 +42,9 @@ pub(super) fn find(line: &str) -> Vec<&str> {
         let secret = secret_after(line, name);
 
         found.extend(secret);
-        at = range_in(line, secret.unwrap_or(name)).end;
+        // In `--token password: x`, what was taken for a value is the next name.
+        let passed = secret.filter(|secret| secret.len() > MAX_EXAMINED).unwrap_or(name);
+        at = range_in(line, passed).end;
     }
     found
 }
@@ -217,9 +219,11 @@ impl Pair<'_> {
             false
         } else if self.is_small_number() {
             is_last && self.is_password()
+        } else if is_word && self.is_password() {
+            is_last || !is_prose || !shapes::starts_error_message(value)
         } else if is_word {
             let is_setting = kind.is_compound && !self.is_name_quoted && !self.name.contains('.');
-            (is_setting || self.is_password()) && (is_last || !is_prose)
+            is_setting && (is_last || !is_prose)
         } else {
             true
         }

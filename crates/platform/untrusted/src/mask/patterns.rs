@@ -40,6 +40,12 @@ const PATTERNS: &[(&[&str], &str)] = &[
     (&["bearer"], r#"(?i)\bbearer(?: +|%20)([^\s"'`\\\]]{8,})"#),
     (&["basic "], r"\bBasic ([A-Za-z0-9+/]{6,}={1,2})"),
     (&["cookie"], r#"(?i)\bcookie[\\"']*[:=] *[\[\\"']*([\w.-]+(?:="[^"]*"|=)(?:="[^"]*"|[^"'\\])*)"#),
+    // A session's cookie outside its header. `session` is no secret name, or `DESKTOP_SESSION=ubuntu` would mask that word
+    // in every path.
+    (
+        &["session", ".sid"],
+        r#"(?i)(?:session(?:[_-]?id)?|\.sid)(?:(?:=\\*["']?|\\*["']: ?\\*["'])([\w%+][\w%+/=.:|~-]{4,}[\w=])|: ([a-z]*\d[\w%+/=-]{11,}))"#,
+    ),
     // Command lines.
     (
         &[" -u", "\"-u", "'-u", "-user", "curl "],

@@ -12,6 +12,11 @@ const MAX_NUMBERED_DIRECTORY: usize = 10;
 const ORDINARY_WORDS: &str = "true false yes no on off null nil none undefined unset empty eof \
     missing required invalid expired denied unauthorized forbidden authentication authorization credentials \
     is was are or and not must to in for with when cannot requires flag option";
+/// The first words of common errors, as in `cannot read the password: permission denied`.
+const ERROR_STARTS: &str = "a an the access bad can't command connection context could couldn't dial does error expected \
+    failed field file get hash illegal inappropriate incorrect input internal mkdir node open operation parameter password \
+    permission please post read read-only request rpc secrets should stat timed timeout too unable unbound unexpected \
+    unknown user value write wrong";
 /// What advice and usage messages write in place of a value.
 const PLACEHOLDERS: [&str; 5] = ["FILE", "PATH", "DIR", "NAME", "VALUE"];
 
@@ -27,6 +32,10 @@ pub(super) fn is_harmless(value: &str) -> bool {
         || is_path(value)
         || value.starts_with("sha256:")
         || value.contains("@sha256:")
+}
+
+pub(super) fn starts_error_message(word: &str) -> bool {
+    ERROR_STARTS.split(' ').any(|start| start.eq_ignore_ascii_case(word))
 }
 
 /// A secret can start with a slash too, but hardly ever with a short directory name in lower case.

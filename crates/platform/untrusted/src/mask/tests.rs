@@ -23,6 +23,10 @@ msg="body {\"password\":\"§\"} refused"
   client-key-data: §
 - password: §
 cannot log in with password: §
+login with password: § was refused
+DB_PASSWORD: §, user: app
+GET /cart?session=§&page=2 failed for session=§: expired
+{"session":"§","session_id": "§"} _app_session="§" connect.sid=§
 x-api-key: § refused
 PRIVATE-TOKEN: § Ocp-Apim-Subscription-Key: § refused
 <password>§</password>
@@ -70,8 +74,8 @@ fn a_secret_is_masked_in_every_form_and_the_rest_of_the_line_stays() {
     for form in FORMS.lines() {
         for secret in ["hunter2x", "Zq7Zq7-Zq7_Zq7Zq7Zq7Zq7", "correcthorse"] {
             let masked = form.replace('§', MASK);
-            // Before more words, a word in lower case is taken for the start of a sentence.
-            if secret != "correcthorse" || !form.contains(": § ") {
+            // Before more words, a word in lower case is taken for the start of a sentence, unless it is a password.
+            if secret != "correcthorse" || form.contains("password") || !form.contains(": § ") {
                 assert_eq!(mask(&form.replace('§', secret)), masked);
             }
             assert_eq!(mask(&masked), masked, "masking again changes nothing");
@@ -117,6 +121,8 @@ fn a_secret_with_punctuation_or_spaces_is_masked_whole() {
         ("password=/9fj2kq1 next", "password=[masked] next"),
         ("AWS_SECRET_ACCESS_KEY=/bcdefgh1jklmn0p/K7MDx next", "AWS_SECRET_ACCESS_KEY=[masked] next"),
         ("  password: two words", "  password: [masked]"),
+        ("password: swordfish was refused: 401", "password: [masked] was refused: 401"),
+        ("bad session: a0b1c2d3e4f5a6b7 for app", "bad session: [masked] for app"),
         ("https://u:p/s3cret@x@host/", "https://[masked]@host/"),
         ("redis://:s3cret@cache", "redis://[masked]@cache"),
         ("root:s3cret@tcp(db:3306)/k3s", "[masked]@tcp(db:3306)/k3s"),
@@ -172,6 +178,8 @@ bootstrap data already found and encrypted with different token
 failed to validate token: failed to get CA certs: Get "https://k3s-server-0:6443/cacerts": dial tcp 127.0.1.1:6443: connect: connection refused
 failed to validate token: 401 Unauthorized
 open /etc/rancher/node/password: permission denied
+unable to verify password: hash does not match; cannot read the password: open /etc/x: no such file
+failed to create session: context deadline exceeded; session=3 session=/run/app/s pod=shop/session-7d9f8b6c5d-x2x4z
 --token is required; use --token-file /etc/k3s/token or --password-stdin
 missing content for serving cert "serving-cert::/var/lib/rancher/k3s/server/tls/client-auth-proxy.crt::/var/lib/rancher/k3s/server/tls/serving-kube-apiserver.key"
 panic: freepages: failed to get all reachable pages (page 2475294449906223648: out of bounds: 3758)
@@ -219,7 +227,39 @@ fn recorded_logs_and_documents_lose_only_their_secret() {
     assert_eq!(changed, BTreeSet::from(["spec-secret-value".to_owned()]));
 }
 
+/// Any characters, mixed with the words and the punctuation on which the masker branches.
+fn noise() -> impl Strategy<Value = String> {
+    let words: Vec<_> = FORMS.split(['§', ' ']).chain([MASK, "…", "-----BEGIN ", "\u{1b}[", "sk-ant-"]).collect();
+    let punctuation: Vec<_> = " \n=:,;&@<>/%\"'\\[]{}-".chars().collect();
+    let piece = prop_oneof![
+        any::<char>().prop_map(String::from),
+        prop::sample::select(punctuation).prop_map(String::from),
+        prop::sample::select(words).prop_map(String::from),
+    ];
+    prop::collection::vec(piece, 0..40).prop_map(|pieces| pieces.concat())
+}
+
 proptest! {
+    #[test]
+    fn a_secret_in_any_form_is_masked_between_any_lines(
+        before in noise(), form in prop::sample::select(Vec::from_iter(FORMS.lines())), after in noise(),
+    ) {
+        let text = format!("{before}\n{}\n{after}", form.replace('§', "hunter2x"));
+        for masked in [mask_lines(&text), crate::line(&text)] {
+            prop_assert!(!masked.contains("hunter2x"), "{masked}");
+        }
+    }
+
+    #[test]
+    fn a_named_secret_is_masked_within_any_line(
+        before in noise(),
+        form in prop::sample::select(&["password: § was refused", "session=§", "K3S_TOKEN=§", "--password §", "Bearer §"]),
+        after in noise(),
+    ) {
+        let line = format!("{before} {} {after}", form.replace('§', "swordfish"));
+        prop_assert!(!mask(&line).contains("swordfish"), "{}", mask(&line));
+    }
+
     #[test]
     fn a_k3s_token_is_masked_in_any_line(
         before in "[ -~é]{0,40}", hash in "[0-9a-f]{64}", user in "server|node", secret in "[A-Za-z0-9+/=_.-]{6,40}",
