@@ -57,6 +57,7 @@ fn a_personas_last_ticks_are_read_whole() {
 
 #[test]
 fn an_upgraded_node_keeps_its_diagnosis_its_counts_and_its_undelivered_update() {
+    crate::day::avoid_midnight();
     let mut node = Node::with_diagnosis();
     let [ledger, spool, posts, fleet] =
         ["warden/diagnosis-ledger.json", "warden/pages.json", "posts/state.json", "fleet/state.json"]

@@ -2,7 +2,10 @@
 //!
 //! `tests/fixtures/released/README.md` describes the recordings. Wording meant for people is not compared.
 
+mod constructed;
 mod core_adapters;
+#[path = "../../support/day.rs"]
+mod day;
 mod declared;
 mod diagnosis;
 mod features;

@@ -85,10 +85,15 @@ impl Node {
         fs::write(self.path(name), text.replace(old, new)).unwrap();
     }
 
+    /// Starts a daemon, which runs until [`Self::stop`].
+    pub fn spawn(&mut self, line: &str) {
+        let log = File::create(self.path("up.log")).unwrap();
+        self.up = Some(self.command(line).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+    }
+
     /// Runs `up` and waits for its agents.
     pub fn start_agents(&mut self) {
-        let log = File::create(self.path("up.log")).unwrap();
-        self.up = Some(self.command("up").stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+        self.spawn("up");
         self.wait_for("three live vendors", |view| view["vendors_live"] == 3);
     }
 
@@ -230,7 +235,7 @@ fn restore_padding(path: &Path) {
 
 /// Copies files and makes them accessible only to their owner. This is needed because git does not preserve such modes,
 /// and zeta-bft refuses a key that others can read.
-fn copy_private(from: &Path, to: &Path) {
+pub fn copy_private(from: &Path, to: &Path) {
     if from.is_dir() {
         fs::create_dir_all(to).unwrap();
         for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
