@@ -1,6 +1,9 @@
 //! Tests bad configurations, keys, rosters and journals, as well as ports and sockets that are in use. A refused
 //! command must give a clear error and change no persistent file.
 
+mod probes;
+mod sizes;
+
 use crate::process::kill;
 use crate::slots::{Permit, Slots};
 use rustix::process::Signal;
@@ -298,8 +301,12 @@ fn refuses_unbounded_files(folder: &TestDir, path: &Path, words: &[&str], limit:
         std::fs::remove_file(path).unwrap();
     };
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-    std::fs::File::create(path).unwrap().set_len(3 << 30).unwrap();
-    refused_with(&format!("larger than the limit of {limit} bytes"));
+    std::fs::File::create(path).unwrap().set_len(limit).unwrap();
+    assert!(!text(&folder.run(words)).contains("larger than the limit"), "{words:?}");
+    for size in [limit + 1, 3 << 30] {
+        std::fs::File::create(path).unwrap().set_len(size).unwrap();
+        refused_with(&format!("larger than the limit of {limit} bytes"));
+    }
     assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
     refused_with(if words[0] == "verify" { "nothing was written" } else { "not a regular file" });
     std::os::unix::fs::symlink("/dev/zero", path).unwrap();

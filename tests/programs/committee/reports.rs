@@ -48,6 +48,14 @@ fn the_longest_prompt_and_rules_reach_the_cli_whole_together_with_a_brief() {
     node.ask(&["hold", "vera", "--reason", &"@".repeat(512)]);
     let prompts = await_text(&node, "prompts", &r"\u0040".repeat(299));
     assert!(prompts.contains(&prompt) && prompts.contains(&rules));
+
+    for subject in ["lior", "lior/agent", "otto/agent", "vera/agent", "post-2", "post-3"] {
+        node.ask(&["hold", subject, "--reason", &"@".repeat(512)]);
+    }
+    for held in ["lior", "vera"] {
+        kill(node.pid(held), Signal::KILL);
+    }
+    await_text(&node, "prompts", "(The rest is left out.)");
     assert!(!node.log().contains("tick failed"));
 }
 

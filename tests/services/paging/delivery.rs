@@ -5,10 +5,10 @@ use crate::webhook::Webhook;
 use crate::{QUOTA, start, write};
 use serde_json::json;
 
-const SPOOL: &str = "state/warden/pages.json";
+pub const SPOOL: &str = "state/warden/pages.json";
 /// The warden's saved pages (`pages.json`), with one unresolved page about guard posts. Such a page is left over when
-/// `[posts]` is removed from the configuration.
-const OPEN_PAGE: &str = r#"{"version":1,"alerts":[{"topic":{"cause":"few_vendors","subject":null,"reason":null},"text":"two vendors","started_ms":5,"ended_ms":null}],"queue":[]}"#;
+/// `[posts]` is removed from the configuration. An earlier release saved it, so its secret is not masked.
+const OPEN_PAGE: &str = r#"{"version":1,"alerts":[{"topic":{"cause":"few_vendors","subject":null,"reason":null},"text":"two vendors, session=swordfish","started_ms":5,"ended_ms":null}],"queue":[]}"#;
 
 fn undelivered(node: &Node, count: u32) -> bool {
     let address = node.read("run/warden/metrics");
@@ -149,5 +149,5 @@ pub fn a_guard_post_page_is_resolved_once_posts_are_turned_off() {
     node.process = None;
     write(&node, SPOOL, OPEN_PAGE);
     node.start_up();
-    wait_until("it is resolved", || node.read("pages").contains("a: resolved: two vendors"));
+    wait_until("it is resolved", || node.read("pages").contains("a: resolved: two vendors, session=[masked]"));
 }

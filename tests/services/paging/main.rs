@@ -14,6 +14,7 @@ mod prerequisites;
 #[path = "../../support/servers.rs"]
 mod servers;
 mod services;
+mod sizes;
 #[path = "../../support/webhook.rs"]
 mod webhook;
 
@@ -70,11 +71,15 @@ fn main() -> ExitCode {
         causes::a_brief_vendor_outage_and_a_release_send_no_page_but_a_lost_login_does: [],
         causes::up_pages_about_a_warden_that_cannot_start_and_resolves_the_page: [],
         heartbeat::the_heartbeat_stops_without_a_quorum_a_running_warden_or_a_journal: [],
+        sizes::a_page_that_names_every_subject_is_cut_and_keeps_its_next_step: [],
         services::pages_follow_each_services_format_and_rate_limit_and_are_resolved: [],
         alertmanager::each_alertmanager_gets_the_resolved_notice_repeatedly_even_if_another_is_down: [],
         delivery::pages_and_resolved_notices_are_sent_despite_a_broken_spool: [],
         delivery::test_page_reports_each_destination_and_no_secret_is_shown: [],
         delivery::a_guard_post_page_is_resolved_once_posts_are_turned_off: [],
+        sizes::a_page_is_whole_at_each_services_limit_and_cut_above_it: [],
+        sizes::a_secret_and_a_ca_bundle_are_used_at_their_limits_and_refused_above: [],
+        sizes::the_queue_is_read_at_its_limit_and_set_aside_above: [],
     ];
     let mut args = Arguments::from_args();
     // The tests mostly wait, so run five at once.

@@ -38,6 +38,11 @@ pub fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
     write(&node, "etc/keys/page-ntfy-token", &token);
     assert_eq!(node.ask(&["test-page"]), "ntfy: delivered\ncommand: delivered\n");
     message("a: test (node)", "no action is needed");
+    crate::sizes::assert_cut_at(&node, "ntfy", 4095, |start| {
+        let page = message("a: test (node)", start);
+        assert!(page["attachment"].is_null(), "{page}");
+        page["message"].as_str().unwrap().to_owned()
+    });
 
     write(&node, "error", "TypeError: **größe** is undefined");
     let page = message("a: failing (otto)", "a: otto is broken. This node is in observe mode");

@@ -22,6 +22,9 @@ pub mod persona;
 pub mod runbook;
 pub use aside::{Place, Put, copy_file, move_file};
 
+/// Bytes of a command's output in an error. A receipt keeps the error's first 4 KiB, and must not lose the last line.
+const QUOTED_MAX: usize = 3072;
+
 /// Why a repair step failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RungError {
@@ -45,7 +48,7 @@ pub enum RungError {
         /// A command or edit that makes the path writable by root only.
         fix: String,
     },
-    #[error("`{program}` failed with {how}: {output}")]
+    #[error("`{program}` failed with {how}: {}", end_of(output))]
     Failed {
         program: String,
         /// Exit status or signal.
@@ -53,7 +56,7 @@ pub enum RungError {
         output: String,
     },
     /// A command exceeded its time limit, and its process group was killed.
-    #[error("`{program}` timed out and was killed after {limit:?}: {output}")]
+    #[error("`{program}` timed out and was killed after {limit:?}: {}", end_of(output))]
     OverTime { program: String, limit: Duration, output: String },
     #[error("{path} is outside the allowed directories ({allowed})")]
     Outside { path: PathBuf, allowed: String },
@@ -193,4 +196,11 @@ pub fn check_argv(node: &Node, argv: &[String]) -> Result<(), RungError> {
     let (program, arguments) = argv.split_first().ok_or(RungError::NoCommand)?;
     trusted_command::check(node, program, arguments)
         .map_err(|Untrusted { program, step, why, fix }| RungError::NotRoots { program, step, why, fix })
+}
+
+fn end_of(output: &str) -> &str {
+    match output.len().saturating_sub(QUOTED_MAX) {
+        0 => output,
+        surplus => zeta_bft_host::text::after_cut(&output[output.ceil_char_boundary(surplus)..]),
+    }
 }

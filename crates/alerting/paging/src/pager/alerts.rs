@@ -5,7 +5,7 @@
 //! `page_interval` multiplies that wait by six, up to `page_interval`. A flapping cause thus pages at most five times in
 //! its first hour, then hourly.
 
-use crate::notice::Topic;
+use crate::notice::{SEPARATOR, Topic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,6 +20,21 @@ const RESOLVED_REPEATS: Duration = Duration::from_secs(15 * 60);
 const MAX_ALERTS: usize = 256;
 /// Maximum length of a page's text, in characters.
 const MAX_TEXT: usize = 2048;
+/// If its longest field would keep fewer characters, a page loses its end instead.
+const MIN_FIELD: usize = 300;
+
+/// Fits a page's text into [`MAX_TEXT`]. The longest field is cut first, so that the next step at the end stays.
+fn shorten(text: &str) -> String {
+    let surplus = text.chars().count().saturating_sub(MAX_TEXT);
+    if surplus == 0 {
+        return text.to_owned();
+    }
+
+    let longest = text.split(SEPARATOR).max_by_key(|field| field.chars().count());
+    let part = longest.filter(|field| field.chars().count() > surplus + MIN_FIELD).unwrap_or(text);
+    let end = part.char_indices().nth_back(surplus).map_or(0, |(at, _)| at);
+    text.replacen(part, &format!("{}…", zeta_bft_untrusted::cut(part, end)), 1)
+}
 
 /// A page, or a notice that its problem is resolved, before destinations are assigned. Unresolved pages are also saved
 /// to disk in this form.
@@ -114,7 +129,7 @@ impl Alerts {
         if self.all.len() >= MAX_ALERTS {
             self.all.remove(0);
         }
-        let text = text.chars().take(MAX_TEXT).collect();
+        let text = shorten(text);
         let message = Message { topic, text, started_ms, ended_ms: None, is_warning, diagnosis };
         self.all.push(Alert::new(now, message.clone(), calm));
         message
