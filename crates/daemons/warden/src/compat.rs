@@ -11,7 +11,7 @@ use crate::timeline::Timelines;
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use zeta_bft_core::compat::policy::{Policy, current_policy};
-use zeta_bft_core::compat::warden::{Answer, WardenInput};
+use zeta_bft_core::compat::warden::{Answer, Page, WardenInput};
 use zeta_bft_core::compat::wire::{recode, v1};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{EpisodeId, PersonaId, SubjectName};
@@ -51,6 +51,12 @@ impl WardenMetrics {
 }
 
 impl Timelines {
+    pub fn on_page(&mut self, wall_ms: u64, page: &Page) {
+        if let Some(subject) = &page.subject {
+            self.add_page(subject, wall_ms, page.cause, &page.text);
+        }
+    }
+
     /// A subject's entries, oldest first, optionally limited to one episode.
     pub fn of(&self, subject: &SubjectName, episode: Option<EpisodeId>) -> Vec<v1::TimelineEntry> {
         self.entries(subject, episode).iter().map(recode).collect()

@@ -407,7 +407,7 @@ impl<B: Backend> Engine<B> {
         let topic = Topic { cause: cause.to_string(), subject: page.subject.as_ref().map(ToString::to_string), reason };
         if self.parts.pager.request(topic, text.clone()) {
             self.parts.metrics.on_page(cause.as_str());
-            self.timelines.on_page(clock::unix_ms(), page);
+            self.timelines.record_page(clock::unix_ms(), page);
         }
     }
 
@@ -498,7 +498,7 @@ impl<B: Backend> Engine<B> {
                 self.has_changed = true;
                 return Some(WardenInput::Timer);
             }
-            Call::Paged(page) => self.timelines.on_page(clock::unix_ms(), &page),
+            Call::Paged(page) => self.timelines.record_page(clock::unix_ms(), &page),
             Call::Watch { of, watcher } => self.subscribers.watch(of, watcher),
             Call::OpenChallenges { pid, line } => self.subscribers.open_line(pid, line),
         }

@@ -98,15 +98,14 @@ impl Timelines {
         self.push(&record.receipt.subject, Entry { wall_ms, episode, text: record.headline(), kind: Kind::Fact });
     }
 
-    pub fn on_page(&mut self, wall_ms: u64, page: &Page) {
+    pub(super) fn record_page(&mut self, wall_ms: u64, page: &Page) {
         if let Some(subject) = &page.subject {
-            self.add(
-                subject,
-                wall_ms,
-                Kind::Fact,
-                format!("page ({}): {}", page.cause.as_str().replace('_', " "), page.text),
-            );
+            self.add_page(subject, wall_ms, page.cause.as_str(), &page.text);
         }
+    }
+
+    pub(super) fn add_page(&mut self, subject: &SubjectName, wall_ms: u64, cause: &str, text: &str) {
+        self.add(subject, wall_ms, Kind::Fact, format!("page ({}): {text}", cause.replace('_', " ")));
     }
 
     /// A subject's entries, oldest first, optionally limited to one episode.

@@ -223,7 +223,7 @@ fn pages_about_agents_resolve_after_recovery() {
 #[test]
 fn successful_ticks_do_not_resolve_stalled_or_bad_config_pages() {
     let bench = Bench::new();
-    assert!(!has_ended(&bench, "stalled", OTTO) && !has_ended(&bench, "bad_config", None));
+    assert!(!has_ended(&bench, "stalled", OTTO) && !has_ended(&bench, "config_invalid", None));
 }
 
 fn damaged_journal() -> Bench {
