@@ -220,13 +220,23 @@ impl Pair<'_> {
         } else if self.is_small_number() {
             is_last && self.is_password()
         } else if is_word && self.is_password() {
-            is_last || !is_prose || !shapes::starts_error_message(value)
+            is_last || !is_prose || !(shapes::starts_error_message(value) || self.ends_failed_action())
         } else if is_word {
             let is_setting = kind.is_compound && !self.is_name_quoted && !self.name.contains('.');
             is_setting && (is_last || !is_prose)
         } else {
             true
         }
+    }
+
+    /// Whether the name ends a clause like `failed to verify password`, which the failure's cause follows.
+    fn ends_failed_action(&self) -> bool {
+        let mut words: Vec<_> = self.before.rsplit(' ').take(6).collect();
+        words.reverse();
+
+        let says_failed =
+            |pair: &[&str]| matches!(pair, ["failed" | "Failed" | "unable" | "Unable", "to"] | ["could", "not"]);
+        words.windows(2).any(says_failed) && !words.contains(&"with")
     }
 
     /// Whether the line is `password: some words`. In YAML, a value with spaces needs no quotation marks.

@@ -13,10 +13,10 @@ const ORDINARY_WORDS: &str = "true false yes no on off null nil none undefined u
     missing required invalid expired denied unauthorized forbidden authentication authorization credentials \
     is was are or and not must to in for with when cannot requires flag option";
 /// The first words of common errors, as in `cannot read the password: permission denied`.
-const ERROR_STARTS: &str = "a an the access bad can't command connection context could couldn't dial does error expected \
-    failed field file get hash illegal inappropriate incorrect input internal mkdir node open operation parameter password \
-    permission please post read read-only request rpc secrets should stat timed timeout too unable unbound unexpected \
-    unknown user value write wrong";
+const ERROR_STARTS: &str = "a an the access bad can't command connection context could couldn't database dial does error \
+    expected failed field file get hash illegal inappropriate incorrect input internal line mkdir node open operation \
+    parameter password permission please post read read-only request rpc secrets should stat timed timeout too unable \
+    unbound unexpected unknown user value variable vault write wrong";
 /// What advice and usage messages write in place of a value.
 const PLACEHOLDERS: [&str; 5] = ["FILE", "PATH", "DIR", "NAME", "VALUE"];
 

@@ -122,6 +122,11 @@ fn a_secret_with_punctuation_or_spaces_is_masked_whole() {
         ("AWS_SECRET_ACCESS_KEY=/bcdefgh1jklmn0p/K7MDx next", "AWS_SECRET_ACCESS_KEY=[masked] next"),
         ("  password: two words", "  password: [masked]"),
         ("password: swordfish was refused: 401", "password: [masked] was refused: 401"),
+        (
+            "failed to connect with password: swordfish was refused",
+            "failed to connect with password: [masked] was refused",
+        ),
+        ("session=abc123$def456 next", "session=[masked] next"),
         ("bad session: a0b1c2d3e4f5a6b7 for app", "bad session: [masked] for app"),
         ("https://u:p/s3cret@x@host/", "https://[masked]@host/"),
         ("redis://:s3cret@cache", "redis://[masked]@cache"),
@@ -179,6 +184,7 @@ failed to validate token: failed to get CA certs: Get "https://k3s-server-0:6443
 failed to validate token: 401 Unauthorized
 open /etc/rancher/node/password: permission denied
 unable to verify password: hash does not match; cannot read the password: open /etc/x: no such file
+failed to verify password: database is locked; unable to load the password: keyring is closed
 failed to create session: context deadline exceeded; session=3 session=/run/app/s pod=shop/session-7d9f8b6c5d-x2x4z
 --token is required; use --token-file /etc/k3s/token or --password-stdin
 missing content for serving cert "serving-cert::/var/lib/rancher/k3s/server/tls/client-auth-proxy.crt::/var/lib/rancher/k3s/server/tls/serving-kube-apiserver.key"
