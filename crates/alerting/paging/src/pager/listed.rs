@@ -149,6 +149,7 @@ impl Listed {
         let is_fault = rule.resolution == Resolution::Core || problem.kind == Kind::TicksFail;
         is_fault
             && recent.any(|(other, _)| match topic.subject {
+                Some(_) if other.known_cause() == Some(PageCause::Unconfirmed) => false,
                 Some(_) => self.rules.of_topic(other).resolution == Resolution::Core,
                 None => other.cause == topic.cause,
             })

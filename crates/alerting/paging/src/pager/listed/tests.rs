@@ -119,7 +119,7 @@ fn a_hold_silences_its_subject_but_not_the_node() {
 #[test]
 fn only_a_recent_page_about_the_same_subjects_fault_covers_an_error() {
     for (cause, subject, second) in
-        [("unconfirmed", "otto", 3909), ("unconfirmed", "lior", 310), ("stalled", "otto", 310)]
+        [("aborted", "otto", 3909), ("aborted", "lior", 310), ("unconfirmed", "otto", 310), ("stalled", "otto", 310)]
     {
         let mut bench = Bench::new();
         bench.overview.view.subjects.push(SubjectView { name: "otto".into(), ..SubjectView::default() });
