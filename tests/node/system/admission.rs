@@ -12,7 +12,7 @@ pub const MAX_RUNNING: usize = 7;
 /// This many tests run however busy the host is.
 const MIN_RUNNING: usize = 3;
 /// The share of all CPU time that must be spare.
-const MIN_SPARE: f64 = 0.25;
+const MIN_SPARE: f64 = 0.2;
 /// Long enough for the boot of the previous test's node to show.
 const SAMPLE: Duration = Duration::from_secs(2);
 
