@@ -83,6 +83,21 @@ fn two_clis_from_the_path_get_the_masked_log_and_a_failing_one_is_replaced() {
 }
 
 #[test]
+fn the_model_gets_an_error_from_the_start_of_a_log_of_8_mib() {
+    let home = Home::new();
+    home.install("claude", &answer("unknown", ""));
+    let routine = format!("I0102 03:04:06.000000 1 sync.go:1] {}\n", "synced ".repeat(100));
+    let log = LOG.to_owned() + &routine.repeat(12_000);
+
+    for (size, is_sent) in [(8 << 20, true), ((8 << 20) + 1, false)] {
+        home.write("log", &log[..size]);
+        home.run("k3s --ask --cli claude", 0);
+        let prompt = fs::read_to_string(home.file("claude.input")).unwrap();
+        assert_eq!(prompt.contains("widget store"), is_sent, "{size}");
+    }
+}
+
+#[test]
 fn a_cli_that_keeps_its_tools_is_asked_only_by_name() {
     let home = Home::new();
     home.install("kiro-cli", &answer("unknown", ""));

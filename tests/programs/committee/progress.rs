@@ -29,6 +29,8 @@ fn config(folder: &TestDir, options: &str, tables: &str) -> Config {
 fn start(options: &str, tables: &str) -> Node {
     let folder = TestDir::new();
     fs::write(folder.file("head"), "1").unwrap();
+    // After `head`, this makes it the first byte of the 16 KiB that are compared.
+    fs::write(folder.file("rest"), "x".repeat(16 * 1024 - 1)).unwrap();
     let config = config(&folder, options, tables);
     folder.up_unchecked(&config, &["--verbose"])
 }
@@ -48,7 +50,7 @@ fn ticks(node: &Node) -> usize {
 #[test]
 fn a_stalled_persona_is_warned_and_slowed_and_causes_one_page_but_no_repair() {
     for tables in ["", POSTS] {
-        let node = start("progress = { command = ['cat', 'head'], stalled_after = 3 }\n", tables);
+        let node = start("progress = { command = ['cat', 'rest', 'head', 'rest'], stalled_after = 3 }\n", tables);
         await_output(&node, &["status"], "otto is stalled");
         node.wait_until(PATIENCE, "a page", || read(&node, "pages").contains("otto is stalled"));
         node.wait_until(PATIENCE, "ticks after the page", || ticks(&node) >= 8);

@@ -1,6 +1,6 @@
 //! Tests a k3s that listens on an unusual port, and a k3s that fails without logging a fatal error.
 
-use crate::kube::{Kube, subject};
+use crate::kube::{CREDENTIAL, Kube, subject};
 use crate::lab::Unavailable;
 use crate::node::Config;
 use crate::stage::Stage;
@@ -13,6 +13,12 @@ super::tests! {
 const K3S: &str = "k3s.service";
 const COLLECTOR: &str = "zeta-bft-lookout.service";
 
+/// Puts a comment in front of a file's content, so that the file has `size` bytes.
+fn pad_to(kube: &Kube, path: &str, size: usize) -> std::io::Result<()> {
+    let content = std::fs::read_to_string(kube.file(path))?;
+    std::fs::write(kube.file(path), "#".repeat(size - content.len() - 1) + "\n" + &content)
+}
+
 fn a_k3s_on_another_port_is_found_and_guarded_with_one_command(stage: &'static Stage) -> Result<(), Unavailable> {
     let kube = Kube::with(stage, &Config::acting())?;
     // Without a k3s subject the collector exits normally.
@@ -23,6 +29,7 @@ fn a_k3s_on_another_port_is_found_and_guarded_with_one_command(stage: &'static S
              printf 'token: hunter2\\ndisable-kube-proxy: true\\n' >config.yaml &&
              echo 'https-listen-port: 16443' >config.yaml.d/port.yaml && rm -r /etc/zeta-bft/k3s")
         .expect_ok();
+    pad_to(&kube, "/etc/rancher/k3s/config.yaml.d/port.yaml", 1 << 20)?;
     kube.listen_on(16443);
     let run = kube.unit(K3S).run().to_owned();
     let init = kube.ask(&["zeta-bft", "init", "--refresh"]);
@@ -31,10 +38,18 @@ fn a_k3s_on_another_port_is_found_and_guarded_with_one_command(stage: &'static S
     assert!(guard.contains("reset-containerd"), "{guard}");
     assert!(guard.contains("issued a client certificate"), "{guard}");
     kube.ask(&["test", "-s", "/var/lib/rancher/k3s/server/manifests/zeta-bft.yaml"]);
-    kube.await_until("every agent finds k3s healthy", || {
-        let looks = kube.samples();
-        looks.len() == 3 && looks.iter().all(|look| look["fault_class"].is_null())
-    });
+    let is_healthy = || {
+        let samples = kube.samples();
+        samples.len() == 3 && samples.iter().all(|sample| sample["fault_class"].is_null())
+    };
+    kube.await_until("every agent finds k3s healthy", is_healthy);
+
+    for file in ["ca.crt", "client.crt", "client.key"] {
+        pad_to(&kube, &format!("{CREDENTIAL}/{file}"), 256 << 10)?;
+    }
+    kube.ask(&["systemctl", "restart", "zeta-bft-agent@*.service"]);
+    kube.await_until("the largest credential works", is_healthy);
+
     assert!(!kube.sh("cat /run/zeta-bft/lookout/*").expect_ok().contains("hunter2"));
     assert!(kube.ask(&["zeta-bft", "guard", "k3s"]).contains("already guarded"));
 
