@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// The most tests that run at once.
-pub const MAX_RUNNING: usize = 7;
+pub const MAX_RUNNING: usize = 8;
 /// This many tests run however busy the host is.
 const MIN_RUNNING: usize = 3;
 /// The share of all CPU time that must be spare.
