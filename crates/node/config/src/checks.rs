@@ -1,5 +1,6 @@
 //! Turns the merged files into settings: fills in defaults, resolves names, and checks ranges and rules.
 
+mod limits;
 mod personas;
 mod posts;
 mod probes;
@@ -18,7 +19,6 @@ use std::time::Duration;
 use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::roster::check_counts;
 use zeta_bft_core::protocol::types::{ClusterId, NameError, NodeId, PersonaId, SubjectName};
-use zeta_bft_core::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
 use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_harness::question::runs_without_tools;
 use zeta_bft_harness::settings::PersonaSettings;
@@ -41,6 +41,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     let shared_allowed = inputs.last(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
     let users = on_a_node.then_some(users);
 
+    limits::check(inputs)?;
     let mut personas = personas(inputs, paths)?;
     let (f, q) = counts(inputs, &personas)?;
     let mut timing = timing::from_inputs(inputs)?;
@@ -108,15 +109,6 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     };
     addresses(inputs, &settings)?;
     settings.fleet = super::fleet::from_inputs(inputs, &settings)?;
-
-    for (what, has, most) in [
-        ("personas", settings.personas.len(), MAX_GUARDIANS),
-        ("subjects", settings.policy.subjects.len(), MAX_ATTESTATIONS),
-    ] {
-        if has > most {
-            return Err(inputs.complain(format!("too many {what}: {has}; the limit is {most}")));
-        }
-    }
 
     let drill = inputs.table(|file| Some(&file.policy.drill));
     if drill.get(|drill| &drill.enabled).is_some_and(|at| *at.value) {

@@ -1,0 +1,37 @@
+//! Counts the tables that have a limit. This comes before the other checks, some of which compare every pair of tables.
+
+use super::personas::has_no_member;
+use crate::{ConfigError, Inputs};
+use zeta_bft_core::protocol::runbook::MAX_RUNBOOKS;
+use zeta_bft_core::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
+use zeta_bft_posts::layout::{MAX_POSTS, MIN_POSTS};
+
+pub(super) fn check(inputs: &Inputs) -> Result<(), ConfigError> {
+    let members = inputs.names(|file| &file.personas).keys().filter(|name| !has_no_member(inputs, name)).count();
+    // `[subjects."NAME/agent"]` adds no subject. Each member has two: its wrapper and its agent.
+    let named = inputs.names(|file| &file.subjects).keys().filter(|name| !name.ends_with("/agent")).count();
+    let subjects = 2 * members + named + posts(inputs);
+    // One table can define several runbooks, so their reader counts them again.
+    let runbooks = inputs.names(|file| &file.runbooks).len();
+
+    for (what, count, limit) in [
+        ("personas", members, MAX_GUARDIANS),
+        ("subjects", subjects, MAX_ATTESTATIONS),
+        ("runbooks", runbooks, MAX_RUNBOOKS),
+    ] {
+        if count > limit {
+            return Err(inputs.complain(format!("too many {what}: {count}; the limit is {limit}")));
+        }
+    }
+    Ok(())
+}
+
+/// The number of guard posts, each of which is a subject. A `count` that is out of range is refused later.
+fn posts(inputs: &Inputs) -> usize {
+    if !inputs.any(|file| file.posts.is_some()) {
+        return 0;
+    }
+
+    let written = inputs.last(|file| file.posts.as_ref()?.count.as_ref());
+    written.map_or(MIN_POSTS, |at| *at.value).min(MAX_POSTS) as usize
+}
