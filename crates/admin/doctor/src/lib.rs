@@ -88,7 +88,8 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
     let known = (&cast, accounts.as_ref().unwrap_or(&NO_ACCOUNTS));
 
     let units = ask_systemd(&node, settings, on_node).await;
-    let unadopted = settings.zip(units.as_ref().ok()).map(|(settings, units)| units::unadopted(settings, units));
+    let without_wrapper =
+        settings.zip(units.as_ref().ok()).map(|(settings, units)| units::without_wrapper(settings, units));
 
     let mut configuration = loaded.as_ref().map_or_else(set_up::unreadable, |settings| set_up::check(&node, settings));
     set_up::check_unfinished_change(paths, &mut configuration);
@@ -121,10 +122,9 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
 
     sections.push(match settings {
         Some(settings) => {
-            // Leave out persona units that still run the operator's own shell loop. Without a wrapper they have no
-            // socket or port to check.
+            // Without a wrapper, a persona's unit has no socket or port to check.
             let mut daemons = runtime::ask(settings).await;
-            daemons.retain(|daemon| !unadopted.iter().flatten().any(|unit| *unit == daemon.unit));
+            daemons.retain(|daemon| !without_wrapper.iter().flatten().any(|unit| *unit == daemon.unit));
             let start = start::StartAdvice::new(settings, units.unwrap_or_default());
             let mut section = runtime::check_with(&node, paths, &daemons, &asked.view, known, &start);
 

@@ -14,7 +14,7 @@ use zeta_bft_settings::platform::platform;
 
 const PROPERTIES: &str = "Id,LoadState,ActiveState,LoadError,UnitFileState,NeedDaemonReload,FragmentPath,DropInPaths,User,DynamicUser,Type,\
     StartLimitIntervalUSec,TimeoutStopUSec,WatchdogUSec,Restart,After,Requires,Requisite,BindsTo,PartOf,WantedBy,RequiredBy,SupplementaryGroups,\
-    IPAddressAllow,IPAddressDeny,Environment,EnvironmentFiles,WorkingDirectory,ExecStart";
+    IPAddressAllow,IPAddressDeny,Environment,EnvironmentFiles,WorkingDirectory,MainPID,ExecStart";
 
 /// The highest `TimeoutStopSec=` that is accepted for a daemon's unit.
 const STOP_LIMIT: Duration = Duration::from_secs(15);
@@ -140,15 +140,31 @@ fn span(text: &str) -> Option<Duration> {
     }
 }
 
-/// The personas' units that run something other than the wrapper, such as a shell loop.
-pub(super) fn unadopted(settings: &Settings, said: &BTreeMap<String, UnitFacts>) -> Vec<String> {
-    let is_listed = |(unit, part): &(String, Part)| said.get(unit).is_some_and(|facts| is_unadopted(part, facts));
+/// The personas' units that have no wrapper to check: they run something else, such as a shell loop, or the
+/// configuration keeps them stopped.
+pub(super) fn without_wrapper(settings: &Settings, said: &BTreeMap<String, UnitFacts>) -> Vec<String> {
+    let is_listed = |(unit, part): &(String, Part)| {
+        let tests = [is_unadopted, runs_earlier_program, is_declared_stopped];
+        said.get(unit).is_some_and(|facts| tests.iter().any(|test| test(part, facts)))
+    };
     wanted(settings).into_iter().filter(is_listed).map(|(unit, _)| unit).collect()
 }
 
 fn is_unadopted(part: &Part, facts: &UnitFacts) -> bool {
     let (Part::Of(Role::Wrapper(persona)), Some(command)) = (part, facts.get("ExecStart")) else { return false };
     !command.is_empty() && !Definition::of(command).names_wrapper(persona.as_str())
+}
+
+/// Whether the main process of a persona's unit is not the wrapper. It then dates from an earlier definition of the unit.
+fn runs_earlier_program(part: &Part, facts: &UnitFacts) -> bool {
+    let (Part::Of(Role::Wrapper(_)), Ok(pid)) = (part, property(facts, "MainPID").parse()) else { return false };
+    let is_running = property(facts, "ActiveState") == "active";
+    is_running && Definition::of(property(facts, "ExecStart")).is_wrapper_process(pid) == Some(false)
+}
+
+/// Whether NixOS has masked a persona's unit, because the persona's `stopped` option is set.
+fn is_declared_stopped(part: &Part, facts: &UnitFacts) -> bool {
+    matches!(part, Part::Of(Role::Wrapper(_))) && property(facts, "LoadState") == "masked" && platform().is_nixos()
 }
 
 /// Checks the properties (`said`) of each unit in `wanted`. A unit that systemd did not report is listed as not
@@ -199,7 +215,7 @@ impl<'a> Unit<'a> {
     }
 
     fn check(mut self, k3s: &[&str], cast: &Cast, accounts: &Accounts) {
-        if !self.is_loaded() {
+        if is_declared_stopped(self.part, self.facts) || !self.is_loaded() {
             return;
         }
         if self.get("NeedDaemonReload") == "yes" {
@@ -211,6 +227,11 @@ impl<'a> Unit<'a> {
         if is_unadopted(self.part, self.facts) {
             let text = "the unit does not run `zeta-bft wrap`, so its persona is not checked or restarted";
             return self.error("unit-not-adopted", text, platform().adopt());
+        }
+        if runs_earlier_program(self.part, self.facts) {
+            let text = "the unit still runs its earlier program, so its persona is not checked or restarted";
+            let fix = format!("run `systemctl restart {}`, which interrupts a tick in progress", self.unit);
+            return self.error("unit-not-adopted", text, fix);
         }
 
         if self.part.is_ours() {

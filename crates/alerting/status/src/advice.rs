@@ -87,9 +87,11 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
             format!("Install the CLI, or correct `program` or `command` in {}.", platform().persona(name))
         }
         _ if found.first_tick.is_some() => format!("Run the CLI{as_user} and fix what it reports, or see {log}."),
-        (_, Some(Reason::NotFound)) if subject.kind == "persona" && platform().is_nixos() => {
-            format!("See `systemctl cat {unit}`, and {}.", platform().adopt())
-        }
+        (_, Some(Reason::NotFound)) if subject.kind == "persona" && platform().is_nixos() => format!(
+            "After a switch, zeta-bft-rollout.service replaces the unit's earlier program when its tick ends. To replace it \
+             now, run `systemctl restart {unit}`. If that does not help, {}.",
+            platform().adopt()
+        ),
         (_, Some(Reason::NotFound)) if subject.kind == "persona" => format!(
             "`zeta-bft adopt` shows what {unit} runs and how to switch it to the wrapper. If it is the wrong unit, correct `unit` in node.toml."
         ),

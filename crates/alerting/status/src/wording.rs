@@ -29,6 +29,7 @@ pub fn headline(subject: &SubjectView, found: Assessment) -> String {
             let advice = if platform().is_nixos() { "" } else { ". Run `zeta-bft adopt`" };
             format!("{name}: misconfigured: {NO_WRAPPER}, so it is not checked or restarted{advice}")
         }
+        _ if found.is_declared_stopped(subject, platform()) => format!("{name}: stopped by the configuration"),
         _ if found.first_tick == Some(FirstTick::Running) => format!("{name}: starting: its first tick is running"),
         (_, reason) if found.first_tick.is_some() => {
             format!("{name}: no good tick yet: {}", cause(reason.unwrap_or(Reason::TickFailed)))
@@ -51,7 +52,10 @@ pub fn counts(view: &QuorumView) -> String {
     let ok = view.subjects.iter().filter(|subject| health::assess(view, subject).health == Health::Ok).count();
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
 
-    let personas: Vec<_> = view.subjects.iter().filter(|subject| subject.kind == "persona").collect();
+    let should_work = |subject: &&SubjectView| {
+        subject.kind == "persona" && !health::assess(view, subject).is_declared_stopped(subject, platform())
+    };
+    let personas: Vec<_> = view.subjects.iter().filter(should_work).collect();
     let is_down = |persona: &&SubjectView| {
         let found = health::assess(view, persona);
         !matches!(found.health, Health::Ok | Health::Unknown) || found.first_tick == Some(FirstTick::Failed)

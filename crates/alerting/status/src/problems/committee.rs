@@ -150,6 +150,7 @@ pub fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Opti
         (_, Some(FirstTick::Failed)) => (Kind::NoGoodTick, Severity::Error),
         (Health::Failing, _) => (Kind::Failing, Severity::Error),
         (Health::Blocked, _) => (Kind::Blocked, Severity::Warning),
+        _ if found.is_declared_stopped(subject, platform()) => (Kind::Stopped, Severity::Notice),
         (Health::Stopped, _) => (Kind::Stopped, Severity::Warning),
         (Health::Unknown, _) => (Kind::Unknown, Severity::Warning),
     };
