@@ -3,12 +3,11 @@
 
 let
   inherit (lib) concatStringsSep hasPrefix mapAttrsToList optional unique;
-  inherit (node) cfg k3sFlags names ownUsers personas posts users vendors wrapperUnits;
+  inherit (node) cfg k3sFlags names ownUsers personas posts sharedUsers users vendors wrapperUnits;
   inherit (cfg) k3s;
 
   listed = xs: concatStringsSep ", " xs;
   count = builtins.length;
-  shared = unique (builtins.filter (user: count (builtins.filter (u: u == user) users) > 1) users);
   undeclared = builtins.filter (name: !(cfg.personas ? ${name})) node.enabledNames;
   withoutCommand = builtins.attrNames (lib.filterAttrs (_: p: p.command == null && p.harness == null) personas);
   ourUnits = ourServices ++ [ "zeta-bft" "zetabft" ];
@@ -48,8 +47,8 @@ let
     (check (cfg.q >= cfg.f + 1 && cfg.q <= count vendors - 1)
       ("zeta.bft.q = ${toString cfg.q} must be from f+1 = ${toString (cfg.f + 1)} to vendors-1 = ${toString (count vendors - 1)}, "
         + "because a vendor does not vote on its own persona."))
-    (check (cfg.allowSharedUid || shared == [ ])
-      ("zeta.bft: user ${listed shared} would run more than one persona, so one AI could kill another. "
+    (check (cfg.allowSharedUid || sharedUsers == [ ])
+      ("zeta.bft: user ${listed sharedUsers} would run more than one persona, so one AI could kill another. "
         + "Remove the `user` setting, or accept the risk with zeta.bft.allowSharedUid = true."))
     (check (unique ownHomes == ownHomes)
       "zeta.bft: personas with different users share a home (${listed (unique ownHomes)}). Remove `home`, or also set `user`.")
@@ -102,8 +101,10 @@ let
         + "zeta.bft.personas.${name}.path = [ pkgs.${cliPackages.${cli}} ], or give the program's absolute path.");
 
   warnings = optional cfg.allowSharedUid
-    "zeta.bft.allowSharedUid: isolation between personas is off. One AI can kill another or read its files."
+    ("zeta.bft.allowSharedUid: isolation between personas is off. This voids the guarantee against a hostile persona: one can kill "
+      + "another, read its login or change its CLI. See \"Separate users\" in deploy/nixos/README.md.")
   ++ unique (lib.concatMap rootWarning (builtins.attrValues personas))
-  ++ lib.concatLists (mapAttrsToList cliWarning ownUsers);
+  ++ lib.concatLists (mapAttrsToList cliWarning ownUsers)
+  ++ node.metrics.warnings;
 in
 { inherit assertions warnings; }

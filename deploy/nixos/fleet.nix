@@ -1,6 +1,6 @@
 # The fleet layer (../../docs/fleet.md): the options below `zeta.bft.fleet`, its table in node.toml, and its units.
-# `service` comes from shipped-units.nix.
-{ cfg, lib, pkgs, service }:
+# `metrics` comes from metrics.nix, and `service` from shipped-units.nix.
+{ cfg, lib, pkgs, metrics, service }:
 
 let
   inherit (lib) filterAttrs literalExpression mkEnableOption mkOption optionalAttrs types;
@@ -21,7 +21,7 @@ in
     workerSlots = nullable types.ints.positive "How many workers may restart k3s at once. Default: 1.";
     interval = nullable duration "Time between two status updates. Default: 5s.";
     pageAfter = nullable duration "How long a repair may wait for a slot, or a node hold one, before a page. Default: 5m.";
-    metrics = nullable types.str "The fleet process's scrape address. Default: 127.0.0.1:9463.";
+    metrics = nullable types.str "The fleet process's scrape address. Default: port 9463, on loopback unless `metrics.allowFrom` is set.";
     etcd = {
       enable = mkEnableOption "this node's member of the etcd that `zeta-bft fleet init` set up";
       package = mkOption {
@@ -35,7 +35,8 @@ in
 
   settings = optionalAttrs on {
     fleet = filterAttrs (_: value: value != null) {
-      inherit (fleet) endpoints interval metrics;
+      inherit (fleet) endpoints interval;
+      metrics = if fleet.metrics == null && metrics.isOpen then metrics.address 9463 else fleet.metrics;
       worker_slots = fleet.workerSlots;
       page_after = fleet.pageAfter;
     };

@@ -12,6 +12,7 @@ rec {
   cfg = config.zeta.bft;
   program = "${cfg.package}/bin/zeta-bft";
   posts = import ./guard-posts.nix { inherit config lib; toml = pkgs.formats.toml { }; };
+  metrics = import ./metrics.nix { inherit config lib; };
 
   builtIn = {
     otto = { vendor = "anthropic"; command = [ "claude" "--print" "<<autonomous-loop>>" ]; };
@@ -27,6 +28,8 @@ rec {
   names = builtins.attrNames personas;
   vendors = unique (mapAttrsToList (_: p: p.vendor) personas);
   users = mapAttrsToList (_: p: p.user) personas;
+  # The users that run more than one persona.
+  sharedUsers = unique (builtins.filter (user: builtins.length (builtins.filter (other: other == user) users) > 1) users);
 
   # The default name of a persona's user and unit.
   own = name: "zeta-${name}";

@@ -1,5 +1,5 @@
-# The options below `zeta.bft`. `builtIn` holds the declared personas, and `k3sFlags` the result of k3s-flags.nix.
-{ config, lib, pkgs, builtIn, k3sFlags, defaultNode }:
+# The options below `zeta.bft`. `builtIn` holds the declared personas. `k3sFlags` and `metrics` come from the files of those names.
+{ config, lib, pkgs, builtIn, k3sFlags, metrics, defaultNode }:
 
 let
   inherit (lib) literalExpression mkDefault mkEnableOption mkIf mkOption optional types;
@@ -15,6 +15,7 @@ let
   derived = type: default: text: description: mkOption { inherit type default description; defaultText = literalExpression text; };
   # A persona's option that defaults to the option of the same name for all personas.
   inherited = name: type: derived type cfg.${name} "config.zeta.bft.${name}";
+  metricsAddress = port: derived types.str (metrics.address port) ''"127.0.0.1:${toString port}", or all addresses with allowFrom'';
   # For directories on the node. Nix would copy an unquoted path, such as /home/zeta, into the world-readable store.
   asString = { apply = toString; };
   asStrings = { apply = map toString; };
@@ -261,9 +262,15 @@ in
     })
     "Set to `{ }` to ask two other vendors' models about each fault that pages. This sends masked logs to those vendors.";
   metrics = {
-    warden = option types.str "127.0.0.1:9464" "The warden's metrics address.";
-    agents = option types.str "127.0.0.1:9465" "The first agent's metrics address.";
-    wrappers = option types.str "127.0.0.1:9475" "The first wrapper's metrics address.";
+    allowFrom = mkOption {
+      type = types.listOf (types.strMatching "([0-9]+(\\.[0-9]+){3}|[0-9a-fA-F]*:[0-9a-fA-F:.]+)(/[0-9]{1,3})?");
+      default = [ ];
+      example = [ "10.42.0.0/16" ];
+      description = "IP addresses or networks that may scrape the metrics. It sets the listening addresses, the IP filter and the firewall.";
+    };
+    warden = metricsAddress 9464 "The warden's metrics address.";
+    agents = metricsAddress 9465 "The first agent's metrics address.";
+    wrappers = metricsAddress 9475 "The first wrapper's metrics address.";
     statusPage = nullable types.bool "Whether agents serve the status page. Default: true.";
     statusHosts = nullable strings "Host names under which the status page is served, beside localhost.";
   };
@@ -276,8 +283,8 @@ in
     }))
     { }
     "Agents, by persona, that also listen on TCP with mutual TLS. Run `zeta-bft certify` on the node to create the certificates.";
-  tcpAllow = option strings [ ] "Addresses of peers and inspectors that agents may talk to, in addition to loopback.";
-  allowSharedUid = option types.bool false "Allow personas to share a user. They can then kill each other and read each other's files.";
+  tcpAllow = option strings [ ] "Addresses of peers and inspectors that agents may talk to, in addition to loopback. For Prometheus, use `metrics.allowFrom`.";
+  allowSharedUid = option types.bool false "Allow personas to share a user. They then share /tmp, and can kill each other and read each other's files.";
   checkConfig = option types.bool true "Run `zeta-bft check-config` when the system is built. Turn it off for cross builds.";
   rungWritePaths = option (types.listOf types.path) [ ] "Paths that every root step may write, in addition to its subject's own." // asStrings;
   rungPath = option packages [ ] "Packages to add to the PATH of `run` steps and runbooks that run as root.";

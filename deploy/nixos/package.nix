@@ -12,7 +12,7 @@ rustPlatform.buildRustPackage {
     filter = path: _type:
       let relative = lib.removePrefix (toString ../.. + "/") (toString path);
       in builtins.any (start: lib.hasPrefix "${relative}/" "${start}/" || lib.hasPrefix "${start}/" relative)
-        [ "Cargo.toml" "Cargo.lock" "build.rs" "src" "crates" "proto" "deploy" "tests/fixtures/evidence" ];
+        [ ".cargo" "Cargo.toml" "Cargo.lock" "build.rs" "src" "crates" "proto" "deploy" "tests/fixtures/evidence" ];
   };
   cargoLock.lockFile = ../../Cargo.lock;
   # buildRustPackage sets `strictDeps`, so the scripts' shebangs are patched only if their shell is listed here.

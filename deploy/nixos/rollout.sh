@@ -11,6 +11,8 @@
 #   * Nothing is restarted if the configuration does not fit the roster and keys, because it could not start again.
 #   * A unit that is not running is not started. The operator stopped it, or the committee will repair it.
 #   * An up-to-date unit is skipped, so an interrupted rollout can be repeated.
+#   * A persona's unit that still runs its program from before zeta-bft, such as a shell loop, is restarted while that sleeps.
+#     It has no tick limit and is not guarded, so it is restarted in any case after LOOP_PATIENCE.
 #   * The first failure ends the rollout. The remaining units keep running unchanged.
 #   * Only worse health than before counts as a failure.
 #   * A wrapper is under the AI's control. None of its files is opened, its answers are limited in time and size, and one
@@ -19,6 +21,7 @@ set -euo pipefail
 
 PATIENCE=${ZETA_BFT_ROLLOUT_PATIENCE:-60}        # seconds for one daemon to come back
 TICK_PATIENCE=${ZETA_BFT_ROLLOUT_TICK:-7200}     # seconds for the ticks of all wrappers to end
+LOOP_PATIENCE=${ZETA_BFT_ROLLOUT_LOOP:-1800}     # seconds for the ticks of shell loops to end: a wrapper's default tick limit
 RUNG_PATIENCE=${ZETA_BFT_ROLLOUT_RUNG:-600}      # seconds for a step of a repair that root carries out to end
 PAUSE=${ZETA_BFT_ROLLOUT_PAUSE:-2}               # seconds between two looks
 MOST=1048576                                     # bytes that are read of a scrape
@@ -33,6 +36,25 @@ was_started_with() {
     pid=$(systemctl show --property=MainPID --value -- "$1") || return 1
     # With a time limit: it is read out of the process's own memory, and a wrapper's is the AI's to arrange.
     [ "${pid:-0}" != 0 ] && timeout 5 grep -zqxF -- "$2" "$PROC/$pid/environ" 2>/dev/null
+}
+
+# Whether the unit's main process dates from before this module defined the unit.
+runs_loop() {
+    local pid code=0
+    pid=$(systemctl show --property=MainPID --value -- "$1") || return 1
+    [ "${pid:-0}" != 0 ] || return 1
+
+    timeout 5 grep -zq '^ZETA_BFT_GENERATION=' "$PROC/$pid/environ" 2>/dev/null || code=$?
+    [ "$code" -eq 1 ]
+}
+
+# Whether a process has no child other than `sleep`.
+only_sleeps() {
+    local children child
+    children=$(cat "$PROC/$1"/task/*/children 2>/dev/null) || return 1
+    for child in $children; do
+        [ "$(cat "$PROC/$child/comm" 2>/dev/null)" = sleep ] || return 1
+    done
 }
 
 # Repeats a command until it succeeds, at most so many seconds.
@@ -70,9 +92,17 @@ no_repair_runs() {
     jq -e 'IN(.subjects[].state; "challenged", "certified", "acting", "settling") | not' <<<"$view" >/dev/null
 }
 
+# A warden that has just started, as at the first switch, does not list all problems yet.
+warden_has_started() {
+    local status
+    status=$(ask status) || return 0
+    jq -e 'any(.problems[]; .kind == "starting" and .subject == null) | not' <<<"$status" >/dev/null
+}
+
 # Records the node's health before the first restart. A repair gets time to finish, but a degraded node must still get its fix.
 record_health() {
     [ -z "${status_before-}" ] || return 0
+    until_true "$PATIENCE" warden_has_started || true
     until_true "$PATIENCE" no_repair_runs || true
     status_before=$(ask status) || status_before=null
     quorum_before=$(ask quorum) || quorum_before=null
@@ -157,6 +187,11 @@ between_ticks() {
 
     pid=$(systemctl show --property=MainPID --value -- "$unit") || return 1
     [ "$pid" != 0 ] || return 0
+    if runs_loop "$unit"; then
+        only_sleeps "$pid" || [ "$SECONDS" -ge "$loops_end" ]
+        return
+    fi
+
     mapfile -t -n 4 addresses < <(loopback_addresses "$pid")
 
     # Its metrics port is taken, or is on another interface. A tick is a child process.
@@ -278,12 +313,17 @@ done
 old=()
 for what in "${wrappers[@]}"; do
     IFS=, read -r kind unit generation _ <<<"$what"
-    if is_old "$unit" "$generation"; then old+=("$what"); fi
+    is_old "$unit" "$generation" || continue
+    old+=("$what")
+    if runs_loop "$unit"; then
+        printf '%s does not run the wrapper yet; waiting up to %s s for its tick to end\n' "$unit" "$LOOP_PATIENCE"
+    fi
 done
 wrappers=("${old[@]}")
 
 # The next wrapper is whichever is between two ticks. That holds only for a moment, so the wait for health comes first.
 end=$((SECONDS + TICK_PATIENCE))
+loops_end=$((SECONDS + LOOP_PATIENCE))
 settled=no
 remaining=${#wrappers[@]}
 while [ "${#wrappers[@]}" -gt 0 ]; do

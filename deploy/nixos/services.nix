@@ -10,8 +10,10 @@ let
     zeta-bft-hand = service "zeta-bft-hand.service" (_: seesHomes);
     zeta-bft-warden = service "zeta-bft-warden.service" (_: { });
     "zeta-bft-agent@" = service "zeta-bft-agent@.service" (s:
-      optionalAttrs (farServers ++ cfg.tcpAllow != [ ]) { IPAddressAllow = [ s.IPAddressAllow ] ++ farServers ++ cfg.tcpAllow; });
+      optionalAttrs (agentPeers != [ ]) { IPAddressAllow = [ s.IPAddressAllow ] ++ agentPeers; });
   } // lib.genAttrs (map node.postService posts.numbers) (_: service "zeta-guard-post-1.service" (_: { }));
+
+  agentPeers = farServers ++ cfg.tcpAllow ++ cfg.metrics.allowFrom;
 
   # The addresses of the other nodes' API servers that the agents probe, and of a worker's own server.
   farServers =

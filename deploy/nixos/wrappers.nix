@@ -31,6 +31,8 @@ let
         RestartSec = "${toString p.restartSec}s";
         Environment = mapAttrsToList assignment (environmentOf p);
       }
+      # A private /tmp would not protect personas of one user from each other, and they may work together through files in it.
+      // optionalAttrs (builtins.elem p.user node.sharedUsers) { PrivateTmp = "no"; }
       // optionalAttrs (p.group != null) { Group = p.group; }
       // optionalAttrs k3s.personaKubeconfig { SupplementaryGroups = "zeta-bft-viewers"; }
       // optionalAttrs (p.environmentFile != null) {

@@ -5,10 +5,10 @@ let
   inherit (lib) filterAttrs mapAttrs mapAttrs' mapAttrsToList mkDefault mkIf mkMerge nameValuePair optional;
 
   node = import ./node.nix { inherit config lib pkgs; };
-  inherit (node) cfg own ownUsers personas posts program;
+  inherit (node) cfg metrics own ownUsers personas posts program;
   inherit (import ./shipped-units.nix { inherit lib program; }) common read service words;
 
-  fleet = import ./fleet.nix { inherit cfg lib pkgs service; };
+  fleet = import ./fleet.nix { inherit cfg lib pkgs metrics service; };
   k3s = import ./k3s.nix { inherit lib pkgs node; };
   rollout = import ./rollout.nix { inherit config lib pkgs node; };
   checks = import ./checks.nix { inherit config lib node; ourServices = builtins.attrNames services; };
@@ -33,7 +33,7 @@ let
   homeless = filterAttrs (name: p: p.user != own name && p.home == "/var/lib/zeta/${name}") personas;
 in
 {
-  options.zeta.bft = import ./options.nix { inherit config lib pkgs; inherit (node) builtIn defaultNode k3sFlags; }
+  options.zeta.bft = import ./options.nix { inherit config lib pkgs; inherit (node) builtIn defaultNode k3sFlags metrics; }
     // { fleet = fleet.options; };
   options.zeta.guardPosts = posts.options.guardPosts;
   options.zeta.guardPostScheduler = posts.options.guardPostScheduler;
@@ -127,7 +127,7 @@ in
         let socket = read "zeta-bft-warden.socket"; in
         common socket.Unit // {
           listenStreams = [ cfg.metrics.warden ];
-          socketConfig = builtins.removeAttrs socket.Socket [ "ListenStream" ];
+          socketConfig = builtins.removeAttrs socket.Socket [ "ListenStream" ] // metrics.socketFilter;
           wantedBy = words socket.Install.WantedBy;
         };
 
@@ -146,6 +146,7 @@ in
           wantedBy = words target.Install.WantedBy;
         };
 
+      networking.firewall = metrics.firewall;
       security.polkit.enable = true;
     })
   ];

@@ -9,7 +9,6 @@ use zeta_bft_host::ownership::Node;
 use zeta_bft_host::trusted_command::trusted_part;
 use zeta_bft_policy::steps::PersonaStep;
 use zeta_bft_root::step::{check_argv, persona};
-use zeta_bft_runbooks::catalogue::SCRIPT;
 use zeta_bft_runbooks::settings::RunbookSettings;
 use zeta_bft_wrapper::rollback::{self, Target};
 
@@ -42,11 +41,6 @@ pub(super) fn check(settings: &Settings) -> Vec<Problem> {
 
 fn check_runbook(settings: &Settings, entry: &RunbookSettings) -> Vec<Problem> {
     let RunbookSettings { runbook, check, run, as_persona, .. } = entry;
-
-    // The NixOS module checks node.toml in a Nix build, and links the catalogue's script only on the node.
-    if std::env::var_os("NIX_BUILD_TOP").is_some() && run.first().is_some_and(|program| program == SCRIPT) {
-        return Vec::new();
-    }
 
     let problems = [("check", check), ("run", run), ("undo", &runbook.undo)].into_iter().filter_map(|(key, argv)| {
         let (program, args) = argv.split_first()?;
@@ -87,6 +81,7 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
             PersonaStep::Run { program, .. } => {
                 check_executable(program, login.map(|login| (login.uid, login.gid))).map_err(Problem::Warning)
             }
+            PersonaStep::Rollback if is_nix_build() => Ok(()),
             PersonaStep::Rollback => {
                 let path = login.map(|login| login.search_path()).or_else(|| std::env::var_os("PATH"));
                 Target::new(crate::commands::wrap::members(settings), id, &path.unwrap_or_default())
@@ -122,9 +117,18 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
     }
 }
 
+/// Whether this is the NixOS module's check of node.toml. A Nix build sees the store, but none of the node's other files.
+fn is_nix_build() -> bool {
+    std::env::var_os("NIX_BUILD_TOP").is_some()
+}
+
 /// Checks that `user` (a uid and gid) may execute `program` and enter its parent directories. If `user` is `None`, any
 /// execute bit is enough.
 fn check_executable(program: &str, user: Option<(u32, u32)>) -> Result<(), String> {
+    if is_nix_build() && !program.starts_with("/nix/store/") {
+        return Ok(());
+    }
+
     let failed = |error: std::io::Error| format!("cannot access {program}: {error}");
     let real = Path::new(program).canonicalize().map_err(failed)?;
     for path in real.ancestors() {

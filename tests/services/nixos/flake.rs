@@ -61,7 +61,4 @@ fn the_manuals_examples_evaluate() {
     assert_eq!(installed.environment("zeta-lior", "GEMINI_CLI_TRUST_WORKSPACE"), "true");
     let first = settings(&installed.node_toml());
     assert_eq!((first.personas.len(), first.k3s.len()), (3, 1));
-    let moved = node(&format!("{{ users.users.zeta.home = \"/home/zeta\"; {} }}", example("allowSharedUid")));
-    assert_eq!(moved.environment("zeta-vera", "HOME"), "/home/zeta");
-    assert_eq!(moved.service("zeta-vera")["serviceConfig"]["WorkingDirectory"], "/home/zeta/Zeta");
 }

@@ -13,10 +13,12 @@ macro_rules! tests {
 }
 
 mod configuration;
+mod examples;
 mod flake;
 mod fleet;
 mod host;
 mod k3s;
+mod metrics;
 mod nix;
 mod personas;
 mod posts;
@@ -44,6 +46,8 @@ fn main() -> ExitCode {
         k3s::TESTS,
         personas::TESTS,
         flake::TESTS,
+        examples::TESTS,
+        metrics::TESTS,
         fleet::TESTS,
         posts::TESTS,
         rollout::TESTS,

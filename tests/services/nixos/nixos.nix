@@ -19,6 +19,13 @@ in
       [ ];
     warnings = strings;
     networking.hostName = option types.str "nixos";
+    networking.firewall = {
+      enable = option types.bool true;
+      extraCommands = option types.lines "";
+      extraInputRules = option types.lines "";
+    };
+    networking.nftables.enable = option types.bool false;
+    environment.variables = option (types.attrsOf types.str) { };
     environment.systemPackages = option (types.listOf types.package) [ ];
     environment.etc = option
       (types.attrsOf (types.submodule {
@@ -68,7 +75,7 @@ in
     services.k3s.enable = option types.bool false;
     services.k3s.package = option types.package pkgs.k3s;
     services.k3s.role = option (types.enum [ "server" "agent" ]) "server";
-    # Of the older module, so that its clash with this one can be shown.
+    # Of the older module, which the examples replace.
     zeta.aiAgents.enable = option (types.attrsOf types.bool) { };
   };
 }

@@ -7,6 +7,7 @@ tests! {
     per_persona_settings_override_the_shared_ones,
     environment_values_are_quoted_for_systemd,
     a_shared_user_always_has_a_working_directory,
+    only_personas_that_share_a_user_share_tmp,
     pages_and_root_steps_can_extend_their_path,
     a_page_secret_comes_from_the_named_file,
     options_accept_store_paths,
@@ -59,6 +60,11 @@ fn a_shared_user_always_has_a_working_directory() {
         assert_eq!(setting(&node, "otto", "WorkingDirectory"), "/var/lib/zeta/otto");
         assert!(strings(&node.0["tmpfiles"]).contains(&"d /var/lib/zeta/otto 0700 zeta - -"), "{user}");
     }
+}
+
+fn only_personas_that_share_a_user_share_tmp() {
+    let node = with(r#"allowSharedUid = true; personas.otto.user = "zeta"; personas.vera.user = "zeta";"#, "");
+    assert_eq!(["otto", "vera", "lior"].map(|persona| setting(&node, persona, "PrivateTmp")), ["no", "no", "yes"]);
 }
 
 fn options_accept_store_paths() {

@@ -33,6 +33,7 @@ let
         # Revision: ${attrs.env.ZETA_BFT_COMMIT}
         install -D -t $out/bin ${package attrs.pname}/bin/*
         cd ${lib.optionalString (prebuilt != { }) attrs.src}
+        test -f .cargo/config.toml
         ${attrs.postInstall}
       '' + lib.optionalString hasBash ''
         find $out/share -type f -executable -exec sed -Ei '1s,^#!(/usr/bin/env |/bin/)(bash|sh)$,#!${pkgs.bash}/bin/\2,' {} +

@@ -32,6 +32,8 @@ tests! {
     an_endless_metrics_response_is_cut_off,
     only_loopback_addresses_are_scraped,
     a_wrapper_without_a_metrics_port_is_restarted_when_it_has_no_child,
+    a_shell_loop_is_replaced_while_it_sleeps,
+    a_shell_loop_whose_tick_never_ends_is_replaced_too,
 }
 
 const HAND: &str = "zeta-bft-hand.service";
@@ -42,6 +44,8 @@ const ALL: [&str; 6] = [AGENTS[0], AGENTS[1], HAND, WARDEN, WRAPPERS[0], WRAPPER
 /// The wrappers' metrics addresses.
 const OTTO: &str = "127.0.0.1:9475";
 const VERA: &str = "127.0.0.1:9476";
+/// The seconds that the rollout waits for a shell loop's tick.
+const LOOP_PATIENCE: u32 = 5;
 
 /// A stub `systemctl`, controlled by files:
 /// * A unit is running if `UNIT/pid` exists.
@@ -163,6 +167,17 @@ impl Node {
         self.write(&format!("proc/{pid}/environ"), "ZETA_BFT_GENERATION=old\0");
     }
 
+    /// Gives otto's main process one child with this name.
+    fn set_ottos_child(&self, name: &str) {
+        self.write("proc/104/task/104/children", "4711 ");
+        self.write("proc/4711/comm", &format!("{name}\n"));
+    }
+
+    /// Makes otto's main process a shell loop, which the module did not start.
+    fn make_otto_a_loop(&self) {
+        self.write("proc/104/environ", "HOME=/home/zeta\0");
+    }
+
     fn roll_out(&self) -> Output {
         self.roll_out_at(OTTO, 60)
     }
@@ -195,6 +210,7 @@ impl Node {
             .env("ZETA_BFT_ROLLOUT_CONFIG", self.path().join("config"))
             .env("ZETA_BFT_ROLLOUT_PATIENCE", "1")
             .env("ZETA_BFT_ROLLOUT_TICK", patience.to_string())
+            .env("ZETA_BFT_ROLLOUT_LOOP", LOOP_PATIENCE.to_string())
             .env("ZETA_BFT_ROLLOUT_RUNG", "1")
             .env("ZETA_BFT_ROLLOUT_PAUSE", "0.05")
             .output()
@@ -501,6 +517,29 @@ fn a_wrapper_without_a_metrics_port_is_restarted_when_it_has_no_child() {
         node.roll_out_at("", 0);
         assert_eq!(node.restarted().contains(&WRAPPERS[0].to_owned()), children.is_empty());
     }
+}
+
+fn a_shell_loop_is_replaced_while_it_sleeps() {
+    for (is_loop, child, is_restarted) in [(true, "sleep", true), (true, "claude", false), (false, "sleep", false)] {
+        let node = Node::new();
+        node.set_ottos_child(child);
+        if is_loop {
+            node.make_otto_a_loop();
+        }
+
+        node.roll_out_at("", 0);
+        assert_eq!(node.restarted().contains(&WRAPPERS[0].to_owned()), is_restarted, "{is_loop}, {child}");
+    }
+}
+
+fn a_shell_loop_whose_tick_never_ends_is_replaced_too() {
+    let node = Node::new();
+    node.make_otto_a_loop();
+    node.set_ottos_child("claude");
+
+    let output = node.roll_out_at("", 60);
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(node.restarted()[4..], [WRAPPERS[1], WRAPPERS[0]]);
 }
 
 fn only_loopback_addresses_are_scraped() {

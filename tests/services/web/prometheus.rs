@@ -113,7 +113,7 @@ pub fn every_alert_has_a_firing_test_a_quiet_test_and_a_runbook_entry() {
         let own = cases.iter().filter(|case| case["alertname"] == rule["alert"]);
         let quiet: BTreeSet<_> = own.map(|case| case["exp_alerts"][0].is_badvalue()).collect();
         assert_eq!(quiet.len(), 2, "{name} needs a case in which it fires and one in which it does not");
-        let link = format!("file:///usr/share/doc/zeta-bft/docs/alerts.md#{}", name.to_lowercase());
+        let link = format!("docs/alerts.md#{}", name.to_lowercase());
         assert_eq!(rule["annotations"]["runbook_url"].as_str(), Some(link.as_str()));
         names.insert(name.to_owned());
     }

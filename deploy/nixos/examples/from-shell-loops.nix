@@ -1,0 +1,39 @@
+# Replaces the shell loops of zeta.aiAgents with zeta-bft. Import it on servers and workers alike.
+{ config, lib, ... }:
+
+let
+  home = "/home/zeta";
+  harnesses = { otto = "claude"; lior = "agy"; vera = "codex"; };
+in
+{
+  # Both modules define zeta-NAME.service.
+  zeta.aiAgents.enable = lib.mapAttrs (_: _: lib.mkForce false) harnesses;
+
+  zeta.bft = {
+    active = true;
+    mode = "act";
+
+    # As in the loops. Personas that share a user also share /tmp.
+    user = "zeta";
+    group = "users";
+    allowSharedUid = true;
+    workingDir = "${home}/Zeta";
+    environment = {
+      BUN_INSTALL = "${home}/.bun";
+      PATH = "${home}/.bun/bin:${home}/.local/bin:${home}/.local/share/mise/shims:/run/current-system/sw/bin:/usr/bin:/bin";
+    };
+
+    personas = lib.mapAttrs
+      (_: harness: {
+        inherit harness;    # turns on the rollback of a bad CLI release
+        prompt = "<<autonomous-loop>>";    # without it, agy and codex are asked for a health report
+        stopped = config.services.k3s.role == "agent";    # a worker runs only the agents, which guard its k3s
+      })
+      harnesses;
+
+    k3s = { enable = true; safeRunbooks = true; };
+    subjects.k3s.kube_proxy = false;    # Cilium replaces it, and a worker's flags do not show that
+
+    metrics.allowFrom = [ (config.zeta.cluster.podCidr or "10.42.0.0/16") ];    # Prometheus runs in a pod
+  };
+}

@@ -1,0 +1,98 @@
+//! Evaluates the modules in `deploy/nixos/examples`, on a node that also has the options of `zeta.aiAgents`.
+
+use crate::configuration::settings;
+use crate::nix::{Node, node, root, strings};
+use serde_json::json;
+
+tests! {
+    the_manual_includes_each_example,
+    the_example_keeps_each_personas_prompt_paths_and_tmp,
+    the_example_runs_no_persona_on_a_worker,
+    the_build_does_not_warn_about_programs_that_only_the_node_has,
+    separate_users_share_only_the_claims,
+}
+
+const PERSONAS: [&str; 3] = ["lior", "otto", "vera"];
+
+fn with_example(role: &str, imports: &str) -> Node {
+    node(&format!(
+        r#"{{
+          imports = [ ./deploy/nixos/examples/from-shell-loops.nix {imports} ];
+          users.users.zeta = {{ isNormalUser = true; home = "/home/zeta"; extraGroups = [ "wheel" ]; }};
+          zeta.aiAgents.enable = {{ otto = true; lior = true; vera = true; }};
+          services.k3s = {{ enable = true; role = "{role}"; }};
+        }}"#
+    ))
+}
+
+pub fn server() -> Node {
+    with_example("server", "")
+}
+
+fn the_manual_includes_each_example() {
+    let manual = std::fs::read_to_string(root().join("deploy/nixos/README.md")).unwrap();
+    for name in ["from-shell-loops", "separate-users"] {
+        let example = std::fs::read_to_string(root().join(format!("deploy/nixos/examples/{name}.nix"))).unwrap();
+        assert!(manual.contains(&format!("```nix\n{example}```")), "README.md lacks the current text of {name}.nix");
+    }
+}
+
+fn the_example_keeps_each_personas_prompt_paths_and_tmp() {
+    let node = server();
+    let settings = settings(&node.node_toml());
+
+    let programs: Vec<_> = settings.personas.values().map(|persona| persona.command[0].as_str()).collect();
+    assert_eq!(programs, ["agy", "claude", "codex"]);
+    assert!(settings.personas.values().all(|persona| persona.command.last().unwrap() == "<<autonomous-loop>>"));
+
+    for persona in PERSONAS {
+        let name = format!("zeta-{persona}");
+        let service = &node.service(&name)["serviceConfig"];
+        let kept = ["User", "Group", "WorkingDirectory", "PrivateTmp"].map(|key| service[key].as_str().unwrap());
+        assert_eq!(kept, ["zeta", "users", "/home/zeta/Zeta", "no"]);
+        assert_eq!(node.environment(&name, "HOME"), "/home/zeta");
+        assert_eq!(node.0["settings"]["personas"][persona]["ladder"][2], json!({ "action": "rollback" }));
+    }
+
+    assert_eq!(node.0["settings"]["mode"], "act");
+    assert_eq!(node.0["settings"]["runbooks"]["roll-back-k3s"], json!({}));
+    assert!(strings(&node.0["warnings"])[0].contains("voids the guarantee against a hostile persona"));
+}
+
+fn the_example_runs_no_persona_on_a_worker() {
+    let node = with_example("agent", "");
+
+    assert!(PERSONAS.iter().all(|persona| node.service(&format!("zeta-{persona}"))["enable"] == false));
+    let k3s = &node.0["settings"]["subjects"]["k3s"];
+    assert_eq!((&k3s["role"], &k3s["kube_proxy"]), (&json!("agent"), &json!(false)));
+}
+
+fn the_build_does_not_warn_about_programs_that_only_the_node_has() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("node.toml");
+    std::fs::write(&file, server().node_toml()).unwrap();
+
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+    command.env_clear().arg("--dir").arg(directory.path().join("zeta-bft")).arg("check-config").arg(&file);
+    let on_a_node = command.output().unwrap();
+    let in_a_build = command.env("NIX_BUILD_TOP", "/build").output().unwrap();
+
+    assert!(String::from_utf8_lossy(&on_a_node.stderr).contains(r#""agy" was not found in PATH"#), "{on_a_node:?}");
+    assert!(in_a_build.status.success(), "{in_a_build:?}");
+    assert!(!String::from_utf8_lossy(&in_a_build.stderr).contains("warning"), "{in_a_build:?}");
+}
+
+fn separate_users_share_only_the_claims() {
+    let node = with_example("server", "./deploy/nixos/examples/separate-users.nix");
+
+    assert_eq!(node.0["warnings"], json!([]), "no persona can become root, although zeta still can");
+    assert!(strings(&node.0["tmpfiles"]).contains(&"d /var/lib/zeta-bus 2770 root zeta-bus -"));
+    for persona in PERSONAS {
+        let name = format!("zeta-{persona}");
+        let service = &node.service(&name)["serviceConfig"];
+        assert_eq!((&service["User"], &service["PrivateTmp"]), (&json!(name), &json!("yes")));
+        assert_eq!(service["WorkingDirectory"], format!("/var/lib/zeta/{persona}/Zeta"));
+        assert_eq!(node.environment(&name, "ZETA_BUS_DIR"), "/var/lib/zeta-bus");
+        assert!(!service.to_string().contains("/home/zeta"), "{service}");
+    }
+}
