@@ -8,7 +8,7 @@ use crate::page::read_failure;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::oneshot;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::systemd::bus::{self, manager};
+use zeta_bft_host::systemd::bus::manager;
 use zeta_bft_host::systemd::proxy::FAIL;
 use zeta_bft_host::systemd::{Ask, Live, refused};
 use zeta_bft_host::{clock, files};
@@ -52,19 +52,13 @@ pub(super) async fn send(live: &Live, paths: &Paths, page: &[u8]) -> Result<(), 
 
 /// Starts the unit and returns its job's result, or `None` if the connection was lost first.
 async fn run(live: &Live, unit: &str) -> Result<Option<String>, BackendError> {
-    let calls = bus::bus(&live.connection).await.map_err(refused)?;
-    let end = bus::end_of(unit).map_err(refused)?;
-    calls.add_match_rule(end.clone()).await.map_err(|error| refused(error.into()))?;
-    let ended = async {
-        let job = manager(&live.connection).await?.start_unit(unit, FAIL).await?;
-        let (answer, ended) = oneshot::channel();
-        // Ignore a send error: it drops `answer`, so `ended` fails and the result is `None`.
-        let _ = live.asks.send(Ask::Job(job.to_string(), answer)).await;
-        Ok(ended.await.ok())
-    };
-    let ended = ended.await.map_err(refused);
-    let _ = calls.remove_match_rule(end).await;
-    ended
+    let manager = manager(&live.connection).await.map_err(refused)?;
+    let job = manager.start_unit(unit, FAIL).await.map_err(refused)?;
+
+    let (answer, ended) = oneshot::channel();
+    // Ignore a send error: it drops `answer`, so `ended` fails and the result is `None`.
+    let _ = live.asks.send(Ask::Job(job.to_string(), answer)).await;
+    Ok(ended.await.ok())
 }
 
 /// Removes leftover page files older than two hours. Younger ones may still be in delivery.

@@ -19,7 +19,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 pub(super) const SHUTDOWN: &str = "shutdown.target";
 
 /// The most units whose D-Bus signals are subscribed to one by one. With more, a single subscription covers all units.
-/// Each unit would take two match rules, and dbus-daemon allows only 512 by default.
+/// Each unit takes a match rule, and dbus-daemon allows only 512 by default.
 pub(super) const MAX_FOLLOWED: usize = 200;
 
 const SOCKET: &str = "/run/dbus/system_bus_socket";
@@ -43,11 +43,8 @@ pub async fn bus(connection: &Connection) -> zbus::Result<DBusProxy<'static>> {
 pub(super) async fn follow_systemd(bus: &DBusProxy<'_>) -> Result<String, Lost> {
     let owner_changed = signals().sender(BUS).member("NameOwnerChanged").arg(0, SYSTEMD);
     bus.add_match_rule(owner_changed.build()?).await?;
-    for member in ["Reloading", "UnitFilesChanged"] {
+    for member in ["Reloading", "UnitFilesChanged", "JobNew", "JobRemoved"] {
         bus.add_match_rule(signals().sender(SYSTEMD).member(member).build()?).await?;
-    }
-    for member in ["JobNew", "JobRemoved"] {
-        bus.add_match_rule(signals().sender(SYSTEMD).member(member).arg(2, SHUTDOWN).build()?).await?;
     }
     match bus.get_name_owner(SYSTEMD.try_into()?).await {
         Ok(owner) => Ok(owner.to_string()),
@@ -66,20 +63,17 @@ pub(super) async fn own_name(connection: &Connection, path: &str) -> Result<Stri
     String::try_from(id).map_err(|_| Lost::NoUnit(path.to_owned()))
 }
 
-/// Subscribes to one unit's property changes and jobs. This leaves out other units' jobs, which are frequent on a node
-/// with containers.
-pub(super) async fn follow_unit(bus: &DBusProxy<'_>, path: &str, unit: &str) -> Result<(), Lost> {
+/// Subscribes to one unit's property changes. This leaves out those of other units, which are frequent on a node with
+/// containers.
+pub(super) async fn follow_unit(bus: &DBusProxy<'_>, path: &str) -> Result<(), Lost> {
     let changed = signals().sender(SYSTEMD).path(path).member("PropertiesChanged");
     bus.add_match_rule(changed.build()?).await?;
-    bus.add_match_rule(end_of(unit)?).await?;
     Ok(())
 }
 
 /// Subscribes to the D-Bus signals of all units. Used when more than [`MAX_FOLLOWED`] units are followed.
 pub(super) async fn follow_all_units(bus: &DBusProxy<'_>) -> Result<(), Lost> {
-    for member in ["PropertiesChanged", "JobRemoved"] {
-        bus.add_match_rule(signals().sender(SYSTEMD).member(member).build()?).await?;
-    }
+    bus.add_match_rule(signals().sender(SYSTEMD).member("PropertiesChanged").build()?).await?;
     Ok(())
 }
 
@@ -100,30 +94,28 @@ pub(super) fn object_of(unit: &str) -> String {
     format!("/org/freedesktop/systemd1/unit/{}", unit.bytes().enumerate().map(escape).collect::<String>())
 }
 
-/// A D-Bus match rule for the signal that a unit's job has finished. Add the rule before starting the unit, or the
-/// signal may be missed.
-pub fn end_of(unit: &str) -> zbus::Result<MatchRule<'static>> {
-    signals().sender(SYSTEMD).member("JobRemoved").arg(2, unit.to_owned()).build()
-}
-
 pub async fn manager(connection: &Connection) -> zbus::Result<ManagerProxy<'static>> {
     ManagerProxy::builder(connection).cache_properties(CacheProperties::No).build().await
 }
 
 /// Reads a few of a unit's properties, in three concurrent calls. They are enough to detect a missed D-Bus signal.
 pub(super) async fn glance(connection: Connection, path: String, unit: String) -> Result<Glance, Lost> {
-    let (properties, manager) = tokio::try_join!(of_unit(&connection, path), manager(&connection))?;
-    let run = async { Ok::<_, Lost>(properties.get(UNIT.try_into()?, "InvocationID").await?) };
+    let (properties, manager) = tokio::try_join!(of_unit(&connection, path.clone()), manager(&connection))?;
     // Read the freezer state, because systemd before 256 sends no D-Bus signal on a freeze or thaw. Ignore an error,
     // because systemd before 246 lacks the property.
     let freezer = async { Ok::<_, Lost>(properties.get(UNIT.try_into()?, "FreezerState").await.ok()) };
     let names = [unit.as_str()];
     let listed = async { Ok::<_, Lost>(manager.list_units_by_names(&names).await?) };
-    let (run, freezer, listed) = tokio::try_join!(run, freezer, listed)?;
-    let invocation = Vec::<u8>::try_from(run).ok().and_then(|run| InvocationId::from_slice(&run)).unwrap_or_default();
+    let (invocation, freezer, listed) = tokio::try_join!(invocation(&connection, path), freezer, listed)?;
     let (_, _, _, active_state, sub_state, _, _, job, ..) = listed.into_iter().next().ok_or(Lost::NoUnit(unit))?;
     let freezer_state = freezer.and_then(|state| String::try_from(state).ok()).unwrap_or_default();
     Ok(Glance { invocation, active_state, sub_state, job, freezer_state })
+}
+
+/// Reads the ID of a unit's current or last invocation. All zeros if it has not run.
+pub(super) async fn invocation(connection: &Connection, path: String) -> Result<InvocationId, Lost> {
+    let run = of_unit(connection, path).await?.get(UNIT.try_into()?, "InvocationID").await?;
+    Ok(Vec::<u8>::try_from(run).ok().and_then(|run| InvocationId::from_slice(&run)).unwrap_or_default())
 }
 
 async fn of_unit(connection: &Connection, path: String) -> zbus::Result<PropertiesProxy<'static>> {

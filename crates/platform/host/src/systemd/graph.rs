@@ -9,12 +9,13 @@
 //! * Any other job that leaves the unit down without a new run is the operator's stop of that very unit.
 //! * `try-restart` of a unit that is down is no stop, because its job never shows in the unit's `Job` property.
 //!
-//! If those signals were missed, [`guess`] works from the timestamps. [`hindsight`] applies what shows only later.
-//! [`judge`] turns the result into a unit's state.
+//! If those signals were missed, [`guess`] works from the timestamps. [`hindsight`] applies what shows only later,
+//! and [`other_jobs`] finds a conflicting unit that has already finished. [`judge`] turns the result into a unit's state.
 
 mod guess;
 mod hindsight;
 mod judge;
+mod other_jobs;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ pub use judge::Expectations;
 pub(super) use judge::Reading;
 
 use super::facts::{Facts, Phase};
+use other_jobs::OtherJobs;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use zbus::Variant;
@@ -118,6 +120,7 @@ impl Unit {
 pub(super) struct Graph {
     units: BTreeMap<String, Unit>,
     newest_job: u32,
+    other_jobs: OtherJobs,
     unexplained_stops: BTreeSet<String>,
 }
 
@@ -126,6 +129,7 @@ impl Graph {
     pub(super) fn for_new_connection(&self) -> Self {
         let mut graph = self.clone();
         graph.units.values_mut().for_each(|unit| unit.signalled = None);
+        graph.other_jobs = OtherJobs::default();
         graph
     }
 
@@ -203,6 +207,7 @@ impl Graph {
         let Some(unit) = self.units.get_mut(name) else { return false };
         let job_before = unit.facts.job();
         let changed_before = unit.facts.last_change_at();
+        let had_elapsed = unit.facts.has_elapsed();
         unit.facts.apply_signal(changed);
         if !is_complete {
             return false;
@@ -222,6 +227,7 @@ impl Graph {
         let phase = unit.facts.phase();
         let ended_by_itself = unit.current_ending().is_some_and(|it| it.origin == name && it.event == Event::Ended);
         let before = unit.phase;
+        let has_elapsed = unit.facts.has_elapsed();
         self.track_job(name, false);
 
         let own = |event| Some((name.to_owned(), event));
@@ -236,7 +242,7 @@ impl Graph {
         self.end(name, cause);
         self.units.entry(name.to_owned()).and_modify(Unit::set_phase);
 
-        let matters = is_replayed || phase != before || job != job_before;
+        let matters = is_replayed || phase != before || job != job_before || has_elapsed != had_elapsed;
         if matters {
             self.revise_endings();
         }
@@ -262,6 +268,7 @@ impl Graph {
 
     /// Applies a `JobRemoved` D-Bus signal.
     pub(super) fn job_ended(&mut self, name: &str, id: u32, result: &str) -> Option<JobEnd> {
+        self.other_jobs.end(id, self.newest_job);
         let unit = self.units.get_mut(name)?;
         let job = unit.job.as_mut().filter(|job| job.id == id);
         let is_same_run = job.as_ref().is_some_and(|job| job.run == Some(unit.facts.last_attempt_at()));

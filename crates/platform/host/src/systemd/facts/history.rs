@@ -117,6 +117,16 @@ impl Facts {
         self.service_type == "oneshot" && !self.remain_after_exit
     }
 
+    /// Whether this is a timer that will not fire again.
+    pub(in crate::systemd) fn has_elapsed(&self) -> bool {
+        self.sub_state == "elapsed"
+    }
+
+    /// Whether the unit has no definition, like a transient unit that has finished.
+    pub(in crate::systemd) fn is_gone(&self) -> bool {
+        self.load_state == "not-found"
+    }
+
     /// Whether `TimeoutStartSec=` is finite.
     pub(in crate::systemd) fn has_start_limit(&self) -> bool {
         self.start_limit.is_some()

@@ -14,7 +14,7 @@ impl Graph {
         revisions.into_iter().for_each(|(name, cause)| self.revise(&name, cause));
     }
 
-    fn revise(&mut self, name: &str, cause: (String, Event)) {
+    pub(super) fn revise(&mut self, name: &str, cause: (String, Event)) {
         if let Some(job) = self.units.get_mut(name).and_then(|unit| unit.job.as_mut()) {
             job.cause = Some(cause.clone());
         }

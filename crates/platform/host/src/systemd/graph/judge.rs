@@ -5,7 +5,8 @@
 //! * A unit that another unit took down is left alone, as for a failed dependency. If a failure was the cause, it counts
 //!   as failed itself once all that it requires runs again, so that it is started.
 //! * A unit that a timer, socket or path unit starts counts as active between its runs, unless its last run failed.
-//!   It counts as enabled while that unit is enabled and active. A timer does neither for a daemon that starts at boot.
+//!   It counts as enabled while that unit is enabled and active. A timer does neither for a daemon, which is a service
+//!   that is no oneshot, and that starts at boot or whose timer will not fire again.
 
 use super::{Ending, Event, Graph, MAX_DEPTH, Unit};
 use crate::systemd::facts::{Clocks, Phase};
@@ -59,7 +60,8 @@ impl Graph {
         let is_triggered = self.is_triggered(name, unit);
         let is_live =
             |trigger: &str| self.units[trigger].phase == Phase::Up && !self.units[trigger].facts.is_disabled();
-        if is_triggered && state.enablement == Enablement::Disabled && self.triggers(name, unit).any(is_live) {
+        let starts_by_trigger = is_triggered || unit.facts.links.wanted_by.is_empty();
+        if starts_by_trigger && state.enablement == Enablement::Disabled && self.triggers(name, unit).any(is_live) {
             reading.state.enablement = Enablement::Enabled;
         }
 
@@ -169,8 +171,11 @@ impl Graph {
     }
 
     fn is_job(&self, name: &str, unit: &Unit) -> bool {
-        let is_scheduled = self.triggers(name, unit).any(|trigger| !trigger.ends_with(".socket"));
-        is_scheduled && (unit.facts.is_oneshot() || unit.facts.links.wanted_by.is_empty())
+        let mut schedules = self.triggers(name, unit).filter(|trigger| !trigger.ends_with(".socket"));
+        if unit.facts.is_oneshot() {
+            return schedules.next().is_some();
+        }
+        unit.facts.links.wanted_by.is_empty() && schedules.any(|trigger| !self.units[trigger].facts.has_elapsed())
     }
 
     /// Whether the unit is meant to be idle between its runs.

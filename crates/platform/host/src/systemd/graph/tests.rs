@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::systemd::facts::{Clocks, Memory};
-use zeta_bft_policy::evidence::{DownCause, ExitZero, Reason, UnitReading, read_unit};
+use zeta_bft_policy::evidence::{Activity, DownCause, ExitZero, Reason, UnitReading, read_unit};
 use zeta_bft_policy::types::{BootId, Timestamp};
 
 const APP: &str = "app.service";
@@ -244,6 +244,43 @@ fn the_start_of_a_rival_that_was_not_known_explains_a_stop() {
     systemd.graph.set("rival.service", rival);
     systemd.graph.add_rival(APP, "rival.service");
     assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::DisplacedBy("rival.service".into()))));
+}
+
+#[test]
+fn a_service_whose_job_overlapped_a_stop_is_suspected_of_causing_it() {
+    let mut systemd = Systemd::with("Wants");
+    for unit in ["earlier.service", "rival.service", "pod.scope"] {
+        systemd.jobs += 1;
+        systemd.graph.job_began(unit, systemd.jobs);
+    }
+    systemd.graph.job_ended("earlier.service", systemd.jobs - 2, "done");
+    let stop = systemd.queue(APP);
+    systemd.graph.job_began("later.service", stop + 1);
+    systemd.graph.job_ended("rival.service", stop - 2, "done");
+    systemd.run_stop(APP, stop);
+    assert_eq!(systemd.graph.suspects(APP), ["rival.service"]);
+
+    systemd.graph.blame_rival(APP, "rival.service");
+    assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::DisplacedBy("rival.service".into()))));
+}
+
+#[test]
+fn the_exit_of_a_service_is_a_fault_once_its_timer_will_not_fire_again() {
+    const TIMER: &str = "app.timer";
+    let mut systemd = Systemd::with("Wants");
+    let mut timer = Facts::default();
+    timer.set("ActiveState", &"active".into());
+    timer.set("SubState", &"waiting".into());
+    timer.set("Triggers", &vec![APP].into());
+    systemd.graph.set(TIMER, timer);
+
+    systemd.exit(APP, 0);
+    assert_eq!(systemd.judge().state.activity, Activity::Active, "an idle job");
+    systemd.signal(TIMER, vec![("SubState", "elapsed".into())]);
+    assert_eq!(systemd.read(), (EXITED, Some(DownCause::CleanExit)));
+
+    systemd.signal(APP, vec![("Type", "oneshot".into())]);
+    assert_eq!(systemd.judge().state.activity, Activity::Active, "a finished job");
 }
 
 #[test]

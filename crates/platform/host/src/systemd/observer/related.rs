@@ -25,7 +25,7 @@ impl Subscriptions {
         if followed == bus::MAX_FOLLOWED {
             return bus::follow_all_units(&self.bus).await;
         }
-        bus::follow_unit(&self.bus, path, unit).await
+        bus::follow_unit(&self.bus, path).await
     }
 
     pub(super) fn name(&self, path: &str) -> Option<&str> {
@@ -75,6 +75,25 @@ impl Observer {
                     self.graph.add_rival(&unit, &rival);
                     self.form_all();
                 }
+            }
+            self.look_for_finished_rival(&unit).await?;
+        }
+        Ok(())
+    }
+
+    /// Reading a unit loads it again, and so shows its conflicts. A transient unit is gone for good. It is blamed,
+    /// because in doubt a stop does not count as the operator's.
+    async fn look_for_finished_rival(&mut self, unit: &String) -> Result<(), Lost> {
+        for suspect in self.graph.suspects(unit) {
+            let facts = match self.attend(bus::properties(self.connection.clone(), bus::object_of(&suspect))).await? {
+                Ok(facts) => facts,
+                Err(Lost::Call(_)) => continue,
+                Err(lost) => return Err(lost),
+            };
+            if facts.is_gone() || facts.links.conflicts.contains(unit) {
+                self.graph.blame_rival(unit, &suspect);
+                self.form_all();
+                break;
             }
         }
         Ok(())

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use zbus::message::Type;
 use zbus::{Message, Variant};
 
-/// How many job results are kept for callers that ask after the job has finished.
-const ENDED_JOBS: usize = 64;
+/// How many job results, of any unit, are kept for callers that ask after the job has finished.
+const ENDED_JOBS: usize = 512;
 
 impl Observer {
     /// Applies one message. Returns true if all units must be read again.
@@ -46,8 +46,9 @@ impl Observer {
             }
             "JobNew" => {
                 let body = message.body();
-                let (_, _, unit): (u32, zbus::ObjectPath<'_>, &str) = body.deserialize()?;
+                let (id, _, unit): (u32, zbus::ObjectPath<'_>, &str) = body.deserialize()?;
                 self.ask_whether_stopping |= unit == bus::SHUTDOWN;
+                self.graph.job_began(unit, id);
             }
             "JobRemoved" => {
                 let body = message.body();

@@ -74,6 +74,17 @@ when_a_new_unit_conflicts_with_a_subject() {
         systemd-run --quiet --property=Conflicts=displaced-unit.service sleep 20
 }
 
+when_a_conflicting_transient_unit_is_gone_at_once() {
+    note briefly-displaced may-restart "a conflicting unit starts"
+    expect_only_a_page briefly-displaced "a conflicting unit stopped it" \
+        systemd-run --quiet --property=Conflicts=briefly-displaced.service true
+}
+
+when_a_conflicting_task_is_unloaded_at_once() {
+    note paused-for-task may-restart "a conflicting unit starts"
+    expect_only_a_page paused-for-task "a conflicting unit stopped it" systemctl start task.service
+}
+
 when_the_operator_starts_only_the_dependency_again() {
     intend forgotten-app "the operator stopped its dependency"
     stop_by_hand paused-db
@@ -148,6 +159,10 @@ when_a_stray_sigterm_ends_a_unit() {
 
 when_a_daemon_exits_with_0() {
     expect_only_a_page exit-zero "it exited with 0" order exit-zero now 'exit 0'
+}
+
+when_a_daemon_that_only_a_timer_starts_exits_with_0() {
+    expect_only_a_page delayed-daemon "it exited with 0" order delayed-daemon now 'exit 0'
 }
 
 when_exit_0_is_configured_as_intended() {

@@ -79,6 +79,9 @@ install_dependencies() {
     enabled stack.target '[Unit]' Description=Stack
     dependent stacked-app BindsTo held-db PartOf=stack.target
     service displaced-unit
+    service briefly-displaced
+    service paused-for-task
+    unit task.service '[Unit]' Conflicts=paused-for-task.service '[Service]' Type=oneshot ExecStart=/bin/true
 
     service paused-db Type=notify
     dependent forgotten-app Requires paused-db
@@ -119,6 +122,9 @@ install_exits() {
     service meant-zero
     echo "exit0 = 'operator'" >>$CONFIG
     enabled meant-zero.timer '[Timer]' OnStartupSec=1s AccuracySec=100ms
+    unit delayed-daemon.service '[Service]' "ExecStart=$DAEMON delayed-daemon"
+    enabled delayed-daemon.timer '[Timer]' OnStartupSec=1s AccuracySec=100ms
+    guard delayed-daemon
     service says-stopping Type=notify
     service bad-config Restart=always RestartPreventExitStatus=78
     service unseen-crash
