@@ -25,7 +25,7 @@
 pub mod collectors;
 pub mod committee;
 pub mod disk;
-mod executor;
+pub mod executor;
 pub mod fleet;
 mod handling;
 pub mod journal;
@@ -277,9 +277,8 @@ pub fn unix_ms(time: &str) -> Option<u64> {
 /// Collects problems with the executor, slow agents, page delivery and the wrappers. Reads files, so it may block.
 pub fn survey(node: &Node) -> Vec<Problem> {
     let slowness = slowness::problem(&node.paths, &node.policy);
-    executor::problems(node)
+    slowness
         .into_iter()
-        .chain(slowness)
         .chain(fleet::problems(node))
         .chain(disk::problems(node))
         .chain(overrides::problems(node))

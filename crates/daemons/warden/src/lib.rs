@@ -20,6 +20,7 @@ pub mod compat;
 mod diagnosis;
 mod drill;
 mod engine;
+mod executor_watch;
 mod fleet_socket;
 pub mod inspect_socket;
 pub mod journal_thread;
@@ -156,7 +157,10 @@ pub async fn run<B: Backend>(
     let journal_file = open.journal.as_ref().and_then(zeta_bft_journal::open_file);
     let journal = open.journal.map(|journal| start_journal(journal, paths, returns.0.clone())).transpose()?;
 
-    start_monitors(&settings, &roster, &mailbox, &pager, &metrics, journal_file, &mut monitors);
+    let is_executor_failing = watch::Sender::new(false);
+    let own_parts = survey::OwnParts { journal_file, is_executor_failing: is_executor_failing.subscribe() };
+    monitors.spawn(executor_watch::run(Arc::clone(&backend), is_executor_failing));
+    start_monitors(&settings, &roster, &mailbox, &pager, &metrics, own_parts, &mut monitors);
     let tracker = mailbox.tracker.clone();
     let link = paging::Link { mailbox, metrics: metrics.clone(), coordinator };
     let paging = pager::run(paging::settings(&settings), pager.clone(), link, page_events, ended(stop.subscribe()));
@@ -247,11 +251,11 @@ fn start_monitors(
     mailbox: &Mailbox,
     pager: &Pager,
     metrics: &WardenMetrics,
-    journal_file: Option<std::fs::File>,
+    own_parts: survey::OwnParts,
     monitors: &mut JoinSet<()>,
 ) {
     let tracker = &mailbox.tracker;
-    monitors.spawn(survey::run(Arc::clone(settings), pager.clone(), tracker.clone(), metrics.clone(), journal_file));
+    monitors.spawn(survey::run(Arc::clone(settings), pager.clone(), tracker.clone(), metrics.clone(), own_parts));
     monitors.spawn(warnings::watch(Arc::clone(settings), Arc::clone(roster), pager.clone(), tracker.clone()));
     monitors.spawn(runbooks::publish(Arc::clone(settings), mailbox.clone()));
 }

@@ -5,25 +5,32 @@ use crate::metrics::WardenMetrics;
 use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_host::clock;
 use zeta_bft_paging::pager::Pager;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity, journal, survey};
+use zeta_bft_status::problems::{Kind, Node, Problem, Severity, executor, journal, survey};
 use zeta_bft_status::staffing;
 use zeta_bft_status::tracker::{START_LIMIT, Tracker};
 
 const POLL: Duration = Duration::from_secs(2);
 const POLL_AT_START: Duration = Duration::from_secs(1);
 
-/// `journal_file` is the file to which the warden appends, if any.
+/// What only the warden can tell about its journal and the executor.
+pub(super) struct OwnParts {
+    /// The file to which the warden appends, if any.
+    pub(super) journal_file: Option<File>,
+    pub(super) is_executor_failing: watch::Receiver<bool>,
+}
+
 pub(super) async fn run(
     settings: Arc<Settings>,
     pager: Pager,
     tracker: Tracker,
     metrics: WardenMetrics,
-    journal_file: Option<File>,
+    own_parts: OwnParts,
 ) {
-    let journal_file = journal_file.map(Arc::new);
+    let own_parts = Arc::new(own_parts);
     let mut alarm = Alarm::new();
     let quick_until = clock::now() + START_LIMIT;
     let mut was_invalid = false;
@@ -31,11 +38,10 @@ pub(super) async fn run(
     loop {
         let settings = Arc::clone(&settings);
         let metrics = metrics.clone();
-        let journal_file = journal_file.clone();
+        let own_parts = Arc::clone(&own_parts);
         let policy = Arc::clone(&settings.policy);
         let node = Node { paths: settings.paths.clone(), policy, undelivered: pager.undelivered() };
-        let surveyed =
-            tokio::task::spawn_blocking(move || collect(&settings, &node, &metrics, journal_file.as_deref())).await;
+        let surveyed = tokio::task::spawn_blocking(move || collect(&settings, &node, &metrics, &own_parts)).await;
         let problems = surveyed.unwrap_or_else(|error| {
             let text = format!("the warden could not check the node: {error}");
             vec![Problem::new(Kind::Other, Severity::Error, text, "Read the warden's log, and report this as a bug.")]
@@ -53,12 +59,16 @@ pub(super) async fn run(
 }
 
 /// Reads files, so it may block.
-fn collect(settings: &Settings, node: &Node, metrics: &WardenMetrics, journal_file: Option<&File>) -> Vec<Problem> {
+fn collect(settings: &Settings, node: &Node, metrics: &WardenMetrics, own_parts: &OwnParts) -> Vec<Problem> {
     let posts = staffing::count(&node.policy);
     if posts > 0 {
         metrics.set_staffing((settings.sources.staffing)(&node.paths, posts));
     }
 
-    let lost_journal = journal_file.and_then(|file| journal::of_open_file(&node.paths, file));
-    settings.sources.problems.iter().flat_map(|source| source(node)).chain(survey(node)).chain(lost_journal).collect()
+    let lost_journal = own_parts.journal_file.as_ref().and_then(|file| journal::of_open_file(&node.paths, file));
+    let is_executor_failing = *own_parts.is_executor_failing.borrow();
+    let executor = executor::problem(node, is_executor_failing);
+
+    let others = settings.sources.problems.iter().flat_map(|source| source(node));
+    others.chain(executor).chain(survey(node)).chain(lost_journal).collect()
 }

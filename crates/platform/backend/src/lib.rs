@@ -12,7 +12,7 @@ pub mod suspend;
 pub mod systemd;
 pub mod watchdog;
 
-pub use zeta_bft_host::systemd::{ActReport, BackendError, BackendEvent, is_lost};
+pub use zeta_bft_host::systemd::{ActReport, BackendError, BackendEvent, ServiceSample, is_lost};
 
 use std::future::Future;
 use zeta_bft_core::protocol::evidence::{UnitContext, UnitState};
@@ -35,6 +35,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Looks up the unit that a process belongs to. Returns `None` if the process is in no configured unit.
     fn unit_of(&self, pid: u32) -> impl Future<Output = Result<Option<PeerUnit>, BackendError>> + Send;
+
+    /// The state of the executor's unit. `None` if there is no such unit, or the service manager does not answer.
+    fn sample_executor(&self) -> impl Future<Output = Option<ServiceSample>> + Send {
+        async { None }
+    }
 
     /// Performs the permitted action, unless the unit has restarted since the agents voted. A hung process is killed
     /// first.

@@ -5,7 +5,7 @@ mod stops;
 
 pub use zeta_bft_host::systemd::wrapper;
 
-use super::{ActReport, Backend, BackendError, BackendEvent};
+use super::{ActReport, Backend, BackendError, BackendEvent, ServiceSample};
 use std::path::PathBuf;
 use std::sync::Arc;
 use stops::Saved;
@@ -132,6 +132,10 @@ impl Backend for SystemdBackend {
         let run = Vec::<u8>::try_from(run.map_err(failed)?).map_err(|_| malformed("InvocationID"))?;
         let invocation = InvocationId::from_slice(&run).ok_or_else(|| malformed("InvocationID"))?;
         Ok(Some(PeerUnit { subject: subject.clone(), main_pid, invocation }))
+    }
+
+    async fn sample_executor(&self) -> Option<ServiceSample> {
+        self.client.live().ok()?.sample("zeta-bft-hand.service").await.ok()
     }
 
     async fn act(&self, permit: ActionPermit) -> Result<ActReport, BackendError> {

@@ -14,11 +14,13 @@ mod links;
 mod observer;
 pub mod proxy;
 pub mod request;
+mod sample;
 mod watched;
 pub mod wrapper;
 
 pub use graph::{Ending, Expectations};
 pub use observer::{Ask, Job, Live, Order};
+pub use sample::ServiceSample;
 pub use watched::{Details, Wanted};
 
 use crate::backoff::Backoff;

@@ -49,6 +49,7 @@ fn killed_and_hung_wrappers_and_agents_are_restarted(stage: &'static Stage) -> R
     node.verify();
 
     watchers::lost_state_and_a_stopped_collector_page_and_the_advice_works(&node);
+    watchers::an_executor_that_cannot_start_pages(&node);
     watchers::daemons_that_cannot_start_do_not_spin_and_the_warden_pages(&node);
     Ok(())
 }

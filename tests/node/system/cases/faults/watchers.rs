@@ -44,6 +44,7 @@ pub fn lost_state_and_a_stopped_collector_page_and_the_advice_works(node: &Node)
     let repairs = node.history().len();
     node.sh("rm -r /var/lib/zeta-bft /run/zeta-bft/hand.sock && systemctl stop zeta-bft-checks").expect_ok();
     run_advice(node, &advice(node, "executor_down"));
+    node.await_until("the executor is back", || problem(node, "executor_down", None).is_none());
 
     let checks = await_notice(node, "firing collector_down");
     assert!(checks.contains("runbooks cannot check as root"), "{checks}");
@@ -54,6 +55,23 @@ pub fn lost_state_and_a_stopped_collector_page_and_the_advice_works(node: &Node)
     assert_eq!(node.history().len(), repairs, "the journal was saved");
     node.verify();
     await_notice(node, "resolved journal_lost");
+}
+
+/// Its socket still listens, and systemd fails before the executor can say anything.
+pub fn an_executor_that_cannot_start_pages(node: &Node) {
+    let drop_in = "/run/systemd/system/zeta-bft-hand.service.d";
+    node.sh(&format!(
+        "mkdir {drop_in} && printf '[Service]\\nWorkingDirectory=/missing\\n' >{drop_in}/broken.conf &&
+         systemctl daemon-reload && systemctl restart --no-block zeta-bft-hand.service"
+    ))
+    .expect_ok();
+    let is_paged = |line: &str| line.starts_with("firing executor_down") && line.contains("cannot start");
+    node.await_until("status lists it", || problem(node, "executor_down", None).is_some());
+    node.await_until("the page", || pages(node).lines().any(is_paged));
+
+    node.sh(&format!("rm -r {drop_in} && systemctl daemon-reload && systemctl restart zeta-bft-hand.service"))
+        .expect_ok();
+    node.await_healthy();
 }
 
 pub fn daemons_that_cannot_start_do_not_spin_and_the_warden_pages(node: &Node) {

@@ -1,0 +1,74 @@
+//! Notices an executor that cannot start or keeps exiting. Its socket still listens then, so only systemd can tell.
+
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use zeta_bft_backend::alarm::Alarm;
+use zeta_bft_backend::{Backend, ServiceSample};
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// While the executor is in doubt.
+const SHORT_INTERVAL: Duration = Duration::from_secs(5);
+/// More bad samples in a row than one restart causes.
+const BAD_SAMPLES: u32 = 4;
+
+/// Keeps `is_failing` up to date.
+pub(super) async fn run(backend: Arc<impl Backend>, is_failing: watch::Sender<bool>) {
+    let mut alarm = Alarm::new();
+    let mut samples = Samples::default();
+
+    loop {
+        alarm.next(if samples.bad == 0 { INTERVAL } else { SHORT_INTERVAL }).await;
+        if let Some(sample) = backend.sample_executor().await {
+            samples.add(sample);
+            is_failing.send_replace(samples.bad >= BAD_SAMPLES);
+        }
+    }
+}
+
+#[derive(Default)]
+struct Samples {
+    last: Option<ServiceSample>,
+    /// The samples since the executor last showed that it works.
+    bad: u32,
+}
+
+impl Samples {
+    /// A run counts only once it has lasted from one sample to the next.
+    fn add(&mut self, sample: ServiceSample) {
+        let last = self.last.replace(sample);
+        let is_good = match sample {
+            ServiceSample::Idle => true,
+            ServiceSample::Running(_) => last.is_none_or(|last| last == sample),
+            ServiceSample::Down => false,
+        };
+        self.bad = if is_good { 0 } else { self.bad.saturating_add(1) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ServiceSample::{Down, Idle};
+    use super::*;
+    use zeta_bft_core::protocol::types::InvocationId;
+
+    fn running(run: u8) -> ServiceSample {
+        ServiceSample::Running(InvocationId([run; 16]))
+    }
+
+    fn is_failing(series: &[ServiceSample]) -> bool {
+        let mut samples = Samples::default();
+        series.iter().for_each(|sample| samples.add(*sample));
+        samples.bad >= BAD_SAMPLES
+    }
+
+    #[test]
+    fn only_an_executor_that_never_stays_up_is_failing() {
+        assert!(is_failing(&[running(1), Down, Down, Down, Down]));
+        assert!(is_failing(&[running(1), running(2), Down, running(3), running(4)]));
+
+        assert!(!is_failing(&[running(1), Down, Down, running(2)]), "one slow restart");
+        assert!(!is_failing(&[Down, Down, Down, Down, running(2), running(2)]), "it is back");
+        assert!(!is_failing(&[Idle; 9]), "its socket starts it on demand");
+    }
+}
