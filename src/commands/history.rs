@@ -23,7 +23,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{HistoryEntry, QuorumRequest};
 use zeta_bft_status::results::{Followed, Results};
-use zeta_bft_status::runbooks::record::{JsonEntry, RunbookRecord, is_checkpoint};
+use zeta_bft_status::runbooks::record::{JsonEntry, LineParts, RunbookRecord, is_checkpoint};
 
 /// The indent of an entry's continuation lines on a terminal.
 const CONTINUED: usize = 4;
@@ -249,23 +249,32 @@ fn detail(entry: &HistoryEntry) -> String {
 }
 
 pub(crate) fn repair_line(entry: &HistoryEntry) -> String {
-    if let Some(record) = RunbookRecord::of(entry) {
-        return plain(&format!("{}  {}  {}", entry.seq, entry.at, record.line()));
-    }
+    coloured_line(entry, Terminal::PIPE)
+}
+
+fn coloured_line(entry: &HistoryEntry, terminal: Terminal) -> String {
+    let line = RunbookRecord::of(entry).map_or_else(|| step_line(entry), |record| record.line_parts());
+    let before = plain(&format!("{}  {}  {}", entry.seq, entry.at, line.before));
+    format!("{before}{}{}", terminal.word(&plain(&line.outcome)), plain(&line.after))
+}
+
+fn step_line(entry: &HistoryEntry) -> LineParts {
     let outcome = entry.outcome.as_deref().unwrap_or("in progress");
     let votes = if entry.voters.is_empty() { String::new() } else { format!(", votes of {}", entry.voters.join(", ")) };
     let detail = detail(entry);
     let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };
-    let HistoryEntry { seq, at, action, subject, fault_class, episode, rung, .. } = entry;
+    let HistoryEntry { action, subject, fault_class, episode, rung, .. } = entry;
     let step = rung.saturating_add(1);
-    let about = format!("{action} of {subject} after {fault_class}: {outcome}");
-    plain(&format!("{seq}  {at}  {about} (episode {episode}, step {step}{votes}){detail}"))
+    LineParts {
+        before: format!("{action} of {subject} after {fault_class}: "),
+        outcome: outcome.to_owned(),
+        after: format!(" (episode {episode}, step {step}{votes}){detail}"),
+    }
 }
 
 /// Formats an entry with `indent` and a newline. On a terminal it is wrapped and the outcome is coloured.
 pub(super) fn receipt_text(entry: &HistoryEntry, terminal: Terminal, indent: &str) -> String {
-    let outcome = plain(entry.outcome.as_deref().unwrap_or_default());
-    let line = repair_line(entry).replacen(&format!(": {outcome} ("), &format!(": {} (", terminal.word(&outcome)), 1);
+    let line = coloured_line(entry, terminal);
     let mut text = terminal.wrap(&format!("{indent}{line}"), indent.len() + CONTINUED) + "\n";
     for detail in RunbookRecord::of(entry).iter().flat_map(RunbookRecord::details) {
         text += &terminal.fit(&format!("{indent}{:CONTINUED$}{}\n", "", plain(&detail)));

@@ -55,6 +55,14 @@ pub struct RunbookRecord {
     pub receipt: Receipt,
 }
 
+/// A line of the history, split around its outcome so that a terminal can colour that.
+#[derive(Debug)]
+pub struct LineParts {
+    pub before: String,
+    pub outcome: String,
+    pub after: String,
+}
+
 impl RunbookRecord {
     /// Parses a receipt, without checking signatures. `None` if the receipt is not about a runbook.
     pub fn new(receipt: &Envelope, intent: Option<&Envelope>) -> Option<Self> {
@@ -128,30 +136,44 @@ impl RunbookRecord {
 
     /// The event in a few words, such as `runbook clear-lock of tunnel: ran`. It has no untrusted text.
     pub fn headline(&self) -> String {
+        let (before, outcome) = self.headline_parts();
+        before + outcome
+    }
+
+    /// The headline up to the outcome, and the outcome, which is empty unless a command ran.
+    fn headline_parts(&self) -> (String, &str) {
         let Receipt { subject, class, .. } = &self.receipt;
         if let Some((action, outcome)) = self.as_repair() {
             let has_fault = self.event == Kind::Step && *class != FaultClass::Unknown;
             let after = if has_fault { format!(" after {class}") } else { String::new() };
-            return format!("{action} of {subject}{after}: {}", history_fields::outcome(outcome));
+            return (format!("{action} of {subject}{after}: "), history_fields::outcome(outcome));
         }
-        match (self.event, &self.name) {
+        let text = match (self.event, &self.name) {
             (Kind::Question, _) => format!("the models were asked to choose a runbook for {subject}"),
             (Kind::Answers, Some(name)) => format!("the models agreed on runbook {name} for {subject}"),
             (Kind::Answers, None) => format!("the models agreed on no runbook for {subject}"),
             (Kind::Expired, Some(name)) => format!("order for runbook {name} of {subject}: expired"),
             _ => "checkpoint of the runbooks' state".to_owned(),
-        }
+        };
+        (text, "")
     }
 
     /// The headline, followed by the episode, who ordered or chose the action, and the command's output.
     pub fn line(&self) -> String {
+        let LineParts { before, outcome, after } = self.line_parts();
+        before + &outcome + &after
+    }
+
+    pub fn line_parts(&self) -> LineParts {
         let authority = match (&self.operator, self.chosen_by, &self.undone_because) {
             (Some(Operator { uid, reason }), ..) => format!(", ordered by uid {uid}: {}", quoted(reason)),
             (_, Some(chosen_by), _) => format!(", chosen by {chosen_by}, votes of {}", self.voters.join(", ")),
             (.., Some(why)) => format!(", because {}", mask_lines(why)),
             _ => String::new(),
         };
-        format!("{} (episode {}{authority}){}", self.headline(), self.receipt.episode, self.output())
+        let (before, outcome) = self.headline_parts();
+        let after = format!(" (episode {}{authority}){}", self.receipt.episode, self.output());
+        LineParts { before, outcome: outcome.to_owned(), after }
     }
 
     /// The first line of the receipt's detail. A failure also gets the last line, where a command's error usually is.
