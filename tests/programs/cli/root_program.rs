@@ -87,3 +87,25 @@ fn only_its_owner_can_read_a_steps_unmasked_output() {
     assert_eq!(node.step(ROOT), "first\n");
     assert_eq!(fs::metadata(node.at("run/rung/tunnel-0")).unwrap().permissions().mode() & 0o777, 0o600);
 }
+
+#[test]
+fn a_last_valid_configuration_of_16_mib_reaches_the_root_program_and_a_larger_one_is_not_saved() {
+    let node = Node::new();
+    let pad = |file: usize, bytes: usize| fs::write(node.at(&format!("etc/conf.d/{file}.toml")), "#".repeat(bytes));
+    let saved_size = || fs::metadata(node.at("state/last-valid-config.json")).unwrap().len() as usize;
+    (0..3).for_each(|file| pad(file, 4 << 20).unwrap());
+    pad(3, 0).unwrap();
+    node.save();
+
+    let rest = (16 << 20) - saved_size();
+    pad(3, rest).unwrap();
+    node.save();
+    assert_eq!(saved_size(), 16 << 20);
+
+    // This word is one byte longer.
+    node.configure("second");
+    let refusal = String::from_utf8(node.run(MAIN, &["save-config"]).stderr).unwrap();
+    assert!(refusal.contains("larger than 16777216 bytes"), "{refusal}");
+    fs::write(node.at("etc/conf.d/typo.toml"), "moed = 1").unwrap();
+    assert_eq!(node.step(ROOT), "first\n");
+}

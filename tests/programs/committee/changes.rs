@@ -196,6 +196,11 @@ fn rotate_key_finishes_an_interrupted_rotation_and_still_makes_a_new_key() {
     let node = start(|_| Config::default());
     interrupt(&node, &["rotate-key", "vera"]);
     let node = node.stop(Signal::TERM).1.up(&Config::default(), &[]);
+    let pending = node.paths.keys().join("pending-change.json");
+    let mut largest = std::fs::read(&pending).unwrap();
+    largest.resize(64 << 20, b' ');
+    std::fs::write(pending, largest).unwrap();
+
     let key = || std::fs::read(node.paths.keys().join("vera.pem")).unwrap();
     let leaked = key();
     node.ask(&["rotate-key", "vera"]);

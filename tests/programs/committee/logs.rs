@@ -38,6 +38,15 @@ fn with_the_json_log_format_a_fatal_error_is_printed_as_json() {
 }
 
 #[test]
+fn a_logged_value_is_cut_to_8192_characters() {
+    let dir = tempfile::tempdir().unwrap();
+    let long_path = dir.path().join("é/".repeat(10_000));
+    let output = command(&long_path).arg("warden").env("ZETA_BFT_LOG_FORMAT", "json").output().unwrap();
+    let event: Value = serde_json::from_slice(&output.stderr).unwrap();
+    assert_eq!(event["message"].as_str().unwrap().chars().count(), 8192, "{event}");
+}
+
+#[test]
 fn an_unread_log_pipe_does_not_block_any_daemon() {
     let (_reader, mut full) = UnixStream::pair().unwrap();
     full.set_nonblocking(true).unwrap();

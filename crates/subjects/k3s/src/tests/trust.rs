@@ -103,7 +103,8 @@ async fn the_token_is_sent_and_reloaded_when_it_changes() {
     place.settings.address = server.address;
     let mut observer = place.observer();
     observer.sample(|| None).await;
-    place.write("token", "second");
+    let longest = "x".repeat(16 * 1024);
+    place.write("token", &longest);
     observer.sample(|| None).await;
     let sent: Vec<_> = server
         .requests()
@@ -112,8 +113,8 @@ async fn the_token_is_sent_and_reloaded_when_it_changes() {
             request.to_lowercase().split("authorization: ").nth(1).unwrap().lines().next().unwrap().to_owned()
         })
         .collect();
-    assert_eq!(sent, [["bearer first"; 3], ["bearer second"; 3]].concat());
-    for wrong in ["", "two words", "two\nlines", "caf\u{e9}"] {
+    assert_eq!(sent, [["bearer first"; 3], [format!("bearer {longest}").as_str(); 3]].concat());
+    for wrong in ["", "two words", "two\nlines", "caf\u{e9}", &(longest + "x")] {
         place.write("token", wrong);
         let sample = observer.sample(|| None).await;
         assert!(matches!(sample.readyz, Probe::Unable(reason) if reason.to_string().contains("token")), "{wrong:?}");
