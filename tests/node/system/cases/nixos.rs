@@ -1,7 +1,7 @@
 //! Runs the NixOS module's own units and `node.toml` on a node whose programs are in a real, read-only Nix store.
 //!
 //! The node is not NixOS: `nixos/imitation` makes it from Debian 13, and stands in for the boot and for
-//! `nixos-rebuild`. The assertions are in `nixos/scenarios.sh`.
+//! `nixos-rebuild`. The assertions are in `nixos/scenarios.sh` and `nixos/migration.sh`.
 
 use crate::kube;
 use crate::lab::{Layer, Machine, Unavailable, run};

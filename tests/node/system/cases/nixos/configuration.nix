@@ -1,9 +1,17 @@
-# The node of the flake's VM test, with the changes that the scenarios write to /etc/nixos/changes.
+# The test node, with the changes that the scenarios write to /etc/nixos/changes.
+{ config, lib, ... }:
+
 {
-  imports = [ ../../../../services/nixos/vm/node.nix ./imitation/k3s.nix ]
+  imports = [ ./imitation/k3s.nix ]
     ++ map (name: /etc/nixos/changes + "/${name}") (builtins.attrNames (builtins.readDir /etc/nixos/changes));
 
-  systemd.services.zeta-bft-rollout.environment = { ZETA_BFT_ROLLOUT_PAUSE = "0.5"; ZETA_BFT_ROLLOUT_PATIENCE = "150"; };
+  services.k3s.enable = true;
+  # The node shares the host's clock, which may be unsynchronised.
+  zeta.bft.subjects.k3s.ignored_faults = [ "clock-unsynchronised" "clock-unsynchronised-but-well" ];
+
+  systemd.services = lib.mkIf config.zeta.bft.active {
+    zeta-bft-rollout.environment = { ZETA_BFT_ROLLOUT_PAUSE = "0.5"; ZETA_BFT_ROLLOUT_PATIENCE = "150"; };
+  };
 
   # The scenarios kill these two. systemd must not restart them before the committee does, however slow the host is.
   zeta.bft.personas.lior.restartSec = 600;

@@ -6,24 +6,41 @@ set -Eeuo pipefail
 here=${BASH_SOURCE[0]%/*}
 # shellcheck source=tests/node/system/cases/nixos/support.sh
 source "$here/support.sh"
+# shellcheck source=tests/node/system/cases/nixos/migration.sh
+source "$here/migration.sh"
 trap 'report_failure "$BASH_COMMAND"' ERR
 
 data=/var/lib/rancher/k3s
 manifests=$data/server/manifests
 
 before_reboot() {
-    run first_switch vm_test change_units guard_k3s renew_credential upgrade persona_runbook roll_back_k3s mistyped_flag advice add_persona go_back
+    run shell_loops first_switch bad_release back_to_loops worker
+    run own_users vm_test change_units renew_credential upgrade persona_runbook roll_back_k3s mistyped_flag advice add_persona go_back
 }
 after_reboot() { run boot_earlier_generation go_forward catalogue; }
 
-first_switch() {
-    [[ $(echo /usr/bin/* /bin/*) == '/usr/bin/env /bin/sh' && ! -w /nix/store ]]
+# A real k3s would do these two itself.
+apply_manifests() { await kubectl apply --validate=false --filename $manifests; }
+join_cluster() {
+    apply_manifests
+    kubectl create --raw /api/v1/nodes --filename - >/dev/null \
+        <<<'{"metadata": {"name": "nixos"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}'
+}
 
-    mkdir /etc/nixos/changes
-    echo "{ imports = [ $here/configuration.nix ]; }" >/etc/nixos/configuration.nix
-    switch
+# The node of the flake's VM test, as a k3s server. lior and vera get users of their own.
+own_users() {
+    configure node <<'END'
+        imports = [ ../zeta-bft/tests/services/nixos/vm/node.nix ];
+        services.k3s.extraFlags = [ "--disable-kube-proxy" ];
+        zeta.bft.k3s.enable = true;
+        zeta.bft.runbooks.roll-back-k3s.verify = "10s";
+        zeta.bft.runbooks.roll-back-config = { verify = "10s"; unedited_for = "1s"; };
+        zeta.bft.subjects.k3s.pod_namespaces = lib.mkDefault [ "default" ];
+END
+    nixos-rebuild switch
+    apply_manifests
+    await_rollout
     await all_work
-    mv /etc/zeta-bft/keys/operator.pem /root
 }
 
 # The scenarios of tests/services/nixos/vm/script.py. Its switch is part of `change_units`.
@@ -75,28 +92,6 @@ vera_is_stopped_but_votes() {
     fails has_logged zeta-bft-warden 'page: .*subject="vera"'
 }
 
-guard_k3s() {
-    configure k3s <<'END'
-        services.k3s = { enable = true; extraFlags = [ "--disable-kube-proxy" ]; };
-        zeta.bft.k3s.enable = true;
-        zeta.bft.runbooks.roll-back-k3s.verify = "10s";
-        zeta.bft.runbooks.roll-back-config = { verify = "10s"; unedited_for = "1s"; };
-        zeta.bft.subjects.k3s.pod_namespaces = lib.mkDefault [ "default" ];
-        # The node shares the host's clock, which may be unsynchronised.
-        zeta.bft.subjects.k3s.ignored_faults = [ "clock-unsynchronised" "clock-unsynchronised-but-well" ];
-END
-    nixos-rebuild switch
-
-    # A real k3s would do these two itself.
-    await kubectl apply --validate=false --filename $manifests
-    kubectl create --raw /api/v1/nodes --filename - >/dev/null \
-        <<<'{"metadata": {"name": "nixos"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}'
-    env --ignore-environment "$(command -v zeta-bft-k3s-credential)"
-
-    await_rollout
-    await has_health k3s ok
-}
-
 renew_credential() {
     local certificate=/etc/zeta-bft/k3s/client.crt before
     PATH=$PATH:$(bin_of openssl) \
@@ -109,7 +104,7 @@ renew_credential() {
     [[ $(<$certificate) != "$before" ]]
 }
 
-# One switch brings a new package, other metrics ports, fewer rights in the cluster, and the runbook of the next scenario.
+# One switch brings a new package, other metrics addresses, fewer rights in the cluster, and the runbook of the next scenario.
 upgrade() {
     local output=/var/lib/zeta/lior/last-tick before
     # lior's next tick blocks until this pipe is read.
@@ -122,7 +117,7 @@ upgrade() {
     configure upgrade <<'END'
         zeta.bft = {
           package = pkgs.callPackage ../zeta-bft/deploy/nixos/package.nix { sourceRevision = "next"; };
-          metrics = { warden = "127.0.0.1:9564"; wrappers = "127.0.0.1:9575"; };
+          metrics = { allowFrom = [ "192.0.2.0/24" ]; wrappers = "0.0.0.0:9575"; };
           subjects.k3s.pod_namespaces = [ "kube-system" ];
           personas.lior.path = [ (pkgs.writeShellScriptBin "gemini" "touch $HOME/gemini-$1") ];
           runbooks.use-cli = {
@@ -146,7 +141,8 @@ END
 
     await_rollout
     await fails has_problem old_version
-    for port in 9564 9575 9576; do curl --fail --silent --output /dev/null "http://127.0.0.1:$port/metrics"; done
+    # A socket on 127.0.0.1 would not answer at this address.
+    for port in 9464 9465 9575 9576; do curl --fail --silent --output /dev/null "http://127.0.0.2:$port/metrics"; done
 }
 
 persona_runbook() {

@@ -29,6 +29,8 @@ in
     services.k3s.package = pkgs.writeShellScriptBin "k3s" ''
       [ "$1" != --version ] || exec echo "k3s version ${config.test.k3s.version}+k3s1 (stand-in)"
       echo "${config.test.k3s.version} $*" >/run/k3s-started
+      # A worker serves the cluster's API on its load balancer's port. Here the API server itself listens there.
+      if [ "$1" = agent ]; then K3S_PORT=6444; set -- server; fi
       ${if config.test.k3s.broken then failure else launcher}
     '';
     environment.systemPackages = [ k3s.package ];
@@ -45,7 +47,7 @@ in
         # k3s exits at once, but the API server would wait a minute for its watches.
         KillSignal = "SIGKILL";
         SuccessExitStatus = "SIGKILL";
-        ExecStart = "${k3s.package}/bin/k3s server \\\n ${toString k3s.extraFlags}";
+        ExecStart = "${k3s.package}/bin/k3s ${k3s.role} \\\n ${toString k3s.extraFlags}";
       };
     };
     systemd.services.etcd.serviceConfig = {
