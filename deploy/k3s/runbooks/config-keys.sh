@@ -130,7 +130,21 @@ is_unknown_key() {
 is_harmless_key() { [[ $1 =~ ^($harmless_keys)$ ]]; }
 
 # names_key ERROR KEY. k3s passes node-label to the kubelet as --node-labels.
-names_key() { [[ $1 =~ ([\ \"]--?|invalid\ |for\ flag\ )"${2#*/}"s?([^[:alnum:]_-]|$) ]]; }
+names_key() {
+    local name=${2#*/} error=${1,,}
+    [[ ! $1 =~ ([\ \"\(]--?|invalid\ |for\ flag\ )"$name"s?([^[:alnum:]_-]|$) ]] || return 0
+
+    # The kubelet spells a setting as a field (containerLogMaxFiles) or in words (node labels), or names only its subject.
+    case $2 in
+    node-taint) [[ $error == *taint* ]] ;;
+    kubelet-arg/eviction-*) [[ $error =~ eviction|failed\ to\ run\ kubelet:\ quantities ]] ;;
+    kubelet-arg/*-reserved) [[ $error =~ reserv|allocatable ]] ;;
+    kubelet-arg/container-log-*) [[ $error =~ container\ ?log ]] ;;
+    kubelet-arg/image-gc-*) [[ $error =~ image\ ?gc ]] ;;
+    kubelet-arg/*-* | node-label) [[ ${error// /} == *"${name//-/}"* ]] ;;
+    *) return 1 ;;
+    esac
+}
 
 # names_file ERROR FILE. k3s passes a YAML error on without the path. It parses config.yaml before anything else, and
 # registries.yaml in the loop that fetches the agent's configuration; older releases exit for that too.

@@ -98,10 +98,11 @@ require_no_recent_edit() {
 read_refusals() {
     local since=$((started - 30 * second))
     local logrus='fatal |error msg="Shutdown request|warning msg="Unknown flag |info msg="Waiting to retrieve agent conf'
+    local klog='command failed"|Failed to (parse|validate) kubelet |Failed to start ContainerManager"|Failed to run kubelet"'
     ((since > written)) || since=$written
 
     log=$(log_since "$since" --output cat --reverse --lines 5000 "_SYSTEMD_UNIT=$unit" |
-        sed -En "/^(time=\"[^\"]*\" level=($logrus)|Error: |Incorrect Usage|E[0-9]{4} [^]]*\] \"command failed\")/p")
+        sed -En "/^(time=\"[^\"]*\" level=($logrus)|Error: |Incorrect Usage|E[0-9]{4} [^]]*\] \"($klog))/p")
 }
 
 require_error_about_edit() {

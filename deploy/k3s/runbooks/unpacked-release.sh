@@ -9,13 +9,17 @@ release_of() {
     # In nixpkgs, k3s is a wrapper script.
     [[ ! -f ${binary%/*}/.k3s-wrapped ]] || binary=${binary%/*}/.k3s-wrapped
 
-    for directory in "$data"/data/*; do
+    for directory in {"$default_data","$data"}/data/*; do
         [[ ! $directory =~ /([0-9a-f]{64})$ ]] || hashes+=(-e "${BASH_REMATCH[1]}")
     done
     ((${#hashes[@]})) || return 0
 
     found=$(grep -aoF -m1 "${hashes[@]}" -- "$binary") || return 0
-    echo "$data/data/${found:0:64}"
+
+    # k3s looks in the default data directory first.
+    directory=$default_data/data/${found:0:64}
+    [[ -d $directory ]] || directory=$data/data/${found:0:64}
+    readlink -f "$directory"
 }
 
 # Prints the minor version of the etcd in a k3s binary, if it can be read. Go lists each module in the program that it
@@ -36,17 +40,17 @@ relink() {
 
 # Points the links at an unpacked release. CNI plugins that the operator has added are left alone.
 select_release() {
-    local current plugin
-    [[ -d $1 && -L $data/data/current ]] || return 0
+    local current plugin releases=${1%/*}
+    [[ -d $1 && -L $releases/current ]] || return 0
 
-    for plugin in "$data"/data/cni/*; do
-        if [[ -L $plugin && $(readlink -m "$plugin") == "$data"/data/*/bin/cni ]]; then relink "$1/bin/cni" "$plugin"; fi
+    for plugin in "$releases"/cni/*; do
+        if [[ -L $plugin && $(readlink -m "$plugin") == "$releases"/*/bin/cni ]]; then relink "$1/bin/cni" "$plugin"; fi
     done
 
-    current=$(readlink -m "$data/data/current")
+    current=$(readlink -m "$releases/current")
     if [[ $current != "$1" ]]; then
-        relink "$current" "$data/data/previous"
-        relink "$1" "$data/data/current"
+        relink "$current" "$releases/previous"
+        relink "$1" "$releases/current"
     fi
-    sync "$data/data"
+    sync "$releases"
 }

@@ -21,8 +21,13 @@ super::tests! {
 
 fn each_k3s_runbook_fixes_its_fault_and_leaves_a_healthy_node_alone(stage: &'static Stage) -> Result<(), Unavailable> {
     let kube = Kube::alone(stage, "runbooks")?;
-    for directory in ["deploy", "tests/node/system/kube", "tests/node/system/cases/k3s_runbooks"] {
-        let source = format!("{}/{directory}", env!("CARGO_MANIFEST_DIR"));
+    for path in [
+        "deploy",
+        "tests/node/system/kube",
+        "tests/node/system/cases/k3s_runbooks",
+        "tests/fixtures/k3s/kubelet-errors.txt",
+    ] {
+        let source = format!("{}/{path}", env!("CARGO_MANIFEST_DIR"));
         run(PATIENCE, &["cp", "-r", &source, &kube.file("/opt").to_string_lossy()]).expect_ok();
     }
     kube.start();

@@ -96,6 +96,7 @@ roll_back_config_any() {
     install_good_config
     is_healthy
     judges_keys
+    finds_keys_in_errors
 
     printf '%s\n' 'token: changed' 'node-label: [' >"$config"
     rm "$registries"
@@ -147,4 +148,14 @@ no assignment_keys K3S_ARGS=--debug -t a
 no assignment_keys K3S_URL=https://a
 no assignment_keys ProtectSystem=strict
 END
+)
+
+finds_keys_in_errors() (
+    # shellcheck source=/dev/null
+    source /opt/deploy/k3s/runbooks/config-keys.sh
+    while read -r key error; do
+        names_key "$error" "${key%:}" || { echo "$key is not found in $error" >&2; exit 1; }
+        fails names_key "$error" debug
+        [[ $key == kubelet-arg/max-pods: ]] || fails names_key "$error" kubelet-arg/max-pods
+    done < <(grep -v '^#' /opt/kubelet-errors.txt)
 )
