@@ -76,7 +76,14 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         })?;
     let file = paths.conf_d().join("k3s.toml");
     let credentials = guard::credential_directory(paths);
-    let subject = |has_certificate| found.subject(&credentials, has_certificate, found.lacks_kube_proxy());
+    let lacks_kube_proxy = found.lacks_kube_proxy();
+    if lacks_kube_proxy.is_none() {
+        complain!(
+            "note: kube-proxy does not listen, but this worker may still be joining. If its servers run with \
+             --disable-kube-proxy, add `kube_proxy = false` to [subjects.k3s]."
+        );
+    }
+    let subject = |has_certificate| found.subject(&credentials, has_certificate, lacks_kube_proxy == Some(true));
     let has_certificate = || ["client.crt", "client.key"].iter().all(|name| credentials.join(name).exists());
     if *dry_run {
         say!("# {}\n{}", file.display(), subject(found.setup.server || has_certificate()));

@@ -1,10 +1,14 @@
 //! Finds a k3s on this node and plans the files that make it a subject, for `zeta-bft guard k3s` and the hint in `init`.
 
+use crate::systemctl::UnitStatus;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use zeta_bft_config::Settings;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::discovery::{DiscoveryError, Setup, discover, servers};
+use zeta_bft_k3s::options::GRACE;
 use zeta_bft_k3s::{K3sSettings, holders};
 use zeta_bft_settings::platform::platform;
 
@@ -55,11 +59,19 @@ impl Found {
         K3sSettings::with_data(self.setup.role(), &self.setup.data_dir).ca
     }
 
-    /// Whether a worker's kubelet is listening but its kube-proxy is not. The ports are checked because a worker
-    /// inherits `--disable-kube-proxy` from its server, so the flag is not in the worker's own files.
-    pub fn lacks_kube_proxy(&self) -> bool {
-        let listens = |address| Some(!holders(Path::new("/proc/self/net"), address?).ok()?.is_empty());
-        !self.setup.server && listens(self.setup.kubelet) == Some(true) && listens(self.setup.kube_proxy) == Some(false)
+    /// Whether this k3s runs no kube-proxy although its own files do not say so. A worker inherits
+    /// `--disable-kube-proxy` from its server, so its ports are checked. `None` for a worker that may still be joining.
+    pub fn lacks_kube_proxy(&self) -> Option<bool> {
+        let listens = |address: Option<_>| {
+            address
+                .is_some_and(|address| holders(Path::new("/proc/self/net"), address).is_ok_and(|all| !all.is_empty()))
+        };
+        if self.setup.server || self.setup.kube_proxy.is_none() || listens(self.setup.kube_proxy) {
+            return Some(false);
+        }
+
+        let unit = UnitStatus::read(&self.unit).ok()?;
+        (listens(self.setup.kubelet) && has_joined(&unit, clock::unix())).then_some(true)
     }
 
     /// The text of the `conf.d` file that makes this k3s a subject. Ports and the node name are omitted, because the
@@ -120,6 +132,11 @@ impl Found {
     }
 }
 
+/// Whether a worker has had the time to start kube-proxy, which follows its kubelet.
+fn has_joined(unit: &UnitStatus, now: Duration) -> bool {
+    unit.active_for(now) >= Some(GRACE)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,6 +158,15 @@ mod tests {
             assert_eq!(settings.policy.subjects[name].unit, "k3s.service");
             assert_eq!((found.setup.mismatches(config), config.kube_proxy), (vec![], false));
             assert_eq!(found.drop_ins().len(), drop_ins);
+        }
+    }
+
+    #[test]
+    fn a_worker_has_joined_once_it_has_been_active_for_the_grace_period() {
+        for (state, seconds, expected) in [("activating", 900, false), ("active", 119, false), ("active", 120, true)] {
+            let unit =
+                UnitStatus::parse(&format!("ActiveState={state}\nActiveEnterTimestamp=Thu 1970-01-01 00:01:00 UTC"));
+            assert_eq!(has_joined(&unit, Duration::from_secs(60 + seconds)), expected, "{state} for {seconds} s");
         }
     }
 

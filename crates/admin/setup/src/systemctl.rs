@@ -2,13 +2,14 @@
 
 pub use zeta_bft_cli::tools::{CommandError, output};
 
+use std::time::Duration;
 use zeta_bft_backend::systemd::wrapper::Definition;
 use zeta_bft_cli::tools::{block_on, show};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::tools::systemctl::Properties;
 
 const PROPERTIES: &str = "LoadState,ActiveState,UnitFileState,FreezerState,MainPID,ExecStart,PartOf,\
-                          DropInPaths,Job,ExecMainStatus,ExecMainStartTimestampMonotonic";
+                          DropInPaths,Job,ExecMainStatus,ExecMainStartTimestampMonotonic,ActiveEnterTimestamp";
 
 /// Whether systemd is the service manager (`sd_booted(3)`).
 pub fn is_booted() -> bool {
@@ -85,6 +86,12 @@ impl UnitStatus {
     /// Whether `ExecStart=` names the wrapper of `persona`.
     pub fn starts_wrapper(&self, persona: &str) -> bool {
         Definition::of(self.get("ExecStart")).names_wrapper(persona)
+    }
+
+    /// How long the unit has been active at the Unix time `now`; `None` if it is not active.
+    pub(crate) fn active_for(&self, now: Duration) -> Option<Duration> {
+        let since = self.0.unix_ms("ActiveEnterTimestamp").filter(|_| self.get("ActiveState") == "active")?;
+        Some(now.saturating_sub(Duration::from_millis(since)))
     }
 
     /// Whether the main process is the wrapper; `None` if there is no main process.
