@@ -11,6 +11,7 @@ pub mod input;
 pub(crate) mod journal;
 pub(crate) mod lifecycle;
 mod minor;
+mod pasted;
 pub(crate) mod record;
 
 use super::fatal::{AFTERWORDS, ends_in_order, publishable};

@@ -5,7 +5,7 @@ use super::changes::LogChanges;
 use super::journal::Entry;
 use super::lifecycle::Lifecycle;
 use super::record::Record;
-use super::{RunLog, Tally};
+use super::{RunLog, Tally, pasted};
 use crate::changes::Changes;
 use crate::containerd::{Failure, Scanner};
 use crate::fatal::next_line;
@@ -132,8 +132,7 @@ pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
     // Buffer each line until the next is read, because the next may be its continuation after line wrapping.
     let mut held = String::new();
     while next_line(&mut input, &mut bytes)?.is_some() {
-        let text = plain(&String::from_utf8_lossy(&bytes));
-        for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']).filter(|line| !line.trim().is_empty()) {
+        for line in pasted::restore(&bytes).lines().filter(|line| !line.trim().is_empty()) {
             if continues(&held, line) {
                 held = format!("{} {}", held.trim_end(), line.trim_start());
             } else {
