@@ -12,12 +12,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::policy::page_after;
 use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_k3s::SettingsError;
 use zeta_bft_k3s::changes::record::Record;
 use zeta_bft_k3s::collected::CollectedFile;
+use zeta_bft_k3s::restart_trial;
 use zeta_bft_k3s::sampler::Sampler;
 use zeta_bft_status::warnings::Board;
 
@@ -61,7 +63,9 @@ impl Observers {
                 .then(|| CollectedFile::new(paths.lookout(subject), subject.clone()));
             let boot = collector.as_ref().and_then(|_| clock::boot_id().ok());
             let record = boot.map(|boot| Record::open(Record::path(paths, &agent.me, subject), boot));
-            let sampler = Sampler::new(subject.clone(), configured.exit_zero, config, collector, record)?;
+            let wait = page_after(&settings.policy.timing);
+            let restart = restart_trial::Policy { wait, has_fleet: settings.fleet.is_some() };
+            let sampler = Sampler::new(subject.clone(), configured.exit_zero, config, collector, record, restart)?;
 
             let board = Board::new(paths, &agent.me, subject);
             self.boards.insert(subject.clone(), board.clone());

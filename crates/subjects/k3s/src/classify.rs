@@ -128,6 +128,8 @@ pub struct Finding {
     ended: bool,
     /// Whether the rule matched only because of how earlier runs ended.
     pub(crate) is_inherited: bool,
+    /// Whether any rule with a veto matches. Set only for the class UNKNOWN.
+    pub(crate) is_vetoed: bool,
     /// Consecutive failing samples are counted per fault class. This is the class that this sample counts towards, if
     /// any.
     counts: Option<FaultClass>,
@@ -155,6 +157,7 @@ impl Finding {
             lasting: None,
             ended: false,
             is_inherited: false,
+            is_vetoed: false,
             counts: None,
             log_line: None,
             exit_line: None,
@@ -454,6 +457,7 @@ impl Judge {
             ended,
             is_inherited: !ended
                 && (is_old(quote) || detected == Some(Detected::CrashLoop) || row.when.ended_runs.is_some()),
+            is_vetoed: row.class == Some(FaultClass::Unknown) && rows().any(|(row, ..)| row.veto),
             log_line: log_line.map(str::to_owned),
             exit_line: exit_line.map(str::to_owned),
             ..Finding::unknown()

@@ -81,8 +81,18 @@ pub(crate) struct RootDetails {
     pub(crate) mistakes: Option<Vec<Mistake>>,
     pub(crate) flannel: Option<Created>,
     pub(crate) etcd: Option<Survey>,
+    /// `None` unless k3s runs with a configuration that parses, and neither that nor its binary has changed.
+    pub(crate) restartable: Option<Restartable>,
     /// One message for each item that could not be read.
     pub(crate) unseen: Vec<String>,
+}
+
+/// The facts about a k3s that would start again with the files that it has now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Restartable {
+    /// Whether the cluster may have other servers that count on this one. False for a worker and a sole server.
+    pub(crate) has_peers: bool,
+    pub(crate) is_server: bool,
 }
 
 /// Why a report from the collector is rejected.

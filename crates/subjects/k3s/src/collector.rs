@@ -20,7 +20,10 @@ mod etcd;
 mod fingerprint;
 mod journal;
 mod log_file;
+mod pause_image;
+mod restartable;
 mod schedule;
+mod setup;
 mod snapshots;
 mod unit_events;
 
@@ -135,7 +138,7 @@ impl Watch {
         let complaints = Sparing::default();
         let data_dir = watched.settings.agent_folder.parent().map(PathBuf::from).unwrap_or_default();
         let etcd = EtcdWatch::new(data_dir.clone());
-        let details = DetailsWatch::new("/".into(), &watched.unit, data_dir);
+        let details = DetailsWatch::new("/".into(), &watched.unit, data_dir, &watched.place);
         Self {
             watched,
             boot,

@@ -74,6 +74,9 @@ pub struct Runtime {
     pub failing_for: Duration,
     /// The failure that containerd logged since k3s started. `None` while containerd is ready.
     pub failure: Option<Failure>,
+    /// The name of the pause image, if containerd does not have it. That is normal until the first pod starts.
+    #[serde(default)]
+    pub missing_pause_image: Option<String>,
 }
 
 /// bbolt's errors for a file whose header is damaged or cut off.

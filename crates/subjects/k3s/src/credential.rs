@@ -13,7 +13,8 @@ use crate::options::K3sConfig;
 use crate::words::Port;
 use crate::{Credential, Probe, ProbeError, Role, Sample};
 use renewal::Holder;
-use zeta_bft_core::protocol::evidence::{Reason, UnitState, Verdict};
+use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitState, Verdict};
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_status::rfc3339_s;
 use zeta_bft_status::warnings::Warning;
 
@@ -38,6 +39,8 @@ pub(crate) struct Monitor {
     failure: Option<Failure>,
     /// Whether `failure` has lasted long enough to be reported.
     is_confirmed: bool,
+    /// Since when every sample has been answered with HTTP 403, not counting the time while k3s starts.
+    forbidden_since: Option<Timestamp>,
     /// Whether this is a worker on which no credential has been installed. The NixOS module configures one on every
     /// node, and a worker can be judged without it.
     awaits_installation: bool,
@@ -48,11 +51,18 @@ pub(crate) struct Monitor {
 impl Monitor {
     pub(crate) fn new(config: &K3sConfig) -> Self {
         let awaits_installation = config.role == Role::Agent;
-        Self { config: config.clone(), failure: None, is_confirmed: false, awaits_installation, unable_samples: 0 }
+        Self {
+            config: config.clone(),
+            failure: None,
+            is_confirmed: false,
+            forbidden_since: None,
+            awaits_installation,
+            unable_samples: 0,
+        }
     }
 
     /// Records a sample. `loaded` is the client certificate's expiry, if any, or why the files cannot be loaded.
-    pub(crate) fn note(&mut self, sample: &Sample, loaded: Result<Option<u64>, String>) {
+    pub(crate) fn note(&mut self, sample: &Sample, unit: Option<&UnitState>, loaded: Result<Option<u64>, String>) {
         self.awaits_installation = self.awaits_installation && loaded.is_err() && self.lacks_directory();
 
         let failure = match loaded {
@@ -62,12 +72,20 @@ impl Monitor {
             Ok(_) => self.refusal(sample),
         };
 
-        // One sample can catch a renewal between two files, and an API server that is starting denies requests until
-        // it has loaded its RBAC rules.
+        // An API server answers 403 until it has loaded its RBAC rules, however long after the start of k3s that is. A
+        // worker also sees this when its server starts.
+        let is_starting = unit.is_none_or(|unit| unit.activity == Activity::Activating);
+        let is_forbidden = matches!(sample.readiness(), Some(Probe::Status { code: 403, .. })) && !is_starting;
+        self.forbidden_since = is_forbidden.then(|| self.forbidden_since.unwrap_or(sample.at));
+        let has_lasted =
+            self.forbidden_since.is_some_and(|since| sample.at.saturating_since(since) >= self.config.grace);
+
+        // One sample can catch a renewal between two files.
         let has_started = sample.age.is_some_and(|age| age >= self.config.grace);
         self.is_confirmed = match failure {
             None => false,
             Some(Failure::Expired(_)) => true,
+            Some(Failure::Forbidden) => self.is_confirmed || has_lasted,
             Some(_) => self.is_confirmed || (self.failure.is_some() && has_started),
         };
         self.failure = failure;
@@ -85,11 +103,7 @@ impl Monitor {
 
     /// How the API server refuses the credential. Without an answer, its last refusal stands.
     fn refusal(&self, sample: &Sample) -> Option<Failure> {
-        let readiness = match &sample.readyz {
-            Probe::Off => sample.api_query.as_ref()?,
-            readyz => readyz,
-        };
-        match readiness {
+        match sample.readiness()? {
             Probe::Status { code: 401, .. } => Some(Failure::Rejected),
             Probe::Status { code: 403, .. } => Some(Failure::Forbidden),
             Probe::Status { .. } => None,

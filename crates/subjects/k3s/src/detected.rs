@@ -27,14 +27,20 @@ impl Detected {
                 | Self::ContainerdNotStarted
                 | Self::ContainerdSilent
                 | Self::ContainerdNotAnswering
+                | Self::PauseImageMissing
                 | Self::CutOff
                 | Self::LinkLost
                 | Self::LinkRestorable
         )
     }
 
-    /// The line of containerd's log that is the evidence for this condition, if any.
+    /// The log line that is the evidence for this condition, if any.
     pub(super) fn log_line(self, sample: &Sample) -> Option<&str> {
+        if self == Self::PauseImageMissing {
+            let mut lines = sample.run_log()?.errors.iter().map(|error| error.line.as_str());
+            return lines.find(|line| line.contains("failed to get sandbox image"));
+        }
+
         let reads_log = matches!(self, Self::ContainerdDamaged | Self::ContainerdExited | Self::ContainerdNotStarted);
         sample.containerd_failure().filter(|_| reads_log).map(|failure| &*failure.line)
     }
@@ -82,6 +88,10 @@ impl Detected {
             Self::ContainerdNotAnswering => failing
                 .filter(|runtime| runtime.was_ready || sample.node_ready == Some(false))
                 .map(|runtime| runtime.state.to_string()),
+            Self::PauseImageMissing => {
+                let image = sample.missing_pause_image()?;
+                self.log_line(sample).map(|_| format!("containerd does not have {image}"))
+            }
             Self::CutOff => {
                 sample.cut_off.filter(|cut_off| cut_off.lasted >= grace).map(|cut_off| match cut_off.server {
                     Some(server) => {

@@ -129,6 +129,7 @@ impl Replay<'_> {
             was_ready: false,
             failing_for: Duration::ZERO,
             failure: Some(failure),
+            missing_pause_image: None,
         });
 
         let mut samples = self.config.failed_looks;

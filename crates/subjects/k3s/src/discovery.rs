@@ -11,6 +11,7 @@ pub(crate) mod inputs;
 pub(crate) mod lint;
 mod servers;
 mod unit;
+mod yaml;
 
 pub use servers::{servers, servers_read_by};
 
@@ -60,16 +61,16 @@ pub struct Setup {
     /// The name of this node's Kubernetes Node object. `None` if there is no kubelet or the name is unknown.
     pub node_name: Option<String>,
     /// The log file named by k3s's `--log` option.
-    #[serde(skip)]
+    #[serde(default)]
     pub log_file: Option<PathBuf>,
-    #[serde(skip)]
+    #[serde(default)]
     pub(crate) kubelet_arguments: KubeletArguments,
     /// Whether k3s starts its own containerd. False if it runs no kubelet or uses another container runtime.
-    #[serde(skip)]
+    #[serde(default)]
     pub(crate) starts_containerd: bool,
-    #[serde(skip)]
+    #[serde(default)]
     pub(crate) flannel_interface: Option<String>,
-    #[serde(skip)]
+    #[serde(default)]
     pub(crate) etcd: EtcdOptions,
 }
 
@@ -83,16 +84,33 @@ impl Root<'_> {
     }
 
     /// Reads a file; `None` if it does not exist. A masked file (a link to `/dev/null`) reads as empty.
-    fn read(self, path: impl AsRef<Path>) -> Result<Option<String>, DiscoveryError> {
+    fn read_bytes(self, path: impl AsRef<Path>) -> Result<Option<Vec<u8>>, DiscoveryError> {
         let path = self.join(path);
         if std::fs::canonicalize(&path).is_ok_and(|real| real == Path::new("/dev/null")) {
-            return Ok(Some(String::new()));
+            return Ok(Some(Vec::new()));
         }
         match zeta_bft_host::files::read_regular(&path, MAX_FILE) {
-            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())),
+            Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(source) => Err(DiscoveryError::Read { path, source }),
         }
+    }
+
+    fn read(self, path: impl AsRef<Path>) -> Result<Option<String>, DiscoveryError> {
+        let bytes = self.read_bytes(path)?;
+        Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned()))
+    }
+
+    /// The text of a YAML file. It is empty if the file does not exist.
+    fn yaml_text(self, path: impl AsRef<Path>) -> Result<String, DiscoveryError> {
+        Ok(yaml::decode(&self.read_bytes(path)?.unwrap_or_default()))
+    }
+
+    /// The top-level entries of a YAML file, in order.
+    fn yaml(self, path: impl AsRef<Path>) -> Result<Vec<(String, yaml::Value)>, DiscoveryError> {
+        let path = path.as_ref();
+        let invalid = |yaml::InvalidLine(line)| DiscoveryError::Yaml { path: path.into(), line };
+        yaml::parse(&self.yaml_text(path)?).map_err(invalid)
     }
 
     /// The names in a directory that are not directories themselves, sorted.
@@ -154,6 +172,7 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
         flannel_interface: flags.last("flannel-iface").map(str::to_owned),
         etcd: EtcdOptions {
             joins: flags.last("server").is_some(),
+            is_external: flags.last("datastore-endpoint").is_some(),
             snapshot_dir: path("etcd-snapshot-dir"),
             uses_s3: flags.is_set("etcd-s3"),
         },

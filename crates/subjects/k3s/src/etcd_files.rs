@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
 use zeta_bft_host::permissions::shell_word;
 
+const DATABASE: &str = "server/db/etcd/member/snap/db";
 /// Bytes that are searched at once.
 const CHUNK: u64 = 256 * 1024;
 /// Bytes that are searched again with the next chunk. A match is shorter than this.
@@ -21,12 +22,16 @@ const OVERLAP: usize = 512;
 const MAX_LISTED_BYTES: u64 = 256 * 1024 * 1024;
 /// A member's first address, as JSON. In a `.snap` file that JSON is inside a string.
 const PEER_URL: &str = r#"peerURLs\\?":\[\\?"(https?://[0-9A-Za-z.:\[\]_-]{1,260})\\?""#;
+/// Where the advice unpacks a compressed snapshot. Only root can read that directory.
+const UNZIPPED: &str = "/root/etcd-snapshot.db";
 
 /// The options of k3s that a recovery depends on.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EtcdOptions {
     /// Whether `server` is set.
     pub(crate) joins: bool,
+    /// Whether `datastore-endpoint` is set.
+    pub(crate) is_external: bool,
     pub(crate) snapshot_dir: Option<PathBuf>,
     pub(crate) uses_s3: bool,
 }
@@ -54,7 +59,7 @@ impl Membership {
 /// The peer URLs in etcd's database, whether or not etcd runs. Free pages can still name a removed member.
 pub fn members(data_dir: &Path) -> io::Result<Vec<String>> {
     let pattern = Regex::new(PEER_URL).expect("a fixed, valid pattern");
-    let mut file = files::open_plain(&data_dir.join("server/db/etcd/member/snap/db"))?.take(MAX_LISTED_BYTES);
+    let mut file = files::open_plain(&data_dir.join(DATABASE))?.take(MAX_LISTED_BYTES);
     let mut urls = BTreeSet::new();
 
     let mut bytes = Vec::new();
@@ -63,6 +68,20 @@ pub fn members(data_dir: &Path) -> io::Result<Vec<String>> {
         bytes.drain(..bytes.len().saturating_sub(OVERLAP));
     }
     Ok(urls.into_iter().collect())
+}
+
+/// Whether a running server is the only one of its cluster. `None` if it has no datastore yet.
+pub(crate) fn is_sole_server(data_dir: &Path, options: &EtcdOptions) -> Option<bool> {
+    if options.joins || options.is_external {
+        return Some(false);
+    }
+
+    match data_dir.join(DATABASE).metadata() {
+        Ok(database) if database.size() > MAX_LISTED_BYTES => Some(false),
+        Ok(_) => Some(members(data_dir).is_ok_and(|members| members.len() == 1)),
+        Err(_) if data_dir.join("server/db/etcd").exists() => None,
+        Err(_) => data_dir.join("server/db/state.db").exists().then_some(true),
+    }
 }
 
 /// Stops once it has found two addresses.
@@ -132,7 +151,15 @@ fn newest_snapshot(directory: &Path) -> Option<(u64, PathBuf)> {
 }
 
 fn restore_command(snapshot: &Path, data_dir: &Path, options: &EtcdOptions) -> String {
-    let mut words = vec![format!("k3s server --cluster-reset --cluster-reset-restore-path={}", shell_word(snapshot))];
+    let mut words = Vec::new();
+    let mut file = shell_word(snapshot);
+    // Current versions fail to restore a compressed snapshot (k3s issue 14526).
+    if snapshot.extension().is_some_and(|extension| extension == "zip") {
+        words.push(format!("unzip -p {file} >{UNZIPPED} &&"));
+        file = UNZIPPED.into();
+    }
+
+    words.push(format!("k3s server --cluster-reset --cluster-reset-restore-path={file}"));
     if data_dir != Path::new(K3sSettings::DATA) {
         words.push(format!("--data-dir={}", shell_word(data_dir)));
     }

@@ -40,6 +40,9 @@ const ENDS_IN_ORDER: &str = r#"level=error msg="Shutdown request received: "#;
 /// microseconds after it. The limit allows for the shutdown itself: components get 5 s to stop, and then etcd transfers
 /// leadership.
 const MAX_SHUTDOWN_MICROS: u64 = 60_000_000;
+/// The errors with which an older kubelet ends the whole of k3s. Its usage, about 290 lines, can follow.
+const KUBELET_REFUSALS: [&str; 3] =
+    ["\"Failed to parse kubelet flag\"", "\"Failed to validate kubelet ", "\"Failed to load kubelet config file\""];
 /// How many entries before a panic are searched for its log record. Deferred functions can log in between.
 const MAX_PANIC_DELAY: usize = 16;
 /// Maximum size of a journald entry, in bytes. Longer entries are skipped.
@@ -237,8 +240,10 @@ pub fn is_fatal(line: &str) -> bool {
     // Kubernetes 1.34 logs a failed command as a klog error line with `"command failed"`, instead of with the `Error: `
     // prefix.
     let command = || {
-        let ends_command =
-            |(head, rest): (&str, &str)| head.contains(" run.go:") && rest.starts_with("\"command failed\"");
+        let ends_command = |(head, rest): (&str, &str)| {
+            head.contains(" run.go:") && rest.starts_with("\"command failed\"")
+                || head.contains(" server.go:") && KUBELET_REFUSALS.iter().any(|start| rest.starts_with(start))
+        };
         is_klog(line, b"E") && line.split_once("] ").is_some_and(ends_command)
     };
 
@@ -472,6 +477,15 @@ mod tests {
         let stack = entry("k3s.service", BEFORE, &"goroutine 1 [select]:".into());
         let journal = format!("{}{}", stack.repeat(20_000), entry("k3s.service", BEFORE, &"panic: no".into()));
         assert_eq!(read(&journal).as_deref(), Some("panic: no"));
+    }
+
+    #[test]
+    fn a_flag_that_the_kubelet_rejects_is_found_before_its_usage() {
+        let rejected =
+            r#"E0102 03:04:05.678901 7 server.go:156] "Failed to parse kubelet flag" err="unknown flag: --max-pod""#;
+        let usage = entry("k3s.service", BEFORE, &"      --fail-swap-on   Makes the Kubelet fail to start".into());
+        let journal = usage.repeat(290) + &entry("k3s.service", BEFORE, &rejected.into());
+        assert_eq!(read(&journal).as_deref(), Some(rejected));
     }
 
     #[test]

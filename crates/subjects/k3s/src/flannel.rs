@@ -113,13 +113,18 @@ impl LinkWatch {
         };
 
         let invalid_file = invalid_file.map(|file| Obstacle::InvalidFile(file.to_owned()));
-        let no_parent = match &created.parent {
-            Some(parent) => (is_missing(parent) || is_down(parent)).then(|| Obstacle::ParentDown(parent.clone())),
-            None => (!has_default_route()).then_some(Obstacle::NoDefaultRoute),
-        };
+        let no_parent = network_obstacle(created.parent.as_deref());
 
         let lasted = now.saturating_since(*self.missing_since.get_or_insert(now));
         Some(LostLink { name: name.clone(), lasted, obstacle: no_parent.or(invalid_file) })
+    }
+}
+
+/// Why k3s could not find its network interface now. `parent` is its `flannel-iface`.
+pub(crate) fn network_obstacle(parent: Option<&str>) -> Option<Obstacle> {
+    match parent {
+        Some(parent) => (is_missing(parent) || is_down(parent)).then(|| Obstacle::ParentDown(parent.to_owned())),
+        None => (!has_default_route()).then_some(Obstacle::NoDefaultRoute),
     }
 }
 

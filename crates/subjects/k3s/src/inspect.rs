@@ -55,8 +55,12 @@ impl Api {
 
     /// The pods of `namespace` that are failing or not ready, on this node or on none.
     pub async fn failing_pods(&self, namespace: &str) -> Result<Vec<PodDescription>, String> {
-        let target =
-            Target { address: self.address, node: self.node.clone(), identity: Ok(Arc::clone(&self.identity)) };
+        let target = Target {
+            address: self.address,
+            node: self.node.clone(),
+            identity: Ok(Arc::clone(&self.identity)),
+            is_ready: true,
+        };
         pods::describe_failing(&target, namespace).await.map_err(|error| error.to_string())
     }
 }

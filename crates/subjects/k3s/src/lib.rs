@@ -44,6 +44,7 @@ pub mod pods;
 pub mod pressure;
 mod probe;
 pub mod reading;
+pub mod restart_trial;
 mod sample;
 pub mod sampler;
 pub mod schedule;

@@ -15,13 +15,13 @@
 
 use super::changes::Fingerprint;
 use super::clock_sync::ClockStatus;
-use super::collected::{CollectedFile, RootDetails, RootFacts, SeenRun};
+use super::collected::{CollectedFile, Restartable, RootDetails, RootFacts, SeenRun};
 use super::discovery::Setup;
 use super::discovery::lint::Mistake;
 use super::endpoint::Endpoint;
 use super::fatal::invocation;
 use super::files::{FileFacts, Files};
-use super::flannel::LinkWatch;
+use super::flannel::{LinkWatch, network_obstacle};
 use super::listener::Listeners;
 use super::node::{self, Condition};
 use super::options::K3sConfig;
@@ -77,6 +77,8 @@ pub struct Observer {
     has_collector: bool,
     identity: Result<Arc<Identity>, String>,
     clock: Option<ClockStatus>,
+    /// Whether the last sample found the API server ready.
+    is_api_ready: bool,
     needs_others: bool,
     /// Whether to probe the k3s servers directly. True if this node is a worker and its last Kubernetes API query
     /// failed.
@@ -102,6 +104,7 @@ pub struct Observer {
     pub(crate) fingerprint: Option<Fingerprint>,
     /// The mistakes in k3s's configuration files, from the same report.
     pub(crate) mistakes: Option<Vec<Mistake>>,
+    restartable: Option<Restartable>,
 }
 
 impl Observer {
@@ -124,6 +127,7 @@ impl Observer {
             disk: Worker::new(Disk { collector, files: Files::new(&settings), pins: Pins::new(&settings) }),
             identity: Err("the CA file has not been read yet".to_owned()),
             clock: settings.clock.then(ClockStatus::default),
+            is_api_ready: false,
             needs_others: false,
             needs_servers: false,
             cut_off_since: None,
@@ -138,6 +142,7 @@ impl Observer {
             setup_run: None,
             fingerprint: None,
             mistakes: None,
+            restartable: None,
             settings,
         })
     }
@@ -209,7 +214,18 @@ impl Observer {
 
     /// The API server, node name and credential of the last sample.
     pub(crate) fn target(&self) -> Target {
-        Target { address: self.settings.address, node: self.settings.node.clone(), identity: self.identity.clone() }
+        Target {
+            address: self.settings.address,
+            node: self.settings.node.clone(),
+            identity: self.identity.clone(),
+            is_ready: self.is_api_ready,
+        }
+    }
+
+    /// `None` unless k3s would start again with the files of the last sample, and has its network interface.
+    pub(crate) fn restartable(&self) -> Option<Restartable> {
+        let interface = self.setup.as_ref()?.flannel_interface.as_deref();
+        self.restartable.filter(|_| network_obstacle(interface).is_none())
     }
 
     /// One message for each thing that the last sample could not read.
@@ -320,6 +336,10 @@ impl Observer {
             lost_link,
             etcd: details.etcd,
         };
+        self.needs_others |= sample.node_ready == Some(false) || sample.missing_pause_image().is_some();
+
+        self.restartable = details.restartable.filter(|_| logged_by == run.map(|run| run.invocation));
+        self.is_api_ready = matches!(sample.readiness(), Some(Probe::Status { code: 200 | 404, .. }));
         Sample { cut_off: self.cut_off(&sample, server.and_then(Result::ok)), ..sample }
     }
 

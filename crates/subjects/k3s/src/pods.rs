@@ -98,6 +98,8 @@ pub enum ReadError {
     NoNodeName,
     #[error("the API server does not answer")]
     Unreachable,
+    #[error("the API server is not ready")]
+    NotReady,
     #[error("{0}")]
     Response(String),
 }

@@ -187,6 +187,10 @@ impl Sample {
         self.runtime.as_ref()?.failure.as_ref()
     }
 
+    pub(crate) fn missing_pause_image(&self) -> Option<&str> {
+        self.runtime.as_ref()?.missing_pause_image.as_deref()
+    }
+
     /// Whether containerd is not ready, and has logged why during this invocation of k3s.
     pub(crate) fn containerd_cannot_start(&self) -> bool {
         self.containerd_failure().is_some()
@@ -211,6 +215,14 @@ impl Sample {
             Probe::Unable(why) => *why == ProbeError::ConnectionReset,
             probe => probe.fails() || **probe == Probe::Stranger,
         })
+    }
+
+    /// The answer to the request that shows readiness: `/readyz` or, on a worker, the API query.
+    pub(crate) fn readiness(&self) -> Option<&Probe> {
+        match &self.readyz {
+            Probe::Off => self.api_query.as_ref(),
+            readyz => Some(readyz),
+        }
     }
 
     /// Whether the node is not Ready or reaches no API server, whatever its health ports say.

@@ -21,6 +21,7 @@ use crate::observation::Observation;
 use crate::options::K3sConfig;
 use crate::pods::{Target, Watcher};
 use crate::reading::reading;
+use crate::restart_trial::{self, RestartTrial};
 use crate::{Credential, Observer, Role, Sample, SettingsError, UnitRun, causes, node, pressure};
 use std::mem::{Discriminant, discriminant};
 use std::pin::pin;
@@ -68,6 +69,7 @@ pub struct Sampler {
     blame: Blame,
     adviser: Adviser,
     credential: Monitor,
+    trial: RestartTrial,
     record: Option<Record>,
     /// Tells the pod watcher where and how to connect.
     target: watch::Sender<Option<Target>>,
@@ -95,6 +97,7 @@ impl Sampler {
         config: &K3sConfig,
         collector: Option<CollectedFile>,
         record: Option<Record>,
+        restart: restart_trial::Policy,
     ) -> Result<Self, SettingsError> {
         let settings = config.observer();
         Ok(Self {
@@ -110,6 +113,7 @@ impl Sampler {
             blame: Blame::default(),
             adviser: Adviser::new(config),
             credential: Monitor::new(config),
+            trial: RestartTrial::new(restart, config),
             record,
             target: watch::Sender::new(None),
             unit: None,
@@ -198,7 +202,8 @@ impl Sampler {
             sample.run = None;
         }
 
-        self.credential.note(&sample, self.observer.target().identity.map(|identity| identity.expires));
+        let loaded = self.observer.target().identity.map(|identity| identity.expires);
+        self.credential.note(&sample, self.unit.as_ref(), loaded);
         if let Some((finding, unit)) = self.report(agent, &sample, challenge).await.zip(self.unit) {
             classify::record(&finding, &mut self.history, &sample, &unit);
         }
@@ -271,6 +276,7 @@ impl Sampler {
         let unit = Unit { state: &state, since: self.since, exit_zero: self.exit_zero };
         let mut finding = self.judge.finding(now, sample, unit, &self.history);
         let is_readiness_unknown = self.credential.qualify(&mut finding, sample, &state);
+        self.trial.apply(&mut finding, self.judge.table(), sample, &state, || self.observer.restartable());
 
         // The signed verdict stays UP, but the log and `explain` must not say "healthy".
         let mut shown = finding.clone();

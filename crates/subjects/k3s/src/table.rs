@@ -74,6 +74,8 @@ pub(crate) struct BuiltIn {
     detected: Option<Detected>,
     /// Whether the rule recognises a symptom that has many causes.
     general: bool,
+    /// Whether a restart does harm or cannot help. Unlike a veto, this does not override another rule.
+    no_restart: bool,
     /// The rule's text without its `restart_advice`, if it has that key.
     cause: Option<String>,
     /// The name of a rule that reports the same fault in less detail. If the operator ignores that rule, this rule is
@@ -116,6 +118,11 @@ impl Table {
 
     pub(crate) fn is_built_in(&self, name: &str) -> bool {
         self.built_in.contains_key(name)
+    }
+
+    /// Whether the rule `name` says that a restart does harm or cannot help.
+    pub fn rules_out_restart(&self, name: &str) -> bool {
+        self.row(name).is_some_and(|row| row.veto) || self.built_in.get(name).is_some_and(|keys| keys.no_restart)
     }
 
     /// The text of `row` as the cause behind another rule. It has no advice on restarting, which that rule decides.

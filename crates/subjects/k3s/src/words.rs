@@ -171,6 +171,8 @@ pub(crate) enum Detected {
     /// containerd is not ready. This is reported only if it was ready earlier in this run of k3s, or if the Node is
     /// NotReady.
     ContainerdNotAnswering,
+    /// containerd does not have the pause image, and the kubelet has logged that it could not be pulled.
+    PauseImageMissing,
     /// A k3s worker has been cut off from its servers for the whole grace period.
     CutOff,
     /// A link that flannel created in this run has been missing for the whole grace period.

@@ -1,9 +1,9 @@
 //! Probes the containerd that k3s starts. Only root may connect to its socket.
 //!
 //! The probe is the CRI's `Version`, on a connection that stays open. containerd's log is read only while that request
-//! fails. After each start of k3s, the [`snapshots`] are checked too.
+//! fails. After each start of k3s, the [`snapshots`] are checked too. So is the [`pause_image`], at every probe.
 
-use super::snapshots;
+use super::{pause_image, snapshots};
 use crate::containerd::{Failure, Fault, Runtime, Scanner, State};
 use crate::worker::Worker;
 use std::error::Error as _;
@@ -40,6 +40,9 @@ pub(super) struct ContainerdWatch {
     data_dir: Worker<PathBuf, Vec<String>>,
     /// The image layers to ask for: `None` until they are read, and empty once the check has passed.
     layers: Option<Vec<String>>,
+    config: Worker<PathBuf, Option<String>>,
+    /// The name of the pause image: `None` until containerd's configuration is read.
+    pause_image: Option<Option<String>>,
 }
 
 impl ContainerdWatch {
@@ -55,6 +58,8 @@ impl ContainerdWatch {
             host: Worker::new(host),
             data_dir: Worker::new(data_dir.to_owned()),
             layers: None,
+            config: Worker::new(data_dir.to_owned()),
+            pause_image: None,
         }
     }
 
@@ -71,14 +76,18 @@ impl ContainerdWatch {
                 was_ready: false,
                 failing_for: now.saturating_since(*self.failing_since.get_or_insert(now)),
                 failure: Some(Failure { fault: Fault::SnapshotsDamaged, line }),
+                missing_pause_image: None,
             });
         }
 
         self.failing_since = (state.passes() == Some(false)).then(|| self.failing_since.unwrap_or(now));
         self.was_ready |= state == State::Ready;
         let failing_for = self.failing_since.map_or(Duration::ZERO, |since| now.saturating_since(since));
-        let mut runtime = Runtime { state, was_ready: self.was_ready, failing_for, failure: None };
-        if runtime.state != State::Ready {
+        let mut runtime =
+            Runtime { state, was_ready: self.was_ready, failing_for, failure: None, missing_pause_image: None };
+        if runtime.state == State::Ready {
+            runtime.missing_pause_image = self.missing_pause_image(limit).await;
+        } else {
             match self.host.work(limit, Host::evidence).await.flatten() {
                 Some(evidence) => runtime.failure = evidence.failure,
                 None if runtime.state == State::Absent && !self.was_ready => return None,
@@ -86,6 +95,16 @@ impl ContainerdWatch {
             }
         }
         Some(runtime)
+    }
+
+    async fn missing_pause_image(&mut self, limit: Duration) -> Option<String> {
+        if self.pause_image.is_none() {
+            self.pause_image = self.config.work(limit, |data_dir| pause_image::name(data_dir)).await;
+        }
+        let name = self.pause_image.as_ref()?.as_ref()?;
+
+        let asking = Box::pin(pause_image::is_missing(self.channel.as_ref()?, name));
+        tokio::time::timeout(limit, asking).await.ok()?.then(|| untrusted::line(name))
     }
 
     async fn snapshot_damage(&mut self, limit: Duration) -> Option<String> {

@@ -4,11 +4,13 @@
 use super::containerd::ContainerdWatch;
 use super::journal::Journal;
 use super::log_file::LogFile;
+use super::restartable::RestartWatch;
+use super::setup::KeptSetup;
 use crate::changes::Fingerprint;
-use crate::collected::{NODE_PASSWORD, RootDetails};
+use crate::collected::{NODE_PASSWORD, Restartable, RootDetails};
 use crate::discovery::eviction::{self, KubeletArguments, Threshold};
 use crate::discovery::lint::{self, Mistake};
-use crate::discovery::{Setup, discover, servers};
+use crate::discovery::{Setup, servers};
 use crate::flannel::Created;
 use crate::history::FORGET;
 use crate::log::{RunLog, Tally};
@@ -38,11 +40,13 @@ struct Disk {
     unit: String,
     /// k3s's data directory, as configured in `node.toml`.
     data_dir: PathBuf,
-    /// k3s's configuration, cached per invocation because k3s reads it only at startup.
-    setup: Option<(Option<InvocationId>, Setup)>,
+    /// The invocation of k3s at the last read.
+    run: Option<InvocationId>,
+    setup: KeptSetup,
     log_file: Option<LogFile>,
-    /// flannel's links, cached like `setup`.
+    /// flannel's links, cached per invocation.
     flannel: Option<Created>,
+    restart: RestartWatch,
     password_was_empty: bool,
     fingerprint: Fingerprint,
     /// The kubelet's eviction thresholds, and when they were read.
@@ -61,6 +65,7 @@ struct DiskFacts {
     servers: Vec<SocketAddr>,
     mistakes: Option<Vec<Mistake>>,
     flannel: Option<Created>,
+    restartable: Option<Restartable>,
     unseen: Vec<String>,
 }
 
@@ -82,7 +87,7 @@ impl Disk {
         let now = clock::now();
         let unknown = KubeletArguments::default();
         self.thresholds.take_if(|(at, _)| now.saturating_since(*at) >= THRESHOLDS_EVERY);
-        let arguments = self.setup.as_ref().map_or(&unknown, |(_, setup)| &setup.kubelet_arguments);
+        let arguments = self.setup.setup().map_or(&unknown, |setup| &setup.kubelet_arguments);
         let read = || eviction::thresholds(&self.root, &self.data_dir, arguments).map_err(|error| error.to_string());
         let (_, thresholds) = self.thresholds.get_or_insert_with(|| (now, read()));
         eviction::measure(thresholds.as_ref().map_err(String::clone)?)
@@ -95,22 +100,25 @@ impl Disk {
         skipped_keys: &BTreeSet<String>,
     ) -> DiskFacts {
         let mut facts = DiskFacts { fingerprint: Some(self.fingerprint(present)), ..DiskFacts::default() };
-        if self.setup.as_ref().is_none_or(|(of, _)| *of != run) {
-            self.setup = None;
+        if std::mem::replace(&mut self.run, run) != run {
             self.flannel = None;
+            self.restart = RestartWatch::default();
             self.log_file.iter_mut().for_each(LogFile::begin_run);
-            match discover(&self.root, &self.unit) {
-                Ok(mut setup) => {
-                    if is_same_directory(&setup.data_dir, &self.data_dir) {
-                        setup.data_dir.clone_from(&self.data_dir);
-                    }
-                    self.setup = Some((run, setup));
-                    self.thresholds = None;
-                }
-                Err(error) => facts.unseen.push(format!("k3s's own configuration: {error}")),
-            }
         }
-        facts.setup = self.setup.as_ref().map(|(_, setup)| setup.clone());
+
+        let refreshed = self.setup.refresh(&self.root, &self.unit, run);
+        match &refreshed {
+            Ok(true) => self.thresholds = None,
+            Ok(false) => {}
+            Err(error) => facts.unseen.push(format!("k3s's own configuration: {error}")),
+        }
+        facts.setup = self.setup.setup().cloned();
+        if let Some(setup) = facts.setup.as_mut().filter(|setup| is_same_directory(&setup.data_dir, &self.data_dir)) {
+            setup.data_dir.clone_from(&self.data_dir);
+        }
+        if let Some(setup) = facts.setup.as_ref().filter(|_| refreshed.is_ok()) {
+            facts.restartable = self.restart.read(&self.root, &self.unit, setup, clock::now());
+        }
         facts.mistakes = lint::mistakes(&self.root, &self.unit, skipped_keys);
 
         if self.flannel.is_none() {
@@ -182,15 +190,18 @@ pub(super) struct DetailsWatch {
 }
 
 impl DetailsWatch {
-    /// Watches the k3s in `unit`. `root` is the root of the file system: `/`, except in tests.
-    pub(super) fn new(root: PathBuf, unit: &str, data_dir: PathBuf) -> Self {
+    /// Watches the k3s in `unit`. `root` is the root of the file system: `/`, except in tests. `report` is the
+    /// path of the collector's report.
+    pub(super) fn new(root: PathBuf, unit: &str, data_dir: PathBuf, report: &Path) -> Self {
         let disk = Disk {
             root: root.clone(),
             unit: unit.to_owned(),
             data_dir,
-            setup: None,
+            run: None,
+            setup: KeptSetup::beside(report),
             log_file: None,
             flannel: None,
+            restart: RestartWatch::default(),
             password_was_empty: false,
             fingerprint: Fingerprint::default(),
             thresholds: None,
@@ -258,6 +269,7 @@ impl DetailsWatch {
             servers,
             mistakes,
             flannel,
+            restartable,
             mut unseen,
         } = self.disk.work(limit, move |disk| disk.read(run, present, &skipped_keys)).await.unwrap_or_default();
         unseen.extend(self.journal_error.iter().map(|why| format!("the error lines of {}: {why}", self.unit)));
@@ -286,6 +298,7 @@ impl DetailsWatch {
             mistakes,
             flannel,
             etcd: None,
+            restartable,
             unseen,
         }
     }
@@ -327,7 +340,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let file = root.path().join("run/log/journal/0123/system.journal");
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-        let mut watch = DetailsWatch::new(root.path().into(), "k3s.service", "/data".into());
+        let mut watch =
+            DetailsWatch::new(root.path().into(), "k3s.service", "/data".into(), &root.path().join("k3s.json"));
         watch.polled = Some(Timestamp::ZERO);
         let mut is_due = async |second| {
             watch.is_poll_due(Timestamp::ZERO + Duration::from_secs(second), Duration::from_secs(30)).await

@@ -1,4 +1,4 @@
-//! Surveys etcd's files after k3s has exited because they are damaged. A working etcd's files are never read.
+//! Surveys etcd's files after k3s has exited because they are damaged.
 
 use crate::datastore::{ETCD_DAMAGED, damage_rule};
 use crate::etcd_files::{EtcdOptions, Membership, Survey};

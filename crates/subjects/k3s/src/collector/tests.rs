@@ -234,7 +234,7 @@ fn node_with(fixture: &Fixture, arguments: &str) -> DetailsWatch {
     let units = fixture.dir.path().join("etc/systemd/system");
     std::fs::create_dir_all(&units).unwrap();
     std::fs::write(units.join("k3s.service"), format!("[Service]\nExecStart=/bin/k3s server {arguments}\n")).unwrap();
-    DetailsWatch::new(fixture.dir.path().to_owned(), "k3s.service", K3sSettings::DATA.into())
+    DetailsWatch::new(fixture.dir.path().to_owned(), "k3s.service", K3sSettings::DATA.into(), &fixture.watched.place)
 }
 
 #[tokio::test]

@@ -22,6 +22,10 @@ fn answering(probe: Probe) -> Sample {
     Sample { livez: probe.clone(), readyz: probe, node_ready: None, ..well() }
 }
 
+fn later(sample: &Sample, seconds: u64) -> Sample {
+    Sample { at: sample.at + Duration::from_secs(seconds), ..sample.clone() }
+}
+
 fn finding(monitor: &Monitor, sample: &Sample, word: UnitWord) -> Finding {
     let state = unit(word);
     let seen = Unit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
@@ -41,8 +45,8 @@ fn a_failing_credential_hides_readiness_but_not_a_crash() {
     ] {
         let mut monitor = monitor_of(Role::Server);
         let sample = answering(probe);
-        monitor.note(&sample, loaded.clone());
-        monitor.note(&sample, loaded);
+        monitor.note(&sample, Some(&unit(UnitWord::Active)), loaded.clone());
+        monitor.note(&later(&sample, 120), Some(&unit(UnitWord::Active)), loaded);
 
         let running = finding(&monitor, &sample, UnitWord::Active);
         assert_eq!((running.verdict, running.reason), (Verdict::Up, Reason::CannotSee), "{text}");
@@ -56,13 +60,13 @@ fn a_failing_credential_hides_readiness_but_not_a_crash() {
 fn without_a_credential_a_denial_is_healthy_and_a_probe_that_cannot_run_is_reported() {
     let mut monitor = Monitor::new(&K3sConfig::new(Role::Server));
     let denied = answering(status(401));
-    monitor.note(&denied, Ok(None));
+    monitor.note(&denied, Some(&unit(UnitWord::Active)), Ok(None));
     assert_eq!(finding(&monitor, &denied, UnitWord::Active).reason, Reason::Running);
     assert_eq!(monitor.credential_warnings(None), Some(vec![]));
 
     let unable = answering(Probe::Unable("no CA".into()));
     for expected in [None, None, Some(1)] {
-        monitor.note(&unable, Err("no CA".into()));
+        monitor.note(&unable, Some(&unit(UnitWord::Active)), Err("no CA".into()));
         assert_eq!(monitor.probe_warnings(&unable).as_ref().map(Vec::len), expected);
     }
 }
@@ -70,13 +74,33 @@ fn without_a_credential_a_denial_is_healthy_and_a_probe_that_cannot_run_is_repor
 #[test]
 fn a_refusal_counts_after_the_start_and_until_the_server_accepts_the_credential() {
     let mut monitor = monitor_of(Role::Server);
-    let denied = answering(status(403));
+    let denied = answering(status(401));
     let starting = Sample { age: Some(Duration::ZERO), ..denied.clone() };
     for (sample, expected) in
         [(&starting, None), (&starting, None), (&denied, Some(1)), (&silent(), Some(1)), (&well(), Some(0))]
     {
-        monitor.note(sample, Ok(None));
+        monitor.note(sample, Some(&unit(UnitWord::Active)), Ok(None));
         assert_eq!(monitor.credential_warnings(None).as_ref().map(Vec::len), expected);
+    }
+}
+
+#[test]
+fn http_403_pages_only_once_it_has_outlasted_the_start_by_the_grace_period() {
+    let mut monitor = monitor_of(Role::Server);
+    let denied = answering(status(403));
+
+    for (sample, seconds, word, expected) in [
+        (&denied, 0, UnitWord::Activating, None),
+        (&denied, 300, UnitWord::Activating, None),
+        (&denied, 305, UnitWord::Active, None),
+        (&silent(), 500, UnitWord::Active, None),
+        (&denied, 505, UnitWord::Active, None),
+        (&denied, 620, UnitWord::Active, None),
+        (&denied, 625, UnitWord::Active, Some(1)),
+        (&well(), 630, UnitWord::Active, Some(0)),
+    ] {
+        monitor.note(&later(sample, seconds), Some(&unit(word)), Ok(None));
+        assert_eq!(monitor.credential_warnings(None).as_ref().map(Vec::len), expected, "at {seconds} s");
     }
 }
 
@@ -84,8 +108,8 @@ fn a_refusal_counts_after_the_start_and_until_the_server_accepts_the_credential(
 fn a_worker_is_told_to_get_its_credential_from_a_server() {
     let mut monitor = monitor_of(Role::Agent);
     let sample = Sample { api_query: Some(status(401)), ..answering(Probe::Off) };
-    monitor.note(&sample, Ok(None));
-    monitor.note(&sample, Ok(None));
+    monitor.note(&sample, Some(&unit(UnitWord::Active)), Ok(None));
+    monitor.note(&sample, Some(&unit(UnitWord::Active)), Ok(None));
 
     assert_eq!(finding(&monitor, &sample, UnitWord::Active).reason, Reason::CannotSee);
     assert!(monitor.credential_warnings(Some("w1")).unwrap()[0].next_step.contains("--for w1 --out DIR"));

@@ -117,6 +117,15 @@ fn a_sole_server_is_told_its_newest_complete_snapshot_and_what_a_restore_loses()
 }
 
 #[test]
+fn a_compressed_snapshot_is_unpacked_before_the_restore() {
+    let says = advice(&[OWN, ("snapshots/on-demand-node-1-1767225000.zip", "x")], &EtcdOptions::default());
+
+    let unzip =
+        "unzip -p DATA/server/db/snapshots/on-demand-node-1-1767225000.zip >/root/etcd-snapshot.db && k3s server";
+    assert!(says.contains(unzip) && says.contains("-path=/root/etcd-snapshot.db "), "{says}");
+}
+
+#[test]
 fn no_restore_is_advised_if_there_may_be_another_member() {
     let across_chunks = "\0".repeat(256 * 1024 - 20) + r#"{\"peerURLs\":[\"https://[2001:db8::2]:2380\"]}"#;
     let peer = ("etcd/member/snap/1.snap", across_chunks.as_str());

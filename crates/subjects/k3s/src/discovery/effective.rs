@@ -1,8 +1,9 @@
 //! Reads all of a service's settings, for the evidence document. The result holds secrets, so its types are not `Debug`.
 
-use super::flags::{config_files, config_path, top_level};
+use super::flags::{config_files, config_path};
 use super::inputs::{REGISTRIES, inputs};
 use super::unit::Service;
+use super::yaml::{self, InvalidLine, Value};
 use super::{DiscoveryError, Root};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -41,7 +42,8 @@ pub fn read(root: &Path, unit: &str, k3s_data: Option<&Path>) -> Effective {
         let files = config_path(&arguments, &service.environment).and_then(|path| config_files(Root(root), &path));
         for path in found.or_note(files) {
             let text = found.read_yaml(Root(root), &path);
-            found.or_note(merge(&mut settings, &path, &text));
+            let invalid = |InvalidLine(line)| DiscoveryError::Yaml { path: path.into(), line };
+            merge(&mut settings, found.or_note(yaml::parse(&text).map_err(invalid)));
         }
         found.read_yaml(Root(root), REGISTRIES);
         found.files.extend(inputs(root, unit, data).into_iter().flat_map(|it| [it.programs, it.files]).flatten());
@@ -66,7 +68,7 @@ impl Effective {
     }
 
     fn read_yaml(&mut self, root: Root<'_>, path: &str) -> String {
-        let text = self.or_note(root.read(path)).unwrap_or_default();
+        let text = self.or_note(root.yaml_text(path));
         for (name, value) in text.lines().filter_map(|line| line.split_once([':', '='])) {
             let value = value.split(" #").next().unwrap_or_default().trim().trim_matches(['"', '\'']);
             self.raw_pairs.push(Setting { name: name.trim().to_owned(), values: vec![value.to_owned()] });
@@ -76,17 +78,14 @@ impl Effective {
 }
 
 /// A later file replaces a key's values, or appends to them if the key ends in `+`.
-fn merge(settings: &mut BTreeMap<String, Vec<String>>, path: &str, text: &str) -> Result<(), DiscoveryError> {
-    let keys =
-        top_level(text).map_err(|error| DiscoveryError::Yaml { path: path.into(), line: error.marker().line() })?;
-    for (key, values) in keys {
+fn merge(settings: &mut BTreeMap<String, Vec<String>>, entries: Vec<(String, Value)>) {
+    for (key, value) in entries {
         let kept = settings.entry(key.trim_end_matches('+').to_owned()).or_default();
         if !key.ends_with('+') {
             kept.clear();
         }
-        kept.extend(values);
+        kept.extend(value.into_scalars());
     }
-    Ok(())
 }
 
 /// The long flags and their values. Short ones are left out, because their value can follow without a separator.

@@ -7,20 +7,21 @@
 //!    defaults as a flag, which overrode the files' hard thresholds.
 //! 3. `--kubelet-arg eviction-hard=…` and `eviction-soft=…`, each of which replaces all thresholds of its kind.
 
+use super::yaml::Value;
 use super::{DiscoveryError, Root};
 use crate::pressure::{Resource, Usage, host};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use yaml_rust2::{Yaml, YamlLoader};
 
 /// The kubelet's drop-in configuration directory, relative to k3s's data directory.
 const DROP_INS: &str = "agent/etc/kubelet.conf.d";
 const KEPT_ARGUMENTS: [&str; 5] = ["config", "config-dir", "eviction-hard", "eviction-soft", "root-dir"];
 
 /// The `kubelet-arg` values that affect eviction, in order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KubeletArguments(Vec<(String, String)>);
 
 impl KubeletArguments {
@@ -86,12 +87,12 @@ fn drop_ins(root: Root<'_>, directory: &Path, depth: u8) -> Vec<PathBuf> {
 }
 
 /// Adds the eviction thresholds from one section of a kubelet configuration file. A null value removes a threshold.
-fn merge(thresholds: &mut BTreeMap<String, String>, section: &Yaml) {
-    for (signal, value) in section.as_hash().into_iter().flatten() {
-        let Some(signal) = signal.as_str() else { continue };
-        match value.as_str() {
-            Some(value) => thresholds.insert(signal.to_owned(), value.to_owned()),
-            None => thresholds.remove(signal),
+fn merge(thresholds: &mut BTreeMap<String, String>, section: Value) {
+    let Value::Mapping(entries) = section else { return };
+    for (signal, value) in entries {
+        match value {
+            Value::Scalar(value) => thresholds.insert(signal, value),
+            _ => thresholds.remove(&signal),
         };
     }
 }
@@ -116,13 +117,12 @@ pub(crate) fn thresholds(
     let mut hard = BTreeMap::from(defaults);
     let mut soft = BTreeMap::new();
     for path in files {
-        let text = root.read(&path)?.unwrap_or_default();
-        let documents = YamlLoader::load_from_str(&text);
-        let documents = documents.map_err(|error| DiscoveryError::Yaml { path, line: error.marker().line() })?;
-        let Some(config) = documents.first() else { continue };
-        merge(&mut soft, &config["evictionSoft"]);
-        if is_managed {
-            merge(&mut hard, &config["evictionHard"]);
+        for (key, section) in root.yaml(&path)? {
+            match key.as_str() {
+                "evictionSoft" => merge(&mut soft, section),
+                "evictionHard" if is_managed => merge(&mut hard, section),
+                _ => {}
+            }
         }
     }
 

@@ -3,18 +3,17 @@
 
 use super::{DiscoveryError, Root};
 use std::collections::BTreeMap;
-use yaml_rust2::parser::{Event, Parser};
-use yaml_rust2::scanner::ScanError;
 
 const DEFAULT_CONFIG: &str = "/etc/rancher/k3s/config.yaml";
 const SWITCHES: [&str; 6] =
     ["disable-agent", "disable-apiserver", "disable-kube-proxy", "docker", "etcd-s3", "with-node-id"];
-const OPTIONS: [&str; 16] = [
+const OPTIONS: [&str; 17] = [
     "apiserver-port",
     "bind-address",
     "config",
     "container-runtime-endpoint",
     "data-dir",
+    "datastore-endpoint",
     "etcd-snapshot-dir",
     "flannel-iface",
     "https-listen-port",
@@ -28,9 +27,10 @@ const OPTIONS: [&str; 16] = [
     "server",
 ];
 const SHORT: [(&str, &str); 5] = [("c", "config"), ("d", "data-dir"), ("i", "node-ip"), ("l", "log"), ("s", "server")];
-const VARIABLES: [(&str, &str); 5] = [
+const VARIABLES: [(&str, &str); 6] = [
     ("K3S_APISERVER_PORT", "apiserver-port"),
     ("K3S_DATA_DIR", "data-dir"),
+    ("K3S_DATASTORE_ENDPOINT", "datastore-endpoint"),
     ("K3S_LB_SERVER_PORT", "lb-server-port"),
     ("K3S_NODE_NAME", "node-name"),
     ("K3S_URL", "server"),
@@ -75,16 +75,13 @@ impl Flags {
     fn of_files(root: Root<'_>, config: &str) -> Result<Self, DiscoveryError> {
         let mut flags = Self::default();
         for path in config_files(root, config)? {
-            let text = root.read(&path)?.unwrap_or_default();
-            // Omit the parser's message, which could quote a secret from the file.
-            let invalid = |error: ScanError| DiscoveryError::Yaml { path: path.into(), line: error.marker().line() };
-            for (key, values) in top_level(&text).map_err(invalid)? {
+            for (key, value) in root.yaml(&path)? {
                 let Some(name) = known(key.trim_end_matches('+')) else { continue };
                 let kept = flags.0.entry(name).or_default();
                 if !key.ends_with('+') {
                     kept.clear();
                 }
-                kept.extend(values);
+                kept.extend(value.into_scalars());
             }
         }
         Ok(flags)
@@ -95,7 +92,7 @@ impl Flags {
     }
 
     pub(super) fn last(&self, name: &str) -> Option<&str> {
-        self.all(name).last().map(String::as_str).filter(|value| !matches!(*value, "" | "~" | "null"))
+        self.all(name).last().map(String::as_str).filter(|value| !value.is_empty())
     }
 
     /// Whether a flag is true, in any spelling that Go or YAML 1.1 accepts.
@@ -133,43 +130,4 @@ pub(super) fn config_files(root: Root<'_>, config: &str) -> Result<Vec<String>, 
 fn known(name: &str) -> Option<&'static str> {
     let name = SHORT.iter().find(|(short, _)| *short == name).map_or(name, |(_, long)| long);
     SWITCHES.into_iter().chain(OPTIONS).find(|known| *known == name)
-}
-
-/// The keys of the first YAML document with their scalar or list values, in order. Uses parser events, because k3s
-/// accepts repeated keys and the library's loader does not.
-pub(super) fn top_level(text: &str) -> Result<Vec<(String, Vec<String>)>, ScanError> {
-    let mut parser = Parser::new_from_str(text);
-    let mut entries: Vec<(String, Vec<String>)> = Vec::new();
-    let mut anchors = BTreeMap::new();
-    let mut depth = 0_usize;
-    let mut expects_key = true;
-
-    loop {
-        let scalar = match parser.next_token()?.0 {
-            Event::DocumentEnd | Event::StreamEnd => return Ok(entries),
-            Event::MappingStart(..) | Event::SequenceStart(..) => {
-                depth += 1;
-                continue;
-            }
-            Event::MappingEnd | Event::SequenceEnd => {
-                depth -= 1;
-                expects_key = depth == 1;
-                continue;
-            }
-            Event::Scalar(value, _, anchor, _) => {
-                anchors.insert(anchor, value.clone());
-                value
-            }
-            Event::Alias(anchor) => anchors.get(&anchor).cloned().unwrap_or_default(),
-            _ => continue,
-        };
-
-        if depth == 1 && expects_key {
-            entries.push((scalar, Vec::new()));
-            expects_key = false;
-        } else if let Some((_, values)) = entries.last_mut() {
-            values.push(scalar);
-            expects_key = depth == 1;
-        }
-    }
 }

@@ -1,13 +1,12 @@
 //! Finds mistakes in the configuration files of a running k3s, which reads them only when it starts.
 
-use super::flags::{Flags, config_files, config_path, top_level};
+use super::flags::{Flags, config_files, config_path};
 use super::inputs::REGISTRIES;
-use super::{Root, unit};
+use super::{DiscoveryError, Root, unit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use yaml_rust2::parser::{Event, Parser};
 use zeta_bft_status::warnings::Warning;
 
 /// Every user can read this, so it holds no value from the file.
@@ -46,7 +45,7 @@ impl Mistake {
 pub(crate) fn mistakes(root: &Path, unit: &str, skipped: &BTreeSet<String>) -> Option<Vec<Mistake>> {
     let root = Root(root);
     let start = root.join(format!("/run/systemd/units/invocation:{unit}")).symlink_metadata().ok()?;
-    // Only an edited file can be invalid: k3s has accepted the others, and its parser is more lenient than ours.
+    // Only an edited file can be invalid: k3s has accepted the others.
     let is_edited = |file: &str| {
         let found = root.join(file).metadata();
         found.is_ok_and(|found| (found.ctime(), found.ctime_nsec()) >= (start.mtime(), start.mtime_nsec()))
@@ -60,70 +59,17 @@ pub(crate) fn mistakes(root: &Path, unit: &str, skipped: &BTreeSet<String>) -> O
 
     let mut mistakes = Vec::new();
     for file in config.iter().map(String::as_str).chain([registries]).filter(|file| is_edited(file)) {
-        let text = root.read(file).ok()?.unwrap_or_default();
-        mistakes.extend(invalid_line(&text).map(|line| Mistake::Invalid { file: file.to_owned(), line }));
+        match root.yaml(file) {
+            Ok(_) => {}
+            Err(DiscoveryError::Yaml { line, .. }) => mistakes.push(Mistake::Invalid { file: file.to_owned(), line }),
+            Err(_) => return None,
+        }
     }
 
     for file in config.iter().filter(|_| !skipped.is_empty()) {
-        let entries = top_level(&root.read(file).ok()?.unwrap_or_default()).unwrap_or_default();
+        let entries = root.yaml(file).unwrap_or_default();
         let present = skipped.iter().filter(|key| entries.iter().any(|(name, _)| name.trim_end_matches('+') == *key));
         mistakes.extend(present.map(|key| Mistake::UnknownKey { file: file.clone(), key: key.clone(), on_server }));
     }
     Some(mistakes)
-}
-
-/// The first line at which `text` is not YAML, is not a mapping, or gives a mirror's `endpoint` without a list.
-fn invalid_line(text: &str) -> Option<usize> {
-    // The parser would take a zero byte for the end of the text.
-    if let Some((before, _)) = text.split_once('\0') {
-        return Some(before.matches('\n').count() + 1);
-    }
-
-    // k3s accepts a tab after a colon, and this parser does not.
-    let text = text.replace(":\t", ": ");
-    let mut parser = Parser::new_from_str(&text);
-    let mut depth = 0;
-    let mut follows_endpoint = false;
-
-    loop {
-        let (event, position) = match parser.next_token() {
-            Ok(next) => next,
-            Err(error) => return Some(error.marker().line()),
-        };
-        let needs_collection = std::mem::take(&mut follows_endpoint) || depth == 0;
-
-        match event {
-            Event::DocumentEnd | Event::StreamEnd => return None,
-            Event::SequenceStart(..) if depth == 0 => return Some(position.line()),
-            Event::MappingStart(..) | Event::SequenceStart(..) => depth += 1,
-            Event::MappingEnd | Event::SequenceEnd => depth -= 1,
-            Event::Scalar(value, ..) if needs_collection && !matches!(&*value, "" | "~" | "null") => {
-                return Some(position.line());
-            }
-            Event::Scalar(value, ..) => follows_endpoint = depth == 3 && value == "endpoint",
-            _ => {}
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_first_invalid_line_is_found() {
-        for (text, line) in [
-            ("", None),
-            ("---\n# only a comment\n", None),
-            ("debug:\ttrue\r\ndebug: false\r\n", None),
-            ("mirrors:\n  a:\n    endpoint:\n  b:\n    endpoint: [x]\n", None),
-            ("mirrors:\n  a:\n    endpoint: x\n", Some(3)),
-            ("debug: true\n  token: x\n", Some(2)),
-            ("token:x\n", Some(1)),
-            ("- debug\n", Some(1)),
-            ("debug: true\n\0\0", Some(2)),
-        ] {
-            assert_eq!(invalid_line(text), line, "{text:?}");
-        }
-    }
 }

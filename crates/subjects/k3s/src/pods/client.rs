@@ -39,6 +39,8 @@ pub(crate) struct Target {
     pub(crate) address: SocketAddr,
     pub(crate) node: Option<String>,
     pub(crate) identity: Result<Arc<Identity>, String>,
+    /// Whether the API server was ready. Until then it may answer 403, because it has not loaded its RBAC rules.
+    pub(crate) is_ready: bool,
 }
 
 /// Keeps the cached pods of `namespace` up to date by listing and watching them, and retries after errors. Never
@@ -204,6 +206,7 @@ async fn get(target: &Target, namespace: &Namespace, query: &str) -> Result<Opti
         let response = connection.send(request).await.map_err(|error| rejected(identity.rejection(&error)))?;
         match response.status().as_u16() {
             200 => Ok(Some(Response { _connection: connection, body: response.into_body() })),
+            403 if !target.is_ready => Err(ReadError::NotReady),
             410 => Ok(None),
             code => Err(refused(code)),
         }

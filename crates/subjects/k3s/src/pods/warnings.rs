@@ -18,8 +18,7 @@ const BURST_SIZE: usize = 3;
 const BURST_TIME: Duration = Duration::from_mins(10);
 /// How many workloads or namespaces a summary names.
 const MAX_NAMED: usize = 4;
-/// How long an access error, such as HTTP 401 or 403, must last before it pages. The delay is needed because a starting
-/// API server briefly refuses valid requests.
+/// How long an access error must last before it pages. The probes take some seconds to notice that the API server restarts.
 const REFUSAL_GRACE: Duration = Duration::from_secs(20);
 /// How long a [`ReadError::Response`], such as an invalid or truncated reply, must last before it pages.
 const RESPONSE_GRACE: Duration = Duration::from_mins(5);
@@ -133,7 +132,7 @@ pub(super) fn of_unreadable(report: &Report) -> Option<Vec<Warning>> {
     let pages = |unreadable: &Unreadable| match unreadable.error {
         // Do not page for an unreachable API server or a failing credential. The health probes already report those,
         // and they know whether the operator stopped k3s.
-        ReadError::Unreachable | ReadError::Credential(_) => false,
+        ReadError::Unreachable | ReadError::NotReady | ReadError::Credential(_) => false,
         ReadError::Response(_) => unreadable.lasted >= RESPONSE_GRACE,
         _ => unreadable.lasted >= REFUSAL_GRACE,
     };
@@ -170,7 +169,9 @@ fn remedy(Unreadable { namespace, error, .. }: &Unreadable) -> String {
         (ReadError::NoNodeName, _) => {
             format!("Set `node_name` for k3s in {}, then {}.", platform().place_of("subjects.k3s"), platform().apply())
         }
-        (ReadError::Unreachable | ReadError::Response(_), _) => "Run `zeta-bft explain k3s`.".to_owned(),
+        (ReadError::Unreachable | ReadError::NotReady | ReadError::Response(_), _) => {
+            "Run `zeta-bft explain k3s`.".to_owned()
+        }
     }
 }
 

@@ -37,6 +37,7 @@ pub struct FaultFragment {
     pub ignorable: Written<bool>,
     ignored_with: Written<String>,
     general: Written<bool>,
+    no_restart: Written<bool>,
     restart_advice: Written<String>,
     pub reason: Written<Word<Reason>>,
     pub says: Spanned<String>,
@@ -219,6 +220,7 @@ fn built_in_keys(fault: &FaultFragment) -> BuiltIn {
     BuiltIn {
         detected: fault.when.get_ref().detected.as_ref().map(|detected| *detected.get_ref()),
         general: fault.general.as_ref().is_some_and(|general| *general.get_ref()),
+        no_restart: fault.no_restart.as_ref().is_some_and(|no_restart| *no_restart.get_ref()),
         cause: fault.restart_advice.is_some().then(|| fault.says.get_ref().clone()),
         ignored_with: fault.ignored_with.as_ref().map(|name| name.get_ref().clone()),
     }
@@ -263,6 +265,7 @@ pub(crate) fn rows(
             ("detected", fault.when.get_ref().detected.as_ref().map(Spanned::span)),
             ("restart_advice", fault.restart_advice.as_ref().map(Spanned::span)),
             ("general", fault.general.as_ref().map(Spanned::span)),
+            ("no_restart", fault.no_restart.as_ref().map(Spanned::span)),
             ("ignored_with", fault.ignored_with.as_ref().map(Spanned::span)),
         ] {
             if let Some(span) = span {

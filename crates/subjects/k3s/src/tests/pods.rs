@@ -15,8 +15,18 @@ const EMPTY: &str = r#"{"kind":"PodList","metadata":{"resourceVersion":"7"},"ite
 
 /// Watches one namespace until `done` accepts a report.
 async fn until(server: &Server, node: Option<&str>, done: impl Fn(&Report) -> bool) -> Report {
+    until_with(server, node, |target| target, done).await
+}
+
+async fn until_with(
+    server: &Server,
+    node: Option<&str>,
+    change: fn(Target) -> Target,
+    done: impl Fn(&Report) -> bool,
+) -> Report {
     let place = Place::of(Authority::fixed());
-    let target = Target { address: server.address, node: node.map(str::to_owned), identity: place.identity() };
+    let node = node.map(str::to_owned);
+    let target = change(Target { address: server.address, node, identity: place.identity(), is_ready: true });
     let (_targets, target) = watch::channel(Some(target));
     let persona = PersonaId::new("otto").unwrap();
     let subject = SubjectName::new("k3s").unwrap();
@@ -74,4 +84,13 @@ async fn no_refusal_or_broken_list_looks_like_a_node_without_failing_pods() {
         matches!(errors, (Forbidden, Forbidden, NoNodeName, Credential(_), Response(_), Response(_))),
         "{errors:?}"
     );
+}
+
+#[tokio::test]
+async fn http_403_from_an_api_server_that_is_not_ready_is_no_missing_right() {
+    let server = server(|_| answer(403, "")).await;
+    let starting = |target| Target { is_ready: false, ..target };
+
+    let report = until_with(&server, Some("n1"), starting, |report| !report.unreadable.is_empty()).await;
+    assert_eq!(report.unreadable[0].error, ReadError::NotReady);
 }

@@ -53,8 +53,13 @@ fn a_webhook_that_blocks_the_node_pages_although_every_probe_passes() {
 
 #[test]
 fn a_failing_webhook_does_not_veto_the_repair_of_what_may_make_it_fail() {
-    let hung =
-        Runtime { state: State::TimedOut, was_ready: true, failing_for: Duration::from_secs(120), failure: None };
+    let hung = Runtime {
+        state: State::TimedOut,
+        was_ready: true,
+        failing_for: Duration::from_secs(120),
+        failure: None,
+        missing_pause_image: None,
+    };
     for sample in [
         silent(),
         lost(120, None),

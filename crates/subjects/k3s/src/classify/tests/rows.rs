@@ -328,6 +328,7 @@ fn every_built_in_rule_is_valid_and_covered_by_a_test() {
         "containerd-silent",
         "containerd-not-answering",
         "flannel-link-blocked",
+        "pause-image-missing",
     ];
 
     for (row, _) in &rows {

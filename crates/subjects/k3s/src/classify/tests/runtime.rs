@@ -12,7 +12,7 @@ use crate::sample::CutOff;
 fn with_runtime(base: Sample, state: State, was_ready: bool, seconds: u64, fault: Option<Fault>) -> Sample {
     let failure = fault.map(|fault| Failure { fault, line: "the reason".into() });
     let failing_for = Duration::from_secs(seconds);
-    Sample { runtime: Some(Runtime { state, was_ready, failing_for, failure }), ..base }
+    Sample { runtime: Some(Runtime { state, was_ready, failing_for, failure, missing_pause_image: None }), ..base }
 }
 
 fn outcome(finding: &Finding) -> (&str, Act, bool) {

@@ -1,0 +1,124 @@
+//! Finds out whether a restart would start the same k3s again, and whether other servers may count on this one.
+
+use crate::collected::Restartable;
+use crate::discovery::Setup;
+use crate::discovery::inputs::inputs;
+use crate::etcd_files::is_sole_server;
+use crate::stamp::Stamp;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use zeta_bft_core::protocol::types::Timestamp;
+
+/// How long a search of etcd's database for its members stays valid.
+const MEMBERS_VALID: Duration = Duration::from_mins(5);
+
+/// Follows one run of k3s.
+#[derive(Default)]
+pub(super) struct RestartWatch {
+    /// The binary and the configuration files when they were first seen. This shows a deleted file or a changed link.
+    first_seen: Option<Vec<(PathBuf, Stamp)>>,
+    /// Whether the server is alone, and when that was read.
+    is_sole: Option<(Timestamp, bool)>,
+}
+
+impl RestartWatch {
+    /// `None` if k3s is not running, or its binary or configuration has changed since it started.
+    pub(super) fn read(&mut self, root: &Path, unit: &str, setup: &Setup, now: Timestamp) -> Option<Restartable> {
+        let start = root.join(format!("run/systemd/units/invocation:{unit}")).symlink_metadata().ok()?;
+        let inputs = inputs(root, unit, &setup.data_dir)?;
+        let paths =
+            inputs.programs.iter().chain(&inputs.files).map(|path| root.join(path.strip_prefix("/").unwrap_or(path)));
+        let stamps: Vec<_> = paths.filter_map(|path| Stamp::of(&path).ok().map(|stamp| (path, stamp))).collect();
+
+        let is_newer =
+            |found: std::fs::Metadata| (found.ctime(), found.ctime_nsec()) > (start.mtime(), start.mtime_nsec());
+        let is_edited = stamps.iter().any(|(path, _)| path.metadata().is_ok_and(is_newer));
+        if *self.first_seen.get_or_insert_with(|| stamps.clone()) != stamps || is_edited {
+            return None;
+        }
+
+        Some(Restartable { is_server: setup.server, has_peers: setup.server && !self.is_sole(setup, now) })
+    }
+
+    fn is_sole(&mut self, setup: &Setup, now: Timestamp) -> bool {
+        self.is_sole.take_if(|(at, _)| now.saturating_since(*at) >= MEMBERS_VALID);
+        // A new server has no datastore yet.
+        self.is_sole = self.is_sole.or_else(|| Some((now, is_sole_server(&setup.data_dir, &setup.etcd)?)));
+        self.is_sole.is_some_and(|(_, is_sole)| is_sole)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::discovery::discover;
+
+    const CONFIG: &str = "etc/rancher/k3s/config.yaml";
+    const SQLITE: (&str, &str) = ("data/server/db/state.db", "");
+    const ETCD: &str = "data/server/db/etcd/member/snap/db";
+    const MEMBER: &str = r#"{"peerURLs":["https://192.0.2.1:2380"]}"#;
+
+    fn write(root: &Path, (path, text): (&str, &str)) {
+        std::fs::create_dir_all(root.join(path).parent().unwrap()).unwrap();
+        std::fs::write(root.join(path), text).unwrap();
+    }
+
+    fn started(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let root = tempfile::tempdir().unwrap();
+        let unit = format!("[Service]\nExecStart=/bin/k3s server -d {}/data\n", root.path().display());
+
+        for file in [("etc/systemd/system/k3s.service", &*unit), ("bin/k3s", "1"), (CONFIG, "")].iter().chain(files) {
+            write(root.path(), *file);
+        }
+        write(root.path(), ("run/systemd/units/invocation:k3s.service", ""));
+        root
+    }
+
+    fn read(watch: &mut RestartWatch, root: &Path) -> Option<Restartable> {
+        watch.read(root, "k3s.service", &discover(root, "k3s.service").unwrap(), Timestamp::ZERO)
+    }
+
+    #[test]
+    fn any_change_since_the_start_rules_out_a_restart() {
+        let changes: [fn(&Path); 4] = [
+            |root| write(root, (CONFIG, "debug: true")),
+            |root| write(root, ("etc/rancher/k3s/config.yaml.d/new.yaml", "debug: true")),
+            |root| write(root, ("bin/k3s", "22")),
+            |root| std::fs::remove_file(root.join(CONFIG)).unwrap(),
+        ];
+        for change in changes {
+            let root = started(&[]);
+            let mut watch = RestartWatch::default();
+            assert!(read(&mut watch, root.path()).is_some());
+
+            change(root.path());
+            assert_eq!(read(&mut watch, root.path()), None);
+        }
+    }
+
+    #[test]
+    fn an_edit_before_the_collector_started_rules_out_a_restart() {
+        let root = started(&[]);
+        let start = std::fs::File::open(root.path().join("run/systemd/units/invocation:k3s.service")).unwrap();
+
+        start.set_modified(std::time::SystemTime::UNIX_EPOCH).unwrap();
+        assert_eq!(read(&mut RestartWatch::default(), root.path()), None);
+    }
+
+    #[test]
+    fn only_sqlite_or_an_etcd_with_one_member_shows_a_sole_server() {
+        let two = MEMBER.to_owned() + &MEMBER.replace(".1:", ".2:");
+        for (files, has_peers) in [
+            (&[SQLITE][..], false),
+            (&[SQLITE, (ETCD, MEMBER)], false),
+            (&[SQLITE, (ETCD, &two)], true),
+            (&[(ETCD, MEMBER), (CONFIG, "server: https://192.0.2.2:6443")], true),
+            (&[SQLITE, (CONFIG, "datastore-endpoint: postgres://db")], true),
+            (&[], true),
+        ] {
+            let found = read(&mut RestartWatch::default(), started(files).path());
+            assert_eq!(found.unwrap().has_peers, has_peers, "{files:?}");
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Keeps the configuration that k3s started with, so that a later edit does not change what is probed.
+//!
+//! A copy in the runtime directory outlasts a restart of the collector.
+
+use crate::discovery::{DiscoveryError, Setup, discover};
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use tracing::warn;
+use zeta_bft_core::protocol::types::InvocationId;
+use zeta_bft_host::polled::PolledFile;
+
+/// Maximum size of the copy, in bytes.
+const MAX_BYTES: u64 = 64 * 1024;
+
+#[derive(Serialize, Deserialize)]
+struct Discovered {
+    /// The invocation of k3s during which the files were read, in hexadecimal.
+    run: Option<String>,
+    setup: Setup,
+}
+
+pub(super) struct KeptSetup {
+    copy: PolledFile<Discovered>,
+    latest: Option<Discovered>,
+}
+
+impl KeptSetup {
+    /// `report` is the path of the collector's report.
+    pub(super) fn beside(report: &Path) -> Self {
+        let copy = PolledFile::<Discovered>::new(report.with_added_extension("setup"), MAX_BYTES);
+        let latest = copy.read().ok().filter(|kept| kept.run.is_some());
+        Self { copy, latest }
+    }
+
+    pub(super) fn setup(&self) -> Option<&Setup> {
+        self.latest.as_ref().map(|latest| &latest.setup)
+    }
+
+    /// Reads the files, unless they were read during `run`. Returns whether it did. If one does not parse, the last
+    /// configuration is kept.
+    pub(super) fn refresh(
+        &mut self,
+        root: &Path,
+        unit: &str,
+        run: Option<InvocationId>,
+    ) -> Result<bool, DiscoveryError> {
+        let run = run.map(|run| run.to_string());
+        if self.latest.as_ref().is_some_and(|latest| latest.run == run) {
+            return Ok(false);
+        }
+
+        match discover(root, unit) {
+            Ok(setup) => {
+                if let Err(error) = self.copy.write(self.latest.insert(Discovered { run, setup })) {
+                    warn!(%error, "cannot keep a copy of k3s's probe settings");
+                }
+                Ok(true)
+            }
+            Err(error @ DiscoveryError::Yaml { .. }) => Err(error),
+            Err(error) => {
+                self.latest = None;
+                Err(error)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_valid_file_that_k3s_has_loaded_changes_the_setup() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        std::fs::create_dir_all(root.join("etc/systemd/system")).unwrap();
+        std::fs::write(
+            root.join("etc/systemd/system/k3s.service"),
+            "[Service]\nExecStart=/bin/k3s server -c /k3s.yaml\n",
+        )
+        .unwrap();
+
+        for (run, config, port) in [
+            (1, "https-listen-port: 7443", 7443),
+            (1, "https-listen-port: [", 7443),
+            (1, "https-listen-port: 8443", 7443),
+            (2, "https-listen-port: [", 7443),
+            (3, "https-listen-port: 8443", 8443),
+        ] {
+            std::fs::write(root.join("k3s.yaml"), config).unwrap();
+            let mut restarted = KeptSetup::beside(&root.join("k3s.json"));
+            let _ = restarted.refresh(root, "k3s.service", Some(InvocationId([run; 16])));
+
+            let setup = restarted.setup().unwrap();
+            assert_eq!((setup.api.port(), setup.starts_containerd), (port, true), "run {run}: {config}");
+        }
+    }
+}
