@@ -4,6 +4,7 @@ mod complaints;
 mod diagnosis;
 mod files;
 mod k3s;
+mod limits;
 mod never;
 mod page;
 mod patterns;

@@ -160,6 +160,10 @@ fn shell_loops_are_left_alone_until_adopted_and_come_back_exactly_on_undo(
     node.await_healthy();
     assert_eq!(node.quorum().view["isolation"], false);
     await_calls(&node);
+    node.ask(&["touch", "/tmp/claim"]);
+    for unit in [OTTO, LIOR, VERA] {
+        node.ask(&["test", "-e", &format!("/proc/{}/root/tmp/claim", node.unit(unit).pid())]);
+    }
     let doctor = node.exec(&["zeta-bft", "doctor"]);
     assert!(doctor.code < 2 && !doctor.out.contains("not a separate file system"), "{doctor}");
     let readable = format!("grep -rls {SECRET} /etc/zeta-bft /etc/systemd/system/*.d /run/zeta-bft");

@@ -91,6 +91,16 @@ fn a_unit_that_is_missing_masked_broken_or_disabled_is_found() {
 }
 
 #[test]
+fn a_personas_unit_whose_process_is_not_the_wrapper_needs_a_restart() {
+    let with_pid =
+        |pid: u32| format!("ActiveState=active\nMainPID={pid}\nExecStart=zeta-bft wrap --persona otto\nType=");
+
+    let other_program = with_pid(std::process::id());
+    assert_eq!(changed("zeta-otto.service", "Type=", &other_program), [("unit-not-adopted", Level::Error)]);
+    assert_eq!(changed("zeta-otto.service", "Type=", &with_pid(0)), []);
+}
+
+#[test]
 fn a_unit_that_systemctl_does_not_list_is_reported_as_unchecked_and_not_as_missing() {
     assert_eq!(changed(AGENT, "LoadState=loaded\n", ""), [("unit-unread", Level::Skipped)]);
     assert_eq!(found("").iter().filter(|(id, level, _)| (*id, *level) == ("unit-unread", Level::Skipped)).count(), 4);
