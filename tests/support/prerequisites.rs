@@ -53,6 +53,10 @@ pub fn install(programs: &[(&str, &str)]) -> Result<(), Unavailable> {
             "needs {packages}; automatic installation requires root on Debian"
         )));
     }
+    // Several test targets run at once, and `apt-get update` fails instead of waiting for another one.
+    let lock = std::fs::File::create("/run/zeta-bft-tests-apt.lock")?;
+    lock.lock()?;
+
     eprintln!("tests: installing {packages}");
     let install = [&["install", "-qy", "--no-install-recommends"], &*missing].concat();
     // Run `apt-get update` only if installing from the existing package lists fails. Ignore the update's errors,
