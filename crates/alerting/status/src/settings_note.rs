@@ -24,6 +24,10 @@ pub enum Damage {
     Hook,
     McpServer,
     Rejected,
+    /// A hook's script is missing, or has a syntax error.
+    Script,
+    /// The file shows no damage, but the persona began to fail after changing it.
+    Changed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +35,10 @@ pub enum Damage {
 pub enum SettingsStage {
     AwaitsVotes,
     AwaitsApproval,
+    /// A restore needs approval, because git tracks the file or personas share it.
+    IsShared,
+    /// A restore needs approval, because it may remove a restriction.
+    MayLoosen,
     /// The file does not parse, so a restore would lose its new rule. Only an edit can repair it.
     HasMistypedRule,
     AwaitsEdit {
@@ -41,6 +49,20 @@ pub enum SettingsStage {
         slot: u8,
     },
     PutBack,
+}
+
+impl Damage {
+    /// What is said of the file. `has` is that verb in the tense wanted.
+    fn describe(self, has: &str) -> String {
+        match self {
+            Self::Syntax => format!("{has} a syntax error"),
+            Self::Hook => format!("{has} a new hook whose script cannot start"),
+            Self::McpServer => format!("{has} a new or changed MCP server that cannot start"),
+            Self::Rejected => format!("{has} a change that the CLI rejects"),
+            Self::Script => format!("(a hook's script) {has} been deleted or given a syntax error"),
+            Self::Changed => "changed just before ticks began to fail".to_owned(),
+        }
+    }
 }
 
 impl SettingsNote {
@@ -57,38 +79,37 @@ impl SettingsNote {
 impl fmt::Display for SettingsNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let files = untrusted::quoted(&self.files);
-        let damage = match self.damage {
-            Damage::Syntax => "a syntax error",
-            Damage::Hook => "a new hook whose script cannot start",
-            Damage::McpServer => "a new or changed MCP server that cannot start",
-            Damage::Rejected => "a change that the CLI rejects",
-        };
+        let damage = self.damage.describe("has");
 
         match &self.stage {
-            SettingsStage::AwaitsVotes => write!(f, "{files} has {damage}; a rollback restores it"),
+            SettingsStage::AwaitsVotes => write!(f, "{files} {damage}; a rollback restores it"),
             SettingsStage::AwaitsApproval => {
-                write!(f, "{files} has {damage}; the edit may be deliberate, so a restore needs your approval")
+                write!(f, "{files} {damage}; the edit may be deliberate, so a restore needs your approval")
             }
+            SettingsStage::IsShared => {
+                write!(f, "{files} {damage}; git tracks it or others use it too, so a restore needs your approval")
+            }
+            SettingsStage::MayLoosen => write!(
+                f,
+                "{files} {damage}; a restore may remove a deny rule, a hook or another limit, so it needs your approval"
+            ),
             SettingsStage::AwaitsEdit { copy } => write!(
                 f,
-                "{files} has {damage}; a restore would change a key, a deny rule or another user's file. The last good \
+                "{files} {damage}; a restore would change a key, a deny rule or another user's file. The last good \
                  version is {}",
                 untrusted::quoted(copy)
             ),
             SettingsStage::Restored { kept_in, .. } => {
-                write!(
-                    f,
-                    "{files} had {damage} and was restored; the rejected file is in {}",
-                    untrusted::quoted(kept_in)
-                )
+                let damage = self.damage.describe("had");
+                write!(f, "{files} {damage} and was restored; the rejected file is in {}", untrusted::quoted(kept_in))
             }
             SettingsStage::HasMistypedRule => write!(
                 f,
-                "{files} has {damage} and seems to have a new rule, which a restore would lose; until the file is \
+                "{files} {damage} and seems to have a new rule, which a restore would lose; until the file is \
                  corrected, the CLI may ignore all of its rules"
             ),
             SettingsStage::PutBack => {
-                write!(f, "{files} has {damage}; restoring it did not help, so the rejected file was put back")
+                write!(f, "{files} {damage}; restoring it did not help, so the rejected file was put back")
             }
         }
     }

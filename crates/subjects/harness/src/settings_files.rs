@@ -1,7 +1,6 @@
-//! Where each CLI keeps its settings.
+//! Where each CLI keeps its settings and its instructions.
 //!
-//! Files that hold only a login are not listed, and neither are a project's checked-in settings, which are the
-//! persona's work. The paths of kiro and agy come from public documentation and reports.
+//! Files that hold only a login are not listed. The paths of kiro and agy come from public documentation and reports.
 
 use super::Harness;
 use std::path::{Path, PathBuf};
@@ -11,36 +10,85 @@ pub struct SettingsFile {
     pub path: PathBuf,
     /// Whether only the CLI writes the file, so that no change of it is the operator's.
     pub is_state: bool,
+    /// Whether others use the file too, as they do a project's settings.
+    pub is_shared: bool,
 }
 
 impl SettingsFile {
     /// A file that people edit.
     pub fn edited(path: PathBuf) -> Self {
-        Self { path, is_state: false }
+        Self { path, is_state: false, is_shared: false }
     }
 }
 
-/// The settings files of a CLI. `variable` looks up the CLI's environment.
-pub fn of(
-    harness: Harness,
-    home: &Path,
-    working_dir: &Path,
-    variable: impl Fn(&str) -> Option<PathBuf>,
-) -> Vec<SettingsFile> {
-    let dir = |name, default: &str| variable(name).map_or_else(|| home.join(default), |dir| working_dir.join(dir));
-    let edited = |dir: PathBuf, names: &[&str]| names.iter().map(|name| SettingsFile::edited(dir.join(name))).collect();
+/// Where a CLI runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Places<'a> {
+    pub home: &'a Path,
+    pub working_dir: &'a Path,
+    /// Looks up a path in the CLI's environment.
+    pub variable: fn(&str) -> Option<PathBuf>,
+}
 
-    match harness {
-        Harness::Claude => vec![
-            SettingsFile { path: dir("CLAUDE_CONFIG_DIR", "").join(".claude.json"), is_state: true },
-            SettingsFile::edited(dir("CLAUDE_CONFIG_DIR", ".claude").join("settings.json")),
-            SettingsFile::edited(working_dir.join(".claude/settings.local.json")),
-        ],
-        Harness::Codex => edited(dir("CODEX_HOME", ".codex"), &["config.toml", "hooks.json"]),
-        Harness::Gemini => edited(dir("GEMINI_CLI_HOME", ""), &[".gemini/settings.json"]),
-        Harness::Qwen => edited(dir("QWEN_HOME", ".qwen"), &["settings.json"]),
-        Harness::Grok => edited(dir("GROK_HOME", ".grok"), &["config.toml"]),
-        Harness::Kiro => edited(home.join(".kiro/settings"), &["cli.json", "mcp.json"]),
-        Harness::Agy => edited(home.join(".gemini"), &["antigravity-cli/settings.json", "config/mcp_config.json"]),
+impl Places<'_> {
+    /// The settings files of a CLI: the user's, and then the project's.
+    pub fn settings(self, cli: Harness) -> Vec<SettingsFile> {
+        let (user, project): (&[&str], &[&str]) = match cli {
+            Harness::Claude => (&["settings.json"], &[".claude/settings.json", ".mcp.json"]),
+            Harness::Codex => (&["config.toml", "hooks.json"], &[".codex/config.toml", ".codex/hooks.json"]),
+            Harness::Gemini => (&["settings.json"], &[".gemini/settings.json"]),
+            Harness::Qwen => (&["settings.json"], &[".qwen/settings.json"]),
+            Harness::Grok => (&["config.toml"], &[".grok/config.toml"]),
+            Harness::Kiro => (&["settings/cli.json", "settings/mcp.json"], &[".kiro/settings/mcp.json"]),
+            Harness::Agy => (&["antigravity-cli/settings.json", "config/mcp_config.json"], &[]),
+        };
+        let mut files: Vec<_> = user.iter().map(|name| SettingsFile::edited(self.user_dir(cli).join(name))).collect();
+
+        if cli == Harness::Claude {
+            let path = self.dir("CLAUDE_CONFIG_DIR", "").join(".claude.json");
+            files.insert(0, SettingsFile { path, is_state: true, is_shared: false });
+            files.push(SettingsFile::edited(self.working_dir.join(".claude/settings.local.json")));
+        }
+
+        for path in project.iter().map(|name| self.working_dir.join(name)) {
+            // A persona that works in its home has one file for both purposes.
+            if files.iter().all(|file| file.path != path) {
+                files.push(SettingsFile { path, is_state: false, is_shared: true });
+            }
+        }
+        files
+    }
+
+    /// The files whose text a CLI adds to every prompt.
+    pub fn instructions(self, cli: Harness) -> Vec<PathBuf> {
+        let names: &[&str] = match cli {
+            Harness::Claude => &["CLAUDE.md", "CLAUDE.local.md", ".claude/CLAUDE.md", "AGENTS.md"],
+            Harness::Codex => &["AGENTS.md", "AGENTS.override.md"],
+            Harness::Gemini | Harness::Agy => &["GEMINI.md", "AGENTS.md"],
+            Harness::Qwen => &["QWEN.md", "AGENTS.md"],
+            Harness::Grok => &["AGENTS.md", "CLAUDE.md"],
+            Harness::Kiro => &["AGENTS.md"],
+        };
+        let user_dir = self.user_dir(cli);
+        let dirs = self.working_dir.ancestors().chain([user_dir.as_path()]);
+
+        dirs.flat_map(|dir| names.iter().map(move |name| dir.join(name))).collect()
+    }
+
+    fn user_dir(self, cli: Harness) -> PathBuf {
+        match cli {
+            Harness::Claude => self.dir("CLAUDE_CONFIG_DIR", ".claude"),
+            Harness::Codex => self.dir("CODEX_HOME", ".codex"),
+            Harness::Gemini => self.dir("GEMINI_CLI_HOME", "").join(".gemini"),
+            Harness::Qwen => self.dir("QWEN_HOME", ".qwen"),
+            Harness::Grok => self.dir("GROK_HOME", ".grok"),
+            Harness::Kiro => self.home.join(".kiro"),
+            Harness::Agy => self.home.join(".gemini"),
+        }
+    }
+
+    /// The directory that `variable` names, or else `default` in the home.
+    fn dir(self, variable: &str, default: &str) -> PathBuf {
+        (self.variable)(variable).map_or_else(|| self.home.join(default), |dir| self.working_dir.join(dir))
     }
 }

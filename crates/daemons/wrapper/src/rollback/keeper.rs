@@ -69,7 +69,7 @@ impl Keeper {
         let switch = harness.or_else(|| preset::of_vendor(own.vendor.as_str())).and_then(preset::update_switch);
         match Target::new(members, persona, &std::env::var_os("PATH").unwrap_or_default()) {
             Ok(target) if target.uid == rustix::process::geteuid().as_raw() => {
-                let settings = SettingsKeeper::new(&target, own, needs_approval);
+                let settings = SettingsKeeper::new(&target, members, persona, needs_approval);
                 return Self { settings, needs_approval, ..Self::of(target, switch) };
             }
             Ok(target) => {

@@ -1,23 +1,33 @@
-//! The last good copies of a CLI's settings files, and their restoration (docs/rollback.md).
+//! The last good copies of a CLI's settings files and hook scripts, and their restoration (docs/rollback-settings.md).
 //!
 //! * The files are read before and after each of the persona's own ticks. Any change outside one may be the operator's.
-//! * The version with which a good tick *began* becomes the copy, because the tick that damages a file often succeeds.
+//! * The version with which a working tick *began* becomes the copy, because the tick that damages a file often succeeds.
 //! * After a tick, [`diagnosis`] looks for damage and prepares the repaired file. The wrapper does that, because the
 //!   `rollback` step has neither the CLI's environment nor its output.
+//! * If nothing else explains a failure, the persona's own change is suspected, and the copy is tried once.
 //! * The step installs a prepared file only while the damaged one is unchanged.
+//!
+//! The invariant: after an unattended restore, every restriction of the good copy and of the damaged file that can still
+//! run is in force. Where [`restrictions`] cannot show that, the restore needs the operator.
 
+mod changes;
 mod diagnosis;
 mod document;
 mod hooks;
 mod keeper;
 mod keys;
 mod merge;
+mod notes;
+mod remedy;
 mod restore;
+mod restrictions;
 mod salvage;
+mod scripts;
 mod state;
 #[cfg(test)]
 mod tests;
 mod trial;
+mod watched;
 
 pub(crate) use keeper::SettingsKeeper;
 pub use restore::restore_settings;

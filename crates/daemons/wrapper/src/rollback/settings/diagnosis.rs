@@ -1,7 +1,9 @@
 //! Decides whether a changed settings file is damaged, and works out its repaired content.
 
 use super::document::{Format, Table};
-use super::hooks::{self, Directories, Script};
+use super::hooks::{self, Check, Directories, Script};
+use super::restrictions::{self, Combined};
+use super::state::Suspicion;
 use super::{keys, merge, salvage};
 use zeta_bft_harness::settings_files::SettingsFile;
 use zeta_bft_status::settings_note::Damage;
@@ -24,7 +26,25 @@ pub(super) struct Diagnosis {
     pub repaired: Option<Vec<u8>>,
     /// Whether text that cannot be parsed seems to hold a new deny rule or hook.
     pub may_drop_denial: bool,
+    /// Whether `repaired` may lack a restriction of the good copy or of the damaged file.
+    pub may_loosen: bool,
+    /// Whether the damaged file may lack a restriction of `repaired`, and so must never be put back.
+    pub lacks_restriction: bool,
     pub missing: Vec<Script>,
+}
+
+impl Diagnosis {
+    pub const fn new(damage: Damage, repaired: Option<Vec<u8>>) -> Self {
+        Self {
+            damage,
+            is_named: false,
+            repaired,
+            may_drop_denial: false,
+            may_loosen: false,
+            lacks_restriction: false,
+            missing: Vec::new(),
+        }
+    }
 }
 
 impl Baseline<'_> {
@@ -36,21 +56,52 @@ impl Baseline<'_> {
 
         let format = self.format();
         match (format.parse(&self.good), format.parse(content)) {
-            (good, Some(current)) => self.of_parsed(&good.unwrap_or_default(), &current, error),
-            (Some(good), None) => Some(self.of_text(Damage::Syntax, self.updated_copy(&good), content, error)),
+            (Some(good), Some(current)) => self.of_parsed(&good, &current, error),
+            (None, Some(current)) => {
+                let diagnosis = self.of_parsed(&Table::new(), &current, error)?;
+                Some(Diagnosis { may_loosen: !self.file.is_state, ..diagnosis })
+            }
+            (Some(good), None) => Some(self.of_unparsed(&good, content, error)),
             (None, None) => {
                 self.is_named_in(error).then(|| self.of_text(Damage::Rejected, Some(self.good.clone()), content, error))
             }
         }
     }
 
+    /// Prepares to try the copy in place of `content`, which shows no damage. `None` if that cannot help.
+    pub fn suspect(&self, content: &[u8], suspicion: Suspicion, was_tried: bool) -> Option<Diagnosis> {
+        let format = self.format();
+        let Some((good, current)) = format.parse(&self.good).zip(format.parse(content)) else {
+            let diagnosis = self.of_text(Damage::Changed, Some(self.good.clone()), content, "");
+            return Some(Diagnosis { may_loosen: true, ..diagnosis });
+        };
+
+        let tools_fail = suspicion == Suspicion::FailedTools;
+        let check = if tools_fail { Check::Syntax } else { Check::Presence };
+        let mut runnable = current.clone();
+        let broken = hooks::remove_broken(&good, &mut runnable, self.directories, check);
+
+        let reverted = merge::revert(&good, &runnable, "");
+        let combined = self.combine(&good, &current, &reverted);
+        if combined.is_certain && reverted != current && !was_tried {
+            let damage = if broken.is_some() { Damage::Hook } else { Damage::Changed };
+            let missing = broken.unwrap_or_default();
+            return Some(Diagnosis { missing, ..self.of_tables(damage, &good, &current, combined) });
+        }
+
+        // Only the copy's own restrictions are left to try. A new deny rule can stop tools, but not the CLI.
+        let table = merge::revert_guards_too(&good, &current);
+        let may_help = !combined.is_certain || (tools_fail && table != combined.table);
+        may_help.then(|| self.of_tables(Damage::Changed, &good, &current, Combined { table, is_certain: false }))
+    }
+
     fn of_parsed(&self, good: &Table, current: &Table, error: &str) -> Option<Diagnosis> {
         let mut repaired = current.clone();
-        let missing = hooks::remove_broken(good, &mut repaired, self.directories);
+        let broken = hooks::remove_broken(good, &mut repaired, self.directories, Check::Presence);
 
         let damage = if merge::revert_failed_servers(good, &mut repaired, error) {
             Damage::McpServer
-        } else if !missing.is_empty() {
+        } else if broken.is_some() {
             Damage::Hook
         } else if self.is_named_in(error)
             || (!self.file.is_state && merge::quotes_changed_value(Some(good), current, error))
@@ -62,37 +113,71 @@ impl Baseline<'_> {
         };
 
         let is_repaired = repaired != *current || repaired == *good;
+        merge::bring_back_missing(good, &mut repaired);
+        let diagnosis = self.of_tables(damage, good, current, self.combine(good, current, &repaired));
         Some(Diagnosis {
-            damage,
             is_named: damage != Damage::Hook,
-            repaired: self.print(good, repaired).filter(|_| is_repaired),
-            may_drop_denial: false,
-            missing,
+            repaired: diagnosis.repaired.filter(|_| is_repaired),
+            missing: broken.unwrap_or_default(),
+            ..diagnosis
         })
+    }
+
+    fn of_tables(&self, damage: Damage, good: &Table, current: &Table, repaired: Combined) -> Diagnosis {
+        Diagnosis {
+            may_loosen: !repaired.is_certain,
+            lacks_restriction: !self.file.is_state && !restrictions::are_kept(good, current),
+            ..Diagnosis::new(damage, self.print(good, repaired.table))
+        }
+    }
+
+    /// Repairs a file that no longer parses: the good version, with the latest known keys and guards.
+    fn of_unparsed(&self, good: &Table, content: &[u8], error: &str) -> Diagnosis {
+        if self.file.is_state {
+            // The CLI wrote all of it, and a partly reverted state might be inconsistent.
+            return self.of_text(Damage::Syntax, Some(self.latest.clone()), content, error);
+        }
+
+        let latest = self.format().parse(&self.latest).unwrap_or_else(|| good.clone());
+        let mut runnable = latest.clone();
+        hooks::remove_broken(good, &mut runnable, self.directories, Check::Presence);
+        let combined = self.combine(good, &latest, &merge::revert(good, &runnable, ""));
+        let diagnosis = self.of_text(Damage::Syntax, self.print(good, combined.table), content, error);
+
+        let is_cut_short = self.latest.starts_with(content);
+        let damaged = String::from_utf8_lossy(content);
+        let drops_grant = |repaired: &[u8]| salvage::drops_grant(&String::from_utf8_lossy(repaired), &damaged);
+        let withdraws_grant = !is_cut_short && diagnosis.repaired.as_deref().is_some_and(drops_grant);
+        Diagnosis {
+            may_drop_denial: diagnosis.may_drop_denial && !is_cut_short,
+            may_loosen: !combined.is_certain || withdraws_grant,
+            ..diagnosis
+        }
     }
 
     fn of_text(&self, damage: Damage, copy: Option<Vec<u8>>, content: &[u8], error: &str) -> Diagnosis {
         let damaged = String::from_utf8_lossy(content);
         let copy = copy.and_then(|bytes| String::from_utf8(bytes).ok());
         let repaired = copy.as_ref().and_then(|copy| salvage::with_new_secrets(copy, &damaged)).map(String::into_bytes);
+        let repaired = repaired.filter(|bytes| damage != Damage::Syntax || self.format().parse(bytes).is_some());
 
         Diagnosis {
-            damage,
             is_named: self.is_named_in(error),
-            repaired: repaired.filter(|bytes| damage != Damage::Syntax || self.format().parse(bytes).is_some()),
             may_drop_denial: copy.is_some_and(|copy| salvage::has_new_denial(&copy, &damaged)),
-            missing: Vec::new(),
+            ..Diagnosis::new(damage, repaired)
         }
     }
 
-    /// The good version with the latest known keys and guards.
-    fn updated_copy(&self, good: &Table) -> Option<Vec<u8>> {
-        match self.format().parse(&self.latest) {
-            // The CLI wrote all of it, and a partly reverted state might be inconsistent.
-            Some(_) if self.file.is_state => Some(self.latest.clone()),
-            Some(latest) => self.print(good, merge::revert(good, &latest, "")),
-            None => Some(self.good.clone()),
+    /// Adds the restrictions of `good` to `repaired`, which has those of `current`.
+    fn combine(&self, good: &Table, current: &Table, repaired: &Table) -> Combined {
+        // The names in a state file are the CLI's caches and counters, which only look like restrictions.
+        if self.file.is_state {
+            return Combined { table: repaired.clone(), is_certain: true };
         }
+
+        let mut combined = restrictions::combine(good, repaired);
+        combined.is_certain &= !hooks::are_turned_off(current, &combined.table);
+        combined
     }
 
     /// Prefers the copy's own bytes, which have its comments and layout.

@@ -1,13 +1,15 @@
-//! Finds and removes new hooks whose script cannot start.
+//! Finds the scripts of hooks, and removes new hooks that cannot start.
 //!
-//! A hook that runs and refuses ends just like one whose script is missing, so only the file system can tell them
-//! apart. No hook is ever run here, and a command that is not fully understood counts as one that starts.
+//! A hook that runs and refuses ends just like one that is broken, so only its files can tell them apart. No hook is
+//! ever run here, and a command that is not fully understood counts as one that starts.
 
 use super::document::Table;
+use super::{keys, scripts, state};
 use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
+use zeta_bft_host::files;
 
 /// Programs whose first argument is a script. Listed without version suffix.
 const INTERPRETERS: &[&str] = &["bash", "dash", "perl", "python", "ruby", "sh", "zsh"];
@@ -28,6 +30,11 @@ pub(super) struct Directories {
 pub(super) enum Script {
     Executed(PathBuf),
     Interpreted(PathBuf),
+    /// A script that has a syntax error while it has this checksum.
+    Invalid {
+        path: PathBuf,
+        checksum: String,
+    },
 }
 
 impl Script {
@@ -35,39 +42,112 @@ impl Script {
         match self {
             Self::Executed(path) => access(path, Access::EXEC_OK).is_ok(),
             Self::Interpreted(path) => access(path, Access::READ_OK).is_ok(),
+            Self::Invalid { path, checksum } => {
+                state::read_settings(path).is_none_or(|content| state::checksum(&content) != *checksum)
+            }
+        }
+    }
+
+    pub fn path(&self) -> &Path {
+        match self {
+            Self::Executed(path) | Self::Interpreted(path) | Self::Invalid { path, .. } => path,
         }
     }
 }
 
-/// Removes the new hooks that cannot start, and brings back any that they replaced. Returns their scripts.
-pub(super) fn remove_broken(good: &Table, current: &mut Table, directories: &Directories) -> Vec<Script> {
-    let Some(Value::Object(events)) = current.get_mut("hooks") else { return Vec::new() };
-    let mut missing = Vec::new();
+#[derive(Clone, Debug)]
+pub(super) struct HookScript {
+    pub file: Script,
+    /// The program that the hook's command gives the script to.
+    pub interpreter: Option<String>,
+}
+
+/// How closely a hook is examined.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Check {
+    Presence,
+    /// Also its syntax. That proves nothing while tools work, because a shell may exit before it reads the error.
+    Syntax,
+}
+
+/// Removes the new hooks that cannot start. Returns the scripts at fault, or `None` if no hook was removed.
+pub(super) fn remove_broken(
+    good: &Table,
+    current: &mut Table,
+    directories: &Directories,
+    check: Check,
+) -> Option<Vec<Script>> {
+    let Some(Value::Object(events)) = current.get_mut("hooks") else { return None };
+    let mut broken = Vec::new();
 
     events.retain(|event, entries| {
         let Value::Array(entries) = entries else { return true };
         let old = good.get("hooks").and_then(|events| events[event].as_array()).map_or(&[][..], Vec::as_slice);
 
-        let before = missing.len();
+        let before = broken.len();
         retain(entries, &mut |hook| {
-            let script = directories.missing_script(hook).filter(|_| !contains(old, hook));
-            missing.extend(script.clone());
-            script.is_none()
+            if contains(old, hook) {
+                return true;
+            }
+            let script = directories.broken_script(hook, check);
+            let is_broken = script.is_some() || (check == Check::Syntax && has_invalid_command(hook));
+            broken.extend(is_broken.then_some(script));
+            !is_broken
         });
-        if missing.len() == before {
-            return true;
-        }
-
-        let mut replaced = old.to_vec();
-        retain(&mut replaced, &mut |hook| !contains(entries, hook));
-        entries.extend(replaced);
-        !entries.is_empty()
+        broken.len() == before || !entries.is_empty()
     });
 
-    if !missing.is_empty() && events.is_empty() && !good.contains_key("hooks") {
+    if !broken.is_empty() && events.is_empty() {
         current.remove("hooks");
     }
-    missing
+    (!broken.is_empty()).then(|| broken.into_iter().flatten().collect())
+}
+
+fn has_invalid_command(hook: &Value) -> bool {
+    // The CLIs use either shell, and bash accepts more.
+    let shell = if files::is_installed("bash") { "bash" } else { "sh" };
+    let command = hook["command"].as_str().filter(|_| hook["args"].is_null());
+    command.is_some_and(|command| scripts::is_rejected_by(shell, command.as_bytes()))
+}
+
+/// Adds those of an event's `old` hooks that `entries` lacks. A hook with another matcher or time limit is another hook.
+pub(super) fn add_missing(old: &[Value], entries: &mut Vec<Value>) {
+    let current: Vec<_> = entries.iter().flat_map(single_hooks).collect();
+
+    for entry in old {
+        let hooks = single_hooks(entry);
+        let missing: Vec<_> = hooks.iter().filter(|hook| !current.contains(hook)).cloned().collect();
+        if missing.len() == hooks.len() {
+            entries.push(entry.clone());
+        } else {
+            entries.extend(missing);
+        }
+    }
+}
+
+/// Splits a group into groups of one hook.
+fn single_hooks(entry: &Value) -> Vec<Value> {
+    let Some(group) = entry["hooks"].as_array().filter(|group| !group.is_empty()) else { return vec![entry.clone()] };
+    let alone = |hook: &Value| {
+        let mut single = entry.clone();
+        single["hooks"] = vec![hook.clone()].into();
+        single
+    };
+    group.iter().map(alone).collect()
+}
+
+/// Whether `current` has hooks, and `repaired` has a new setting that turns hooks off.
+pub(super) fn are_turned_off(current: &Table, repaired: &Table) -> bool {
+    fn has_new_switch(parent: &str, current: Option<&Table>, repaired: &Table) -> bool {
+        repaired.iter().any(|(key, value)| {
+            let old = current.and_then(|table| table.get(key));
+            match value {
+                Value::Object(table) => has_new_switch(key, old.and_then(Value::as_object), table),
+                _ => old.is_none() && keys::turns_hooks_off(parent, key, value),
+            }
+        })
+    }
+    current.contains_key("hooks") && has_new_switch("", Some(current), repaired)
 }
 
 /// Filters an event's hooks. Each entry is a hook, or a group of hooks with one matcher.
@@ -89,7 +169,29 @@ fn contains(entries: &[Value], hook: &Value) -> bool {
 }
 
 impl Directories {
-    fn missing_script(&self, hook: &Value) -> Option<Script> {
+    /// The scripts of all hooks in a settings file.
+    pub fn scripts(&self, settings: &Table) -> Vec<HookScript> {
+        let events = settings.get("hooks").and_then(Value::as_object).into_iter().flat_map(Table::values);
+        let entries = events.filter_map(Value::as_array).flatten();
+        let hooks = entries.flat_map(|it| it["hooks"].as_array().map_or(std::slice::from_ref(it), Vec::as_slice));
+        hooks.filter_map(|hook| self.script(hook)).collect()
+    }
+
+    fn broken_script(&self, hook: &Value, check: Check) -> Option<Script> {
+        let script = self.script(hook)?;
+        if !script.file.can_start() {
+            return Some(script.file);
+        }
+        if check == Check::Presence {
+            return None;
+        }
+
+        let path = script.file.path().to_owned();
+        let content = state::read_settings(&path).filter(|content| script.has_syntax_error(content))?;
+        Some(Script::Invalid { path, checksum: state::checksum(&content) })
+    }
+
+    fn script(&self, hook: &Value) -> Option<HookScript> {
         let command = hook["command"].as_str()?;
         let words = match hook["args"].as_array() {
             Some(arguments) => {
@@ -101,15 +203,15 @@ impl Directories {
 
         let mut words = words.iter().skip_while(|word| word.contains('=') || Path::new(word).ends_with("env"));
         let program = words.next()?;
+        let name = program.rsplit('/').next()?.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
+        let is_runner = RUNNERS.contains(&name);
         if program.contains('/') {
-            let script = Script::Executed(self.resolve(program)?);
-            if !script.can_start() {
-                return Some(script);
+            let file = Script::Executed(self.resolve(program)?);
+            if !file.can_start() || !(is_runner || INTERPRETERS.contains(&name)) {
+                return Some(HookScript { file, interpreter: None });
             }
         }
 
-        let name = program.rsplit('/').next()?.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
-        let is_runner = RUNNERS.contains(&name);
         let argument = words.find(|word| *word != "-u" && !(is_runner && *word == "run"))?;
         let is_script = INTERPRETERS.contains(&name) || (is_runner && Path::new(argument).extension().is_some());
         // A shell also looks for a script in PATH.
@@ -118,7 +220,7 @@ impl Directories {
             return None;
         }
 
-        Some(Script::Interpreted(self.resolve(argument)?)).filter(|script| !script.can_start())
+        Some(HookScript { file: Script::Interpreted(self.resolve(argument)?), interpreter: Some(program.clone()) })
     }
 
     /// Replaces the known variables. `None` if any other shell syntax is left.

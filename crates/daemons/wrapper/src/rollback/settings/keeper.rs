@@ -1,26 +1,21 @@
 //! Connects the tick loop to the settings' trial. File access runs on another thread, so a slow disk delays no ping.
 
-use super::hooks::Directories;
-use super::restore;
-use super::state::{self, DIRECTORY, Remedy, Restore, State, Version};
-use super::trial::{Blame, Fingerprint, Period, Snapshot, TickResult, Trial};
+use super::changes::Changes;
+use super::state::{self, DIRECTORY, Restore, State};
+use super::trial::{Blame, FAILS_TOO, Fingerprint, Period, Snapshot, Tick, TickResult, Trial};
+use super::watched::Files;
+use super::{notes, restore};
 use crate::rollback::error::RollbackError;
-use crate::rollback::target::Target;
-use crate::rollback::tree;
-use std::env;
-use std::path::PathBuf;
+use crate::rollback::target::{Members, Target};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::settings_files::{self, SettingsFile};
-use zeta_bft_harness::{Harness, preset};
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::ToolUse;
 use zeta_bft_host::clock;
-use zeta_bft_status::settings_note::{SettingsNote, SettingsStage};
+use zeta_bft_status::settings_note::SettingsNote;
 
 /// The longest that reading or saving the files may delay a tick.
 const LIMIT: Duration = Duration::from_secs(30);
-/// A restore has not helped if this many ticks fail before one succeeds.
-const FAILS_TOO: u32 = 2;
 /// How long a restore stays in the problem list, and so how long its page is open.
 const LISTED_MS: u64 = 3600 * 1000;
 
@@ -32,32 +27,24 @@ pub(crate) struct SettingsKeeper {
     needs_approval: bool,
     /// The stored state, as last read.
     state: State,
+    changes: Changes,
     before: Option<Snapshot>,
+    /// The tool calls of the tick that is about to be recorded.
+    tools: ToolUse,
+    last_tick: Option<Arc<Tick>>,
     last_error: Option<String>,
 }
 
 impl SettingsKeeper {
-    pub(in crate::rollback) fn new(target: &Target, persona: &PersonaSettings, needs_approval: bool) -> Self {
-        let Some(home) = env::home_dir() else { return Self::default() };
-        let working = persona.working_dir.clone().or_else(|| env::current_dir().ok()).unwrap_or_else(|| home.clone());
-        let variable = |name: &str| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-
-        let harness = persona.cli().or_else(|| preset::of_vendor(persona.vendor.as_str()));
-        let mut files = harness.map(|it| settings_files::of(it, &home, &working, variable)).unwrap_or_default();
-        for path in &persona.settings_files {
-            if files.iter().any(|file| file.path == *path) {
-                continue;
-            }
-            if path.ancestors().any(tree::is_credential) || path.is_dir() {
-                tracing::warn!(?path, "ignoring an entry of `settings_files` that is a login or a directory");
-            } else {
-                files.push(SettingsFile::edited(path.clone()));
-            }
-        }
-
-        let runs_cli = Harness::of_command(&persona.command).is_some();
-        let directories = Directories { home, working: runs_cli.then_some(working) };
-        Self { needs_approval, ..Self::of(Trial { dir: target.store.join(DIRECTORY), files, directories }) }
+    pub(in crate::rollback) fn new(
+        target: &Target,
+        members: Members<'_>,
+        persona: &PersonaId,
+        needs_approval: bool,
+    ) -> Self {
+        let Some(files) = Files::of(members, persona) else { return Self::default() };
+        let command = state::checksum(members.personas[persona].command.join("\0").as_bytes());
+        Self { needs_approval, ..Self::of(Trial { dir: target.store.join(DIRECTORY), files, command }) }
     }
 
     pub(super) fn of(trial: Trial) -> Self {
@@ -66,28 +53,50 @@ impl SettingsKeeper {
 
     /// Reads the files with which the next tick begins, and learns of any restore.
     pub async fn before_tick(&mut self) {
+        self.last_tick = None;
         self.before = self.update(|trial, state| trial.observe(state, Period::BetweenTicks)).await;
     }
 
     pub(in crate::rollback) async fn fingerprints(&mut self) -> Option<Vec<Fingerprint>> {
-        self.update(|trial, _| Ok(trial.files.iter().map(|file| trial.fingerprint(file)).collect())).await
+        self.update(|trial, _| Ok(trial.fingerprints())).await
     }
 
-    /// Records a tick's result. Returns how damaged settings change that result, if they do.
+    /// Records a tick's tool calls. Call this before [`Self::after_tick`].
+    #[allow(dead_code)]
+    pub fn note_tools(&mut self, tools: ToolUse) {
+        self.tools = tools;
+    }
+
+    /// Records a tick's result. Returns how damage that is certain changes that result, if it does.
     pub async fn after_tick(&mut self, result: TickResult) -> Option<Blame> {
-        let before = self.before.take()?;
-        self.update(move |trial, state| trial.count(state, &before, &result)).await?
+        let tools = std::mem::take(&mut self.tools);
+        let tick = Arc::new(Tick { before: self.before.take()?, result, tools });
+        self.last_tick = Some(Arc::clone(&tick));
+        self.update(move |trial, state| trial.count(state, &tick)).await?
     }
 
-    /// Counts a failed tick that neither damaged settings nor an update of the CLI explain.
+    /// As [`Self::blame_own_changes`], for a caller that does not act on the result.
     pub async fn count_unexplained_failure(&mut self) {
-        let count = |_: &Trial, state: &mut State| {
-            if let Some(restore) = state.restore.as_mut().filter(|it| !it.has_helped && it.failures < FAILS_TOO) {
-                restore.failures += 1;
-            }
-            Ok(())
-        };
-        self.update(count).await;
+        self.blame_own_changes().await;
+    }
+
+    /// Counts a failed tick that neither certain damage nor an update of the CLI explains. Returns whether a change that
+    /// the persona made to its settings is suspected.
+    pub async fn blame_own_changes(&mut self) -> Option<Blame> {
+        let tick = self.last_tick.take()?;
+        self.update(move |trial, state| trial.count_unexplained(state, &tick)).await?
+    }
+
+    /// Whether settings or hook scripts have changed since the last working tick began, and may be why ticks fail.
+    #[allow(dead_code)]
+    pub fn has_changed(&self) -> bool {
+        !self.changes.settings.is_empty()
+    }
+
+    /// Names those files, and any changed shell start-up files and instruction files.
+    #[allow(dead_code)]
+    pub fn changed_files(&self) -> Option<String> {
+        self.changes.describe()
     }
 
     pub fn wants_rejected_back(&self) -> bool {
@@ -103,7 +112,7 @@ impl SettingsKeeper {
 
     /// Whether ticks fail until the operator corrects a file or approves its restore.
     pub fn needs_operator(&self) -> bool {
-        Blame::of(&self.state) == Some(Blame::NeedsOperator)
+        Blame::of(self.state.findings()) == Some(Blame::NeedsOperator)
     }
 
     /// What the persona is told about a restore, until one of its ticks has succeeded.
@@ -120,33 +129,12 @@ impl SettingsKeeper {
         self.damage_note().into_iter().chain(restore.and_then(|restore| self.restore_note(restore))).collect()
     }
 
-    /// Describes the damaged files that are easiest to repair. Any others follow once these are repaired.
     pub fn damage_note(&self) -> Option<SettingsNote> {
-        let remedy = self.state.findings().map(|finding| finding.remedy).min()?;
-        let files = self.state.files.iter().filter(|(_, it)| it.finding.as_ref().is_some_and(|it| it.remedy == remedy));
-        let (path, first) = files.clone().next()?;
-
-        let stage = match remedy {
-            Remedy::Votes => SettingsStage::AwaitsVotes,
-            Remedy::Approval if first.was_put_back => SettingsStage::PutBack,
-            Remedy::Approval => SettingsStage::AwaitsApproval,
-            Remedy::Edit if first.finding.as_ref()?.may_drop_denial => SettingsStage::HasMistypedRule,
-            Remedy::Edit => {
-                SettingsStage::AwaitsEdit { copy: list([&Version::Good.path(&self.trial.as_ref()?.dir, path)]) }
-            }
-        };
-        Some(SettingsNote { files: list(files.map(|(path, _)| path)), damage: first.finding.as_ref()?.damage, stage })
+        notes::of_damage(&self.state, &self.trial.as_ref()?.dir)
     }
 
-    fn restore_note(&self, Restore { slot, files, .. }: &Restore) -> Option<SettingsNote> {
-        let kept_in = list([&state::rejected_dir(&self.trial.as_ref()?.dir, *slot)]);
-        let files = files.iter().filter(|file| self.state.files.get(&file.path).is_none_or(|it| !it.was_put_back));
-
-        Some(SettingsNote {
-            damage: files.clone().next()?.damage,
-            files: list(files.map(|file| &file.path)),
-            stage: SettingsStage::Restored { kept_in, slot: *slot },
-        })
+    fn restore_note(&self, restore: &Restore) -> Option<SettingsNote> {
+        notes::of_restore(&self.state, &self.trial.as_ref()?.dir, restore)
     }
 
     fn unproven_restore(&self) -> Option<&Restore> {
@@ -164,7 +152,7 @@ impl SettingsKeeper {
                 if let Some(restore) = &mut state.restore {
                     restore.noticed_ms.get_or_insert_with(clock::unix_ms);
                 }
-                Ok((job(&trial, state)?, state.clone()))
+                Ok((job(&trial, state)?, trial.changes(state), state.clone()))
             })
         });
 
@@ -175,13 +163,9 @@ impl SettingsKeeper {
         }
         self.last_error = error;
 
-        let (value, state) = result.ok()?;
+        let (value, changes, state) = result.ok()?;
+        self.changes = changes;
         self.state = state;
         Some(value)
     }
-}
-
-fn list<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> String {
-    let paths: Vec<_> = paths.into_iter().map(|path| path.to_string_lossy()).collect();
-    zeta_bft_untrusted::line(&paths.join(", "))
 }

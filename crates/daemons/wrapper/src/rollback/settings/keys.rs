@@ -1,6 +1,7 @@
 //! Tells from a setting's name whether a restore must leave it alone. The CLIs name their settings alike and add new
 //! ones often, so this goes by parts of words instead of by each CLI's schema.
 
+use serde_json::Value;
 use zeta_bft_untrusted::is_secret_name;
 
 /// The tables in which each entry is an MCP server.
@@ -9,8 +10,47 @@ pub(super) const MCP_TABLES: [&str; 2] = ["mcp_servers", "mcpServers"];
 /// Settings that belong to a login, even if they are no secret.
 const LOGIN_PARTS: &[&str] = &["auth", "credential", "account", "apikey", "emailaddress", "organization"];
 const DENY_PARTS: &[&str] = &["deny", "denied", "disallow", "disable", "exclude", "block", "forbid", "hook"];
-const PERMISSION_PARTS: &[&str] =
-    &["permission", "sandbox", "approval", "polic", "allow", "trust", "rule", "tool", "enabled", "security"];
+const PERMISSION_PARTS: &[&str] = &[
+    "permission",
+    "sandbox",
+    "approv",
+    "accept",
+    "yolo",
+    "polic",
+    "allow",
+    "trust",
+    "rule",
+    "tool",
+    "enable",
+    "security",
+    "restrict",
+    "ignore",
+    "directories",
+    "writable",
+    "network_access",
+    "web_search",
+];
+/// Limits whose names are too common to look for in parts of words.
+const PERMISSION_NAMES: &[&str] = &["core", "defaultMode", "features", "profile"];
+/// Lists that permit nothing when they are empty or missing.
+const GRANT_LISTS: &[&str] =
+    &["allow", "allowedTools", "additionalDirectories", "includeDirectories", "writable_roots", "excludedCommands"];
+/// The values of the CLIs' permission, sandbox and trust modes, from strict to loose. The default is 0.
+const MODES: &[(i8, &[&str])] = &[
+    (-2, &["plan"]),
+    (-1, &["dontAsk", "read-only", "untrusted", "disable", "disabled"]),
+    (0, &["default"]),
+    (1, &["acceptEdits", "auto_edit", "auto-edit", "workspace-write", "trusted"]),
+    (2, &["bypassPermissions", "yolo", "danger-full-access"]),
+];
+
+/// What the items of a list do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum List {
+    Hooks,
+    Denies,
+    Grants,
+}
 
 /// Whether the setting holds a key, a login or account data.
 pub(super) fn is_secret(key: &str) -> bool {
@@ -25,7 +65,51 @@ pub(super) fn is_denial(key: &str) -> bool {
 
 /// Whether the setting may limit what the model can do.
 pub(super) fn is_guard(key: &str) -> bool {
-    is_denial(key) || has_part(key, PERMISSION_PARTS)
+    is_denial(key) || has_part(key, PERMISSION_PARTS) || PERMISSION_NAMES.contains(&key)
+}
+
+/// What the list `key` in the table `parent` does. `None` if that is not known.
+pub(super) fn list(parent: &str, key: &str) -> Option<List> {
+    if GRANT_LISTS.contains(&key) || (parent, key) == ("tools", "allowed") || disables_hooks(parent, key) {
+        Some(List::Grants)
+    } else if parent == "hooks" {
+        Some(List::Hooks)
+    } else {
+        // An allow list can have a word of denial in its name, as in `allowedHttpHookUrls`.
+        (is_denial(key) && !key.starts_with("allow")).then_some(List::Denies)
+    }
+}
+
+/// How much more than the default a value permits. `None` if that is not known.
+pub(super) fn freedom(parent: &str, key: &str, value: &Value) -> Option<i8> {
+    let is_on = match value {
+        Value::Bool(is_on) => *is_on,
+        Value::String(text) if parent == "env" => ["1", "true"].contains(&text.as_str()).then_some(true)?,
+        Value::String(mode) => return MODES.iter().find(|(_, it)| it.contains(&mode.as_str())).map(|(rank, _)| *rank),
+        _ => return None,
+    };
+
+    if disables_hooks(parent, key) {
+        Some(is_on.into())
+    } else if has_part(key, &["disable"]) || matches!((parent, key), ("sandbox", "enabled") | ("tools", "sandbox")) {
+        Some(-i8::from(is_on))
+    } else {
+        None
+    }
+}
+
+/// Whether a setting keeps some or all hooks from running.
+pub(super) fn turns_hooks_off(parent: &str, key: &str, value: &Value) -> bool {
+    let is_off = *value == Value::Bool(false);
+    if disables_hooks(parent, key) { !is_off } else { is_off && is_about_hooks(parent, key) }
+}
+
+fn disables_hooks(parent: &str, key: &str) -> bool {
+    is_about_hooks(parent, key) && has_part(key, &["disable"])
+}
+
+fn is_about_hooks(parent: &str, key: &str) -> bool {
+    has_part(parent, &["hook"]) || has_part(key, &["hook"])
 }
 
 fn has_part(key: &str, parts: &[&str]) -> bool {

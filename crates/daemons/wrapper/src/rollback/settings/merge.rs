@@ -8,21 +8,50 @@ use std::collections::BTreeSet;
 /// A shorter value could appear in an error by chance.
 const MIN_QUOTED_VALUE: usize = 4;
 
+/// What becomes of the settings that limit the model.
+#[derive(Clone, Copy)]
+enum Guards<'a> {
+    /// They keep their current values, except for an invalid mode that the CLI's error names.
+    Kept {
+        error: &'a str,
+    },
+    Reverted,
+}
+
 /// Returns `good` with the secrets and guards of `current`. `error` is the CLI's error.
 pub(super) fn revert(good: &Table, current: &Table, error: &str) -> Table {
+    revert_table(good, current, Guards::Kept { error })
+}
+
+/// Returns `good` with the secrets of `current`.
+pub(super) fn revert_guards_too(good: &Table, current: &Table) -> Table {
+    revert_table(good, current, Guards::Reverted)
+}
+
+/// Adds the top-level settings of `good` that `current` lacks, as it does when the whole file was overwritten.
+pub(super) fn bring_back_missing(good: &Table, current: &mut Table) {
+    for (key, value) in revert(good, &Table::new(), "") {
+        current.entry(key).or_insert(value);
+    }
+}
+
+fn revert_table(good: &Table, current: &Table, guards: Guards<'_>) -> Table {
     let names: BTreeSet<_> = good.keys().chain(current.keys()).collect();
-    let entry = |key: &String| Some((key.clone(), revert_entry(key, good.get(key), current.get(key), error)?));
+    let entry = |key: &String| Some((key.clone(), revert_entry(key, good.get(key), current.get(key), guards)?));
     names.into_iter().filter_map(entry).collect()
 }
 
-fn revert_entry(key: &str, good: Option<&Value>, current: Option<&Value>, error: &str) -> Option<Value> {
+fn revert_entry(key: &str, good: Option<&Value>, current: Option<&Value>, guards: Guards<'_>) -> Option<Value> {
     if good == current || keys::is_secret(key) {
         return current.cloned();
     }
     if let Some(value) = current.filter(|_| keys::is_guard(key)) {
-        let is_invalid_mode =
-            !keys::is_denial(key) && !value.is_object() && !value.is_array() && keys::mentions(error, key);
-        return if is_invalid_mode { good.cloned() } else { current.cloned() };
+        match guards {
+            Guards::Kept { error } if is_invalid_mode(key, value, error) => return good.cloned(),
+            Guards::Kept { .. } => return current.cloned(),
+            Guards::Reverted if !value.is_object() => return good.cloned(),
+            Guards::Reverted => {}
+        }
     }
     // The items of a list have no names to match them by, so a list with a protected item stays whole.
     if current.is_some_and(|value| value.is_array() && is_protected(value)) {
@@ -39,8 +68,14 @@ fn revert_entry(key: &str, good: Option<&Value>, current: Option<&Value>, error:
         new.retain(|name, _| old.contains_key(name));
     }
 
-    let reverted = revert(&old, &new, error);
+    let reverted = revert_table(&old, &new, guards);
     (good.is_some() || !reverted.is_empty()).then(|| reverted.into())
+}
+
+/// A mode that the CLI rejects restricts nothing. An error may also name a valid one, because it has refused a command.
+fn is_invalid_mode(key: &str, value: &Value, error: &str) -> bool {
+    let is_mode = !keys::is_denial(key) && !value.is_object() && !value.is_array() && !value.is_boolean();
+    is_mode && keys::freedom("", key, value).is_none() && keys::mentions(error, key)
 }
 
 fn is_protected(value: &Value) -> bool {

@@ -11,7 +11,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::markers::ROLLBACK_OUTPUT;
 use zeta_bft_host::files;
-use zeta_bft_status::settings_note::REJECTED_SLOTS;
+use zeta_bft_status::settings_note::{Damage, REJECTED_SLOTS};
 
 /// Restores the damaged files that `requester` may restore, and returns a line for the receipt. `None` if the last tick
 /// found no such file.
@@ -63,15 +63,21 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
         let rejected = kept_in.join(state::stored_name(path));
         files::replace(&rejected, content, PRIVATE).at(&rejected)?;
         Version::Latest.write(dir, path, &repaired)?;
-        overwrite(path, &repaired)?;
+        if path.exists() {
+            overwrite(path, &repaired)?;
+        } else {
+            recreate(path, &repaired, finding.damage)?;
+        }
 
         let tracked = state.files.entry(path.clone()).or_default();
         tracked.seen = state::checksum(&repaired);
         tracked.finding = None;
         tracked.was_put_back = false;
+        tracked.has_answered = false;
 
         // A CLI that ignores a damaged file ignores its deny rules too, so such a file is never put back.
-        let replaceable = (finding.fails_ticks && !restore.was_approved).then(|| tracked.seen.clone());
+        let may_return = finding.fails_ticks && !finding.lacks_restriction && !restore.was_approved;
+        let replaceable = may_return.then(|| tracked.seen.clone());
         restore.files.push(Restored { path: path.clone(), rejected, damage: finding.damage, replaceable });
         state.restore = Some(restore.clone());
     }
@@ -106,4 +112,13 @@ fn overwrite(path: &Path, content: &[u8]) -> Result<(), RollbackError> {
     let real = path.canonicalize().at(path)?;
     let mode = real.metadata().at(&real)?.mode() & 0o777;
     files::replace(&real, content, mode).at(&real)
+}
+
+/// Brings a deleted file back, for its owner alone.
+fn recreate(path: &Path, content: &[u8], damage: Damage) -> Result<(), RollbackError> {
+    let dir = path.parent().unwrap_or(path);
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)?;
+
+    let mode = if damage == Damage::Script { 0o700 } else { PRIVATE };
+    files::create(path, content, mode).at(path)
 }

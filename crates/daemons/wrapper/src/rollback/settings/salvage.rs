@@ -11,11 +11,35 @@ struct Pair<'a> {
     value: &'a str,
 }
 
+impl Pair<'_> {
+    fn is_like(&self, other: &Pair<'_>) -> bool {
+        self.key == other.key && unquoted(self.value) == unquoted(other.value)
+    }
+}
+
 /// Whether `damaged` seems to have a deny rule, a hook or a permission setting that `repaired` lacks.
 pub(super) fn has_new_denial(repaired: &str, damaged: &str) -> bool {
     let has_hooks = damaged.contains("hooks");
-    new_pairs(repaired, damaged).iter().any(|Pair { key, value }| {
-        keys::is_guard(key) || keys::is_denial(value) || (has_hooks && ["command", "matcher", "prompt"].contains(key))
+    let is_of_hook = |key: &str| has_hooks && ["command", "matcher", "prompt"].contains(&key);
+    let is_rule = |Pair { key, value }: &Pair<'_>| keys::is_guard(key) || keys::is_denial(value) || is_of_hook(key);
+
+    // These keys take their meaning from the table around them, so a second equal pair is another rule.
+    let count = |all: &[Pair<'_>], pair: &Pair<'_>| all.iter().filter(|it| it.is_like(pair)).count();
+    let known = pairs(repaired);
+    let all = pairs(damaged);
+    let is_repeated =
+        |pair: &Pair<'_>| (pair.key == "enabled" || is_of_hook(pair.key)) && count(&all, pair) > count(&known, pair);
+
+    let is_cut_short = repaired.starts_with(damaged);
+    !is_cut_short && (new_pairs(repaired, damaged).iter().any(is_rule) || all.iter().any(is_repeated))
+}
+
+/// Whether `damaged` has a list of permissions from which an item of `repaired` is missing.
+pub(super) fn drops_grant(repaired: &str, damaged: &str) -> bool {
+    let kept = pairs(damaged);
+    pairs(repaired).iter().any(|pair| {
+        let is_grant = keys::is_guard(pair.key) && !keys::is_denial(pair.key);
+        is_grant && keys::mentions(damaged, pair.key) && !kept.iter().any(|it| it.is_like(pair))
     })
 }
 

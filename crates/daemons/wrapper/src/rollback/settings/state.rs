@@ -1,9 +1,11 @@
 //! The settings store on disk: `state.json`, the versions of each file, and the rejected files.
 
+use super::changes::Stamps;
 use super::document::Format;
 use super::hooks::Script;
 use crate::rollback::error::{AtPath as _, RollbackError};
 use crate::rollback::store::Store;
+use crate::rollback::tools::Worked;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -23,6 +25,11 @@ const MAX_BYTES: u64 = 16 << 20;
 pub(super) struct State {
     pub files: BTreeMap<PathBuf, Tracked>,
     pub restore: Option<Restore>,
+    /// The shell start-up files and instruction files with which the last working tick began.
+    pub others: Option<Stamps>,
+    /// The checksum of the command that `tools` is about.
+    command: String,
+    tools: Worked,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -33,6 +40,8 @@ pub(super) struct Tracked {
     /// Whether the file has changed outside the persona's own ticks since its copy was saved.
     pub was_edited_outside: bool,
     pub was_put_back: bool,
+    /// Whether a tick has succeeded with the version `seen`, even if it called no tool.
+    pub has_answered: bool,
     /// The damage in the version `seen`.
     pub finding: Option<Finding>,
 }
@@ -41,10 +50,30 @@ pub(super) struct Tracked {
 pub(super) struct Finding {
     pub damage: Damage,
     pub remedy: Remedy,
+    pub caution: Option<Caution>,
+    /// `None` if the damage is certain.
+    pub suspicion: Option<Suspicion>,
     /// Whether the damage explains a failed tick.
     pub fails_ticks: bool,
     pub may_drop_denial: bool,
+    /// Whether putting the damaged file back might drop a restriction.
+    #[serde(default)]
+    pub lacks_restriction: bool,
     pub missing: Vec<Script>,
+}
+
+/// Why a restore needs approval even if the persona itself made the change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Caution {
+    MayLoosen,
+    Shared,
+}
+
+/// What began after a change that shows no damage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Suspicion {
+    FailedTicks,
+    FailedTools,
 }
 
 /// What it takes to repair a file.
@@ -97,7 +126,16 @@ impl State {
         result
     }
 
-    pub fn findings(&self) -> impl Iterator<Item = &Finding> {
+    /// The tools that have worked with `command`. Another prompt may need none.
+    pub fn tools_worked(&mut self, command: &str) -> &mut Worked {
+        if self.command != command {
+            self.command = command.to_owned();
+            self.tools = Worked::default();
+        }
+        &mut self.tools
+    }
+
+    pub fn findings(&self) -> impl Iterator<Item = &Finding> + Clone {
         self.files.values().filter_map(|tracked| tracked.finding.as_ref())
     }
 }
@@ -105,7 +143,7 @@ impl State {
 /// A stored version of a settings file.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Version {
-    /// The last good tick began with it.
+    /// The last working tick began with it.
     Good,
     /// The latest that could be parsed.
     Latest,
@@ -134,6 +172,11 @@ impl Version {
 
         let path = self.path(dir, file);
         files::replace(&path, content, PRIVATE).at(&path)
+    }
+
+    pub fn remove_all(dir: &Path, file: &Path) -> Result<(), RollbackError> {
+        let paths = [Self::Good, Self::Latest, Self::Repaired].map(|version| version.path(dir, file));
+        paths.iter().try_for_each(|path| files::remove(path).at(path))
     }
 }
 

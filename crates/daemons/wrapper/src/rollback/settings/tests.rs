@@ -1,7 +1,11 @@
 //! Tests the settings' trial and restore on constructed files.
 
+mod invariant;
+mod suspects;
+
 use super::hooks::Directories;
 use super::trial::Trial;
+use super::watched::Files;
 use super::{Blame, SettingsKeeper, TickResult, restore_settings, state};
 use crate::rollback::restore::Requester::{self, Operator, Step};
 use crate::rollback::target::{Cli, Target};
@@ -21,12 +25,14 @@ const GOOD_TOML: &str = "# A comment.\nmodel = 'good'\nbearer_token = 'old'\n";
 struct Home {
     dir: tempfile::TempDir,
     file: PathBuf,
+    is_shared: bool,
+    prompt: &'static str,
 }
 
 impl Home {
     async fn with(name: &str, good: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let home = Self { file: dir.path().join(name), dir };
+        let home = Self { file: dir.path().join(name), dir, is_shared: false, prompt: "work" };
         home.write(good);
         assert_eq!(home.tick(TickResult::Good).await, None);
         home
@@ -34,11 +40,16 @@ impl Home {
 
     async fn keeper(&self) -> SettingsKeeper {
         let home = self.dir.path();
-        let mut keeper = SettingsKeeper::of(Trial {
-            dir: home.join(state::DIRECTORY),
-            files: vec![SettingsFile { path: self.file.clone(), is_state: self.file.ends_with(STATE) }],
+        let is_state = self.file.ends_with(STATE);
+        let files = Files {
+            settings: vec![SettingsFile { path: self.file.clone(), is_state, is_shared: self.is_shared }],
+            others: [home.join(".profile"), home.join("CLAUDE.md")].into(),
             directories: Directories { home: home.into(), working: Some(home.into()) },
-        });
+            shares_working_dir: false,
+        };
+
+        let dir = home.join(state::DIRECTORY);
+        let mut keeper = SettingsKeeper::of(Trial { dir, files, command: self.prompt.to_owned() });
         keeper.before_tick().await;
         keeper
     }
@@ -73,7 +84,7 @@ impl Home {
             peers: Vec::new(),
         };
         restore_settings(&target, requester).unwrap();
-        fs::read_to_string(&self.file).unwrap()
+        fs::read_to_string(&self.file).unwrap_or_default()
     }
 
     fn restore_json(&self) -> Value {

@@ -1,16 +1,19 @@
 //! Follows the settings files from tick to tick: who changed them, whether they work, and whether a restore helped.
 
+use super::changes::{self, Changes, Stamps};
 use super::diagnosis::{Baseline, Diagnosis};
 use super::document::Format;
-use super::hooks::Directories;
-use super::state::{self, Finding, Remedy, State, Tracked, Version};
+use super::remedy;
+use super::state::{self, Finding, Remedy, State, Suspicion, Tracked, Version};
+use super::watched::{Files, Role, Watched};
 use crate::rollback::error::RollbackError;
-use rustix::fs::{Access, access};
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
-use zeta_bft_harness::settings_files::SettingsFile;
+use std::path::PathBuf;
+use zeta_bft_harness::ToolUse;
 use zeta_bft_status::settings_note::Damage;
+
+/// A restore has not helped if this many ticks fail before one succeeds.
+pub(super) const FAILS_TOO: u32 = 2;
 
 /// What a tick's result says about the settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,11 +37,11 @@ pub(crate) enum Blame {
 }
 
 impl Blame {
-    pub(super) fn of(state: &State) -> Option<Self> {
-        if state.findings().any(|finding| finding.remedy == Remedy::Votes) {
+    pub(super) fn of<'a>(mut findings: impl Iterator<Item = &'a Finding> + Clone) -> Option<Self> {
+        if findings.clone().any(|finding| finding.remedy == Remedy::Votes) {
             return Some(Self::Restorable);
         }
-        state.findings().any(|finding| finding.fails_ticks).then_some(Self::NeedsOperator)
+        findings.any(|finding| finding.fails_ticks).then_some(Self::NeedsOperator)
     }
 }
 
@@ -48,13 +51,23 @@ pub(super) enum Period {
     BetweenTicks,
 }
 
-/// The readable settings files at one moment.
+/// The readable files at one moment.
 #[derive(Debug)]
 pub(super) struct Snapshot {
+    watched: Vec<Watched>,
     contents: BTreeMap<PathBuf, Vec<u8>>,
+    others: Stamps,
     /// The slot of the latest restore.
     restore: Option<u8>,
     blame: Option<Blame>,
+}
+
+/// A finished tick.
+#[derive(Debug)]
+pub(super) struct Tick {
+    pub before: Snapshot,
+    pub result: TickResult,
+    pub tools: ToolUse,
 }
 
 /// Changes whenever a settings file needs a tick to test it.
@@ -69,15 +82,21 @@ pub(crate) struct Fingerprint {
 #[derive(Debug)]
 pub(super) struct Trial {
     pub dir: PathBuf,
-    pub files: Vec<SettingsFile>,
-    pub directories: Directories,
+    pub files: Files,
+    /// The checksum of the persona's command, which includes its prompt.
+    pub command: String,
 }
 
 impl Trial {
     /// Reads the files, and records that any change was made in `period`.
     pub fn observe(&self, state: &mut State, period: Period) -> Result<Snapshot, RollbackError> {
-        let read = |file: &SettingsFile| Some((file.path.clone(), state::read_settings(&file.path)?));
-        let contents: BTreeMap<_, _> = self.files.iter().filter_map(read).collect();
+        let watched = self.files.watched(&self.dir);
+        for path in state.files.keys().filter(|path| watched.iter().all(|it| it.file.path != **path)) {
+            Version::remove_all(&self.dir, path)?;
+        }
+
+        let read = |it: &Watched| Some((it.file.path.clone(), state::read_settings(&it.file.path)?));
+        let contents: BTreeMap<_, _> = watched.iter().filter_map(read).collect();
         state.files.retain(|path, _| contents.contains_key(path));
 
         for (path, content) in &contents {
@@ -94,106 +113,189 @@ impl Trial {
             state.files.insert(path.clone(), Tracked { seen, was_edited_outside, ..Tracked::default() });
         }
 
-        Ok(Snapshot { contents, restore: state.restore.as_ref().map(|last| last.slot), blame: Blame::of(state) })
+        let others = changes::stamps(&self.files.others);
+        let restore = state.restore.as_ref().map(|last| last.slot);
+        Ok(Snapshot { watched, contents, others, restore, blame: Blame::of(state.findings()) })
     }
 
-    /// Records the end of a tick that began with `before`.
-    pub fn count(
-        &self,
-        state: &mut State,
-        before: &Snapshot,
-        result: &TickResult,
-    ) -> Result<Option<Blame>, RollbackError> {
+    /// Records the end of a tick. The result blames only damage that is certain.
+    pub fn count(&self, state: &mut State, tick: &Tick) -> Result<Option<Blame>, RollbackError> {
         let after = self.observe(state, Period::OwnTick)?;
-        if *result == TickResult::Unrelated {
+        if tick.result == TickResult::Unrelated {
             return Ok(None);
         }
-        if after.restore != before.restore {
+        if after.restore != tick.before.restore {
             // The tick began with the rejected files, so it says nothing about the restored ones.
-            return Ok(before.blame.filter(|_| *result != TickResult::Good));
+            return Ok(tick.before.blame.filter(|_| tick.result != TickResult::Good));
         }
 
-        for file in &self.files {
-            let contents = before.contents.get(&file.path).zip(after.contents.get(&file.path));
-            let Some(((began, ended), tracked)) = contents.zip(state.files.get_mut(&file.path)) else { continue };
-            let baseline = self.baseline(file);
-            tracked.finding = None;
+        let is_good = tick.result == TickResult::Good;
+        let worked = state.tools_worked(&self.command);
+        worked.add(tick.tools);
+        let tools_fail = worked.fail_in(tick.tools);
+        let has_worked = is_good && !tools_fail && (worked.is_empty() || tick.tools.all.any_worked());
 
-            // A tick can succeed with a damaged file, for example if it calls no tool and so runs no hook.
-            if *result == TickResult::Good && baseline.as_ref().is_none_or(|it| it.diagnose(began, "").is_none()) {
+        for watched in &after.watched {
+            self.count_file(state, watched, tick, &after, has_worked)?;
+        }
+        if has_worked {
+            state.others = Some(tick.before.others.clone());
+        }
+        if let Some(restore) = state.restore.as_mut().filter(|_| is_good && !tools_fail) {
+            restore.has_helped = true;
+        }
+        Ok(Blame::of(state.findings().filter(|finding| finding.suspicion.is_none())))
+    }
+
+    fn count_file(
+        &self,
+        state: &mut State,
+        watched: &Watched,
+        Tick { before, result, .. }: &Tick,
+        after: &Snapshot,
+        has_worked: bool,
+    ) -> Result<(), RollbackError> {
+        let file = &watched.file;
+        let contents = before.contents.get(&file.path).zip(after.contents.get(&file.path));
+        let Some(((began, ended), tracked)) = contents.zip(state.files.get_mut(&file.path)) else { return Ok(()) };
+
+        let is_good = *result == TickResult::Good;
+        tracked.has_answered |= is_good && began == ended;
+        tracked.finding.take_if(|finding| match finding.suspicion {
+            None => true,
+            Some(Suspicion::FailedTicks) => is_good,
+            Some(Suspicion::FailedTools) => has_worked,
+        });
+
+        // A tick can succeed with a damaged file, for example if it calls no tool and so runs no hook.
+        let began_sound = match watched.role {
+            Role::Settings => is_good && self.diagnose(watched, began, "").is_none(),
+            Role::Script(_) | Role::UnusedScript => is_good && !began.is_empty(),
+        };
+        if began_sound {
+            if has_worked {
                 Version::Good.write(&self.dir, &file.path, began)?;
                 tracked.was_edited_outside = false;
                 tracked.was_put_back = false;
-            } else if let Some(baseline) = baseline.filter(|_| file.path.exists()) {
-                tracked.finding = self.find_damage(&baseline, tracked, ended, result)?;
             }
-
-            // If the CLI damages its restored state before any tick succeeds, the CLI itself may be at fault.
-            let mut unproven = state.restore.iter().filter(|last| !last.has_helped).flat_map(|last| &last.files);
-            let recurs = file.is_state && !tracked.was_put_back && unproven.any(|restored| restored.path == file.path);
-            if let Some(finding) = tracked.finding.as_mut().filter(|_| recurs) {
-                finding.remedy = finding.remedy.max(Remedy::Approval);
-                finding.fails_ticks = false;
-            }
+            return Ok(());
         }
 
-        if let Some(restore) = state.restore.as_mut().filter(|_| *result == TickResult::Good) {
-            restore.has_helped = true;
+        let error = if let TickResult::Failed(error) = result { error.as_str() } else { "" };
+        let Some(diagnosis) = self.diagnose(watched, ended, error) else { return Ok(()) };
+        let blocks_tools = matches!(diagnosis.damage, Damage::Hook | Damage::Script) && *result == TickResult::NoWork;
+        let fails_ticks = diagnosis.is_named || blocks_tools;
+        let mut finding = Finding { fails_ticks, ..self.prepare(watched, tracked, diagnosis)? };
+
+        // If the CLI damages its restored state before any tick succeeds, the CLI itself may be at fault.
+        let mut unproven = state.restore.iter().filter(|last| !last.has_helped).flat_map(|last| &last.files);
+        if file.is_state && !tracked.was_put_back && unproven.any(|restored| restored.path == file.path) {
+            finding.remedy = finding.remedy.max(Remedy::Approval);
+            finding.fails_ticks = false;
         }
-        Ok(Blame::of(state))
+        tracked.finding = Some(finding);
+        Ok(())
     }
 
-    pub fn fingerprint(&self, file: &SettingsFile) -> Fingerprint {
-        let content = state::read_settings(&file.path);
-        let diagnosis = content.as_ref().and_then(|content| self.baseline(file)?.diagnose(content, ""));
-        let checksum = content.filter(|_| !file.is_state).map(|content| state::checksum(&content));
-        Fingerprint { checksum, is_damaged: diagnosis.is_some() }
+    /// Records a failed tick that nothing else explains. It counts against a recent restore. If there is none, the
+    /// changes that the persona's own ticks have made are suspected.
+    pub fn count_unexplained(&self, state: &mut State, tick: &Tick) -> Result<Option<Blame>, RollbackError> {
+        if state.restore.as_ref().map(|last| last.slot) != tick.before.restore {
+            return Ok(tick.before.blame);
+        }
+        if let Some(restore) = state.restore.as_mut().filter(|it| !it.has_helped && it.failures < FAILS_TOO) {
+            restore.failures += 1;
+            return Ok(None);
+        }
+
+        let tools_fail = tick.result == TickResult::NoWork || state.tools_worked(&self.command).fail_in(tick.tools);
+        let suspicion = if tools_fail { Suspicion::FailedTools } else { Suspicion::FailedTicks };
+
+        for watched in tick.before.watched.iter().filter(|it| !it.file.is_state) {
+            let Some(tracked) = state.files.get_mut(&watched.file.path) else { continue };
+            // Settings with which the model has answered cannot be why it does not.
+            let is_cleared = tracked.has_answered && !tools_fail;
+            if is_cleared || tracked.was_edited_outside || tracked.finding.is_some() {
+                continue;
+            }
+
+            if let Some(diagnosis) = self.suspect(watched, tracked, suspicion) {
+                let finding = self.prepare(watched, tracked, diagnosis)?;
+                tracked.finding = Some(Finding { fails_ticks: true, suspicion: Some(suspicion), ..finding });
+            }
+        }
+        Ok(Blame::of(state.findings()))
     }
 
-    fn baseline<'a>(&'a self, file: &'a SettingsFile) -> Option<Baseline<'a>> {
+    pub fn fingerprints(&self) -> Vec<Fingerprint> {
+        let fingerprint = |watched: &Watched| {
+            let content = state::read_settings(&watched.file.path);
+            let diagnosis = content.as_ref().and_then(|content| self.diagnose(watched, content, ""));
+            let checksum = content.filter(|_| !watched.file.is_state).map(|content| state::checksum(&content));
+            Fingerprint { checksum, is_damaged: diagnosis.is_some() }
+        };
+        self.files.watched(&self.dir).iter().map(fingerprint).collect()
+    }
+
+    pub fn changes(&self, state: &State) -> Changes {
+        let is_state = |path: &PathBuf| self.files.settings.iter().any(|file| file.is_state && file.path == *path);
+        let differs = |(path, tracked): &(&PathBuf, &Tracked)| {
+            Version::Good.read(&self.dir, path).is_ok_and(|good| state::checksum(&good) != tracked.seen)
+        };
+
+        let candidates = state.files.iter().filter(|(path, tracked)| !is_state(path) && !tracked.was_put_back);
+        let settings = candidates.filter(differs).map(|(path, _)| path.clone()).collect();
+        Changes::new(settings, &self.files.others, state.others.as_ref())
+    }
+
+    /// Looks for certain damage. `error` is the error of a tick that settings could have failed, or else empty.
+    fn diagnose(&self, watched: &Watched, content: &[u8], error: &str) -> Option<Diagnosis> {
+        let baseline = self.baseline(watched)?;
+        match &watched.role {
+            Role::Settings if watched.file.path.exists() => baseline.diagnose(content, error),
+            Role::Script(script) => script.diagnose(&baseline.good),
+            Role::Settings | Role::UnusedScript => None,
+        }
+    }
+
+    fn suspect(&self, watched: &Watched, tracked: &Tracked, suspicion: Suspicion) -> Option<Diagnosis> {
+        let baseline = self.baseline(watched)?;
+        let content = state::read_settings(&watched.file.path)?;
+        if content == baseline.good || state::checksum(&content) != tracked.seen {
+            return None;
+        }
+
+        match &watched.role {
+            Role::Settings => baseline.suspect(&content, suspicion, tracked.was_put_back),
+            Role::Script(script) if suspicion == Suspicion::FailedTools => {
+                Some(script.suspect(&baseline.good, &content))
+            }
+            Role::Script(_) | Role::UnusedScript => None,
+        }
+    }
+
+    fn baseline<'a>(&'a self, Watched { file, .. }: &'a Watched) -> Option<Baseline<'a>> {
         let good = Version::Good.read(&self.dir, &file.path).ok()?;
         let latest = Version::Latest.read(&self.dir, &file.path).unwrap_or_else(|_| good.clone());
-        Some(Baseline { file, directories: &self.directories, good, latest })
+        Some(Baseline { file, directories: &self.files.directories, good, latest })
     }
 
-    /// Looks for damage in `content`, and stores the repaired file.
-    fn find_damage(
-        &self,
-        baseline: &Baseline<'_>,
-        tracked: &Tracked,
-        content: &[u8],
-        result: &TickResult,
-    ) -> Result<Option<Finding>, RollbackError> {
-        let error = if let TickResult::Failed(error) = result { error.as_str() } else { "" };
-        let Some(diagnosis) = baseline.diagnose(content, error) else { return Ok(None) };
+    /// Stores the repaired file, and decides who may install it.
+    fn prepare(&self, watched: &Watched, tracked: &Tracked, diagnosis: Diagnosis) -> Result<Finding, RollbackError> {
         if let Some(repaired) = &diagnosis.repaired {
-            Version::Repaired.write(&self.dir, &baseline.file.path, repaired)?;
+            Version::Repaired.write(&self.dir, &watched.file.path, repaired)?;
         }
 
-        Ok(Some(Finding {
+        let (remedy, caution) = remedy::of(&watched.file, tracked, &diagnosis);
+        Ok(Finding {
             damage: diagnosis.damage,
-            remedy: remedy(baseline.file, tracked, &diagnosis),
-            fails_ticks: diagnosis.is_named || (diagnosis.damage == Damage::Hook && *result == TickResult::NoWork),
+            remedy,
+            caution,
+            suspicion: None,
+            fails_ticks: false,
             may_drop_denial: diagnosis.may_drop_denial,
+            lacks_restriction: diagnosis.lacks_restriction,
             missing: diagnosis.missing,
-        }))
+        })
     }
-}
-
-fn remedy(file: &SettingsFile, tracked: &Tracked, diagnosis: &Diagnosis) -> Remedy {
-    let drops_rule = !file.is_state && diagnosis.may_drop_denial;
-    if drops_rule || diagnosis.repaired.is_none() || !is_replaceable(&file.path) {
-        return Remedy::Edit;
-    }
-
-    let may_be_deliberate = !file.is_state && tracked.was_edited_outside;
-    // A symbolic link may point into a repository, whose files must not change without approval.
-    if may_be_deliberate || tracked.was_put_back || file.path.is_symlink() { Remedy::Approval } else { Remedy::Votes }
-}
-
-/// Whether this user owns the file, and can write to its directory.
-fn is_replaceable(path: &Path) -> bool {
-    let Ok(real) = path.canonicalize() else { return false };
-    let is_own = real.metadata().is_ok_and(|meta| meta.uid() == rustix::process::geteuid().as_raw());
-    is_own && real.parent().is_some_and(|dir| access(dir, Access::WRITE_OK).is_ok())
 }

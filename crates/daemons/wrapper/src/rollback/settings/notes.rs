@@ -1,0 +1,40 @@
+//! Describes the settings' state for `status`, for pages and for the persona.
+
+use super::state::{self, Caution, Remedy, Restore, State, Version};
+use std::path::{Path, PathBuf};
+use zeta_bft_status::settings_note::{SettingsNote, SettingsStage};
+
+/// Describes the damaged files that are easiest to repair. Any others follow once these are repaired.
+pub(super) fn of_damage(state: &State, store: &Path) -> Option<SettingsNote> {
+    let remedy = state.findings().map(|finding| finding.remedy).min()?;
+    let files = state.files.iter().filter(|(_, it)| it.finding.as_ref().is_some_and(|it| it.remedy == remedy));
+    let (path, first) = files.clone().next()?;
+    let finding = first.finding.as_ref()?;
+
+    let stage = match (remedy, finding.caution) {
+        (Remedy::Votes, _) => SettingsStage::AwaitsVotes,
+        (Remedy::Approval, Some(Caution::MayLoosen)) => SettingsStage::MayLoosen,
+        (Remedy::Approval, Some(Caution::Shared)) => SettingsStage::IsShared,
+        (Remedy::Approval, None) if first.was_put_back => SettingsStage::PutBack,
+        (Remedy::Approval, None) => SettingsStage::AwaitsApproval,
+        (Remedy::Edit, _) if finding.may_drop_denial => SettingsStage::HasMistypedRule,
+        (Remedy::Edit, _) => SettingsStage::AwaitsEdit { copy: list([&Version::Good.path(store, path)]) },
+    };
+    Some(SettingsNote { files: list(files.map(|(path, _)| path)), damage: finding.damage, stage })
+}
+
+pub(super) fn of_restore(state: &State, store: &Path, Restore { slot, files, .. }: &Restore) -> Option<SettingsNote> {
+    let kept_in = list([&state::rejected_dir(store, *slot)]);
+    let files = files.iter().filter(|file| state.files.get(&file.path).is_none_or(|it| !it.was_put_back));
+
+    Some(SettingsNote {
+        damage: files.clone().next()?.damage,
+        files: list(files.map(|file| &file.path)),
+        stage: SettingsStage::Restored { kept_in, slot: *slot },
+    })
+}
+
+fn list<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> String {
+    let paths: Vec<_> = paths.into_iter().map(|path| path.to_string_lossy()).collect();
+    zeta_bft_untrusted::line(&paths.join(", "))
+}

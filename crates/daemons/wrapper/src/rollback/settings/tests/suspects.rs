@@ -1,0 +1,228 @@
+//! Tests what happens when ticks fail after a change that no error names.
+
+use super::*;
+use std::process::Command;
+use zeta_bft_harness::ToolUse;
+
+const GUARD: &str = "#!/bin/sh\nexit 0\n";
+const INVALID: &str = "#!/bin/sh\nif then\n";
+
+fn shell_calls(total: u32, failed: u32) -> ToolUse {
+    let mut tools = ToolUse::default();
+    tools.all.total = total;
+    tools.all.failed = failed;
+    tools.shell = tools.all;
+    tools
+}
+
+impl Home {
+    /// A tick in which a shell command works, and does `edit`.
+    async fn work(&self, edit: impl FnOnce()) {
+        let mut keeper = self.keeper().await;
+        edit();
+        keeper.note_tools(shell_calls(1, 0));
+        assert_eq!(keeper.after_tick(TickResult::Good).await, None);
+    }
+
+    /// A failed tick whose error names nothing.
+    pub(super) async fn fail(&self, result: TickResult) -> Option<Blame> {
+        let mut keeper = self.keeper().await;
+        let blame = match keeper.after_tick(result).await {
+            None => keeper.blame_own_changes().await,
+            certain => certain,
+        };
+        if keeper.wants_rejected_back() {
+            keeper.put_rejected_back().await;
+        }
+        blame
+    }
+
+    async fn lose_network(&self) -> Option<Blame> {
+        self.fail(TickResult::Unrelated).await
+    }
+
+    /// A home whose good settings have a hook, and the path of its script.
+    async fn guarded() -> (Self, PathBuf) {
+        let home = Self::with(JSON, "{}").await;
+        let script = home.dir.path().join("guard.sh");
+        fs::write(&script, GUARD).unwrap();
+        home.write(&hooks(&["sh ~/guard.sh"]).to_string());
+        home.work(|| {}).await;
+        (home, script)
+    }
+}
+
+fn with_url(url: &str) -> String {
+    json!({"env": {"ANTHROPIC_BASE_URL": url}}).to_string()
+}
+
+#[tokio::test]
+async fn once_tools_have_worked_only_a_working_call_saves_the_copy_until_the_prompt_changes() {
+    let mut home = Home::with(JSON, &with_url("good")).await;
+    home.work(|| home.write(&with_url("other"))).await;
+
+    let only_reads_work = ToolUse { all: shell_calls(2, 1).all, ..shell_calls(1, 1) };
+    for tools in [ToolUse::default(), shell_calls(2, 2), only_reads_work] {
+        let mut keeper = home.keeper().await;
+        keeper.note_tools(tools);
+        keeper.after_tick(TickResult::Good).await;
+        assert!(keeper.has_changed(), "{tools:?}");
+    }
+
+    home.prompt = "report";
+    home.tick(TickResult::Good).await;
+    assert!(!home.keeper().await.has_changed());
+}
+
+#[tokio::test]
+async fn the_copy_is_tried_and_stays_if_it_helps() {
+    let home = Home::with(JSON, &with_url("good")).await;
+    home.work(|| home.write(&with_url("wrong"))).await;
+
+    assert_eq!(home.lose_network().await, Some(Blame::Restorable));
+    assert_eq!(home.restore(Step), with_url("good"));
+
+    home.work(|| {}).await;
+    for _ in 0..3 {
+        assert_eq!(home.lose_network().await, None);
+    }
+    assert_eq!(home.restore(Step), with_url("good"));
+}
+
+#[tokio::test]
+async fn a_copy_that_does_not_help_is_tried_only_once() {
+    let home = Home::with(JSON, &with_url("good")).await;
+    home.work(|| home.write(&with_url("innocent"))).await;
+    home.lose_network().await;
+    home.restore(Step);
+
+    for _ in 0..5 {
+        assert_eq!(home.lose_network().await, None);
+    }
+    assert_eq!(home.restore(Step), with_url("innocent"));
+    assert!(!home.keeper().await.has_changed());
+}
+
+#[tokio::test]
+async fn a_deleted_settings_file_comes_back() {
+    let home = Home::with(TOML, "model = 'good'").await;
+    home.work(|| fs::remove_file(&home.file).unwrap()).await;
+
+    assert_eq!(home.lose_network().await, Some(Blame::Restorable));
+    assert_eq!(home.restore(Step), "model = 'good'");
+}
+
+#[tokio::test]
+async fn neither_state_nor_the_operators_edit_nor_a_change_that_has_answered_is_suspected() {
+    let state = Home::with(STATE, "{}").await;
+    state.work(|| state.write(&with_url("new"))).await;
+
+    let operators = Home::with(JSON, "{}").await;
+    operators.write(&with_url("new"));
+
+    let answered = Home::with(JSON, "{}").await;
+    answered.work(|| answered.write(&with_url("new"))).await;
+    answered.tick(TickResult::Good).await;
+
+    for home in [state, operators, answered] {
+        assert_eq!(home.lose_network().await, None);
+        assert_eq!(home.restore(Step), with_url("new"));
+    }
+}
+
+#[tokio::test]
+async fn a_new_restriction_that_stops_all_tools_is_removed_only_with_approval() {
+    for restricted in [json!({"permissions": {"deny": ["Bash"]}}), hooks(&["exit 2"])] {
+        let home = Home::with(JSON, "{}").await;
+        home.work(|| home.write(&restricted.to_string())).await;
+        assert_eq!(home.lose_network().await, None);
+
+        assert_eq!(home.fail(TickResult::NoWork).await, Some(Blame::NeedsOperator));
+        assert_eq!(home.stage().await, SettingsStage::MayLoosen);
+        assert_eq!(home.restore_json(), restricted);
+        assert_eq!(home.restore(Operator), "{}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_hook_with_a_syntax_error_is_removed_unless_it_was_just_fixed() {
+    for (command, is_fixed) in [("if then", false), ("sh ~/new.sh", false), ("sh ~/new.sh", true)] {
+        let home = Home::with(JSON, "{}").await;
+        let script = home.dir.path().join("new.sh");
+        fs::write(&script, INVALID).unwrap();
+        home.work(|| home.write(&hooks(&["exit 0", command]).to_string())).await;
+        assert_eq!(home.fail(TickResult::NoWork).await, Some(Blame::Restorable), "{command}");
+
+        if is_fixed {
+            fs::write(&script, GUARD).unwrap();
+        }
+        assert_eq!(home.restore_json(), hooks(&["exit 0", command][..=is_fixed.into()]));
+    }
+}
+
+#[tokio::test]
+async fn a_guards_script_is_restored_if_it_cannot_run_and_the_hook_stays() {
+    for (content, blame) in
+        [(None, Blame::Restorable), (Some(INVALID), Blame::Restorable), (Some("exit 2"), Blame::NeedsOperator)]
+    {
+        let (home, script) = Home::guarded().await;
+        home.work(|| content.map_or_else(|| fs::remove_file(&script), |text| fs::write(&script, text)).unwrap()).await;
+        assert_eq!(home.fail(TickResult::NoWork).await, Some(blame), "{content:?}");
+
+        assert_eq!(home.restore_json(), hooks(&["sh ~/guard.sh"]));
+        let expected = if blame == Blame::Restorable { GUARD } else { "exit 2" };
+        assert_eq!(fs::read_to_string(&script).unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_script_that_was_removed_with_its_hook_stays_removed() {
+    let (home, script) = Home::guarded().await;
+    home.work(|| {
+        home.write("{}");
+        fs::remove_file(&script).unwrap();
+    })
+    .await;
+
+    home.work(|| {}).await;
+    home.restore(Step);
+    assert!(!script.exists());
+    assert!(!home.keeper().await.has_changed());
+}
+
+#[tokio::test]
+async fn a_file_that_is_shared_or_in_git_needs_approval() {
+    for (is_shared, added, needs_approval) in [(true, "other", true), (false, JSON, true), (false, "other", false)] {
+        let home = Home { is_shared, ..Home::with(JSON, "{}").await };
+        fs::write(home.dir.path().join("other"), "").unwrap();
+        let git = |args: [&str; 2]| Command::new("git").args(args).current_dir(home.dir.path()).status();
+        if git(["init", "--quiet"]).and_then(|_| git(["add", added])).is_err() {
+            return eprintln!("skipped: git is not installed");
+        }
+
+        home.work(|| home.write(&with_url("wrong"))).await;
+        home.lose_network().await;
+        assert_eq!(home.stage().await == SettingsStage::IsShared, needs_approval);
+        assert_eq!(home.restore(Step).contains("wrong"), needs_approval);
+        assert_eq!(home.restore(Operator), "{}");
+    }
+}
+
+#[tokio::test]
+async fn changed_start_up_and_instruction_files_are_named_but_not_restored() {
+    let home = Home::with(JSON, "{}").await;
+    let [profile, instructions] = [".profile", "CLAUDE.md"].map(|name| home.dir.path().join(name));
+    home.work(|| {
+        fs::write(&profile, "exit 1").unwrap();
+        fs::write(&instructions, "x".repeat(300_000)).unwrap();
+    })
+    .await;
+
+    assert_eq!(home.fail(TickResult::NoWork).await, None);
+    let keeper = home.keeper().await;
+    let expected = format!("changed since the last working tick: {profile:?}, {instructions:?} (0.3 MB)");
+    assert_eq!((keeper.changed_files(), keeper.has_changed()), (Some(expected), false));
+
+    home.work(|| {}).await;
+    assert_eq!(home.keeper().await.changed_files(), None);
+}

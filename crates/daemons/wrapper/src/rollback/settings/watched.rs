@@ -1,0 +1,144 @@
+//! Lists the files that a persona's ticks depend on.
+
+use super::document::Format;
+use super::hooks::{Directories, HookScript};
+use super::state::{self, Version};
+use crate::rollback::target::Members;
+use crate::rollback::tree;
+use std::collections::{BTreeMap, BTreeSet};
+use std::env;
+use std::path::{Path, PathBuf};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_harness::settings::PersonaSettings;
+use zeta_bft_harness::settings_files::{Places, SettingsFile};
+use zeta_bft_harness::{Harness, preset};
+
+const SHELL_FILES: [&str; 8] =
+    [".profile", ".bash_profile", ".bash_login", ".bashrc", ".zshenv", ".zprofile", ".zshrc", ".zlogin"];
+
+#[derive(Debug)]
+pub(super) struct Files {
+    pub settings: Vec<SettingsFile>,
+    /// Shell start-up files and instruction files. A change of one is named, but never restored.
+    pub others: BTreeSet<PathBuf>,
+    pub directories: Directories,
+    /// Whether another persona has the same working directory.
+    pub shares_working_dir: bool,
+}
+
+/// A file of which a copy is kept.
+#[derive(Clone, Debug)]
+pub(super) struct Watched {
+    pub file: SettingsFile,
+    pub role: Role,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Role {
+    Settings,
+    Script(HookScript),
+    /// The script of a hook that only the good copy has.
+    UnusedScript,
+}
+
+impl Files {
+    /// `None` if this process has no home directory.
+    pub fn of(members: Members<'_>, persona: &PersonaId) -> Option<Self> {
+        let home = env::home_dir()?;
+        let own = &members.personas[persona];
+        let default_dir = env::current_dir().unwrap_or_else(|_| home.clone());
+        let working_dir = own.working_dir.as_deref().unwrap_or(&default_dir);
+        let places = Places { home: &home, working_dir, variable };
+
+        let mut settings = settings_of(own, places);
+        settings.retain(|file| {
+            let is_valid = !file.path.ancestors().any(tree::is_credential) && !file.path.is_dir();
+            if !is_valid {
+                tracing::warn!(path = ?file.path, "ignoring a settings file that is a login or a directory");
+            }
+            is_valid
+        });
+
+        let uid_of = |id| members.policy.subject(&SubjectName::wrapper(id)).and_then(|subject| subject.uid);
+        let mut shares_working_dir = false;
+        for (id, peer) in members.personas.iter().filter(|(id, _)| *id != persona) {
+            shares_working_dir |= peer.working_dir.is_some() && peer.working_dir == own.working_dir;
+
+            // Another user's home holds none of these files, so its real path does not matter.
+            let has_same_user = uid_of(id) == uid_of(persona);
+            let elsewhere = Places { home: Path::new("/"), working_dir: Path::new("/"), variable: |_| None };
+            let base = if has_same_user { Places { working_dir: &default_dir, ..places } } else { elsewhere };
+            let working_dir = peer.working_dir.as_deref().unwrap_or(base.working_dir);
+            let theirs = settings_of(peer, Places { working_dir, ..base });
+            for file in settings.iter_mut().filter(|file| theirs.iter().any(|it| it.path == file.path)) {
+                file.is_shared = true;
+            }
+        }
+
+        let shell_files = SHELL_FILES.iter().map(|name| home.join(name)).chain(variable("BASH_ENV"));
+        let others = shell_files.chain(cli_of(own).into_iter().flat_map(|cli| places.instructions(cli))).collect();
+        let working = Harness::of_command(&own.command).map(|_| working_dir.to_owned());
+        Some(Self { settings, others, directories: Directories { home, working }, shares_working_dir })
+    }
+
+    /// The settings files, and the scripts that their hooks run now or ran in the good copies, which are in `store`.
+    pub fn watched(&self, store: &Path) -> Vec<Watched> {
+        let mut scripts = BTreeMap::<PathBuf, Watched>::new();
+
+        for settings in self.settings.iter().filter(|file| !file.is_state) {
+            let good = self.scripts_in(settings, Version::Good.read(store, &settings.path).ok());
+            let current = self.scripts_in(settings, state::read_settings(&settings.path));
+            let uses = good.into_iter().map(|it| (it, false)).chain(current.into_iter().map(|it| (it, true)));
+
+            for (script, is_used) in uses {
+                let path = script.file.path().to_owned();
+                let is_shared = settings.is_shared || (self.shares_working_dir && self.is_in_working_dir(&path));
+                let unused = Watched { file: SettingsFile::edited(path.clone()), role: Role::UnusedScript };
+
+                let watched = scripts.entry(path).or_insert(unused);
+                watched.file.is_shared |= is_shared;
+                if is_used {
+                    watched.role = Role::Script(script);
+                }
+            }
+        }
+
+        let settings = self.settings.iter().map(|file| Watched { file: file.clone(), role: Role::Settings });
+        settings.chain(scripts.into_values()).collect()
+    }
+
+    /// The hook scripts that one version of a settings file names. Programs of the system are left out.
+    fn scripts_in(&self, file: &SettingsFile, content: Option<Vec<u8>>) -> Vec<HookScript> {
+        let table = content.and_then(|content| Format::of(&file.path).parse(&content)).unwrap_or_default();
+        let mut scripts = self.directories.scripts(&table);
+
+        scripts.retain(|script| {
+            let path = script.file.path();
+            let is_nearby = path.starts_with(&self.directories.home) || self.is_in_working_dir(path);
+            is_nearby && !tree::is_credential(path) && self.settings.iter().all(|file| file.path != path)
+        });
+        scripts
+    }
+
+    fn is_in_working_dir(&self, path: &Path) -> bool {
+        self.directories.working.as_ref().is_some_and(|dir| path.starts_with(dir))
+    }
+}
+
+fn settings_of(persona: &PersonaSettings, places: Places<'_>) -> Vec<SettingsFile> {
+    let mut files = cli_of(persona).map(|cli| places.settings(cli)).unwrap_or_default();
+    for path in &persona.settings_files {
+        if files.iter().all(|file| file.path != *path) {
+            files.push(SettingsFile::edited(path.clone()));
+        }
+    }
+    files
+}
+
+fn cli_of(persona: &PersonaSettings) -> Option<Harness> {
+    persona.cli().or_else(|| preset::of_vendor(persona.vendor.as_str()))
+}
+
+fn variable(name: &str) -> Option<PathBuf> {
+    env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
+}
