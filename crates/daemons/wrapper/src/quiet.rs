@@ -3,6 +3,7 @@
 //! The tick loop keeps its pace, and makes every check that costs no tokens. A changed or damaged CLI therefore gets its
 //! next tick as soon as it would without `quiet_interval`.
 
+pub(super) mod cli_files;
 mod schedule;
 
 use crate::probe;
@@ -28,6 +29,8 @@ pub(super) struct Quiet {
     probe_fails: bool,
     /// The version that the probe last printed.
     version: Option<String>,
+    /// The stamp of the CLI's files when the probe last succeeded.
+    probed_files: Option<u64>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -62,6 +65,7 @@ impl Quiet {
     pub fn begin_test(&mut self, cli: Cli) {
         if !self.has_tested(&cli) {
             self.version = None;
+            self.probed_files = None;
         }
         self.tested = Some(cli);
         self.question_has_failed.store(false, Ordering::Relaxed);
@@ -71,8 +75,13 @@ impl Quiet {
         self.tested.as_ref() == Some(cli)
     }
 
-    /// Records the result of a version probe, and returns whether it differs from the last one.
-    pub fn probe_has_changed(&mut self, probed: &probe::Probed) -> bool {
+    /// Whether the probe has succeeded with the files that have this stamp.
+    pub fn has_probed(&self, files: Option<u64>) -> bool {
+        files.is_some() && files == self.probed_files
+    }
+
+    /// Records the result of a version probe of `files`, and returns whether it differs from the last one.
+    pub fn probe_has_changed(&mut self, probed: &probe::Probed, files: Option<u64>) -> bool {
         let fails = match probed.result {
             Probe::Starts => false,
             Probe::Fails | Probe::Late => true,
@@ -82,6 +91,7 @@ impl Quiet {
 
         self.probe_fails = fails;
         self.version = version;
+        self.probed_files = files.filter(|_| !fails);
         has_changed
     }
 }

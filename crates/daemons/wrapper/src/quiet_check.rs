@@ -2,7 +2,7 @@
 
 use crate::process::Runner;
 use crate::program::Program;
-use crate::quiet::Cli;
+use crate::quiet::{Cli, cli_files};
 use crate::tick::{Job, TickLoop};
 use crate::{probe, until};
 use std::os::unix::fs::MetadataExt as _;
@@ -36,7 +36,7 @@ impl TickLoop {
         let cli = self.cli(job).await;
         let has_changed = match job.probe {
             _ if !self.quiet.has_tested(&cli) => true,
-            Some(argv) => self.quiet.probe_has_changed(&probe::run_unlogged(runner, argv, job.limit).await?),
+            Some(argv) => self.probe_has_changed(job, runner, argv).await?,
             None => false,
         };
 
@@ -46,6 +46,20 @@ impl TickLoop {
             self.keeper.maintain_copy();
         }
         Some(!has_changed)
+    }
+
+    /// Runs the probe `argv`, unless it would only ask unchanged files for their version.
+    async fn probe_has_changed(&mut self, job: &Job<'_>, runner: &Runner<'_>, argv: &[String]) -> Option<bool> {
+        let files = match argv {
+            [program, flag] if flag == "--version" => cli_files::stamp(program, runner.working_dir).await,
+            _ => None,
+        };
+        if self.quiet.has_probed(files) {
+            return Some(false);
+        }
+
+        let probed = probe::run_unlogged(runner, argv, job.limit).await?;
+        Some(self.quiet.probe_has_changed(&probed, files))
     }
 
     /// Remembers the CLI and the settings that the next tick will test.
