@@ -5,7 +5,9 @@
 //!   but not for health or progress.
 //! * Only the agent gets the answer. It is not logged, because other personas may be able to read the log.
 
+mod isolation;
 mod model;
+mod preflight;
 mod prepared;
 
 pub use model::Model;

@@ -35,6 +35,6 @@ pub(super) use keeper::Setup;
 pub(super) use release::version_in;
 pub use restore::{Requester, restore};
 pub use settings::restore_settings;
-pub(super) use settings::{Blame, TickResult};
+pub(super) use settings::{Blame, Format, TickResult};
 pub use target::{Members, Target};
 pub(super) use trial::Evidence;

@@ -5,17 +5,18 @@
 
 mod answer;
 mod prompt;
+mod safety;
 #[cfg(test)]
 mod tests;
 
 pub use answer::{Choice, final_output, unfenced};
 pub use prompt::Question;
+pub use safety::{help_command, unlisted_flag};
 
 use crate::Harness;
 use serde_json::json;
+use std::path::Path;
 
-const CODEX_FEATURES: &str = "--config=features={shell_tool=false,memories=false,hooks=false,apps=false,plugins=false,\
-    multi_agent=false,view_image=false,image_generation=false,goals=false,sleep_tool=false}";
 const GEMINI_POLICY: &str = "[[rule]]\ntoolName = \"*\"\ndecision = \"deny\"\npriority = 999\n";
 const GROK_AGENT: &str = "---\nname: question\ndescription: Answers one question.\nagentsMd: false\n---\n";
 
@@ -37,56 +38,29 @@ pub fn runs_without_tools(cli: Harness) -> bool {
     }
 }
 
-/// Builds the command that puts `question` to the model. `tick` is the persona's usual command line, and `read_config`
-/// reads a file from Codex's home directory.
-pub fn command(cli: Harness, tick: &[String], question: &Question, read_config: impl Fn(&str) -> String) -> CliCommand {
+/// Whether the CLI can be started in one directory and work in another. [`command`] then tells it where to work.
+pub fn changes_directory(cli: Harness) -> bool {
+    cli == Harness::Codex
+}
+
+/// Builds the command that puts `question` to the model. `tick` is the persona's usual command line, `directory` is the
+/// question's working directory, and `read_config` reads a file from Codex's home directory.
+pub fn command(
+    cli: Harness,
+    tick: &[String],
+    question: &Question,
+    directory: &Path,
+    read_config: impl Fn(&str) -> String,
+) -> CliCommand {
     let adapter = cli.adapter();
     let schema = question.schema().to_string();
     let kept = model_options(cli, tick);
-    let (flags, file): (&[&str], _) = match cli {
-        Harness::Claude => (&["--safe-mode", "--tools=", "--strict-mcp-config", "--no-session-persistence"], None),
-        Harness::Codex => (
-            &[
-                "--sandbox=read-only",
-                "--ephemeral",
-                "--ignore-rules",
-                "--output-schema=schema.json",
-                "--config=project_doc_max_bytes=0",
-                "--config=web_search=disabled",
-                CODEX_FEATURES,
-            ],
-            Some(("schema.json", schema.clone())),
-        ),
-        Harness::Gemini => (
-            &[
-                "--skip-trust",
-                "--approval-mode=default",
-                "--policy=policy.toml",
-                "--extensions=none",
-                "--allowed-mcp-server-names=none",
-            ],
-            Some(("policy.toml", GEMINI_POLICY.to_owned())),
-        ),
-        Harness::Qwen => {
-            (&["--safe-mode", "--approval-mode=default", "--max-tool-calls=0", "--chat-recording=false"], None)
-        }
-        // Allow only `todo_write`, which touches nothing outside the conversation. Forbid `search_tool` and `use_tool`,
-        // because they reach MCP servers.
-        Harness::Grok => (
-            &[
-                "--agent=./agent.md",
-                "--no-memory",
-                "--verbatim",
-                "--tools=todo_write",
-                "--disallowed-tools=search_tool,use_tool",
-                "--no-subagents",
-                "--disable-web-search",
-                "--permission-mode=dontAsk",
-            ],
-            Some(("agent.md", GROK_AGENT.to_owned())),
-        ),
-        Harness::Kiro => (&["--trust-tools="], None),
-        Harness::Agy => (&["--mode", "plan"], None),
+    let flags = safety::flags(cli);
+    let file = match cli {
+        Harness::Codex => Some(("schema.json", schema.clone())),
+        Harness::Gemini => Some(("policy.toml", GEMINI_POLICY.to_owned())),
+        Harness::Grok => Some(("agent.md", GROK_AGENT.to_owned())),
+        Harness::Claude | Harness::Qwen | Harness::Kiro | Harness::Agy => None,
     };
 
     let program = [tick.first().map_or(adapter.program, String::as_str)];
@@ -95,7 +69,11 @@ pub fn command(cli: Harness, tick: &[String], question: &Question, read_config: 
         Harness::Claude | Harness::Qwen | Harness::Grok | Harness::Agy => {
             argv.extend(["--json-schema".to_owned(), schema])
         }
-        Harness::Codex => argv.push(without_codex_servers(&kept, read_config)),
+        Harness::Codex => argv.extend([
+            format!("--cd={}", directory.display()),
+            format!("--output-schema={}", directory.join("schema.json").display()),
+            without_codex_servers(&kept, read_config),
+        ]),
         Harness::Gemini | Harness::Kiro => {}
     }
 
@@ -105,7 +83,7 @@ pub fn command(cli: Harness, tick: &[String], question: &Question, read_config: 
         return CliCommand { argv, file, stdin: None };
     }
 
-    // Newer models get subagents whatever `CODEX_FEATURES` says, and skills are a kind of memory.
+    // Newer models get subagents whatever `features` says, and skills are a kind of memory.
     if cli == Harness::Codex {
         argv.extend(["--config=agents.enabled=false", "--config=skills.include_instructions=false"].map(str::to_owned));
     }

@@ -1,5 +1,6 @@
 //! Puts one question to a model, through a vendor's CLI or a custom command.
 
+use super::preflight;
 use super::prepared::{Launch, Prepared};
 use crate::WrapperConfig;
 use crate::own_secrets;
@@ -12,12 +13,14 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::question::{self, Question};
 use zeta_bft_harness::{Classifier, Ended, Harness, Usage};
-use zeta_bft_host::files;
+use zeta_bft_host::{clock, files};
 use zeta_bft_status::opinion::{MAX_ANSWER, Opinion, Reply};
 use zeta_bft_untrusted as untrusted;
 
 /// How long a CLI may take to exit after its answer.
 const EXIT_GRACE: Duration = Duration::from_secs(3);
+/// Each command that prepares a question may take one part in this many of its time limit.
+const PREFLIGHT_SHARE: u32 = 4;
 /// An error line that has this many bytes in a row in common with the evidence is taken to quote it.
 const QUOTE_LENGTH: usize = 32;
 
@@ -42,7 +45,8 @@ impl Model {
         let name =
             PersonaId::new(cli.map_or("command", Harness::name)).expect("a preset's name is a valid persona name");
         let vendor = cli.map_or("custom", Harness::vendor).to_owned();
-        Self { name, vendor, launch: Launch { cli, command, working_dir: None, scratch: std::env::temp_dir() } }
+        let launch = Launch { cli, command, working_dir: None, scratch: std::env::temp_dir(), search_path: None };
+        Self { name, vendor, launch }
     }
 
     pub(super) fn of_persona(wrapper: &WrapperConfig) -> Result<Self, String> {
@@ -66,6 +70,7 @@ impl Model {
             command: settings.command.iter().skip_while(|word| !is_program(word)).cloned().collect(),
             working_dir: settings.working_dir.clone(),
             scratch: paths.wrapper_socket(persona).with_file_name(""),
+            search_path: None,
         };
         Ok(Self { name: persona.clone(), vendor: settings.vendor.to_string(), launch })
     }
@@ -116,7 +121,8 @@ impl Model {
         limit: Duration,
         stopped: &watch::Receiver<bool>,
     ) -> Result<(Prepared, Run), String> {
-        let launch = self.launch.clone();
+        let deadline = clock::now() + limit;
+        let launch = preflight::check(self.launch.clone(), limit / PREFLIGHT_SHARE).await?;
         let asked = question.clone();
         let prepared = tokio::task::spawn_blocking(move || Prepared::new(&launch, &asked)).await;
         let prepared = prepared.unwrap_or_else(|error| Err(error.into()));
@@ -126,13 +132,14 @@ impl Model {
         let working_dir = prepared.working_dir.as_deref();
         let runner =
             Runner { persona: &self.name, working_dir, under_repair: question.subject(), env: &prepared.env, stopped };
-        let limits = Limits { total: limit, after_success: self.launch.cli.map(|_| EXIT_GRACE) };
+        let total = deadline.saturating_since(clock::now());
+        let limits = Limits { total, after_success: self.launch.cli.map(|_| EXIT_GRACE) };
         let capture = self.classifier(&prepared).capture();
 
         let session = self.launch.cli.map(Session::begin);
         let run = runner.run_beside_tick(&prepared.argv, stdin, limits, capture).await;
         if let Some(session) = session {
-            session.remove(run.as_ref().and_then(|run| run.capture.session_id()), working_dir).await;
+            session.remove(run.as_ref().and_then(|run| run.capture.session_id()), Some(prepared.directory())).await;
         }
         Ok((prepared, run.ok_or("the wrapper is stopping")?))
     }

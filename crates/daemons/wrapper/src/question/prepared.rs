@@ -1,8 +1,10 @@
 //! A question's command line, environment and private files.
 
+use super::isolation;
 use crate::cli_home;
-use rustix::fs::{MemfdFlags, memfd_create};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, symlink};
+use rustix::fs::{Access, MemfdFlags, access, memfd_create};
+use std::ffi::OsString;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 use zeta_bft_harness::question::{self, Question};
@@ -10,15 +12,6 @@ use zeta_bft_harness::{Harness, preset};
 use zeta_bft_host::files;
 
 const QUESTION_FILE: &str = "question.json";
-/// The files in the home directory that Gemini CLI needs to log in.
-const GEMINI_LOGIN: [&str; 6] = [
-    ".env",
-    ".gemini/.env",
-    ".gemini/settings.json",
-    ".gemini/oauth_creds.json",
-    ".gemini/google_accounts.json",
-    ".gemini/gemini-credentials.json",
-];
 
 /// How a model is started, whatever the question.
 #[derive(Clone, Debug)]
@@ -29,13 +22,23 @@ pub(super) struct Launch {
     pub(super) working_dir: Option<PathBuf>,
     /// The parent of each question's private directory.
     pub(super) scratch: PathBuf,
+    /// Replaces `PATH`.
+    pub(super) search_path: Option<OsString>,
+}
+
+impl Launch {
+    /// The directory in which ticks start the CLI, if it can be entered. A version manager's shim may work only there.
+    pub(super) fn checkout(&self) -> Option<PathBuf> {
+        let dir = self.working_dir.clone().or_else(|| env::current_dir().ok());
+        dir.filter(|dir| access(dir, Access::READ_OK | Access::EXEC_OK).is_ok())
+    }
 }
 
 /// The command that asks the model. Dropping it removes its files.
 pub(super) struct Prepared {
     pub(super) argv: Vec<String>,
     pub(super) working_dir: Option<PathBuf>,
-    pub(super) env: Vec<(String, std::ffi::OsString)>,
+    pub(super) env: Vec<(String, OsString)>,
     pub(super) stdin: Option<fs::File>,
     /// Where a custom command may write a diagnosis instead of printing it.
     pub(super) answer_file: Option<PathBuf>,
@@ -62,9 +65,13 @@ impl Prepared {
         };
 
         if let Some(cli) = launch.cli {
-            prepared.use_cli(cli, question, directory)?;
-            if cli == Harness::Gemini {
-                prepared.hide_gemini_memory(launch, question)?;
+            prepared.use_cli(cli, launch, question, directory)?;
+            match cli {
+                Harness::Gemini => prepared.use_empty_gemini_home(launch, question)?,
+                Harness::Grok => {
+                    prepared.env.extend(isolation::GROK_FOREIGN_HOOKS.map(|name| (name.to_owned(), "false".into())));
+                }
+                _ => {}
             }
         } else if matches!(question, Question::Diagnosis { .. }) {
             let file = directory.join("answer.json");
@@ -74,34 +81,35 @@ impl Prepared {
         Ok(prepared)
     }
 
-    fn use_cli(&mut self, cli: Harness, question: &Question, directory: PathBuf) -> io::Result<()> {
+    /// The question's own directory, even if the CLI is started elsewhere.
+    pub(super) fn directory(&self) -> &Path {
+        &self.directories[0].0
+    }
+
+    fn use_cli(&mut self, cli: Harness, launch: &Launch, question: &Question, directory: PathBuf) -> io::Result<()> {
         let codex_home = env::var_os("CODEX_HOME").map_or_else(|| cli_home().join(".codex"), PathBuf::from);
         let read_config = |name: &str| files::read_text(&codex_home.join(name), files::SMALL_FILE).unwrap_or_default();
-        let command = question::command(cli, &self.argv, question, read_config);
+        let command = question::command(cli, &self.argv, question, &directory, read_config);
         if let Some((name, text)) = command.file {
             fs::write(directory.join(name), text)?;
         }
 
         self.argv = command.argv;
         self.stdin = command.stdin.as_deref().map(in_memory).transpose()?;
-        self.working_dir = Some(directory);
+        self.working_dir = launch.checkout().filter(|_| question::changes_directory(cli)).or(Some(directory));
+        self.env.extend(launch.search_path.clone().map(|dirs| ("PATH".to_owned(), dirs)));
         // Disable the CLI's self-update, because an update during this run would bypass the wrapper's testing of new
         // versions.
         self.env.extend(preset::update_switch(cli).map(|(name, value)| (name.to_owned(), value.into())));
         Ok(())
     }
 
-    /// Gives Gemini CLI a temporary home directory with only its login files, because it always loads the memory stored
-    /// in its home.
-    fn hide_gemini_memory(&mut self, launch: &Launch, question: &Question) -> io::Result<()> {
-        let real = env::var_os("GEMINI_CLI_HOME").map_or_else(cli_home, PathBuf::from);
+    /// Gives Gemini CLI a temporary home directory, because it always loads the memory and the hooks in its home.
+    fn use_empty_gemini_home(&mut self, launch: &Launch, question: &Question) -> io::Result<()> {
         // It stores the conversation there. Writing the question first shows whether the disk has space for that.
         let empty = Scratch::holding(&env::temp_dir(), question).or_else(|_| Scratch::new(&launch.scratch))?;
 
-        fs::create_dir(empty.0.join(".gemini"))?;
-        for name in GEMINI_LOGIN.into_iter().filter(|name| real.join(name).exists()) {
-            symlink(real.join(name), empty.0.join(name))?;
-        }
+        isolation::furnish_gemini_home(&empty.0)?;
         self.env.push(("GEMINI_CLI_HOME".to_owned(), empty.0.clone().into()));
         // After an API error, it writes the whole prompt to a report in the temporary directory.
         self.env.push(("TMPDIR".to_owned(), empty.0.clone().into()));

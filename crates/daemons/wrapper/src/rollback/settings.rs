@@ -29,6 +29,7 @@ mod tests;
 mod trial;
 mod watched;
 
+pub(crate) use document::Format;
 pub(crate) use keeper::SettingsKeeper;
 pub use restore::restore_settings;
 pub(crate) use trial::{Blame, Fingerprint, TickResult};

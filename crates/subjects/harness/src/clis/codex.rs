@@ -16,6 +16,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         "workspace-write",
         "danger-full-access",
         "--full-auto",
+        "--approve-for-me",
         "--yolo",
         "--dangerously-bypass-approvals-and-sandbox",
     ],

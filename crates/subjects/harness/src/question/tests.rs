@@ -79,7 +79,7 @@ fn a_question_keeps_the_program_and_model_but_no_permission_or_session() {
         let extra_args = &["--continue".to_owned()];
         let argv = |permissions, extra_args: &[String]| {
             let tick = cli.argv(&Invocation { program, model, permissions, extra_args, prompt: None }).unwrap();
-            command(cli, &tick, &choosing(None), |_| String::new()).argv
+            command(cli, &tick, &choosing(None), Path::new("/q"), |_| String::new()).argv
         };
         let asking = argv(Permissions::Full, extra_args);
         assert_eq!(asking, argv(Permissions::Default, &[]));
@@ -98,8 +98,11 @@ fn the_prompt_has_the_whole_question_but_mentions_no_file_or_skill() {
 fn codex_keeps_its_provider_and_loses_the_mcp_servers_of_its_profile_too() {
     let tick =
         ["codex", "exec", "-c", "model_provider=own", "-c", "sandbox_mode=x", "--profile=work"].map(String::from);
-    let argv =
-        command(Harness::Codex, &tick, &choosing(None), |file| format!("[mcp_servers.{}]", &file[..1])).argv.join(" ");
+    let argv = command(Harness::Codex, &tick, &choosing(None), Path::new("/q"), |file| {
+        format!("[mcp_servers.{}]", &file[..1])
+    })
+    .argv
+    .join(" ");
     let expected = r#"mcp_servers={"c"={enabled=false},"w"={enabled=false}} -c model_provider=own --profile work -- "#;
     assert!(argv.contains(expected), "{argv}");
 }
@@ -109,7 +112,7 @@ fn an_evidence_document_is_on_no_command_line_and_mentions_no_file_or_skill() {
     let evidence = "MARK @notes.txt $skill".to_owned();
     for question in [choosing(Some(evidence.clone())), Question::Diagnosis { subject: "k3s".to_owned(), evidence }] {
         for &cli in Harness::ALL {
-            let command = command(cli, &[], &question, |_| String::new());
+            let command = command(cli, &[], &question, Path::new("/q"), |_| String::new());
             assert!(!command.argv.concat().contains("MARK"));
             assert!(command.stdin.is_some_and(|prompt| prompt.contains("MARK") && !prompt.contains(['@', '$'])));
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 pub(super) type Table = Map<String, Value>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
+pub(crate) enum Format {
     Json,
     Toml,
     Other,
