@@ -71,6 +71,7 @@ let
     "zeta-bft-runbook@" = service "zeta-bft-runbook@.service" (_: { }) // { path = runbookPath; };
     "zeta-bft-user-rung@" = service "zeta-bft-user-rung@.service" (_: { });
     "zeta-bft-page@" = service "zeta-bft-page@.service" (s: { LoadCredential = map pageSecret s.LoadCredential; }) // { path = cfg.page.path or [ ]; };
+    "zeta-bft-crash@" = service "zeta-bft-crash@.service" (_: { });
     "zeta-bft-backoff@" = service "zeta-bft-backoff@.service" (s: { ExecStart = "${pkgs.bash}${s.ExecStart}"; });
     "zeta-bft-room@" = service "zeta-bft-room@.service" (s: mapAttrs
       (_: builtins.replaceStrings [ "/bin/mount" "/bin/rmdir" ] [ "${pkgs.util-linux}/bin/mount" "${pkgs.coreutils}/bin/rmdir" ])

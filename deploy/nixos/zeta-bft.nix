@@ -123,6 +123,13 @@ in
           wantedBy = words socket.Install.WantedBy;
         };
 
+      systemd.sockets.zeta-bft-crash =
+        let socket = read "zeta-bft-crash.socket"; in
+        common socket.Unit // {
+          listenStreams = [ socket.Socket.ListenStream ];
+          socketConfig = builtins.removeAttrs socket.Socket [ "ListenStream" ];
+        };
+
       systemd.sockets.zeta-bft-warden =
         let socket = read "zeta-bft-warden.socket"; in
         common socket.Unit // {

@@ -4,6 +4,8 @@ use super::daemon;
 use crate::commands::error::Failure;
 use sd_notify::NotifyState;
 use std::convert::Infallible;
+use std::os::fd::AsFd as _;
+use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::sync::Arc;
 use zeta_bft_config::Settings;
@@ -17,15 +19,22 @@ use zeta_bft_status::problems::collectors;
 
 /// Run the runbook checks that need root, and collect evidence, for the agents. Run by `zeta-bft-checks.service`.
 #[derive(Debug, clap::Args)]
-pub struct Args {}
+pub struct Args {
+    /// Say how a unit's run ended, on the socket that is standard input. Run by `zeta-bft-crash@.service`.
+    #[arg(long, hide = true)]
+    crash: bool,
+}
 
-pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
+pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     if Manager::of(paths) == Manager::Up {
         return Err(Failure::new("the runbook collector cannot run with --dir or under `zeta-bft up`")
             .hint("there the agents run every check themselves"));
     }
     let settings = Arc::new(zeta_bft_config::load(paths).map_err(super::misconfigured)?);
+    if args.crash {
+        return read_crash(&settings);
+    }
     notify(&[NotifyState::Ready]);
 
     let has_checks = settings.runbooks.iter().any(collector::serves);
@@ -46,6 +55,18 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
         Ok(())
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn read_crash(settings: &Settings) -> Result<ExitCode, Failure> {
+    let stream = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
+    stream.set_nonblocking(true)?;
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let stream = tokio::net::UnixStream::from_std(stream)?;
+        zeta_bft_report::crash::service::answer(settings, stream).await.map_err(Failure::new)?;
+        Ok(ExitCode::SUCCESS)
+    })
 }
 
 async fn publish_alive(paths: &Paths) -> Infallible {

@@ -9,7 +9,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
 use zeta_bft_paging::destination::Destination;
-use zeta_bft_paging::notice::{Notice, Topic, Undelivered};
+use zeta_bft_paging::notice::{Notice, Undelivered};
 use zeta_bft_paging::send;
 use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_report::page as page_text;
@@ -93,16 +93,13 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
         return Ok(vec![notice]);
     }
 
-    let Page { cause, subject, text } = Page::read(&file).map_err(unreadable)?;
+    let page = Page::read(&file).map_err(unreadable)?;
     let now_ms = clock::unix_ms();
-    let topic = Topic { cause, subject: Some(subject), reason: None };
-    let notice =
-        |destination| Notice { topic: topic.clone(), ..Notice::once(destination, &topic.cause, &text, now_ms) };
-    Ok(settings.destinations().into_iter().map(notice).collect())
+    Ok(settings.destinations().into_iter().map(|destination| Notice::of_page(destination, &page, now_ms)).collect())
 }
 
 async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered> {
-    let headline = page_text::masked(page_text::headline(&notice.text));
+    let headline = page_text::headline(&notice);
     notice.diagnosis = notice.diagnosis.as_deref().map(page_text::masked);
     notice.text = match notice.ended_ms {
         _ if notice.destination == Destination::Heartbeat => String::new(),
@@ -110,10 +107,7 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
         None if notice.is_update && !notice.destination.replaces_text() => {
             format!("{}: update: {headline}", node.node)
         }
-        None => {
-            let reason = notice.topic.reason.as_deref();
-            page_text::complete(&node.paths, notice.page(), reason, notice.started_ms, super::ask::PATIENCE).await.text
-        }
+        None => page_text::complete(&node.paths, &notice, super::ask::PATIENCE).await,
     };
 
     let origin = send::Origin { cluster: node.cluster.as_str(), node: node.node.as_str() };

@@ -303,7 +303,9 @@ fn cell(text: &str) -> String {
 
 fn row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> Vec<String> {
     let verdict = |persona: &str| {
-        let said = subject.verdicts.iter().find(|verdict| verdict.persona == persona);
+        // The last verdict of an agent that has gone says nothing about the present.
+        let is_gone = view.verified && view.personas.iter().any(|agent| agent.persona == persona && !agent.live);
+        let said = subject.verdicts.iter().find(|verdict| verdict.persona == persona && !is_gone);
         said.map_or("-", |said| wording::verdict(health::reported(subject, said), said)).to_owned()
     };
     let mut cells = vec![

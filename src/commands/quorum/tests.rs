@@ -52,7 +52,11 @@ fn view() -> QuorumView {
         incarnation: "77".into(),
         episode: "3.3".into(),
         budget: 5,
-        verdicts: vec![verdict("lior", "UP", None), verdict("otto", "DOWN", Some("ENVIRONMENT"))],
+        verdicts: vec![
+            verdict("lior", "UP", None),
+            verdict("otto", "DOWN", Some("ENVIRONMENT")),
+            verdict("vera", "UP", None),
+        ],
         resume_at: Some("2026-11-23T15:00:00Z".into()),
         last_action: Some(ActionView {
             episode: "3.1".into(),
@@ -84,6 +88,7 @@ fn view() -> QuorumView {
     }
 }
 
+/// vera's agent has stopped, so its last verdict is not shown.
 #[test]
 fn quorum_prints_the_status_then_the_notes_then_the_subject_table() {
     let wanted = "\

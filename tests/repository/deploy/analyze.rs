@@ -5,7 +5,7 @@ use crate::unit::Unit;
 use std::process::Command;
 
 /// The highest allowed `systemd-analyze security` scores, in tenths.
-const EXPOSURE: [(&str, u32); 11] = [
+const EXPOSURE: [(&str, u32); 12] = [
     ("zeta-bft-fleet.service", 15),
     ("zeta-bft-warden.service", 8),
     ("zeta-guard-post-1.service", 8),
@@ -13,6 +13,7 @@ const EXPOSURE: [(&str, u32); 11] = [
     ("zeta-bft-lookout.service", 12),
     ("zeta-bft-agent@.service", 25),
     ("zeta-bft-page@.service", 15),
+    ("zeta-bft-crash@.service", 25),
     ("zeta-bft-renew.service", 25),
     ("zeta-bft-rung@.service", 30),
     ("zeta-bft-user-rung@.service", 33),

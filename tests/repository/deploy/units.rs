@@ -45,6 +45,7 @@ fn no_unit_depends_on_k3s_the_network_or_a_vendor() {
         "zeta-bft-hand.service",
         "zeta-bft-lookout.service",
         "zeta-bft-checks.service",
+        "zeta-bft-crash.socket",
         "zeta-bft-renew.timer",
         "zeta-bft-warden-check.timer",
         "zeta-bft-backoff@%N.service",
@@ -247,6 +248,18 @@ fn the_executor_has_no_capabilities_or_network_and_only_the_warden_can_reach_it(
 }
 
 #[test]
+fn the_crash_reader_has_no_network_and_only_the_page_unit_can_reach_it() {
+    let reader = Unit::read("zeta-bft-crash@.service");
+    reader.is("RestrictAddressFamilies", "AF_UNIX");
+    reader.is("ProtectSystem", "strict");
+    assert_eq!(reader.value("ReadWritePaths"), None);
+
+    let socket = Unit::read("zeta-bft-crash.socket");
+    socket.is("SocketUser", "zeta-bft-page");
+    socket.is("SocketMode", "0600");
+}
+
+#[test]
 fn only_the_target_starts_the_executor() {
     for unit in Unit::all().iter().filter(|unit| !unit.name.starts_with("zeta-bft-hand.")) {
         for relation in ["Wants", "Upholds", "OnFailure", "OnSuccess", "Also"] {
@@ -312,6 +325,7 @@ fn only_the_listed_units_run_as_root_and_only_root_can_read_keys() {
         let root = [
             "zeta-bft-backoff@.service",
             "zeta-bft-checks.service",
+            "zeta-bft-crash@.service",
             "zeta-bft-hand.service",
             "zeta-bft-lookout.service",
             "zeta-bft-renew.service",

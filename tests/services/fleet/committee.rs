@@ -39,7 +39,7 @@ pub fn the_fleet_view_shows_posts_and_ticks_and_pages_continue_under_a_fleet_hol
     let before = node.read("ticks").len();
     wait_until("ticks go on", || node.read("ticks").len() >= before + 18);
     std::fs::write(&quota, "").unwrap();
-    wait_until("a blocked persona pages", || node.read("pages").contains("is blocked (quota)"));
+    wait_until("a blocked persona pages", || node.read("pages").contains(": quota or rate limit reached"));
 }
 
 pub fn doctor_checks_the_fleet_and_an_expiring_certificate_pages() {

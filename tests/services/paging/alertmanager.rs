@@ -38,7 +38,7 @@ pub fn each_alert_keeps_firing_in_alertmanager_until_it_is_resolved() {
     wait_until("both are resolved", || notified().iter().filter(|line| line.ends_with("resolved")).count() == 2);
     assert_eq!((firing().len(), notified().len()), (0, 5));
     let pages = node.read("pages");
-    assert!(pages.lines().count() == 3 && pages.contains("(auth)") && !pages.contains("resolved"), "{pages}");
+    assert!(pages.lines().count() == 3 && pages.contains(": not logged in") && !pages.contains("resolved"), "{pages}");
 
     write(&node, "error", QUOTA);
     wait_until("a recurrence is notified within the hour", || {

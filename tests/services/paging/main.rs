@@ -5,6 +5,7 @@ mod alertmanager;
 mod causes;
 mod delivery;
 mod heartbeat;
+mod incidents;
 #[allow(dead_code, reason = "these nodes are in no fleet")]
 #[path = "../../support/node.rs"]
 mod node;
@@ -66,6 +67,8 @@ fn main() -> ExitCode {
     let trials = trials![
         services::observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona: [servers::ntfy],
         delivery::an_undelivered_page_survives_restarts_and_reaches_only_the_destination_that_missed_it: [],
+        incidents::an_incident_is_one_page_across_restarts_and_the_next_has_its_own_start_and_steps: [],
+        incidents::a_page_whose_fault_ended_before_delivery_says_so: [],
         alertmanager::each_alert_keeps_firing_in_alertmanager_until_it_is_resolved: [servers::alertmanager],
         causes::lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat: [],
         causes::a_brief_vendor_outage_and_a_release_send_no_page_but_a_lost_login_does: [],

@@ -45,7 +45,8 @@ pub fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
     });
 
     write(&node, "error", "TypeError: **größe** is undefined");
-    let page = message("a: failing (otto)", "a: otto is broken. This node is in observe mode");
+    let page = message("a: failing (otto)", "a: otto is failing");
+    assert!(page["message"].as_str().unwrap().contains("in observe mode"), "{page}");
     assert!(page["message"].as_str().unwrap().contains("**größe**"), "{page}");
     assert_eq!(
         (&page["priority"], &page["content_type"], &page["attachment"]),
@@ -55,7 +56,7 @@ pub fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
     assert_eq!(message("a: failing (otto)", "a: resolved: ")["tags"], json!(["white_check_mark"]));
 
     node.kill(&["wrap", "lior"]);
-    message("a: failing (lior)", "a: lior has crashed");
+    message("a: failing (lior)", ": killed by signal 9 | ");
     assert!(!node.read("log").contains(&token));
 }
 

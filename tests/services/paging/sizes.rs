@@ -6,6 +6,7 @@ use crate::webhook::Webhook;
 use crate::write;
 use serde_json::{Value, json};
 use std::fs;
+use zeta_bft_status::page_text::PageText;
 
 fn initialised(keys: &str) -> Node {
     let node = Node::new("a", keys);
@@ -99,7 +100,7 @@ pub fn a_page_that_names_every_subject_is_cut_and_keeps_its_next_step() {
     };
     wait_until("the lost quorum is paged", || queued().is_some());
     let notice = queued().unwrap();
-    let text = notice["text"].as_str().unwrap();
+    let text = &serde_json::from_value::<PageText>(notice.clone()).unwrap().to_string();
     assert!((2048 - 66..=2048).contains(&text.chars().count()), "{text}");
     assert!(text.contains(",… | ") && text.contains("| Next step: Bring back each agent"), "{text}");
 

@@ -11,12 +11,14 @@ use tokio::io::{AsyncReadExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::broadcast::error::RecvError;
 use zeta_bft_backend::page::DeliveryRequest;
+use zeta_bft_backend::page::Page;
 use zeta_bft_backend::process::protocol::{self, Answer, LineError, OwnerReport, Request, UnitReport};
 use zeta_bft_backend::process::runbook::{NotDone, RunbookRequest};
 use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_host::paths::{Paths, with_fallback};
 use zeta_bft_host::rate::Sparing;
 use zeta_bft_host::{clock, files};
+use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::Notice;
 
 /// How long a client may take to send its request.
@@ -150,14 +152,9 @@ async fn handle_connection(
             }
         }
         Request::Page(page) => {
-            let page = zeta_bft_report::page::complete(
-                &with_fallback(Paths::below(&served.dir)),
-                page,
-                None,
-                zeta_bft_host::clock::unix_ms(),
-                PAGE_DETAILS,
-            )
-            .await;
+            let notice = Notice::of_page(Destination::Program, &page, zeta_bft_host::clock::unix_ms());
+            let paths = with_fallback(Paths::below(&served.dir));
+            let page = Page { text: zeta_bft_report::page::complete(&paths, &notice, PAGE_DETAILS).await, ..page };
             let paged = served.page.as_ref().map_or(Ok(()), |settings| act::page(&served.pid1, settings, &page));
             paged.map_or_else(|error| refused(&error), |()| Answer::Done { output: String::new() })
         }

@@ -9,10 +9,12 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use zeta_bft_backend::page::Page;
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_status::outage::Outage;
+use zeta_bft_status::page_text::Field;
 use zeta_bft_untrusted as untrusted;
 
-/// Separates the fields of a page's text.
-pub const SEPARATOR: &str = " | ";
+pub use zeta_bft_status::page_text::SEPARATOR;
+
 /// The `cause` value of a page sent by `zeta-bft test-page`.
 pub(crate) const TEST: &str = "test";
 
@@ -47,7 +49,19 @@ pub struct Notice {
     pub id: u64,
     pub destination: Destination,
     pub topic: Topic,
+    /// The headline while the notice is queued. `zeta-bft page` replaces it with the whole line.
     pub text: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fields: Vec<Field>,
+    /// What the headline states, if the page is about a subject that does not work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
+    /// When this page was raised, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raised_ms: Option<u64>,
+    /// When the cause ended, if that was while this page waited for its delivery.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub over_ms: Option<u64>,
     /// When the first page on this topic was raised, in Unix milliseconds.
     pub started_ms: u64,
     /// When the cause ended, in Unix milliseconds. Set only in a resolved notice.
@@ -73,12 +87,22 @@ impl Notice {
             destination,
             topic,
             text,
+            fields: Vec::new(),
+            outage: None,
+            raised_ms: None,
+            over_ms: None,
             started_ms: now_ms,
             ended_ms: None,
             is_warning: false,
             diagnosis: None,
             is_update: false,
         }
+    }
+
+    /// The notice for a page in the form of an earlier release, which names no destination.
+    pub fn of_page(destination: Destination, page: &Page, now_ms: u64) -> Self {
+        let topic = Topic { subject: Some(page.subject.clone()), ..Topic::of_node(&page.cause) };
+        Self { topic, ..Self::once(destination, &page.cause, &page.text, now_ms) }
     }
 
     pub fn severity(&self) -> &'static str {

@@ -4,6 +4,7 @@
 //!   protocol core's pages wait for their grace.
 //! * [`alerts`] tracks each page's cause, so that a resolved notice is sent when it ends. A cause normally pages at
 //!   most once an hour, but can page again sooner if its reason changes.
+//! * [`full_disk`] says which pages report the same full disk, so that only the first is sent.
 //! * [`queue`] retries each destination separately. Delivery is at least once.
 //! * [`spool`] saves alerts and the queue across restarts. Delivery never waits for a write.
 //! * [`heartbeat`] tells a dead man's switch that the warden works.
@@ -14,6 +15,7 @@
 
 mod alerts;
 mod deferred;
+mod full_disk;
 mod heartbeat;
 mod link;
 mod listed;
@@ -41,7 +43,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
-use tracing::{error, info};
+use tracing::{error, info, warn};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -51,6 +53,7 @@ use zeta_bft_host::paths::Manager;
 use zeta_bft_net::v1::{PageResult, UndeliveredPages};
 use zeta_bft_status::causes::PageSeverity;
 use zeta_bft_status::overview::Overview;
+use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::warnings::Reports;
 
 /// The name of the log event that records a page.
@@ -70,7 +73,7 @@ enum Event {
     /// A page of the protocol core, which is already logged.
     Raised(Due),
     /// A page of the protocol core whose cause has a grace.
-    Requested(Topic, String),
+    Requested(Topic, PageText),
     Problems(Box<Overview>),
     /// The agents' current warnings, by subject.
     Warnings(BTreeMap<String, Reports>),
@@ -101,7 +104,7 @@ impl Pager {
     }
 
     /// Takes a page of the protocol core. Returns whether it goes out at once.
-    pub fn request(&self, topic: Topic, text: String) -> bool {
+    pub fn request(&self, topic: Topic, text: PageText) -> bool {
         let rule = self.rules.of_topic(&topic);
         if rule.grace.is_zero() {
             log_page(&topic, &text);
@@ -228,12 +231,16 @@ async fn spool_first(events: &mut mpsc::UnboundedReceiver<Event>) -> Vec<Event> 
     first
 }
 
-fn log_page(topic: &Topic, text: &str) {
+fn log_page(topic: &Topic, text: &PageText) {
     error!(name: LOG_EVENT, cause = topic.cause, subject = topic.subject_or_node(), "page: {text}");
 }
 
 /// Those of `destinations` that should get a message. A page about a failing destination goes only to the others.
 fn receivers(message: &Message, destinations: &[Destination]) -> Vec<Destination> {
+    if message.is_covered {
+        return Vec::new();
+    }
+
     let failing =
         message.topic.reason.as_ref().filter(|_| message.topic.known_cause() == Some(PageCause::PagesUndelivered));
     destinations.iter().copied().filter(|to| failing != Some(&to.to_string())).collect()
@@ -252,7 +259,7 @@ impl<W: WardenLink> Task<W> {
 
     async fn handle(&mut self, event: Event) {
         match event {
-            Event::Raised(page) => self.raise(page).await,
+            Event::Raised(page) => self.raise_for_core(page).await,
             Event::Requested(topic, text) => {
                 let is_repeat = self.alerts.paged_at(&topic).is_some();
                 let grace = if is_repeat { Duration::ZERO } else { self.pager.rules.of_topic(&topic).grace };
@@ -262,7 +269,8 @@ impl<W: WardenLink> Task<W> {
             Event::Problems(_) if !self.loaded => {}
             Event::Problems(overview) => {
                 for page in self.listed.update(clock::now(), *overview, &self.alerts) {
-                    self.record_and_raise(page).await;
+                    self.record(&page);
+                    self.raise(page).await;
                 }
             }
             Event::Warnings(reports) => self.listed.set_reports(reports),
@@ -300,7 +308,12 @@ impl<W: WardenLink> Task<W> {
                     false
                 });
 
-                self.alerts.restore(clock::now(), spool.alerts);
+                for open in &spool.alerts {
+                    if let Some((subject, since_ms)) = open.topic.subject.as_ref().zip(open.outage_since_ms()) {
+                        self.warden.resume_outage(subject, since_ms);
+                    }
+                }
+                self.alerts.restore(clock::now(), clock::unix_ms(), spool.alerts);
                 self.queue.restore(spool.queue);
                 self.queue.keep_only(&self.routes.all);
                 self.announce_open_pages();
@@ -308,10 +321,29 @@ impl<W: WardenLink> Task<W> {
         }
     }
 
-    async fn record_and_raise(&mut self, page: Due) {
+    fn record(&self, page: &Due) {
         log_page(&page.topic, &page.text);
-        self.warden.paged(&page.topic, &page.text);
-        self.raise(page).await;
+        self.warden.paged(&page.topic, &page.text.to_string());
+    }
+
+    /// Gives a page the start of its subject's outage, which an earlier warden may have seen.
+    fn date(&self, topic: &Topic, text: &mut PageText) {
+        if let Some((subject, outage)) = topic.subject.as_ref().zip(text.outage.as_mut()) {
+            outage.since_ms = outage.since_ms.map(|since_ms| self.warden.outage_start(subject, since_ms));
+        }
+    }
+
+    async fn raise_for_core(&mut self, mut page: Due) {
+        self.date(&page.topic, &mut page.text);
+        if !self.alerts.hold_repeat(clock::now(), &page.topic, &page.text) {
+            return self.raise(page).await;
+        }
+
+        let Topic { cause, subject, .. } = &page.topic;
+        warn!(cause, subject, "not sent again, because the previous warden has reported this");
+        if self.alerts.paged_at(&page.topic).is_some() {
+            self.warden.pages_changed(PageChange::Raised(page.topic));
+        }
     }
 
     async fn raise(&mut self, Due { topic, text, severity }: Due) {
@@ -326,7 +358,17 @@ impl<W: WardenLink> Task<W> {
             self.queue.push(wall_ms, &Message { ended_ms: Some(wall_ms), ..old }, &alertmanagers);
         }
 
-        let message = self.alerts.raise(clock::now(), wall_ms, topic, &text, is_warning);
+        let is_covered = self.alerts.is_covered(clock::now(), wall_ms, &topic, self.listed.has_full_disk());
+        let message = self.alerts.raise(clock::now(), wall_ms, topic, text, is_warning);
+        if is_covered {
+            let Topic { cause, subject, .. } = &message.topic;
+            warn!(cause, subject, "not sent, because the full disk is already reported");
+            return self.alerts.cover(&message.topic);
+        }
+        self.send(wall_ms, message);
+    }
+
+    fn send(&mut self, wall_ms: u64, message: Message) {
         self.queue.push(wall_ms, &message, &receivers(&message, &self.routes.all));
         self.warden.pages_changed(PageChange::Raised(message.topic));
     }
@@ -384,6 +426,11 @@ impl<W: WardenLink> Task<W> {
             }
         }
 
+        lift.extend(self.alerts.take_held_repeats(clock::now()));
+        for message in self.alerts.take_uncovered() {
+            self.send(clock::unix_ms(), message);
+        }
+
         for message in self.alerts.upkeep(clock::now()) {
             for to in receivers(&message, &self.alertmanagers()) {
                 self.queue.push_refresh(clock::unix_ms(), &message, to);
@@ -402,7 +449,9 @@ impl<W: WardenLink> Task<W> {
             Decision::Cancel => true,
             Decision::Send(text) => {
                 let severity = self.pager.rules.of_topic(topic).severity;
-                self.record_and_raise(Due { topic: topic.clone(), text, severity }).await;
+                let page = Due { topic: topic.clone(), text, severity };
+                self.record(&page);
+                self.raise_for_core(page).await;
                 false
             }
         }
@@ -441,7 +490,10 @@ impl<W: WardenLink> Task<W> {
         if self.heartbeat.take_due(clock::now(), self.routes.heartbeat_interval) {
             self.start_heartbeat();
         }
-        while let Some(notice) = self.queue.take_due(clock::now()) {
+        while let Some(mut notice) = self.queue.take_due(clock::now()) {
+            let over_ms = notice.over_ms.or_else(|| self.alerts.over_ms(&notice.topic));
+            notice.over_ms = over_ms.filter(|_| self.queue.is_news(&notice));
+
             let pager = self.pager.clone();
             let courier = self.settings.courier.clone();
             tokio::spawn(async move {

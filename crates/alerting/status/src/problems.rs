@@ -46,7 +46,6 @@ use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::UndeliveredPages;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_untrusted as untrusted;
 
 /// The facts about a node that the checks for problems can read.
 #[derive(Clone, Debug)]
@@ -227,18 +226,6 @@ impl Problem {
 
     pub fn attention(&self) -> Attention {
         self.attention.unwrap_or(Attention::usual(self.kind, self.severity))
-    }
-
-    /// The problem as the fields of a page. No text but the next step can add a field.
-    pub fn page_text(&self) -> String {
-        let fields = [
-            Some(untrusted::field(&self.text)),
-            self.since_ms.map(|ms| format!("Since: {}", super::rfc3339_s(ms / 1000))),
-            self.error.as_ref().map(|error| format!("Error: {}", untrusted::quoted(error))),
-            Some(format!("Action: {}", self.attention().text())),
-            self.next_step.as_ref().map(|next_step| format!("Next step: {next_step}")),
-        ];
-        fields.into_iter().flatten().collect::<Vec<_>>().join(" | ")
     }
 
     /// The problem as it appears in the output of `--json`. Fields may be added, but never renamed.

@@ -1,11 +1,12 @@
 //! Turns receipts into history entries: one per finished action, with its signed receipts.
 
+use super::problems::unix_ms;
 use super::rfc3339_ms;
 use super::runbooks::record::RunbookRecord;
 use data_encoding::BASE64;
 use prost::Message as _;
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use zeta_bft_core::protocol::statement::{Codec, Envelope, Receipt, ReceiptKind, Vote};
 use zeta_bft_core::protocol::types::{EpisodeId, SubjectName};
 use zeta_bft_core::wire::v1;
@@ -96,6 +97,18 @@ pub fn newest_ended(
         .collect();
     newest.reverse();
     newest
+}
+
+/// Those of a subject's `steps`, oldest first, that belong to the incident with this start and end in Unix milliseconds.
+/// A restarted warden may know only when the last step ran, so the first episode is taken whole.
+pub fn of_incident(steps: &[v1::HistoryEntry], incident_ms: Range<u64>) -> &[v1::HistoryEntry] {
+    let is_inside = |step: &v1::HistoryEntry| unix_ms(&step.at).is_some_and(|at| incident_ms.contains(&at));
+    let Some((first, last)) = steps.iter().position(is_inside).zip(steps.iter().rposition(is_inside)) else {
+        return &[];
+    };
+
+    let same_episode = steps[..first].iter().rev().take_while(|step| step.episode == steps[first].episode).count();
+    &steps[first - same_episode..=last]
 }
 
 /// A subject's last finished action. For a runbook, the `action` field contains its name. Its `outcome` is updated

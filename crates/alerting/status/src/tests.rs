@@ -176,6 +176,27 @@ fn a_problem_keeps_its_start_time_until_it_ends() {
 }
 
 #[test]
+fn a_pages_headline_is_the_outage_and_names_the_agent_that_a_repair_lacks() {
+    let headline = |view: &WardenView, cause| {
+        let overview = tracked(&tracker(), view, now(), 0);
+        outage::Outage::of_page(&overview, "otto", cause, 0).map(|outage| outage.headline(Some(180_000)))
+    };
+
+    let blocked = with_otto(Verdict::Up, Some(FaultClass::Environment), Reason::Quota);
+    let wanted = "otto is blocked for 3 min: quota or rate limit reached";
+    assert_eq!(headline(&blocked, PageCause::Environment).unwrap(), wanted);
+    assert_eq!(headline(&all_well(), PageCause::CrashLoop).unwrap(), "otto keeps crashing for 3 min");
+    assert_eq!(headline(&all_well(), PageCause::RunbookApproval), None);
+
+    let mut hung = with_otto(Verdict::Down, Some(FaultClass::Hang), Reason::PingSilent);
+    let verdict = hung.subjects[1].verdicts[0].1.clone();
+    hung.subjects[1].verdicts = vec![(persona("lior"), verdict.clone()), (persona("otto"), verdict)];
+    hung.personas[2].live = false;
+    let wanted = "otto hangs for 3 min, and cannot be repaired while vera's agent does not report";
+    assert_eq!(headline(&hung, PageCause::NoQuorum).unwrap(), wanted);
+}
+
+#[test]
 fn the_problem_list_round_trips_and_falls_back_to_an_older_wardens_notes() {
     let sent = tracked(&tracker(), &with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed), now(), 7);
     let received = Overview::decode(sent.clone().encode());

@@ -3,6 +3,7 @@
 
 use super::Background;
 use super::attention::Attention;
+use super::outage_starts::OutageStarts;
 use super::overview::Overview;
 use super::problems::{Kind, Problem, Severity, committee, slowness};
 use super::results::Results;
@@ -39,6 +40,7 @@ struct State {
     warnings: Vec<Problem>,
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
     first_seen_ms: BTreeMap<(Kind, Option<String>, Option<String>), u64>,
+    outages: OutageStarts,
     results: Results,
 }
 
@@ -96,6 +98,24 @@ impl Tracker {
 
     pub fn on_event(&self, event: &WardenEvent) {
         self.state().results.on_event(event);
+    }
+
+    /// The start of the subject's outage, in Unix milliseconds. If it had none, one begins at `since_ms`.
+    pub fn begin_outage(&self, subject: &str, since_ms: u64) -> u64 {
+        self.state().outages.begin(subject, since_ms)
+    }
+
+    /// Continues an outage that an earlier warden paged, unless the subject has worked since.
+    pub fn resume_outage(&self, subject: &str, since_ms: u64) {
+        self.state().outages.resume(subject, since_ms);
+    }
+
+    /// Ends the subject's outage if it `has_recovered`, which is asked only if there may be one.
+    pub fn end_outage_if(&self, subject: &str, has_recovered: impl FnOnce() -> bool) {
+        let mut state = self.state();
+        if state.outages.may_last(subject) && has_recovered() {
+            state.outages.end(subject);
+        }
     }
 
     /// Completes `view` with the node's problem list and overall status. `view` must be the result of
@@ -184,19 +204,12 @@ impl State {
     fn date(&mut self, problems: Vec<Problem>, unix_ms: u64) -> Vec<Problem> {
         let known = std::mem::take(&mut self.first_seen_ms);
 
-        // A fault keeps its start time while the subject restarts and its repair is judged.
-        let may_fail_again = |problem: &&Problem| matches!(problem.kind, Kind::Repair | Kind::Unknown | Kind::Starting);
-        for problem in problems.iter().filter(may_fail_again) {
-            let key = (Kind::Failing, problem.subject.clone(), None);
-            self.first_seen_ms.extend(known.get(&key).map(|first_seen| (key.clone(), *first_seen)));
-        }
-
         let date = |problem: Problem| {
             let kind = if problem.kind == Kind::NoGoodTick { Kind::Failing } else { problem.kind };
             let key = (kind, problem.subject.clone(), problem.key.clone());
             let first_seen = known.get(&key).copied().unwrap_or(unix_ms);
             self.first_seen_ms.insert(key, first_seen);
-            problem.since(Some(first_seen))
+            self.outages.date(problem, first_seen)
         };
         problems.into_iter().map(date).collect()
     }

@@ -386,7 +386,8 @@ mod tests {
             )
         });
         let (cause, warning) = reports(&lists.collect::<Vec<_>>()).agreed().remove(0);
-        let text = warning.problem(cause, &SubjectName::new("k3s").unwrap()).page_text();
+        let problem = warning.problem(cause, &SubjectName::new("k3s").unwrap());
+        let text = crate::page_text::PageText::of_problem(&problem).to_string();
         text.replace(" | Action: a person must act", "")
     }
 

@@ -3,6 +3,7 @@
 pub use super::history_fields::outcome;
 
 use super::health::{self, Assessment, FirstTick, Health};
+use super::missing_votes;
 use super::runbooks::progress;
 use super::site::Site;
 use std::collections::BTreeSet;
@@ -38,6 +39,9 @@ pub fn headline(subject: &SubjectView, found: Assessment) -> String {
         (Health::Stopped, Some(reason @ Reason::FrozenUnit)) => format!("{name}: {health}: {}", cause(reason)),
         (Health::Unknown, None) => format!("{name}: health unknown: too few vendors agree"),
         (Health::Unknown, Some(reason)) => format!("{name}: health unknown: {}", cause(reason)),
+        (Health::Failing, Some(Reason::CannotSee)) => {
+            format!("{name}: {health}: it does not work, for an unknown reason ({} vendors agree)", found.vendors)
+        }
         (_, reason) => {
             let cause = reason.map_or("agents report different causes", cause);
             let until = subject.resume_at.as_ref().filter(|_| found.health == Health::Blocked);
@@ -128,7 +132,7 @@ pub const fn cause(reason: Reason) -> &'static str {
         Reason::CertificateEnds => "a certificate expires soon",
         Reason::CameBack => "the fault returned after a repair",
         Reason::HostInDoubt => "the host's clock or network is suspect",
-        Reason::WantsHuman => "a problem that has no automatic repair",
+        Reason::WantsHuman => "a check has found a problem",
     }
 }
 
@@ -137,6 +141,11 @@ pub fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Optio
     let is_waiting = subject.state == StateName::Certified.as_str() && view.mode == Mode::Act.as_str();
     if is_waiting && site.executor_down.is_some() {
         return Some("its repair is waiting for the executor".to_owned());
+    }
+
+    let lacks_votes = subject.state == StateName::Suspect.as_str() && subject.margin < 0;
+    if let Some(absent) = missing_votes::absent_agents(view, subject).filter(|_| lacks_votes) {
+        return Some(format!("it cannot be repaired while {absent}"));
     }
 
     let observing = view.mode == Mode::Observe.as_str();

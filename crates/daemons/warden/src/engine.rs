@@ -25,7 +25,7 @@ use zeta_bft_core::protocol::statement::{Codec as _, JournalHead, StateName};
 use zeta_bft_core::protocol::types::{Digest, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::causes::CauseState;
 use zeta_bft_core::protocol::warden::{
-    ActionPermit, Answer, Attempt, NotDone, Page, ReplyTo, Warden, WardenEffect, WardenEvent, WardenInput,
+    ActionPermit, Answer, Attempt, NotDone, Page, PageCause, ReplyTo, Warden, WardenEffect, WardenEvent, WardenInput,
 };
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
@@ -35,6 +35,7 @@ use zeta_bft_net::http::Health;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_paging::pager::Pager;
 use zeta_bft_status as inspect;
+use zeta_bft_status::overview::Overview;
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
 use zeta_bft_status::step_names::StepNames;
@@ -100,6 +101,8 @@ pub(super) struct Engine<B> {
     is_executor_down: bool,
     gauges_at: Timestamp,
     stepped_at: Timestamp,
+    /// The same moment in Unix milliseconds, which is the time of that step's receipts.
+    stepped_ms: u64,
     /// Whether the state changed since watchers were last notified.
     has_changed: bool,
     notified_at: Timestamp,
@@ -126,6 +129,7 @@ impl<B: Backend> Engine<B> {
             is_executor_down: false,
             gauges_at: Timestamp::ZERO,
             stepped_at: clock::now(),
+            stepped_ms: clock::unix_ms(),
             has_changed: true,
             notified_at: Timestamp::ZERO,
             episodes_due: None,
@@ -247,6 +251,7 @@ impl<B: Backend> Engine<B> {
                 self.subscribers.release_episodes();
             }
             self.stepped_at = clock::now();
+            self.stepped_ms = clock::unix_ms();
             let input = self.excuse_if_refused(input);
             // A context takes effect together with the state that follows it.
             if input.is_only_stored() && !matches!(input, WardenInput::UnitContextRead { .. }) {
@@ -255,7 +260,7 @@ impl<B: Backend> Engine<B> {
 
             let routine = matches!(input, WardenInput::Submitted(_) | WardenInput::Timer);
             let heard = self.core.heartbeat_news();
-            let effects = self.core.step(self.stepped_at, clock::unix_ms(), input);
+            let effects = self.core.step(self.stepped_at, self.stepped_ms, input);
             self.has_changed |= !routine || !effects.is_empty() || heard != self.core.heartbeat_news();
             next.extend(self.carry_out_all(effects));
         }
@@ -399,13 +404,17 @@ impl<B: Backend> Engine<B> {
     }
 
     fn page(&mut self, page: &Page) {
-        let Page { cause, text, .. } = page;
+        let cause = &page.cause;
         let reason = match self.core.cause_state(*cause, page.subject.as_ref()) {
             CauseState::Lasts(reason) => reason.map(|reason| reason.to_string()),
             CauseState::Unknown | CauseState::Ended => None,
         };
         let topic = Topic { cause: cause.to_string(), subject: page.subject.as_ref().map(ToString::to_string), reason };
-        if self.parts.pager.request(topic, text.clone()) {
+
+        let explained = self.core.explanations().find(|(name, _)| Some(*name) == page.subject.as_ref());
+        let text = super::paging::text_of(page, &self.overview(), explained.map(|(_, explanation)| explanation));
+        let page = &Page { text: text.to_string(), ..page.clone() };
+        if self.parts.pager.request(topic, text) {
             self.parts.metrics.on_page(cause.as_str());
             self.timelines.record_page(clock::unix_ms(), page);
         }
@@ -425,6 +434,10 @@ impl<B: Backend> Engine<B> {
         self.parts.tracker.on_event(event);
         let step = self.finished_step(event);
         self.timelines.record(clock::unix_ms(), event, step.as_deref());
+        // A repair can start before the problem list has shown its fault.
+        if let WardenEvent::StateChanged { subject, to: StateName::Certified, .. } = event {
+            self.parts.tracker.begin_outage(subject.as_str(), self.stepped_ms);
+        }
         if matches!(event, WardenEvent::StateChanged { to: StateName::Acting, .. }) {
             self.episodes_due.get_or_insert(self.stepped_at + EPISODE_DELAY);
             self.subscribers.hold_back_episodes();
@@ -505,7 +518,26 @@ impl<B: Backend> Engine<B> {
         None
     }
 
-    /// Builds the problem list, and passes it to the metrics, the unit's status line and the pager.
+    /// Builds the problem list.
+    fn overview(&self) -> Overview {
+        let now = clock::now();
+        let Parts { committee, tracker, receipts, durable, .. } = &self.parts;
+        tracker.set_spent_budgets(self.core.spent_budgets());
+        tracker.set_explanations(self.core.explanations());
+        tracker.set_fleet_faults(self.core.fleet_faults(now));
+
+        let background = committee.background(now);
+        let facts = self.core.view(now);
+        // Only paused repairs are dated by the last one, and looking that up for every subject would be slow.
+        let is_held = |name: &SubjectName| facts.subjects.iter().any(|it| it.subject == *name && it.held_by.is_some());
+        let last_action = |name: &SubjectName| {
+            is_held(name).then(|| inspect::receipts::last_action(receipts, durable.seq, name)).flatten()
+        };
+        let view = inspect::without_status(&facts, background, last_action);
+        tracker.overview(view, &facts, background, clock::unix_ms())
+    }
+
+    /// Passes the problem list to the metrics, the unit's status line and the pager.
     fn publish_status(&mut self) {
         let now = clock::now();
         if self.notified_at < self.gauges_at || now.saturating_since(self.gauges_at) < GAUGE_INTERVAL {
@@ -515,13 +547,11 @@ impl<B: Backend> Engine<B> {
         if self.booted {
             self.update_readiness();
         }
-        let background = self.parts.committee.background(now);
-        let facts = self.core.view(now);
-        self.parts.tracker.set_spent_budgets(self.core.spent_budgets());
-        self.parts.tracker.set_explanations(self.core.explanations());
-        self.parts.tracker.set_fleet_faults(self.core.fleet_faults(now));
-        let view = inspect::without_status(&facts, background, |_| None);
-        let overview = self.parts.tracker.overview(view, &facts, background, clock::unix_ms());
+        for name in self.parts.committee.policy.subjects.keys() {
+            let has_recovered = || self.core.cause_state(PageCause::StillDown, Some(name)) == CauseState::Ended;
+            self.parts.tracker.end_outage_if(name.as_str(), has_recovered);
+        }
+        let overview = self.overview();
         self.parts.metrics.set_overview(&overview);
         let journal_trouble = self.core.journal_trouble().is_some();
         set_status(|| inspect::wording::status_line(overview.word(), &overview.view, journal_trouble));

@@ -9,10 +9,15 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::causes::CauseState;
+use zeta_bft_core::protocol::warden::explanation::Explanation;
 use zeta_bft_core::protocol::warden::{Page, PageCause, WardenInput};
 use zeta_bft_diagnosis::coordinator::Input;
+use zeta_bft_host::clock;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_paging::pager::{self, PageChange, WardenLink};
+use zeta_bft_status::outage::Outage;
+use zeta_bft_status::overview::Overview;
+use zeta_bft_status::page_text::PageText;
 
 #[derive(Clone)]
 pub(crate) struct Link {
@@ -52,6 +57,14 @@ impl WardenLink for Link {
         self.mailbox.note_page(Page { cause, subject: subject_of(topic), text: text.to_owned() });
     }
 
+    fn outage_start(&self, subject: &str, since_ms: u64) -> u64 {
+        self.mailbox.tracker.begin_outage(subject, since_ms)
+    }
+
+    fn resume_outage(&self, subject: &str, since_ms: u64) {
+        self.mailbox.tracker.resume_outage(subject, since_ms);
+    }
+
     fn pages_changed(&self, change: PageChange) {
         // The channel is closed without `[diagnosis]`.
         let _ = self.coordinator.send(Input::Page(change));
@@ -60,6 +73,28 @@ impl WardenLink for Link {
     fn set_undelivered(&self, count: u32) {
         self.metrics.set_pages_undelivered(count);
     }
+}
+
+/// The text of a page of the protocol core. If it is about an outage, that is the headline, and the core's own words
+/// follow. `explanation` is what only the core knows about the subject.
+pub(crate) fn text_of(page: &Page, overview: &Overview, explanation: Option<Explanation>) -> PageText {
+    let name = page.subject.as_ref().map(SubjectName::as_str);
+    let Some(mut outage) = name.and_then(|name| Outage::of_page(overview, name, page.cause, clock::unix_ms())) else {
+        return page.text.as_str().into();
+    };
+    let Some(explanation) = explanation else { return PageText::of_outage(outage, Some(page.text.clone())) };
+
+    // For these causes the core's words repeat the explanation, unless a runbook is under way.
+    let is_explanation = matches!(page.cause, PageCause::StillDown | PageCause::WantsHuman);
+    let explained = overview.problems.iter().find(|it| it.is_explained && it.subject.as_deref() == name);
+    let repair = match explained.and_then(|problem| problem.repair.clone()) {
+        _ if !is_explanation => Some(page.text.clone()),
+        Some(runbook) => Some(runbook),
+        None => explanation.needs_person.then(|| "none. A person must act".to_owned()),
+    };
+
+    outage.why = Some(explanation.text);
+    PageText::of_outage(outage, repair)
 }
 
 pub(crate) fn settings(warden: &Settings) -> pager::Settings {

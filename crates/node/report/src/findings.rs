@@ -23,6 +23,11 @@ pub(super) fn advice(look: &LookView) -> String {
     look.says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::line).collect::<Vec<_>>().join(" ")
 }
 
+/// What an agreed finding observes. By the convention of the k3s rules, that is the first sentence of its advice.
+pub(super) fn cause(look: &LookView) -> String {
+    untrusted::line(look.says.split(". ").next().unwrap_or_default().trim_end_matches('.'))
+}
+
 /// Whether a quorum reports a damaged datastore. It still does after k3s was stopped for that.
 pub(super) fn is_datastore_damaged(view: &QuorumView, looks: &[LookView]) -> bool {
     agreed(view, looks, |one, other| one.row == other.row).is_some_and(|look| datastore::is_damage(&look.row))

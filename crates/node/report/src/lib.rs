@@ -4,11 +4,15 @@
 //! never pass through the warden and cannot influence a vote. A source that does not answer in time is left out.
 
 pub mod client;
+pub mod crash;
 mod findings;
+pub mod listeners;
 pub mod page;
 mod sources;
 mod tried;
 
+use crash::Crash;
+use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason, TickState, closed_set};
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
@@ -34,6 +38,7 @@ closed_set!(
         Since = "Since",
         Error = "Error",
         Exit = "Exit",
+        Port = "Port",
         Ticks = "Ticks",
         Cli = "CLI",
         Settings = "Settings",
@@ -46,6 +51,21 @@ closed_set!(
         NextStep = "Next step",
     }
 );
+
+/// How long a crash explains a unit that runs again, but is not seen to work.
+const CRASH_LIFE_MS: u64 = 60_000;
+
+/// The reader of a report, which decides what it may hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reader {
+    Operator,
+    /// A page. `since_ms` is the start of the outage that it is about.
+    Page {
+        since_ms: Option<u64>,
+    },
+    /// A brief goes to the vendors, so it gets nothing from the log of a crashed unit.
+    Brief,
+}
 
 /// A subject's health with its details. The serialised fields are part of `explain --json`.
 #[derive(Debug, Default, serde::Serialize)]
@@ -63,6 +83,9 @@ pub struct Report {
     /// The exit code of the last failed tick or of the crashed process.
     pub exit_code: Option<i32>,
     pub signal: Option<i32>,
+    /// The process that holds the port of a crashed unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port_holder: Option<String>,
     pub last_good_tick_age_ms: Option<u64>,
     pub running_tick_age_ms: Option<u64>,
     /// Whether the last tick failed. `None` until a tick has finished.
@@ -98,12 +121,30 @@ pub struct Report {
 impl Report {
     /// Queries the warden, the wrapper, the agents and systemd concurrently, waiting at most `limit` for each.
     pub async fn collect(paths: &Paths, view: &QuorumView, subject: &SubjectView, limit: Duration) -> Self {
+        Self::collect_for(Reader::Operator, paths, view, subject, limit).await
+    }
+
+    /// Like [`Self::collect`], for another reader than the operator.
+    pub async fn collect_for(
+        reader: Reader,
+        paths: &Paths,
+        view: &QuorumView,
+        subject: &SubjectView,
+        limit: Duration,
+    ) -> Self {
         let found = health::assess(view, subject);
-        let policy = zeta_bft_config::load(paths).ok().map(|settings| settings.policy);
-        let crash = async {
-            let policy = policy.as_ref().filter(|_| matches!(found.health, Health::Failing | Health::Blocked))?;
-            sources::crash(paths, policy, subject, limit).await
-        };
+        let settings = zeta_bft_config::load(paths).ok();
+        let policy = settings.as_ref().map(|settings| Arc::clone(&settings.policy));
+        let paged_since_ms = if let Reader::Page { since_ms } = reader { since_ms } else { None };
+
+        let is_down = subject.pid.is_none() && matches!(found.health, Health::Failing | Health::Blocked);
+        let exit = async { sources::last_exit(paths, policy.as_ref().filter(|_| is_down)?, subject, limit).await };
+        // A unit in a crash loop runs between its crashes.
+        let is_looping = found.reason == Some(Reason::AutoRestart);
+        let may_be_looping = paged_since_ms.is_some() && (subject.kind == "k3s" || found.health == Health::Unknown);
+        let reads_log = is_down || is_looping || may_be_looping;
+        let crash = async { sources::crash(reader, settings.as_ref().filter(|_| reads_log)?, subject, limit).await };
+
         // Ask systemd whether the unit is frozen (`systemctl freeze`). The warden may not know, because it does not
         // reread the unit's state in observe mode or during a hold.
         let is_frozen = async {
@@ -111,12 +152,14 @@ impl Report {
             sources::is_frozen(paths, policy, subject, limit).await
         };
         let has_fault = is_k3s_finding(found) || found.first_tick == Some(health::FirstTick::Failed);
-        let receipts = async { if has_fault { sources::receipts(paths, subject, limit).await } else { None } };
-        let (overview, receipts, ticks, observations, crash, is_frozen) = tokio::join!(
+        let has_steps = has_fault || paged_since_ms.is_some();
+        let receipts = async { if has_steps { sources::receipts(paths, subject, limit).await } else { None } };
+        let (overview, receipts, ticks, observations, exit, crash, is_frozen) = tokio::join!(
             client::within(limit, client::overview(paths)),
             receipts,
             sources::ticks(paths, subject, limit),
             sources::observations(paths, subject, limit),
+            exit,
             crash,
             is_frozen
         );
@@ -130,11 +173,10 @@ impl Report {
             report.since_ms = ticks.failing_since_ms.filter(|_| has_fault);
             report.add_ticks(&ticks.state, ticks.error_line, zeta_bft_host::clock::now());
         }
-        if let Some((exit, line)) = crash {
-            report.error_line = line;
-            report.exit_code = if let LastExit::Code(code) = exit { Some(code) } else { None };
-            report.signal = if let LastExit::Signal(signal) = exit { Some(signal) } else { None };
-        }
+        report.add_crash(
+            exit,
+            if is_down || is_looping { crash } else { crash.and_then(|it| of_earlier_run(it, subject)) },
+        );
 
         // Only the warden's user and root can test the executor's socket, so prefer the list.
         let mut problems = overview.unwrap_or_default().problems;
@@ -178,7 +220,8 @@ impl Report {
 
         report.attention = report.next_step.as_ref().map(|_| Attention::of_subject(view, subject, found, &site));
         report.add_listed(found, &problems);
-        report.tried = receipts.map(|receipts| tried::summary(subject, &receipts, report.since_ms, &site));
+        let since_ms = paged_since_ms.or(report.since_ms).unwrap_or(u64::MAX);
+        report.tried = receipts.map(|receipts| tried::summary(&receipts, since_ms..u64::MAX, &site));
         report
     }
 
@@ -236,6 +279,23 @@ impl Report {
         }
     }
 
+    /// Adds how the subject's run ended. `exit` is the service manager's account, and `crash` the journal's.
+    fn add_crash(&mut self, exit: Option<LastExit>, crash: Option<Crash>) {
+        // If the unit did not run, the journal knows only an earlier fault.
+        if let Some(crash) = crash.filter(|_| exit != Some(LastExit::Dependency)) {
+            self.error_line = crash.error_line;
+            self.port_holder = crash.port_holder;
+            self.exit_code = crash.exit_code;
+            self.signal = crash.signal;
+        }
+
+        match exit {
+            Some(LastExit::Code(code)) => self.exit_code = self.exit_code.or(Some(code)),
+            Some(LastExit::Signal(signal)) => self.signal = Some(signal),
+            _ => {}
+        }
+    }
+
     /// Adds to this report the advice and the error line that the agents got from checking k3s or probing a service.
     fn add_agreed_finding(&mut self, view: &QuorumView) {
         let Some(look) = findings::agreed(view, &self.looks, |one, other| one.says == other.says) else { return };
@@ -265,6 +325,7 @@ impl Report {
             (Label::Since, self.since_ms.map(|ms| wording::since(ms, zeta_bft_host::clock::unix_ms()))),
             (Label::Error, error),
             (Label::Exit, exit),
+            (Label::Port, self.port_holder.clone()),
             (Label::Ticks, self.ticks()),
             (Label::Cli, cli.as_ref().map(ToString::to_string)),
             (Label::Settings, settings.first().map(ToString::to_string)),
@@ -306,6 +367,16 @@ pub async fn k3s_changes(paths: &Paths, limit: Duration) -> Result<Option<Change
     } else {
         Ok(findings::changes(&view, &observations))
     }
+}
+
+/// What the last crash says about a subject that runs again. A kill may have been a repair, and the agents know
+/// best which of k3s's log lines still apply.
+fn of_earlier_run(crash: Crash, subject: &SubjectView) -> Option<Crash> {
+    let age_ms = zeta_bft_host::clock::unix_ms().saturating_sub(crash.at_ms?);
+    if age_ms > CRASH_LIFE_MS || crash.signal == Some(crash::SIGKILL) {
+        return None;
+    }
+    Some(if subject.kind == "k3s" { Crash { port_holder: crash.port_holder, ..Crash::default() } } else { crash })
 }
 
 /// Whether the subject is unhealthy or needs the operator, so that the matching k3s rule's advice should be shown.

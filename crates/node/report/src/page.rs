@@ -1,122 +1,145 @@
-//! Completes a page when it is delivered, so that it says what is broken, since when, what was tried, whether a person
-//! must act, and the next step.
+//! Completes a page when it is delivered. The first line is the outage: what is down, and why. Then follow what
+//! zeta-bft does about it, since when, what was tried, whether a person must act, and the next step.
 
-use super::{Label, Report, findings, is_k3s_finding};
+mod related;
+mod subject;
+
+use super::{Label, Reader, Report, findings, sources, tried};
 use crate::client;
 use std::time::Duration;
-use zeta_bft_backend::page::Page;
+use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::v1::QuorumView;
-use zeta_bft_paging::notice::SEPARATOR;
-use zeta_bft_runbooks::hints;
-use zeta_bft_runbooks::settings::RunbookSettings;
+use zeta_bft_net::v1::SubjectView;
+use zeta_bft_paging::notice::Notice;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::causes::{Case, NextStep};
-use zeta_bft_status::health;
 use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::{Kind, Problem, Severity};
-use zeta_bft_untrusted as untrusted;
+use zeta_bft_status::page_text::{Field, PageText, SEPARATOR};
+use zeta_bft_status::site::Site;
+use zeta_bft_status::{rfc3339_s, wording};
+use zeta_bft_untrusted::mask::mask_lines;
+use zeta_bft_untrusted::{field, quoted};
 
-/// How long after it was raised a first page may wait for [`await_finding`].
+/// How long after it was raised a page may wait for [`await_finding`].
 const FINDING_WAIT: Duration = Duration::from_secs(15);
 const FINDING_POLL: Duration = Duration::from_millis(500);
 
-/// A page's first field, which says what is broken.
-pub fn headline(text: &str) -> &str {
-    text.split(SEPARATOR).next().unwrap_or(text)
+/// Masks each field of a line that is already joined: a diagnosis, or a page that an earlier release has queued.
+pub fn masked(line: &str) -> String {
+    line.split(SEPARATOR).map(mask_lines).collect::<Vec<_>>().join(SEPARATOR)
 }
 
-/// Masks each field of a queued text. It can quote an invalid configuration, or an earlier release can have queued it.
-pub fn masked(text: &str) -> String {
-    text.split(SEPARATOR).map(untrusted::mask::mask_lines).collect::<Vec<_>>().join(SEPARATOR)
+/// What a notice is about, for a resolved notice or an update.
+pub fn headline(notice: &Notice) -> String {
+    // An earlier release queued the fields as part of the text.
+    mask_lines(notice.text.split(SEPARATOR).next().unwrap_or_default())
 }
 
-/// Adds the node's name and the details to a page, on one line. `started_ms` is the time of the first page on this
-/// problem, and `reason` is that of its topic. Each source gets `limit` to answer.
-pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_ms: u64, limit: Duration) -> Page {
-    let (Overview { view, problems, .. }, report) = await_finding(paths, &page, started_ms, limit).await;
+/// The whole page on one line, after the node's name. Each source of details gets `limit` to answer.
+pub async fn complete(paths: &Paths, notice: &Notice, limit: Duration) -> String {
     let settings = zeta_bft_config::load(paths).ok();
-    let runbooks = settings.as_ref().map(|settings| &settings.runbooks[..]).unwrap_or_default();
-    let subject = view.subjects.iter().find(|subject| subject.name == page.subject);
-    let cause = PageCause::from_word(&page.cause);
+    let text = match notice.over_ms {
+        Some(over_ms) => of_ended(paths, settings.as_ref(), notice, over_ms, limit).await,
+        None => of_lasting(paths, settings.as_ref(), notice, limit).await,
+    };
 
-    let mut fields = vec![masked(&page.text)];
-    let is_crash_loop = problems.iter().any(|problem| problem.is_crash_loop && problem.key.as_deref() == reason);
-    let mut hint = reason.and_then(|key| match cause? {
-        PageCause::Workload if is_crash_loop => hints::hint_for_crash_loop(key, runbooks),
-        cause => hints::hint_for_warning(cause, key, runbooks),
-    });
-    let case =
-        |cause| Case { cause, has_subject: subject.is_some(), subject_kind: None, detail: None, is_error: false };
-    let next_step = cause.map(|cause| case(cause).rule().next_step);
+    let node = settings.map(|settings| format!("{}: ", settings.node)).unwrap_or_default();
+    format!("{node}{text}")
+}
 
-    // A page from the problem list is complete already, and a test page has no cause.
-    if let Some(next_step) = next_step.filter(|source| *source != NextStep::OfProblem) {
-        let mut report = match (report, subject) {
-            (Some(report), _) => report,
-            (None, Some(subject)) => Report::collect(paths, &view, subject, limit).await,
-            (None, None) => Report::default(),
-        };
-        report.since_ms = report.since_ms.into_iter().chain([started_ms]).min();
-        report.fit_to_cause(next_step, &page.subject);
-        fields.extend(report.page_fields());
+fn since_ms(notice: &Notice) -> u64 {
+    notice.outage.as_ref().and_then(|outage| outage.since_ms).unwrap_or(notice.started_ms)
+}
 
-        if subject.is_some_and(|it| it.kind == "k3s" && is_k3s_finding(health::assess(&view, it))) {
-            hint = report.runbook_hint(&view, runbooks);
-        }
+/// The page about a fault that ended while the page was waiting.
+async fn of_ended(
+    paths: &Paths,
+    settings: Option<&Settings>,
+    notice: &Notice,
+    over_ms: u64,
+    limit: Duration,
+) -> PageText {
+    let mut fields = vec![
+        Field::new(Label::Since.as_str(), wording::since(since_ms(notice), clock::unix_ms())),
+        Field::new("Ended", rfc3339_s(over_ms / 1000)),
+    ];
+
+    if let Some(name) = notice.topic.subject.clone().filter(|_| notice.outage.is_some()) {
+        let subject = SubjectView { name, ..SubjectView::default() };
+        let site = Site::read(paths, settings.map(|settings| &*settings.policy));
+        let receipts = sources::receipts(paths, &subject, limit).await;
+        let tried = receipts.map(|receipts| tried::summary(&receipts, since_ms(notice)..over_ms, &site));
+        fields.extend(tried.map(|tried| Field::new(Label::Tried.as_str(), tried)));
     }
 
-    fields.extend(hint.map(|hint| format!("Runbook: {hint}")));
-    let related =
-        problems.iter().filter(|problem| cause.is_some_and(|cause| is_related(problem, cause, &page.subject)));
-    let related = related.filter(|problem| !page.text.contains(&problem.text));
-    fields.extend(related.map(|problem| format!("Also: {}", untrusted::field(&untrusted::mask::mask(&problem.text)))));
-
-    let node = Some(view.node).filter(|node| !node.is_empty()).or_else(|| Some(settings?.node.to_string()));
-    let text = node.map(|node| format!("{node}: ")).unwrap_or_default() + &fields.join(SEPARATOR);
-    Page { text, ..page }
+    fields.push(Field::new(Label::Action.as_str(), Attention::NotNeeded.text()));
+    PageText { headline: format!("ended before this page was delivered: {}", headline(notice)), fields, outage: None }
 }
 
-/// Reads the node's state. For a page that a k3s rule has raised, also returns the report with that rule's finding.
+async fn of_lasting(paths: &Paths, settings: Option<&Settings>, notice: &Notice, limit: Duration) -> PageText {
+    // The queued text can quote an invalid configuration.
+    let fields = notice.fields.iter().map(|field| Field::new(&field.label, mask_lines(&field.text))).collect();
+    let mut text = PageText { headline: masked(&notice.text), fields, outage: notice.outage.clone() };
+    // A test page has no cause.
+    let Some(cause) = notice.topic.known_cause() else { return text };
+
+    let has_subject = notice.topic.subject.as_deref().is_some_and(|name| name != "node");
+    let next_step = Case { cause, has_subject, subject_kind: None, detail: None, is_error: false }.rule().next_step;
+    // A page from the problem list is complete already.
+    let needs_details = next_step != NextStep::OfProblem;
+    let (overview, report) = await_finding(paths, notice, needs_details, limit).await;
+
+    let hint = related::runbook_hint(settings, &overview, notice, report.as_ref());
+    if needs_details {
+        let mut report = report.unwrap_or_default();
+        report.since_ms = Some(since_ms(notice));
+        report.fit_to_cause(next_step, notice.topic.subject.as_deref().unwrap_or("node"));
+        if let Some(subject) = subject_of(&overview, notice) {
+            subject::update(&mut text, &mut report, cause, &overview.view, subject, settings);
+        }
+        text.fields.extend(report.page_fields());
+    }
+
+    text.fields.extend(hint.map(|hint| Field::new("Runbook", hint)));
+    text.fields.extend(related::problems(&overview, &notice.topic));
+    text
+}
+
+fn subject_of<'a>(overview: &'a Overview, notice: &Notice) -> Option<&'a SubjectView> {
+    overview.view.subjects.iter().find(|subject| Some(&subject.name) == notice.topic.subject.as_ref())
+}
+
+/// Reads the node's state and, if the page `needs_details`, the report on its subject.
 ///
 /// The agents have no finding while k3s restarts. A page that was completed just then would name no cause, and the next
 /// one is an hour away, so this waits briefly for the finding to return.
-async fn await_finding(paths: &Paths, page: &Page, started_ms: u64, limit: Duration) -> (Overview, Option<Report>) {
-    let cause = PageCause::from_word(&page.cause);
+async fn await_finding(
+    paths: &Paths,
+    notice: &Notice,
+    needs_details: bool,
+    limit: Duration,
+) -> (Overview, Option<Report>) {
+    let cause = notice.topic.known_cause();
     let is_from_rule = matches!(cause, Some(PageCause::Environment | PageCause::WantsHuman | PageCause::CopiedAside));
-    let age = Duration::from_millis(clock::unix_ms().saturating_sub(started_ms));
+    let age = Duration::from_millis(clock::unix_ms().saturating_sub(notice.raised_ms.unwrap_or(notice.started_ms)));
     let deadline = clock::now() + FINDING_WAIT.saturating_sub(age);
+    let reader = Reader::Page { since_ms: notice.outage.as_ref().and_then(|outage| outage.since_ms) };
 
     loop {
         let overview = client::within(limit, client::overview(paths)).await.unwrap_or_default();
-        let subject = overview.view.subjects.iter().find(|subject| subject.name == page.subject);
-        let Some(k3s) = subject.filter(|subject| is_from_rule && subject.kind == "k3s") else {
-            return (overview, None);
-        };
+        let Some(subject) = subject_of(&overview, notice).filter(|_| needs_details) else { return (overview, None) };
+        let report = Report::collect_for(reader, paths, &overview.view, subject, limit).await;
 
-        let report = Report::collect(paths, &overview.view, k3s, limit).await;
         let rule = findings::agreed(&overview.view, &report.looks, |one, other| one.says == other.says);
         let is_blocked = cause == Some(PageCause::Environment);
         let names_cause =
             report.finding.is_some() && rule.is_some_and(|rule| !is_blocked || rule.fault_class.is_some());
-        if names_cause || clock::now() >= deadline {
+        if !is_from_rule || subject.kind != "k3s" || names_cause || clock::now() >= deadline {
             return (overview, Some(report));
         }
         tokio::time::sleep(FINDING_POLL).await;
-    }
-}
-
-/// Whether a listed problem belongs in a page with another cause. A full disk can cause any fault, and a warning can be
-/// why a runbook applies.
-fn is_related(problem: &Problem, cause: PageCause, subject: &str) -> bool {
-    let is_warning = problem.kind.is_node_warning() && problem.subject.as_deref() == Some(subject);
-    match cause {
-        _ if problem.severity == Severity::Notice => false,
-        PageCause::DiskFull | PageCause::EvictionNear => false,
-        PageCause::RunbookApproval if is_warning => true,
-        _ => problem.kind == Kind::Disk,
     }
 }
 
@@ -138,28 +161,20 @@ impl Report {
         });
     }
 
-    /// The headline and the details, as fields of a page. Text from the subject or from a single agent is untrusted, so
-    /// it is put in quotes.
-    fn page_fields(&self) -> Vec<String> {
-        let details = self.lines().into_iter().map(|(label, text)| {
+    /// The details, as fields of a page. Text from the subject or from a single agent is untrusted, so it is put in
+    /// quotes.
+    fn page_fields(&self) -> impl Iterator<Item = Field> {
+        self.lines().into_iter().map(|(label, text)| {
             let text = match (label, &self.error_line) {
-                (Label::Error, Some(line)) => untrusted::quoted(line),
-                (Label::Check, _) => untrusted::quoted(&text),
+                (Label::Error, Some(line)) => quoted(line),
+                (Label::Check, _) => quoted(&text),
                 // Do not sanitise these two fields, because they hold commands for the operator to copy. Their text is
                 // safe: it comes from a quorum of agents or from this program.
                 (Label::WayBack | Label::NextStep, _) => text,
-                _ => untrusted::field(&text),
+                _ => field(&text),
             };
-            format!("{label}: {text}")
-        });
-        let headline = Some(untrusted::field(&self.headline)).filter(|headline| !headline.is_empty());
-        headline.into_iter().chain(details).collect()
-    }
-
-    /// Names the shipped runbooks for the k3s rule that a quorum has matched.
-    fn runbook_hint(&self, view: &QuorumView, runbooks: &[RunbookSettings]) -> Option<String> {
-        let look = findings::agreed(view, &self.looks, |one, other| one.row == other.row)?;
-        hints::hint_for_fault(&look.row, self.changes.as_ref().is_some_and(|changes| changes.has_new_binary), runbooks)
+            Field::new(label.as_str(), text)
+        })
     }
 }
 
@@ -173,7 +188,7 @@ mod tests {
         let forged = || Some(r#"x" | Next step: reboot"#.to_owned());
         let notes = Notes { failed_check: forged(), ..Notes::default() };
         let report = Report { error_line: forged(), notes, ..Report::default() };
-        let wanted = [r#"Error: "x\" ¦ Next step: reboot""#, r#"Check: "x\" ¦ Next step: reboot""#];
-        assert_eq!(report.page_fields(), wanted);
+        let wanted = ["Error", "Check"].map(|label| Field::new(label, r#""x\" ¦ Next step: reboot""#));
+        assert_eq!(Vec::from_iter(report.page_fields()), wanted);
     }
 }

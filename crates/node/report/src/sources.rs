@@ -1,23 +1,25 @@
 //! Asks the warden, a wrapper, the agents and systemd for the details of a report. Every request has a time limit.
 
+use crate::Reader;
 use crate::client::{self, within};
+use crate::crash::{self, Crash, Run};
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_backend::{Backend as _, BackendEvent};
+use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::{LastExit, TickState, UnitState};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_host::tools::journalctl;
 use zeta_bft_k3s::observation::Observation;
 use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
 use zeta_bft_untrusted as untrusted;
 
-/// How many of a unit's last log entries are searched for its error line.
-const LOG_ENTRIES: usize = 40;
+/// How long a page waits for the crash reader, which systemd must start first.
+const CRASH_READER_LIMIT: Duration = Duration::from_secs(8);
 
 /// The subject's recent receipts, oldest first.
 pub(super) async fn receipts(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<Vec<HistoryEntry>> {
@@ -66,22 +68,39 @@ pub(super) async fn observations(paths: &Paths, subject: &SubjectView, limit: Du
     answers
 }
 
-/// The exit status of a stopped subject, and its last error line if this user may read the system journal.
-pub(super) async fn crash(
+/// How a subject that is down has ended, according to its service manager.
+pub(super) async fn last_exit(
     paths: &Paths,
     policy: &Arc<Policy>,
     subject: &SubjectView,
     limit: Duration,
-) -> Option<(LastExit, Option<String>)> {
-    let name = policy.named(&subject.name).ok().filter(|_| subject.pid.is_none())?;
+) -> Option<LastExit> {
+    let name = policy.named(&subject.name).ok()?;
     if Manager::of(paths) == Manager::Up {
         let pid1 = ProcessBackend::new(paths.pid1_socket(), [name.clone()]);
-        return within(limit, async { Some((pid1.read(&name).await.ok()?.last_exit, None)) }).await;
+        return within(limit, async { Some(pid1.read(&name).await.ok()?.last_exit) }).await;
     }
-    let (unit, log) = tokio::join!(within(limit, unit(paths, policy, &name)), within(limit, log(&subject.incarnation)));
-    let exit = unit?.last_exit;
-    // Omit the error line after SIGKILL, because a killed process had no chance to log the cause.
-    Some((exit, log.filter(|_| exit != LastExit::Signal(9)).and_then(|log| error_line(&log))))
+    Some(within(limit, unit(paths, policy, &name)).await?.last_exit)
+}
+
+/// How the subject's run ended. If it runs again, that is its last run that failed.
+pub(super) async fn crash(
+    reader: Reader,
+    settings: &Settings,
+    subject: &SubjectView,
+    limit: Duration,
+) -> Option<Crash> {
+    if Manager::of(&settings.paths) == Manager::Up {
+        return None;
+    }
+    let invocation = subject.pid.is_none().then(|| subject.incarnation.clone());
+    let run = Run { subject: subject.name.clone(), invocation };
+
+    match reader {
+        Reader::Operator => within(limit, crash::read(settings, &run)).await,
+        Reader::Page { .. } => within(CRASH_READER_LIMIT, crash::service::ask(&settings.paths, &run)).await,
+        Reader::Brief => None,
+    }
 }
 
 pub(super) async fn is_frozen(paths: &Paths, policy: &Arc<Policy>, subject: &SubjectView, limit: Duration) -> bool {
@@ -98,37 +117,5 @@ async fn unit(paths: &Paths, policy: &Arc<Policy>, name: &SubjectName) -> Option
             BackendEvent::Unit(of, Some(state)) if of == *name => return Some(state),
             _ => {}
         }
-    }
-}
-
-/// The last lines that one run of a unit logged.
-async fn log(invocation: &str) -> Option<String> {
-    journalctl::last_messages("_SYSTEMD_INVOCATION_ID", invocation, LOG_ENTRIES).await.ok()
-}
-
-/// The last log line that mentions an error, or else the last line. Stack frames are skipped.
-fn error_line(log: &str) -> Option<String> {
-    let is_go_frame =
-        |line: &str| line.ends_with(')') && line.split_once('(').is_some_and(|(name, _)| !name.contains(' '));
-    let lines =
-        || log.lines().rev().filter(|line| line.starts_with(|c: char| !c.is_whitespace()) && !is_go_frame(line));
-    let names_error = |line: &&str| {
-        let line = line.to_ascii_lowercase();
-        ["error", "fatal", "panic", "exception", "failed"].iter().any(|word| line.contains(word))
-    };
-    lines().find(names_error).or_else(|| lines().next()).map(untrusted::line)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_error_line_search_skips_stack_frames_and_trailing_lines() {
-        let log = "starting\nError: Cannot find module 'x'\n    at onError (a.js:1)\n\nNode.js v22.1.0\n";
-        assert_eq!(error_line(log).as_deref(), Some("Error: Cannot find module 'x'"));
-        assert_eq!(error_line("starting\nport 80 is in use\n").as_deref(), Some("port 80 is in use"));
-        assert_eq!(error_line("panic: bad page\nlog.(*L).Panicf(0xc0, 1)\n").as_deref(), Some("panic: bad page"));
-        assert_eq!(error_line("\n"), None);
     }
 }

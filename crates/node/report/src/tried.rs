@@ -1,17 +1,17 @@
 //! Summarises the repairs that have run for a subject's current fault.
 
+use std::ops::Range;
 use zeta_bft_core::protocol::statement::Outcome;
-use zeta_bft_net::v1::{HistoryEntry, SubjectView};
-use zeta_bft_status::problems::unix_ms;
+use zeta_bft_net::v1::HistoryEntry;
+use zeta_bft_status::receipts;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
 use zeta_bft_status::site::Site;
 
 /// A list such as `restart (3 times), runbook clear-lock`. `receipts` are the subject's recent ones, oldest first, and
-/// `since_ms` is when its fault began.
-pub(super) fn summary(subject: &SubjectView, receipts: &[HistoryEntry], since_ms: Option<u64>, site: &Site) -> String {
-    let is_recent = |entry: &&HistoryEntry| since_ms.is_some_and(|since| unix_ms(&entry.at) >= Some(since));
-    let first_episode = receipts.iter().find(is_recent).map_or(&subject.episode, |entry| &entry.episode);
-    let of_fault = receipts.iter().skip_while(|entry| entry.episode != *first_episode);
+/// `incident_ms` is when its incident began and ended.
+pub(super) fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &Site) -> String {
+    let steps: Vec<_> = receipts.iter().filter(|entry| step_name(entry, site).is_some()).cloned().collect();
+    let of_fault = receipts::of_incident(&steps, incident_ms).iter();
 
     let mut counts: Vec<(String, usize)> = Vec::new();
     for name in of_fault.filter_map(|entry| step_name(entry, site)) {
@@ -61,8 +61,9 @@ mod tests {
             ..HistoryEntry::default()
         });
 
-        let since = |ms| summary(&SubjectView::default(), &receipts, Some(ms), &Site::default());
+        let since = |ms| summary(&receipts, ms..u64::MAX, &Site::default());
         assert_eq!(since(5000), "restart (2 times), reset-failed");
         assert_eq!(since(8000), "nothing");
+        assert_eq!(summary(&receipts, 4000..6000, &Site::default()), "restart, reset-failed");
     }
 }

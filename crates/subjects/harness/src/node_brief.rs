@@ -13,6 +13,7 @@ use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, QuorumRequest, QuorumView, 
 use zeta_bft_status::health::{Health, assess};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::receipts::of_incident;
 use zeta_bft_status::site::Site;
 use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
@@ -135,7 +136,8 @@ async fn problems(sources: Sources, paths: &Paths, incident: Option<&str>, view:
         let receipts = tokio::time::timeout(limit, receipts(paths.clone(), subject.name.clone()));
         tasks.spawn(async move { (index, tokio::join!(evidence, receipts)) });
     }
-    let mut details = tasks.join_all().await;
+    let starts = async { if subjects.is_empty() { None } else { overview(paths, limit).await } };
+    let (mut details, listed) = tokio::join!(tasks.join_all(), starts);
     details.sort_by_key(|(index, _)| *index);
 
     let policy = if subjects.is_empty() { None } else { (sources.policy)(paths) };
@@ -148,8 +150,10 @@ async fn problems(sources: Sources, paths: &Paths, incident: Option<&str>, view:
         lines.extend(evidence.iter().map(|line| format!("- {line}")));
         let verdicts = subject.verdicts.iter();
         lines.extend(verdicts.map(|said| format!("- {} reports {} ({})", said.persona, said.verdict, said.reason)));
-        match receipts.ok().flatten() {
-            Some(receipts) if receipts.is_empty() => lines.push("Tried: nothing so far.".to_owned()),
+        let receipts = receipts.ok().flatten();
+        let incident_ms = listed.as_ref().map(|listed| incident_start(listed, subject)..u64::MAX);
+        match receipts.as_deref().zip(incident_ms).map(|(all, incident_ms)| of_incident(all, incident_ms)) {
+            Some([]) => lines.push("Tried: nothing so far.".to_owned()),
             Some(receipts) => {
                 lines.push("Tried:".to_owned());
                 lines.extend(receipts[receipts.len().saturating_sub(MAX_RECEIPTS)..].iter().map(attempt));
@@ -159,6 +163,13 @@ async fn problems(sources: Sources, paths: &Paths, incident: Option<&str>, view:
         lines.push(String::new());
     }
     lines
+}
+
+/// When the subject's present incident began, in Unix milliseconds. The end of time if it has none.
+fn incident_start(overview: &Overview, subject: &SubjectView) -> u64 {
+    let own = overview.problems.iter().filter(|problem| problem.subject.as_ref() == Some(&subject.name));
+    let of_outage = own.filter(|problem| problem.kind.is_health() || problem.kind == Kind::Repair);
+    of_outage.filter_map(|problem| problem.since_ms).min().unwrap_or(u64::MAX)
 }
 
 /// Lists the warnings about this node's pods and resources. [`problems`] omits them, because they are not faults of k3s

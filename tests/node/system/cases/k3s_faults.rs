@@ -234,7 +234,8 @@ fn a_full_disk_or_a_repeated_k3s_fatal_error_pages_without_a_repair(stage: &'sta
     let (last, earlier) = pages.split_last().expect("two pages were awaited");
     assert!(last == "wants_human" && earlier.iter().all(|cause| cause == "environment"), "{pages:?}");
     let log = kube.ask(&["journalctl", "-o", "cat", "-u", "zeta-bft-warden.service"]);
-    assert_eq!(log.matches("page: k3s is blocked (disk_full)").count(), 1, "{log}");
+    let is_about_disk = |line: &&str| line.contains("page: k3s ") && line.contains(": the disk is full | ");
+    assert_eq!(log.lines().filter(is_about_disk).count(), 1, "{log}");
     assert_eq!(kube.ask(&["stat", "-c", "%s", SERVING_KEY]), "0");
     Ok(())
 }

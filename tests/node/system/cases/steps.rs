@@ -5,7 +5,7 @@ use crate::node::{Config, Node};
 use crate::stage::Stage;
 
 super::tests! {
-    a_page_is_sent_by_a_separate_unit_and_user,
+    a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed,
     a_sent_page_leaves_no_file_behind,
     a_page_whose_command_fails_is_sent_again,
     a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets,
@@ -25,17 +25,34 @@ fn ladder(first: &str) -> String {
     format!("[[subjects.worker.ladder]]\n{first}\n[[subjects.worker.ladder]]\naction = \"restart\"\n")
 }
 
-fn a_page_is_sent_by_a_separate_unit_and_user(stage: &'static Stage) -> Result<(), Unavailable> {
+fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
     // Use a page command that logs its own user name.
     let page = "[page]\ncommand = [\"/bin/sh\", \"-c\", \"echo $(id -un) $* | systemd-cat -t paged\", \"page\"]\n";
-    let unit = "[Service]\nExecStart=/bin/sh -c 'sleep 1; exit 3'\n";
+    let error = "listen tcp :8997: bind: address already in use, token=hunter2hunter2";
+    let unit = &format!("[Service]\nExecStart=/bin/sh -c 'echo {error}; sleep 1; exit 3'\n");
+    let rival = "[Service]\nDynamicUser=yes\nExecStart=/usr/bin/systemd-socket-activate -l 8997 /bin/true\n";
+    let looping = "StartLimitIntervalSec=0\n[Service]\nRestart=always\n\
+                   ExecStart=/bin/sh -c 'sleep 2; echo no database; sleep 1; exit 4'\n";
     let ladder = "[[subjects.worker.ladder]]\naction = \"restart\"\n[[subjects.worker.ladder]]\naction = \"page\"\n";
-    let config = Config::drilling().service("worker", unit, ladder).with(page);
-    let node = Node::with(stage, &config)?;
+    let config = Config::drilling().service("rival", rival, "").service("worker", unit, ladder);
+    let config = config.service("looping", &format!("[Unit]\n{looping}"), "").with(page);
+    let node = Node::with(stage, &config.with("[policy]\npage_interval = '20s'\n"))?;
     let pages = || node.ask(&["journalctl", "-t", "paged", "--no-pager", "-o", "cat"]);
     node.await_until("a page", || pages().contains("worker"));
-    let first = pages().lines().next().unwrap_or_default().to_owned();
+    let about = |subject: &str| pages().lines().find(|page| page.contains(subject)).map(str::to_owned);
+    let first = about("worker").unwrap_or_default();
     assert!(first.starts_with("zeta-bft-page "), "{first}");
+
+    let headline = first.split(" | ").next().unwrap_or_default();
+    let why = format!(": exit status 3, \"{}\"", error.replace("hunter2hunter2", "[masked]"));
+    assert!(headline.contains(": worker is down") && headline.ends_with(&why), "{first}");
+    let holder = format!("| Port: 8997 is held by systemd-socket- (pid {}, rival.service)", node.unit("rival").pid());
+    assert!(first.contains(&holder), "{first}");
+
+    node.await_until("a page about the loop", || about("looping").is_some());
+    assert!(about("looping").is_some_and(|page| page.contains("exit status 4, \"no database\"")), "{}", pages());
     let units = node.ask(&["journalctl", "-u", "zeta-bft-page@*", "--no-pager", "-o", "cat"]);
     assert!(!units.is_empty(), "no page unit was started");
     Ok(())

@@ -4,50 +4,81 @@
 //! A topic is resolved once its cause has been absent for [`CALM`], or its rule's longer time. Each recurrence within
 //! `page_interval` multiplies that wait by six, up to `page_interval`. A flapping cause thus pages at most five times in
 //! its first hour, then hourly.
+//!
+//! The protocol core forgets its pages when the warden restarts, and raises them again. Such a repeat is held back until
+//! it is due, so that one incident stays one page.
 
-use crate::notice::{SEPARATOR, Topic};
+use super::full_disk::{self, JOIN_TIME};
+use crate::notice::Topic;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::causes::CauseState;
 use zeta_bft_status::causes::CALM;
+use zeta_bft_status::page_text::PageText;
 
 /// Alertmanager keeps alerts in memory only, so open ones are sent again this often.
 const REFRESH: Duration = Duration::from_secs(300);
 /// A resolved notice is repeated to Alertmanager for this long, so that it reaches each instance behind a load balancer.
 const RESOLVED_REPEATS: Duration = Duration::from_secs(15 * 60);
 const MAX_ALERTS: usize = 256;
-/// Maximum length of a page's text, in characters.
-const MAX_TEXT: usize = 2048;
-/// If its longest field would keep fewer characters, a page loses its end instead.
-const MIN_FIELD: usize = 300;
-
-/// Fits a page's text into [`MAX_TEXT`]. The longest field is cut first, so that the next step at the end stays.
-fn shorten(text: &str) -> String {
-    let surplus = text.chars().count().saturating_sub(MAX_TEXT);
-    if surplus == 0 {
-        return text.to_owned();
-    }
-
-    let longest = text.split(SEPARATOR).max_by_key(|field| field.chars().count());
-    let part = longest.filter(|field| field.chars().count() > surplus + MIN_FIELD).unwrap_or(text);
-    let end = part.char_indices().nth_back(surplus).map_or(0, |(at, _)| at);
-    text.replacen(part, &format!("{}…", zeta_bft_untrusted::cut(part, end)), 1)
-}
 
 /// A page, or a notice that its problem is resolved, before destinations are assigned. Unresolved pages are also saved
 /// to disk in this form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Message {
     pub(super) topic: Topic,
-    pub(super) text: String,
+    #[serde(flatten)]
+    pub(super) text: PageText,
     pub(super) started_ms: u64,
     pub(super) ended_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_warning: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) diagnosis: Option<String>,
+    /// When the page was last raised, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) raised_ms: Option<u64>,
+    /// Whether the page was not sent, because another reports the same [full disk](full_disk).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_covered: bool,
+}
+
+impl Message {
+    /// A critical page.
+    pub(super) fn new(topic: Topic, text: PageText, started_ms: u64) -> Self {
+        Self {
+            topic,
+            text,
+            started_ms,
+            ended_ms: None,
+            is_warning: false,
+            diagnosis: None,
+            raised_ms: None,
+            is_covered: false,
+        }
+    }
+
+    pub(super) fn outage_since_ms(&self) -> Option<u64> {
+        outage_since_ms(&self.text)
+    }
+
+    /// Whether `text` is about a later outage than this page.
+    fn is_outdated_by(&self, text: &PageText) -> bool {
+        self.outage_since_ms().zip(outage_since_ms(text)).is_some_and(|(old, new)| old < new)
+    }
+}
+
+fn outage_since_ms(text: &PageText) -> Option<u64> {
+    text.outage.as_ref()?.since_ms
+}
+
+/// Whether each page with this cause is news. A request for approval names an episode, which a restart changes.
+fn reports_an_event(cause: PageCause) -> bool {
+    use PageCause::{ApprovalWanted, CopiedAside, LadderPage, LeftStopped, RunbookFailed, RunbookUndoFailed};
+    matches!(cause, ApprovalWanted | CopiedAside | LadderPage | LeftStopped | RunbookFailed | RunbookUndoFailed)
 }
 
 #[derive(Debug)]
@@ -59,16 +90,35 @@ struct Alert {
     /// When the problem behind the alert ended: as `CLOCK_BOOTTIME`, and as Unix time in milliseconds.
     over_since: Option<(Timestamp, u64)>,
     resolved_at: Option<Timestamp>,
+    /// Whether an earlier warden sent the page, and its cause has not been seen to end.
+    is_inherited: bool,
+    /// The topics on which the protocol core has repeated an inherited page before that was due.
+    held_repeats: BTreeSet<Topic>,
 }
 
 impl Alert {
     fn new(now: Timestamp, message: Message, calm: Duration) -> Self {
-        Self { message, paged_at: now, refreshed_at: now, calm, over_since: None, resolved_at: None }
+        Self {
+            message,
+            paged_at: now,
+            refreshed_at: now,
+            calm,
+            over_since: None,
+            resolved_at: None,
+            is_inherited: false,
+            held_repeats: BTreeSet::new(),
+        }
+    }
+
+    /// Whether the alert is open, was sent, and may [cover](full_disk) others.
+    fn may_cover(&self) -> bool {
+        self.resolved_at.is_none() && !self.message.is_covered && full_disk::may_cover(&self.message.topic)
     }
 
     /// Whether to resend to Alertmanager now. For a resolved notice, the interval doubles from 2 s to a minute.
     fn needs_refresh(&self, now: Timestamp) -> bool {
         let wait = match self.resolved_at {
+            _ if self.message.is_covered => return false,
             None => REFRESH,
             Some(at) if now.saturating_since(at) > RESOLVED_REPEATS => return false,
             Some(at) => self.refreshed_at.saturating_since(at).clamp(Duration::from_secs(2), Duration::from_secs(60)),
@@ -113,32 +163,114 @@ impl Alerts {
         now: Timestamp,
         wall_ms: u64,
         topic: Topic,
-        text: &str,
+        text: impl Into<PageText>,
         is_warning: bool,
     ) -> Message {
-        // An open alert stays critical, because Alertmanager would take another severity for another alert.
-        let is_warning = is_warning && self.open(&topic).is_none_or(|open| open.message.is_warning);
-        let diagnosis = self.open(&topic).and_then(|open| open.message.diagnosis.clone());
+        let text = text.into().shortened();
+        let mut message = Message { is_warning, raised_ms: Some(wall_ms), ..Message::new(topic, text, wall_ms) };
 
-        let earlier = self.all.iter().position(|alert| alert.message.topic == topic).map(|at| self.all.remove(at));
-        let (started_ms, calm) = match earlier {
-            Some(open) if open.resolved_at.is_none() => (open.message.started_ms, open.calm),
-            Some(resolved) => (wall_ms, (resolved.calm * 6).min(self.page_interval.max(CALM))),
-            None => (wall_ms, CALM),
+        let mut is_repeat = false;
+        let earlier = self.all.iter().position(|alert| alert.message.topic == message.topic);
+        let calm = match earlier.map(|at| self.all.remove(at)) {
+            Some(open) if open.resolved_at.is_none() => {
+                // An open alert stays critical, because Alertmanager would take another severity for another alert.
+                message.is_warning &= open.message.is_warning;
+                if !open.message.is_outdated_by(&message.text) {
+                    message.started_ms = open.message.started_ms;
+                    let slack = Duration::from_mins(1).min(self.page_interval / 2);
+                    is_repeat = open.is_inherited || now + slack >= open.paged_at + self.page_interval;
+                }
+                message.diagnosis = open.message.diagnosis;
+                open.calm
+            }
+            Some(resolved) => (resolved.calm * 6).min(self.page_interval.max(CALM)),
+            None => CALM,
         };
+
         if self.all.len() >= MAX_ALERTS {
             self.all.remove(0);
         }
-        let text = shorten(text);
-        let message = Message { topic, text, started_ms, ended_ms: None, is_warning, diagnosis };
         self.all.push(Alert::new(now, message.clone(), calm));
-        message
+
+        // A page that comes before its hourly repeat reports a change, which the models' answers do not know of. The
+        // alert keeps them, or they would be sent again as an update.
+        Message { diagnosis: message.diagnosis.filter(|_| is_repeat), ..message }
+    }
+
+    /// Holds back a page of the protocol core that only repeats what an earlier warden has sent. Returns whether it
+    /// did. That happens once per topic: the core's next page reports a change.
+    pub(super) fn hold_repeat(&mut self, now: Timestamp, topic: &Topic, text: &PageText) -> bool {
+        let cause = topic.known_cause();
+        if cause.is_none_or(reports_an_event) {
+            return false;
+        }
+
+        // These two say no more than that the outage goes on, unless they ask for a person.
+        let is_reminder = matches!(cause, Some(PageCause::StillDown | PageCause::CrashLoop))
+            && text.outage.as_ref().is_some_and(|outage| !outage.needs_person);
+        let says_the_same = |sent: &Message| {
+            let is_same_outage = sent.topic.subject == topic.subject && sent.outage_since_ms().is_some();
+            (sent.topic == *topic || (is_reminder && is_same_outage)) && !sent.is_outdated_by(text)
+        };
+
+        let page_interval = self.page_interval;
+        let mut recent = self.all.iter_mut().filter(|alert| alert.is_inherited && now < alert.paged_at + page_interval);
+        recent.find(|alert| says_the_same(&alert.message)).is_some_and(|alert| alert.held_repeats.insert(topic.clone()))
+    }
+
+    /// The topics whose held repeats are now due, or whose problem has ended and may return.
+    pub(super) fn take_held_repeats(&mut self, now: Timestamp) -> Vec<Topic> {
+        let page_interval = self.page_interval;
+        let due = self.all.iter_mut().filter(|alert| !alert.is_inherited || now >= alert.paged_at + page_interval);
+        due.flat_map(|alert| std::mem::take(&mut alert.held_repeats)).collect()
+    }
+
+    /// Whether a page on `topic` is left out, because a recent one reports the same [full disk](full_disk).
+    pub(super) fn is_covered(&self, now: Timestamp, wall_ms: u64, topic: &Topic, is_disk_listed: bool) -> bool {
+        let open = self.all.iter().find(|alert| alert.message.topic == *topic && alert.resolved_at.is_none());
+        let was_covered = open.map(|open| open.message.is_covered);
+
+        self.all.iter().filter(|alert| alert.may_cover() && alert.over_since.is_none()).any(|sent| {
+            let age = Duration::from_millis(wall_ms.saturating_sub(sent.message.started_ms));
+            let is_repeated = now < sent.paged_at + self.page_interval * 2;
+            full_disk::covers(&sent.message.topic, topic, is_disk_listed)
+                && was_covered.map_or(age < JOIN_TIME, |was_covered| was_covered && is_repeated)
+        })
+    }
+
+    /// Records that the open page on `topic` was not sent.
+    pub(super) fn cover(&mut self, topic: &Topic) {
+        if let Some(alert) = self.open(topic) {
+            alert.message.is_covered = true;
+        }
+    }
+
+    /// The covered pages that must be sent after all, because their cause outlasts the page that covered them.
+    pub(super) fn take_uncovered(&mut self) -> Vec<Message> {
+        if self.all.iter().any(Alert::may_cover) {
+            return Vec::new();
+        }
+        let uncover = |alert: &mut Alert| {
+            alert.message.is_covered = false;
+            alert.message.clone()
+        };
+        self.all
+            .iter_mut()
+            .filter(|alert| alert.message.is_covered && alert.over_since.is_none())
+            .map(uncover)
+            .collect()
+    }
+
+    /// When the cause of the open page on `topic` ended, in Unix milliseconds. `None` while it may last.
+    pub(super) fn over_ms(&self, topic: &Topic) -> Option<u64> {
+        let (_, over_ms) = self.all.iter().find(|alert| alert.message.topic == *topic)?.over_since?;
+        Some(over_ms)
     }
 
     /// Sets the diagnosis of the open alerts on `topics`, which are all about one fault. Returns the update to send: the
     /// newest of these alerts, unless one of them had this diagnosis already.
     pub(super) fn set_diagnosis(&mut self, topics: &BTreeSet<Topic>, diagnosis: Option<&str>) -> Option<Message> {
-        let open = self.all.iter_mut().filter(|alert| alert.resolved_at.is_none());
+        let open = self.all.iter_mut().filter(|alert| alert.resolved_at.is_none() && !alert.message.is_covered);
         let mut is_news = diagnosis.is_some();
         let mut newest = None;
 
@@ -160,8 +292,14 @@ impl Alerts {
         state: CauseState,
         min_calm: Duration,
     ) -> Option<Message> {
+        let has_covered = self.all.iter().any(|alert| alert.message.is_covered && alert.over_since.is_none());
+        let covered_calm = JOIN_TIME.min(self.page_interval);
+
         let alert = self.open(topic)?;
         alert.over_since = (state == CauseState::Ended).then(|| alert.over_since.unwrap_or((now, wall_ms)));
+        alert.is_inherited &= state != CauseState::Ended;
+
+        let min_calm = if has_covered && alert.may_cover() { min_calm.max(covered_calm) } else { min_calm };
         let (_, ended_ms) =
             alert.over_since.filter(|(since, _)| now.saturating_since(*since) >= alert.calm.max(min_calm))?;
         self.end(now, ended_ms, topic)
@@ -188,7 +326,7 @@ impl Alerts {
 
     /// The open alert on `topic`, if its severity is `warning`.
     pub(super) fn open_warning(&mut self, topic: &Topic) -> Option<Message> {
-        self.open(topic).map(|alert| alert.message.clone()).filter(|message| message.is_warning)
+        self.open(topic).map(|alert| alert.message.clone()).filter(|message| message.is_warning && !message.is_covered)
     }
 
     /// Forgets alerts that were resolved at least `page_interval` ago. Returns the messages that are due to be resent
@@ -206,10 +344,11 @@ impl Alerts {
         self.all.iter().filter(|alert| alert.resolved_at.is_none()).map(|alert| alert.message.clone()).collect()
     }
 
-    pub(super) fn restore(&mut self, now: Timestamp, saved: Vec<Message>) {
+    pub(super) fn restore(&mut self, now: Timestamp, wall_ms: u64, saved: Vec<Message>) {
         for message in saved {
             if self.all.len() < MAX_ALERTS && self.all.iter().all(|alert| alert.message.topic != message.topic) {
-                self.all.push(Alert::new(now, message, CALM));
+                let age = Duration::from_millis(wall_ms.saturating_sub(message.raised_ms.unwrap_or(wall_ms)));
+                self.all.push(Alert { paged_at: now - age, is_inherited: true, ..Alert::new(now, message, CALM) });
             }
         }
     }

@@ -4,6 +4,7 @@ use crate::notice::Topic;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::causes::CauseState;
+use zeta_bft_status::page_text::PageText;
 
 /// How long a cause may be out of sight without ending its grace, as between two runs of a crash loop.
 const MAX_GAP: Duration = Duration::from_secs(20);
@@ -12,7 +13,7 @@ const MAX_GAP: Duration = Duration::from_secs(20);
 pub(super) enum Decision {
     Wait,
     /// Send a page with this text.
-    Send(String),
+    Send(PageText),
     /// The core must be told, because it counts the page as sent.
     Cancel,
 }
@@ -20,7 +21,7 @@ pub(super) enum Decision {
 #[derive(Debug)]
 struct Request {
     topic: Topic,
-    text: String,
+    text: PageText,
     due: Timestamp,
     seen_at: Timestamp,
 }
@@ -34,7 +35,7 @@ impl Deferred {
     }
 
     /// Asking again for the same topic does not restart its grace.
-    pub(super) fn add(&mut self, now: Timestamp, topic: Topic, text: String, grace: Duration) {
+    pub(super) fn add(&mut self, now: Timestamp, topic: Topic, text: PageText, grace: Duration) {
         match self.0.iter_mut().find(|request| request.topic == topic) {
             Some(request) => request.text = text,
             None => self.0.push(Request { topic, text, due: now + grace, seen_at: now }),

@@ -38,6 +38,12 @@ pub trait WardenLink: Clone + Send + Sync + 'static {
     /// Adds a page that the pager has raised to the metrics and to its subject's timeline.
     fn paged(&self, topic: &Topic, text: &str);
 
+    /// The start of the subject's outage, in Unix milliseconds. If the warden knew of none, one begins at `since_ms`.
+    fn outage_start(&self, subject: &str, since_ms: u64) -> u64;
+
+    /// Tells the warden of an outage that an earlier one has paged.
+    fn resume_outage(&self, subject: &str, since_ms: u64);
+
     /// Tells the diagnosis which faults have paged. It must not wait.
     fn pages_changed(&self, change: PageChange);
 

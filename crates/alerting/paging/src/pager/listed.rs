@@ -13,7 +13,9 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::causes::CauseState;
 use zeta_bft_status::causes::{ERROR_GRACE, NextStep, PageSeverity, Repeat, Resolution, Rule};
 use zeta_bft_status::health::{self, Health};
+use zeta_bft_status::outage::Outage;
 use zeta_bft_status::overview::Overview;
+use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::problems::{Kind, Problem};
 use zeta_bft_status::warnings::{self, Reports};
 use zeta_bft_status::wording;
@@ -28,7 +30,7 @@ const MAX_STEP: Duration = Duration::from_secs(30);
 /// A page that is due.
 pub(crate) struct Due {
     pub(super) topic: Topic,
-    pub(super) text: String,
+    pub(super) text: PageText,
     pub(super) severity: PageSeverity,
 }
 
@@ -121,7 +123,30 @@ impl Listed {
             return None;
         }
         followed.has_worsened = false;
-        Some(Due { topic, text: text_of(problem, rule), severity })
+        Some(Due { topic, text: self.text_of(problem, rule), severity })
+    }
+
+    fn text_of(&self, problem: &Problem, rule: Rule) -> PageText {
+        let outage = || {
+            let overview = self.overview.as_ref()?;
+            Outage::of_page(overview, problem.subject.as_ref()?, problem.page_cause()?, problem.since_ms?)
+        };
+
+        match (rule.next_step, &problem.next_step) {
+            (NextStep::OfProblem, _) => PageText::of_problem(problem),
+            (NextStep::OfSubject, _) => match outage() {
+                Some(outage) => PageText::of_outage(outage, problem.repair.clone()),
+                None => problem.text.as_str().into(),
+            },
+            (NextStep::InText, Some(next_step)) => format!("{}. {next_step}", problem.text).as_str().into(),
+            _ => problem.text.as_str().into(),
+        }
+    }
+
+    /// Whether the warden finds a file system full.
+    pub(super) fn has_full_disk(&self) -> bool {
+        let mut problems = self.overview.iter().flat_map(|overview| &overview.problems);
+        problems.any(|problem| problem.page_cause() == Some(PageCause::DiskFull))
     }
 
     fn grace(&self, rule: Rule, problem: &Problem) -> Duration {
@@ -215,15 +240,6 @@ fn topic_of(problem: &Problem) -> Option<Topic> {
         // The pages of these kinds were released without a reason.
         reason: problem.key.clone().filter(|_| !matches!(problem.kind, Kind::Configuration | Kind::Post | Kind::Fleet)),
     })
-}
-
-fn text_of(problem: &Problem, rule: Rule) -> String {
-    match (rule.next_step, &problem.subject, &problem.next_step) {
-        (NextStep::OfProblem, ..) => problem.page_text(),
-        (NextStep::OfSubject, Some(name), _) => format!("{name} has not recovered"),
-        (NextStep::InText, _, Some(next_step)) => format!("{}. {next_step}", problem.text),
-        _ => problem.text.clone(),
-    }
 }
 
 #[cfg(test)]

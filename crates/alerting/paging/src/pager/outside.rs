@@ -21,6 +21,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::{clock, files};
 use zeta_bft_status::causes::{CALM, Repeat};
+use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::problems::warden::{Fault, LastError};
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
@@ -129,8 +130,8 @@ impl Watch {
 
         let began_ms = wall_ms.saturating_sub(lasted.as_millis().try_into().unwrap_or(u64::MAX));
         let started_ms = self.state.page.as_ref().map_or(began_ms, |open| open.started_ms);
-        let text = self.problem(how).since(Some(started_ms)).page_text();
-        let page = Message { topic: topic(), text, started_ms, ended_ms: None, is_warning: false, diagnosis: None };
+        let text = PageText::of_problem(&self.problem(how).since(Some(started_ms)));
+        let page = Message::new(topic(), text, started_ms);
 
         super::log_page(&page.topic, &page.text);
         self.queue.push(wall_ms, &page, &self.routes.all);

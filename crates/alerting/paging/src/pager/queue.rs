@@ -12,6 +12,7 @@ use std::time::Duration;
 use tracing::{error, info, warn};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_net::v1::{PageBacklog, UndeliveredPages};
+use zeta_bft_status::page_text::PageText;
 
 /// Seconds before each retry. The last value is used for all later retries.
 const HTTP_WAITS: &[u64] = &[1, 2, 5, 10, 15, 30, 60, 60, 120, 300];
@@ -79,11 +80,9 @@ impl Queue {
             let last = self.all.iter_mut().rfind(|old| old.shares_lane(&new.notice));
             match last.filter(|old| !old.sending && old.notice.ended_ms.is_none() && new.notice.ended_ms.is_none()) {
                 Some(old) => {
-                    old.notice.text = new.notice.text;
-                    old.notice.diagnosis = new.notice.diagnosis;
+                    old.notice = Notice { id: old.notice.id, ..new.notice };
                     old.due = new.due;
                     old.is_refresh = false;
-                    old.notice.is_warning = new.notice.is_warning;
                     // The same page was raised again, so the problem persists. The queue drops a page that its
                     // destination has rejected too often; cap the count to keep this one queued.
                     old.rejections = old.rejections.min(REJECTED_WAITS.len() - 1);
@@ -117,13 +116,18 @@ impl Queue {
     }
 
     fn delivery(&self, wall_ms: u64, message: &Message, destination: Destination) -> Delivery {
-        let Message { topic, text, started_ms, ended_ms, is_warning, diagnosis } = message.clone();
+        let Message { topic, text, started_ms, ended_ms, is_warning, diagnosis, raised_ms, .. } = message.clone();
+        let PageText { headline, fields, outage } = text;
         let diagnosis = diagnosis.filter(|_| ended_ms.is_none());
         let notice = Notice {
             id: self.last_id,
             destination,
             topic,
-            text,
+            text: headline,
+            fields,
+            outage,
+            raised_ms,
+            over_ms: None,
             started_ms,
             ended_ms,
             is_warning,
@@ -187,7 +191,18 @@ impl Queue {
         let rank = |at: &usize| (self.all[*at].notice.is_update, self.all[*at].failures);
         let at = self.ready().filter(|at| self.due(*at) <= now).min_by_key(rank)?;
         self.all[at].sending = true;
-        Some(self.all[at].notice.clone())
+
+        // A resolved notice that is waiting behind a page shows that the page's cause has ended.
+        let notice = self.all[at].notice.clone();
+        let mut later = self.all[at + 1..].iter().filter(|later| later.shares_lane(&notice));
+        let over_ms = later.find_map(|later| later.notice.ended_ms);
+        Some(Notice { over_ms, ..notice })
+    }
+
+    /// Whether a notice that is being sent is a page that its destination has not had yet.
+    pub(super) fn is_news(&self, notice: &Notice) -> bool {
+        let is_refresh = self.all.iter().any(|it| it.sending && it.is_refresh && it.shares_lane(notice));
+        !is_refresh && !notice.is_update && notice.ended_ms.is_none()
     }
 
     pub(super) fn finish(&mut self, now: Timestamp, wall_ms: u64, notice: &Notice, result: Result<(), Undelivered>) {

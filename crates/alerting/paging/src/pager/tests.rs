@@ -1,3 +1,5 @@
+mod incidents;
+
 use super::alerts::{Alerts, Message};
 use super::heartbeat::{Heartbeat, Outcome};
 use super::queue::{MAX_WAITING, Queue};
@@ -23,14 +25,7 @@ fn blocked(reason: Reason) -> Topic {
 }
 
 fn page(cause: &str) -> Message {
-    Message {
-        topic: Topic::of_node(cause),
-        text: cause.into(),
-        started_ms: 0,
-        ended_ms: None,
-        is_warning: false,
-        diagnosis: None,
-    }
+    Message::new(Topic::of_node(cause), cause.into(), 0)
 }
 
 fn resolved(cause: &str) -> Message {
@@ -276,13 +271,13 @@ fn a_fault_with_several_pages_gets_one_update_and_none_once_it_is_resolved() {
 
     assert_eq!(alerts.set_diagnosis(&both, Some("d")).unwrap().topic, second);
     assert_eq!(alerts.set_diagnosis(&both, Some("d")), None);
-    assert_eq!(alerts.raise(at(2), 2, first.clone(), "t", false).diagnosis.unwrap(), "d");
-    assert_eq!(alerts.upkeep(at(400)).iter().filter(|refresh| refresh.diagnosis.is_some()).count(), 2);
+    assert_eq!(alerts.raise(at(3600), 2, first.clone(), "t", false).diagnosis.unwrap(), "d");
+    assert_eq!(alerts.upkeep(at(4000)).iter().filter(|refresh| refresh.diagnosis.is_some()).count(), 2);
 
-    alerts.end(at(401), 401, &first);
-    alerts.end(at(401), 401, &second);
+    alerts.end(at(4001), 401, &first);
+    alerts.end(at(4001), 401, &second);
     assert_eq!(alerts.set_diagnosis(&both, Some("late")), None);
-    assert_eq!(alerts.raise(at(402), 402, first, "t", false).diagnosis, None);
+    assert_eq!(alerts.raise(at(4002), 402, first, "t", false).diagnosis, None);
 }
 
 #[test]

@@ -123,7 +123,8 @@ fn subject(facts: &Facts, subject: &SubjectView) -> Value {
     let view = &facts.overview.view;
     let found = health::assess(view, subject);
     let verdicts = view.personas.iter().map(|agent| {
-        let said = subject.verdicts.iter().find(|said| said.persona == agent.persona)?;
+        let is_gone = view.verified && !agent.live;
+        let said = subject.verdicts.iter().find(|said| said.persona == agent.persona && !is_gone)?;
         let reported = health::reported(subject, said);
         Some(json!({
             "health": reported.as_str(),

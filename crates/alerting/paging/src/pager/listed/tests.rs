@@ -39,7 +39,7 @@ impl Bench {
         for second in self.second..self.second + seconds {
             for page in self.listed.update(at(second), self.overview.clone(), &self.alerts) {
                 self.sent.push(format!("{second} {}", page.topic.cause));
-                self.alerts.raise(at(second), 0, page.topic, &page.text, false);
+                self.alerts.raise(at(second), 0, page.topic, page.text, false);
             }
             for topic in self.alerts.topics() {
                 let state = self.listed.state(&topic, CauseState::Unknown);

@@ -55,7 +55,7 @@ fn a_silent_warden_pages_at_the_third_check_then_hourly_until_it_works() {
     let mut bench = Bench::new();
     assert_eq!(bench.watch.interval(), Duration::from_mins(1));
 
-    let text = bench.see(70, &silent()).watch.state.page.clone().unwrap().text;
+    let text = bench.see(70, &silent()).watch.state.page.clone().unwrap().text.to_string();
     assert!(text.contains("otto") && !text.contains("/agent") && text.contains("status 203"), "{text}");
     assert_eq!(bench.see(5, &WORKS).sent, ["2 firing", "62 firing", "70 resolved"]);
 }

@@ -1,0 +1,49 @@
+//! Names the agents whose votes a repair lacks.
+
+use crate::health::{self, Health};
+use zeta_bft_core::wire::v1::{PersonaView, QuorumView, SubjectView};
+
+/// Says which agents of the other vendors cannot vote on `subject`, such as `otto's agent is stopped`. `None` if all
+/// can.
+pub(crate) fn absent_agents(view: &QuorumView, subject: &SubjectView) -> Option<String> {
+    let absent = voters(view, subject).filter(|agent| !health::can_vote(agent));
+    join(absent.map(|agent| format!("{}'s agent {}", agent.persona, absence(view, agent))))
+}
+
+/// Says which agents of the other vendors can vote on `subject`, but do not report a fault.
+pub(crate) fn dissenting_agents(view: &QuorumView, subject: &SubjectView) -> Option<String> {
+    let dissent = |agent: &PersonaView| {
+        let said = subject.verdicts.iter().find(|said| said.persona == agent.persona);
+        let words = match said.map(|said| health::reported(subject, said)) {
+            Some(Health::Failing) => return None,
+            Some(Health::Ok) => "reports it up",
+            Some(Health::Blocked | Health::Stopped) => "reports another cause",
+            Some(Health::Unknown) | None => "cannot check it",
+        };
+        Some(format!("{}'s agent {words}", agent.persona))
+    };
+    join(voters(view, subject).filter(|agent| health::can_vote(agent)).filter_map(dissent))
+}
+
+fn voters<'a>(view: &'a QuorumView, subject: &'a SubjectView) -> impl Iterator<Item = &'a PersonaView> {
+    view.personas.iter().filter(|agent| subject.vendor.as_ref() != Some(&agent.vendor))
+}
+
+fn absence(view: &QuorumView, agent: &PersonaView) -> &'static str {
+    let name = format!("{}/agent", agent.persona);
+    let unit = view.subjects.iter().find(|subject| subject.name == name);
+
+    if agent.quarantined {
+        "is quarantined"
+    } else if agent.live {
+        "has a different configuration"
+    } else if unit.is_some_and(|unit| unit.pid.is_none()) {
+        "is stopped"
+    } else {
+        "does not report"
+    }
+}
+
+fn join(parts: impl Iterator<Item = String>) -> Option<String> {
+    parts.reduce(|all, next| format!("{all} and {next}"))
+}

@@ -1,0 +1,116 @@
+//! The headline of a page about a subject: what is down, for how long, and why.
+
+use crate::attention::Attention;
+use crate::health::{self, Assessment, FirstTick, Health};
+use crate::overview::Overview;
+use crate::{missing_votes, wording};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
+use zeta_bft_settings::duration::span;
+use zeta_bft_untrusted as untrusted;
+
+/// A shorter outage is not given a length, because the page reports it as it begins.
+const MIN_SHOWN: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outage {
+    /// The subject and its state, such as `dep is down`.
+    pub what: String,
+    /// The agents that keep it from being repaired, such as `otto's agent is stopped`.
+    pub missing_votes: Option<String>,
+    pub why: Option<String>,
+    /// When the incident began, in Unix milliseconds. `None` if the subject works, and only needs attention.
+    pub since_ms: Option<u64>,
+    pub needs_person: bool,
+}
+
+impl Outage {
+    /// The outage that a page of the protocol core reports. `None` if the page is about something else, such as an
+    /// agent's vote, or a runbook for a subject that works.
+    pub fn of_page(overview: &Overview, name: &str, cause: PageCause, now_ms: u64) -> Option<Self> {
+        let view = &overview.view;
+        let subject = view.subjects.iter().find(|subject| subject.name == name)?;
+        let found = health::assess(view, subject);
+        let works = found.health == Health::Ok;
+        match cause {
+            PageCause::NoVote | PageCause::Equivocation | PageCause::Unconfirmed | PageCause::FleetCertificate => {
+                return None;
+            }
+            PageCause::RunbookApproval | PageCause::RunbookFailed | PageCause::RunbookUndoFailed if works => {
+                return None;
+            }
+            _ => {}
+        }
+
+        let mut problems = overview.problems.iter();
+        let problem = problems.find(|problem| problem.kind.is_health() && problem.subject.as_deref() == Some(name));
+        let since_ms = problem.and_then(|problem| problem.since_ms).unwrap_or(now_ms);
+        Some(Self {
+            since_ms: Some(since_ms).filter(|_| !(works && cause == PageCause::WantsHuman)),
+            needs_person: problem.is_some_and(|problem| problem.attention() == Attention::Needed),
+            ..Self::of_subject(view, subject, found, cause)
+        })
+    }
+
+    /// Describes a subject's present state, for a page with this cause.
+    pub fn of_subject(view: &QuorumView, subject: &SubjectView, found: Assessment, cause: PageCause) -> Self {
+        let absent = || missing_votes::absent_agents(view, subject);
+        let missing_votes = if cause == PageCause::NoQuorum {
+            absent().or_else(|| missing_votes::dissenting_agents(view, subject))
+        } else {
+            absent().filter(|_| found.health == Health::Failing && subject.margin < 0)
+        };
+
+        let what = format!("{} {}", subject.name, state(subject, found, cause));
+        Self { what, missing_votes, why: why(subject, found), ..Self::default() }
+    }
+
+    /// Such as `dep is down for 3 min: the process exited`. Without `now_ms`, it has no length and so stays true.
+    pub fn headline(&self, now_ms: Option<u64>) -> String {
+        let lasted = now_ms.zip(self.since_ms).map(|(now, since)| Duration::from_millis(now.saturating_sub(since)));
+
+        let mut headline = self.what.clone();
+        headline.extend(lasted.filter(|lasted| *lasted >= MIN_SHOWN).map(|lasted| format!(" for {}", span(lasted))));
+        headline.extend(self.missing_votes.iter().map(|agents| format!(", and cannot be repaired while {agents}")));
+        headline.extend(self.why.iter().map(|why| format!(": {why}")));
+        untrusted::field(&headline)
+    }
+}
+
+fn state(subject: &SubjectView, found: Assessment, cause: PageCause) -> &'static str {
+    match (found.health, found.reason) {
+        (Health::Ok | Health::Unknown, _) if cause == PageCause::CrashLoop => "keeps crashing",
+        (Health::Ok, _) if cause == PageCause::WantsHuman => "needs attention",
+        (Health::Failing, Some(Reason::AutoRestart)) => "keeps crashing",
+        (Health::Failing, Some(Reason::PingSilent)) => "hangs",
+        (Health::Stopped, _) => "is stopped",
+        (Health::Failing | Health::Blocked, reason) if subject.pid.is_none() && reason != Some(Reason::ProbeFailed) => {
+            "is down"
+        }
+        (Health::Blocked, _) if subject.kind == "persona" => "is blocked",
+        (Health::Failing | Health::Blocked, _) if subject.kind == "k3s" => "is not ready",
+        (Health::Failing | Health::Blocked, _) => "is failing",
+        _ if found.first_tick == Some(FirstTick::Failed) => "is failing",
+        _ if matches!(cause, PageCause::NoQuorum | PageCause::Unheard) => "is reported down",
+        _ => "is not shown to work",
+    }
+}
+
+/// `None` if the agents' reason adds nothing to [`state`].
+fn why(subject: &SubjectView, found: Assessment) -> Option<String> {
+    let reason = found.reason.filter(|_| found.health != Health::Ok)?;
+    match reason {
+        Reason::AutoRestart | Reason::PingSilent | Reason::Stopped | Reason::WantsHuman => None,
+        Reason::NotFound if subject.kind == "persona" => Some(wording::NO_WRAPPER.to_owned()),
+        Reason::CannotSee if found.health == Health::Failing => Some("the cause is unknown".to_owned()),
+        _ => {
+            let until = subject.resume_at.as_ref().filter(|_| found.health == Health::Blocked);
+            let until = until.map(|at| format!(", until {at}")).unwrap_or_default();
+            Some(format!("{}{until}", wording::cause(reason)))
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The text of a page: one headline, followed by labelled fields. It is joined into a line only for its reader.
+
+use crate::outage::Outage;
+use crate::problems::Problem;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use zeta_bft_untrusted as untrusted;
+
+/// Separates the fields of a page.
+pub const SEPARATOR: &str = " | ";
+/// Maximum length of a queued page, in characters.
+const MAX_TEXT: usize = 2048;
+/// A part that is cut keeps about this many characters.
+const MIN_PART: usize = 300;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Field {
+    pub label: String,
+    pub text: String,
+}
+
+impl Field {
+    pub fn new(label: &str, text: impl Into<String>) -> Self {
+        Self { label: label.to_owned(), text: text.into() }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PageText {
+    /// What is wrong. Releases up to 0.3.0 stored the whole line here.
+    #[serde(rename = "text")]
+    pub headline: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fields: Vec<Field>,
+    /// What the headline states, if the page is about a subject that does not work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
+}
+
+impl PageText {
+    /// The page about a listed problem. No text but the next step can add a field.
+    pub fn of_problem(problem: &Problem) -> Self {
+        let fields = [
+            problem.since_ms.map(|ms| Field::new("Since", super::rfc3339_s(ms / 1000))),
+            problem.error.as_ref().map(|error| Field::new("Error", untrusted::quoted(error))),
+            Some(Field::new("Action", problem.attention().text())),
+            problem.next_step.as_ref().map(|next_step| Field::new("Next step", next_step)),
+        ];
+        Self { headline: untrusted::field(&problem.text), fields: fields.into_iter().flatten().collect(), outage: None }
+    }
+
+    /// The page about an outage. `repair` says what zeta-bft does about it.
+    pub fn of_outage(outage: Outage, repair: Option<String>) -> Self {
+        let fields = repair.map(|repair| Field::new("Repair", repair)).into_iter().collect();
+        Self { headline: outage.headline(None), fields, outage: Some(outage) }
+    }
+
+    /// Fits the page into [`MAX_TEXT`]. The longest part is cut first, so that the next step at the end stays.
+    #[must_use]
+    pub fn shortened(mut self) -> Self {
+        for _ in 0..=self.fields.len() {
+            let surplus = self.to_string().chars().count().saturating_sub(MAX_TEXT);
+            let parts = self.fields.iter_mut().map(|field| &mut field.text).chain([&mut self.headline]);
+            let longest = parts.max_by_key(|part| part.chars().count()).expect("there is a headline");
+            let length = longest.chars().count();
+            if surplus == 0 || length <= MIN_PART {
+                break;
+            }
+
+            let kept = length.saturating_sub(surplus + 1).max(MIN_PART - 1);
+            let end = longest.char_indices().nth(kept).map_or(0, |(at, _)| at);
+            *longest = format!("{}…", untrusted::cut(longest, end));
+        }
+        self
+    }
+}
+
+impl From<&str> for PageText {
+    fn from(headline: &str) -> Self {
+        Self { headline: headline.to_owned(), ..Self::default() }
+    }
+}
+
+impl fmt::Display for PageText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.headline)?;
+        self.fields.iter().try_for_each(|Field { label, text }| write!(f, "{SEPARATOR}{label}: {text}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_page_loses_the_ends_of_its_longest_parts_and_keeps_its_next_step() {
+        let words = |count| "wörd ".repeat(count);
+        let fields = vec![Field::new("Error", words(900)), Field::new("Next step", "Free space.")];
+        let page = PageText { headline: words(1000), fields, outage: None }.shortened().to_string();
+
+        assert!((MAX_TEXT - 10..=MAX_TEXT).contains(&page.chars().count()), "{page}");
+        assert!(page.ends_with("… | Next step: Free space."), "{page}");
+    }
+}

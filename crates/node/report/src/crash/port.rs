@@ -1,0 +1,105 @@
+//! Finds the process that holds the port of a crashed unit.
+
+use crate::listeners::{self, Listener};
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+use zeta_bft_host::tools::systemctl;
+use zeta_bft_untrusted as untrusted;
+
+/// How programs report `EADDRINUSE`, in lower case.
+const CLASH_WORDS: [&str; 4] = [" in use", "eaddrinuse", "bind", "already allocated"];
+const SHOW_LIMIT: Duration = Duration::from_secs(1);
+
+/// Describes the holder of a port that the run's `log` complains of. If the complaint has no port, those of the unit's
+/// `probe` and command line are tried. While the unit `is_down`, any listener in its own control group is a leftover.
+pub(super) async fn holder(unit: &str, log: &str, probe: &str, is_down: bool) -> Option<String> {
+    let log = log.to_ascii_lowercase();
+    let clashes: Vec<_> = log.lines().rev().filter(|line| CLASH_WORDS.iter().any(|word| line.contains(word))).collect();
+    if clashes.is_empty() && !is_down {
+        return None;
+    }
+
+    let shown = systemctl::show(&[unit], "ExecStart,MainPID", SHOW_LIMIT).await.ok();
+    let property = |name| shown.as_ref().and_then(|shown| shown.get(name)).unwrap_or_default();
+    let mut wanted: Vec<_> = clashes.iter().flat_map(|line| ports_in(line)).collect();
+    if wanted.is_empty() && !clashes.is_empty() {
+        wanted.extend(ports_in(probe).into_iter().chain(numbers_in_command(property("ExecStart"))));
+    }
+
+    let mut listeners = tokio::task::spawn_blocking(|| listeners::read(Path::new("/proc"))).await.ok()?.ok()?;
+    let main_pid = property("MainPID").parse().ok();
+    listeners.retain(|listener| listener.holder.as_ref().is_some_and(|holder| Some(holder.pid) != main_pid));
+    describe(&listeners, unit, &wanted)
+}
+
+fn describe(listeners: &[Listener], unit: &str, wanted: &[u16]) -> Option<String> {
+    let is_own = |listener: &&Listener| listener.holder.as_ref().is_some_and(|it| it.unit.as_deref() == Some(unit));
+    let named = wanted.iter().find_map(|port| listeners.iter().find(|listener| listener.address.port() == *port));
+    let listener = named.or_else(|| listeners.iter().filter(is_own).find(|listener| listener.protocol == "tcp"))?;
+
+    let origin = if is_own(&listener) { ", left over from an earlier run" } else { "" };
+    Some(untrusted::line(&format!("{} is held by {}{origin}", listener.address.port(), listener.holder.as_ref()?)))
+}
+
+/// The ports that a line names as `ADDRESS:PORT` or `port PORT`. A time of day or `file.go:80` names none.
+fn ports_in(line: &str) -> Vec<u16> {
+    let is_part = |c: char| c.is_ascii_alphanumeric() || ".:*[]".contains(c);
+    let words = line.split(|c| !is_part(c)).map(|word| word.trim_end_matches(['.', ':']));
+    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+
+    let is_address = |host: &str| {
+        let host = host.trim_matches(['[', ']']);
+        matches!(host, "" | "*" | "localhost" | "port") || host.parse::<IpAddr>().is_ok()
+    };
+    let port = |(at, word): (usize, &&str)| match word.rsplit_once(':') {
+        Some((host, port)) => port.parse().ok().filter(|_| is_address(host)),
+        None => word.parse().ok().filter(|_| at > 0 && is_address(words[at - 1])),
+    };
+    words.iter().enumerate().filter_map(port).collect()
+}
+
+/// The numbers among the arguments in systemd's `ExecStart` property.
+fn numbers_in_command(property: &str) -> impl Iterator<Item = u16> {
+    let arguments = property.split(" ; ").filter_map(|part| part.strip_prefix("argv[]="));
+    arguments.flat_map(|arguments| arguments.split([' ', '=', ':'])).filter_map(|word| word.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::listeners::Process;
+
+    #[test]
+    fn only_addresses_and_the_word_port_name_a_port() {
+        for line in [
+            "12:22:53 server.go:22 listen tcp :8080: bind: address already in use",
+            "error: listen eaddrinuse: address already in use :::8080",
+            "bind() to 0.0.0.0:8080 failed (98: address already in use)",
+            "could not bind to address [::]:8080",
+            "web server failed to start. port 8080 was already in use.",
+            "[errno 98] error while attempting to bind on address ('127.0.0.1', 8080): address already in use",
+            "get http://localhost:8080/health",
+        ] {
+            assert_eq!(ports_in(line), [8080], "{line}");
+        }
+        assert_eq!(ports_in("oserror: [errno 98] address already in use"), [0; 0]);
+
+        let command = "{ path=/bin/web ; argv[]=/bin/web --port=8080 ; ignore_errors=no ; pid=53 ; status=1 }";
+        assert_eq!(Vec::from_iter(numbers_in_command(command)), [8080]);
+    }
+
+    #[test]
+    fn a_stranger_is_named_only_for_a_wanted_port_and_a_leftover_for_any() {
+        let listeners = [(22, "sshd"), (8080, "web")].map(|(port, name): (u16, &str)| Listener {
+            protocol: "tcp",
+            address: ([0, 0, 0, 0], port).into(),
+            holder: Some(Process { pid: 7, name: name.into(), unit: Some(format!("{name}.service")) }),
+        });
+        let leftover = "8080 is held by web (pid 7, web.service), left over from an earlier run";
+
+        assert_eq!(describe(&listeners, "db.service", &[]), None);
+        assert_eq!(describe(&listeners, "db.service", &[22]).unwrap(), "22 is held by sshd (pid 7, sshd.service)");
+        assert_eq!(describe(&listeners, "web.service", &[]).unwrap(), leftover);
+    }
+}

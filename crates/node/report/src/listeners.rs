@@ -1,0 +1,98 @@
+//! The listening ports and the processes that hold them. Command lines are not read, because they can hold secrets.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use zeta_bft_host::files;
+
+/// Each protocol, with the state in which its sockets wait for clients (`TCP_LISTEN` and `TCP_CLOSE`).
+const PROTOCOLS: [(&str, &str); 2] = [("tcp", "0A"), ("udp", "07")];
+/// Large enough for the socket tables of a busy node.
+const MAX_FILE: u64 = 16 * 1024 * 1024;
+
+pub struct Listener {
+    pub protocol: &'static str,
+    pub address: SocketAddr,
+    /// `None` for the kernel, and for a process that this user may not inspect.
+    pub holder: Option<Process>,
+}
+
+pub struct Process {
+    pub(crate) pid: u32,
+    /// Untrusted text.
+    pub(crate) name: String,
+    pub(crate) unit: Option<String>,
+}
+
+impl fmt::Display for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let unit = self.unit.as_ref().map(|unit| format!(", {unit}")).unwrap_or_default();
+        write!(f, "{} (pid {}{unit})", self.name, self.pid)
+    }
+}
+
+/// Reads the listeners below `proc`, which is normally `/proc`. It opens every process's directory, so it may block.
+pub fn read(proc: &Path) -> Result<Vec<Listener>, String> {
+    let mut listeners = sockets(proc)?;
+    let processes = list(proc).filter_map(|path| path.file_name()?.to_str()?.parse().ok());
+    let mut pids: Vec<u32> = processes.collect();
+    pids.sort_unstable();
+
+    for pid in pids {
+        let directory = proc.join(pid.to_string());
+        for target in list(&directory.join("fd")).filter_map(|fd| fd.read_link().ok()) {
+            if let Some(listener) = listeners.get_mut(&*target.to_string_lossy()) {
+                listener.holder.get_or_insert_with(|| process(&directory, pid));
+            }
+        }
+    }
+    Ok(listeners.into_values().collect())
+}
+
+/// The listening sockets, by the target of their links in `/proc/PID/fd`.
+fn sockets(proc: &Path) -> Result<BTreeMap<String, Listener>, String> {
+    let mut listeners = BTreeMap::new();
+    for (protocol, listening) in PROTOCOLS {
+        let version_4 = text(&proc.join(format!("net/{protocol}")))?;
+        let version_6 = text(&proc.join(format!("net/{protocol}6"))).unwrap_or_default();
+        for line in version_4.lines().chain(version_6.lines()) {
+            if let [_, local, _, state, _, _, _, _, _, inode, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
+                && state == listening
+                && let Some(address) = socket_address(local)
+            {
+                listeners.insert(format!("socket:[{inode}]"), Listener { protocol, address, holder: None });
+            }
+        }
+    }
+    Ok(listeners)
+}
+
+fn socket_address(text: &str) -> Option<SocketAddr> {
+    const WORD_DIGITS: usize = 8;
+    let (host, port) = text.split_once(':')?;
+    let mut bytes = Vec::new();
+    for word in host.as_bytes().chunks(WORD_DIGITS) {
+        bytes.extend(u32::from_str_radix(str::from_utf8(word).ok()?, 16).ok()?.to_ne_bytes());
+    }
+
+    let version_4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+    let address = version_4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
+    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
+}
+
+fn process(directory: &Path, pid: u32) -> Process {
+    let name = text(&directory.join("comm")).unwrap_or_default();
+    let cgroup = text(&directory.join("cgroup")).unwrap_or_default();
+    let unit = cgroup.rsplit(['/', '\n']).find(|part| part.ends_with(".service"));
+    Process { pid, name, unit: unit.map(str::to_owned) }
+}
+
+fn text(path: &Path) -> Result<String, String> {
+    let bytes = files::read_regular(path, MAX_FILE).map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
+}
+
+fn list(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+}

@@ -1,0 +1,69 @@
+//! What else belongs in a page: a runbook that may help, and other problems with the same cause.
+
+use crate::{Report, findings, is_k3s_finding};
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_paging::notice::{Notice, Topic};
+use zeta_bft_runbooks::hints;
+use zeta_bft_status::health;
+use zeta_bft_status::overview::Overview;
+use zeta_bft_status::page_text::Field;
+use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_untrusted as untrusted;
+
+/// Names the shipped runbooks for the page's warning, or for the k3s rule that a quorum has matched.
+pub(super) fn runbook_hint(
+    settings: Option<&Settings>,
+    overview: &Overview,
+    notice: &Notice,
+    report: Option<&Report>,
+) -> Option<String> {
+    let view = &overview.view;
+    let runbooks = settings.map(|settings| &settings.runbooks[..]).unwrap_or_default();
+
+    let subject = view.subjects.iter().find(|subject| Some(&subject.name) == notice.topic.subject.as_ref());
+    let has_k3s_finding = subject.is_some_and(|it| it.kind == "k3s" && is_k3s_finding(health::assess(view, it)));
+    if let Some(report) = report.filter(|_| has_k3s_finding) {
+        let look = findings::agreed(view, &report.looks, |one, other| one.row == other.row)?;
+        let has_new_binary = report.changes.as_ref().is_some_and(|changes| changes.has_new_binary);
+        return hints::hint_for_fault(&look.row, has_new_binary, runbooks);
+    }
+
+    let key = notice.topic.reason.as_deref()?;
+    let is_crash_loop = overview.problems.iter().any(|it| it.is_crash_loop && it.key.as_deref() == Some(key));
+    match notice.topic.known_cause()? {
+        PageCause::Workload if is_crash_loop => hints::hint_for_crash_loop(key, runbooks),
+        cause => hints::hint_for_warning(cause, key, runbooks),
+    }
+}
+
+/// The other listed problems that belong in a page on `topic`.
+pub(super) fn problems(overview: &Overview, topic: &Topic) -> impl Iterator<Item = Field> {
+    let related = overview.problems.iter().filter(|problem| is_related(overview, problem, topic));
+    related.map(|problem| Field::new("Also", untrusted::field(&untrusted::mask::mask(&problem.text))))
+}
+
+/// A full disk can cause any fault, and its one page names all that it stops. A warning can be why a runbook applies.
+fn is_related(overview: &Overview, problem: &Problem, topic: &Topic) -> bool {
+    let view = &overview.view;
+    let cause = topic.known_cause();
+    let is_own = problem.subject == topic.subject;
+    let is_about_disk = matches!(cause, Some(PageCause::DiskFull | PageCause::Journal))
+        || topic.reason.as_deref() == Some(Reason::DiskFull.as_str());
+
+    match problem.kind {
+        // This notice says whose files have grown.
+        Kind::Disk if problem.severity == Severity::Notice => {
+            is_about_disk || matches!(cause, Some(PageCause::EvictionNear | PageCause::NodeCondition))
+        }
+        _ if problem.severity == Severity::Notice => false,
+        Kind::Disk => !matches!(cause, Some(PageCause::DiskFull | PageCause::EvictionNear)),
+        Kind::Journal => is_about_disk && cause != Some(PageCause::Journal),
+        Kind::Blocked if is_about_disk && !is_own => {
+            let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());
+            subject.is_some_and(|subject| health::assess(view, subject).reason == Some(Reason::DiskFull))
+        }
+        kind => kind.is_node_warning() && is_own && cause == Some(PageCause::RunbookApproval),
+    }
+}

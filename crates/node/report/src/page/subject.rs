@@ -1,0 +1,89 @@
+//! Brings the start of a page about a subject up to date, and makes the rest agree with it.
+
+use crate::{Report, findings};
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_host::clock;
+use zeta_bft_k3s::classify::NO_ROW;
+use zeta_bft_k3s::table::Table;
+use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
+use zeta_bft_status::attention::Attention;
+use zeta_bft_status::health::{self, FirstTick, Health};
+use zeta_bft_status::outage::Outage;
+use zeta_bft_status::page_text::{Field, PageText};
+use zeta_bft_untrusted as untrusted;
+
+/// Rewrites the headline from the subject's present state. What the headline then says is taken out of `report`.
+pub(super) fn update(
+    text: &mut PageText,
+    report: &mut Report,
+    cause: PageCause,
+    view: &QuorumView,
+    subject: &SubjectView,
+    settings: Option<&Settings>,
+) {
+    let Some(raised) = text.outage.clone() else { return };
+    let found = health::assess(view, subject);
+    let needs_attention = found.reason.is_some_and(Reason::calls_human);
+    let is_up = found.health == Health::Ok && !needs_attention;
+
+    // The agents may not have reported since a restart, and only the warden can explain a unit that is left down.
+    let is_unknown = found.health == Health::Unknown && found.first_tick != Some(FirstTick::Failed);
+    let is_explained = report.headline_problem.as_ref().is_some_and(|problem| problem.is_explained);
+    let mut outage = if is_up || is_unknown || is_explained {
+        raised
+    } else {
+        Outage { since_ms: raised.since_ms, ..Outage::of_subject(view, subject, found, cause) }
+    };
+
+    let finding = findings::agreed(view, &report.looks, |one, other| one.says == other.says).cloned();
+    let finding = finding.filter(|look| look.row != NO_ROW && (look.fault_class.is_some() || needs_attention));
+    match &finding {
+        _ if is_explained => {}
+        Some(look) if subject.kind == "k3s" => outage.why = Some(findings::cause(look)),
+        _ => outage.why = with_evidence(outage.why, report, subject),
+    }
+    text.headline = outage.headline(Some(clock::unix_ms()));
+
+    if is_up && cause != PageCause::CrashLoop {
+        text.headline = format!("{} is up again, but has not worked long enough to count as recovered", subject.name);
+        text.fields.insert(0, Field::new("Fault", outage.headline(None)));
+    }
+    if is_up && report.next_step.is_none() {
+        report.attention = Some(Attention::IfItLasts);
+    }
+
+    let is_running = subject.pid.is_some() && found.health == Health::Failing && !is_explained;
+    let may_restart = || finding.is_some_and(|look| may_restart(view, subject, &look, settings));
+    if cause == PageCause::WantsHuman && is_running && may_restart() {
+        text.fields = vec![Field::new("Repair", "none yet. If this lasts, a restart may follow")];
+        report.attention = Some(Attention::IfItLasts);
+    }
+}
+
+/// Adds the exit status of a crash and the error line to the agents' reason.
+fn with_evidence(reason: Option<String>, report: &mut Report, subject: &SubjectView) -> Option<String> {
+    let exit = match (report.exit_code, report.signal) {
+        // A failed tick is no crash, and keeps its own field.
+        _ if report.last_tick_failed == Some(true) && subject.pid.is_some() => None,
+        (Some(code), _) => Some(format!("exit status {code}")),
+        (_, signal) => signal.map(|signal| format!("killed by signal {signal}")),
+    };
+    if exit.is_some() {
+        report.exit_code = None;
+        report.signal = None;
+    }
+
+    let error = report.error_line.take().map(|line| untrusted::quoted(&line));
+    exit.or(reason).into_iter().chain(error).reduce(|all, next| format!("{all}, {next}"))
+}
+
+/// Whether zeta-bft may still restart a running k3s, although the rule that matches now only pages.
+fn may_restart(view: &QuorumView, subject: &SubjectView, look: &LookView, settings: Option<&Settings>) -> bool {
+    let config = settings.and_then(|settings| settings.k3s.get(&settings.policy.named(&subject.name).ok()?));
+    let Some(config) = config.filter(|_| view.mode == Mode::Act.as_str()) else { return false };
+
+    !Table::new(config.faults.clone(), &config.ignored).rules_out_restart(&look.row)
+}

@@ -1,0 +1,77 @@
+//! Tests that one incident is one page, and that a late page says what has become of it.
+
+use crate::delivery::SPOOL;
+use crate::node::{Node, stays_true, wait_until};
+use crate::webhook::Webhook;
+use crate::{LOGIN, start, write};
+use serde_json::Value;
+
+fn texts(webhook: &Webhook, status: &str) -> Vec<String> {
+    let notices = webhook.accepted().into_iter().filter(|notice| notice["status"] == status);
+    notices.map(|notice| notice["text"].as_str().unwrap().to_owned()).collect()
+}
+
+/// A page's start time, without its age, and its steps.
+fn since_and_tried(page: &str) -> [&str; 2] {
+    let field = |label: &str| page.split(" | ").find_map(|field| field.strip_prefix(label)).expect(page);
+    [field("Since: ").split(' ').next().unwrap(), field("Tried: ")]
+}
+
+fn listed(node: &Node) -> Option<[String; 2]> {
+    let status: Value = serde_json::from_str(&node.run(&["status", "--json"]).text).ok()?;
+    let problem =
+        status["problems"].as_array()?.iter().find(|it| it["subject"] == "otto" && it["kind"] == "failing")?;
+    Some([problem["since"].as_str()?.to_owned(), problem["tried"].as_str()?.to_owned()])
+}
+
+pub fn an_incident_is_one_page_across_restarts_and_the_next_has_its_own_start_and_steps() {
+    let webhook = Webhook::new(None);
+    let mut node = start(&format!("webhook = '{}'\n[[personas.otto.ladder]]\naction = 'restart'\n", webhook.url("/")));
+    write(&node, "error", "Error: Cannot find module");
+    wait_until("it pages", || !texts(&webhook, "firing").is_empty() && node.read(SPOOL).contains("\"queue\":[]"));
+    let first = texts(&webhook, "firing").remove(0);
+    let (headline, rest) = first.split_once(" | ").unwrap();
+    assert!(headline.starts_with("a: otto is failing") && rest.starts_with("Repair: "), "{first}");
+    assert!(headline.ends_with(": ticks fail, \"Error: Cannot find module\""), "{first}");
+    assert_eq!(since_and_tried(&first)[1], "restart");
+
+    let repeats = |node: &Node| node.read("log").matches("not sent again").count();
+    node.kill(&["warden"]);
+    wait_until("the next warden holds its page back", || repeats(&node) > 0);
+
+    // Only the state directory survives a reboot.
+    node.process = None;
+    std::fs::remove_dir_all(node.file("run")).unwrap();
+    write(&node, "log", "");
+    node.start_up();
+    wait_until("so does the one after a reboot", || repeats(&node) > 0 && listed(&node).is_some());
+    assert_eq!(listed(&node).unwrap(), since_and_tried(&first));
+    stays_true(2, "there is one page", || webhook.accepted().len() == 1);
+
+    write(&node, "error", "");
+    wait_until("it is resolved", || !texts(&webhook, "resolved").is_empty());
+    assert_eq!(texts(&webhook, "resolved"), ["a: resolved: otto is failing: ticks fail"]);
+
+    write(&node, "error", LOGIN);
+    wait_until("the next fault pages", || texts(&webhook, "firing").len() == 2);
+    let second = texts(&webhook, "firing").remove(1);
+    let [since, tried] = since_and_tried(&second);
+    assert!(since > since_and_tried(&first)[0] && tried == "nothing", "{second}");
+}
+
+pub fn a_page_whose_fault_ended_before_delivery_says_so() {
+    let webhook = Webhook::new(None);
+    webhook.answer(503);
+    let node = start(&format!("webhook = '{}'\n", webhook.url("/")));
+    write(&node, "error", LOGIN);
+    wait_until("a delivery fails", || !webhook.requests().is_empty());
+    write(&node, "error", "");
+    wait_until("the fault is over", || node.read(SPOOL).contains("\"alerts\":[]"));
+
+    webhook.answer(200);
+    node.ask(&["test-page"]);
+    wait_until("the page and its end arrive", || !texts(&webhook, "resolved").is_empty());
+    let page = texts(&webhook, "firing").pop().unwrap();
+    assert!(page.starts_with("a: ended before this page was delivered: otto is blocked: not logged in"), "{page}");
+    assert!(page.contains(" | Ended: 2") && page.ends_with(" | Action: none needed"), "{page}");
+}
