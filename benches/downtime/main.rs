@@ -23,7 +23,7 @@ mod report;
 mod stage;
 
 use lab::{Lab, Unavailable};
-use outcomes::faults::{Cause, FAULTS, Fault};
+use outcomes::faults::{Cause, FAULTS, Fault, SLOW_FAULTS};
 use outcomes::plan::Action;
 use outcomes::runner::Runner;
 use outcomes::setup::Supervisor;
@@ -35,6 +35,8 @@ use std::time::Duration;
 
 /// One subject of each kind that has `Restart=always`.
 const MEASURED: [&str; 3] = ["api", "worker", "otto"];
+/// The slow faults that are measured too: damaged settings that an error names, and some that none does.
+const DAMAGED_SETTINGS: [&str; 2] = ["truncated state", "bad PATH"];
 /// Outlasts a probe's grace, and ends half-way between two ticks.
 const WARM_UP: Duration = Duration::from_secs(90);
 
@@ -63,7 +65,7 @@ fn measure(stage: &'static Stage, window: Duration) -> Result<Vec<Row>, Unavaila
     };
 
     let mut running = Vec::new();
-    for number in (0..FAULTS.len()).take_while(|number| !round(*number).is_empty()) {
+    for number in (0..faults().count()).take_while(|number| !round(*number).is_empty()) {
         let with = start(number, Supervisor::ZetaBft { mode: "act" }, "with")?;
         let without = start(number, Supervisor::SystemdAlone, "without")?;
         running.push((round(number), with, without));
@@ -80,10 +82,14 @@ fn measure(stage: &'static Stage, window: Duration) -> Result<Vec<Row>, Unavaila
     Ok(rows)
 }
 
+fn faults() -> impl Iterator<Item = &'static Fault> {
+    FAULTS.iter().chain(SLOW_FAULTS.iter().filter(|fault| DAMAGED_SETTINGS.contains(&fault.name)))
+}
+
 /// Gives each measured subject the fault with this number, among those that apply to it.
 fn round(number: usize) -> Vec<Trial> {
     let trial = |subject: &'static Subject| {
-        let fault = FAULTS.iter().filter(|fault| (fault.applies_to)(subject)).nth(number)?;
+        let fault = faults().filter(|fault| (fault.applies_to)(subject)).nth(number)?;
         Some(Trial { subject, fault })
     };
     SUBJECTS.iter().filter(|subject| MEASURED.contains(&subject.name)).filter_map(trial).collect()

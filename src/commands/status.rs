@@ -1,6 +1,7 @@
 //! `zeta-bft status`: shows what is wrong on this node, since when, and what to do.
 
 mod problems;
+mod quiet;
 mod since;
 
 use super::ask::{PATIENCE, block_on, json_line, plain, print};
@@ -108,6 +109,7 @@ async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Over
         notes.push(report.headline + &ticks);
     }
 
+    notes.extend(quiet::last_runs(paths, view, wanted));
     if view.mode == Mode::Observe.as_str() {
         notes.push("observe mode: faults are recorded but not repaired".to_owned());
     }

@@ -35,3 +35,4 @@ mod shutdown;
 mod snapshots;
 mod terminal;
 mod ticks;
+mod tools;

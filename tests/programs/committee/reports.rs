@@ -2,7 +2,7 @@
 
 use super::node::{Config, Node, PATIENCE, TestDir, lines_in};
 use super::process::kill;
-use super::rollback::{GOOD, REFUSED, await_explained, installed, publish, start_with};
+use super::rollback::{GOOD, REFUSED, await_explained, installed, publish, start_with, stdout};
 use rustix::process::Signal;
 use serde_json::json;
 use std::fs;
@@ -81,6 +81,30 @@ fn a_quiet_persona_tests_edited_settings_at_once() {
 
     fs::write(node.file("cli.json"), "damaged").unwrap();
     await_explained(&node, "cannot load");
+}
+
+#[test]
+fn a_logout_starts_a_tick_which_decides_and_status_says_when_the_model_last_ran() {
+    let node = start_with(KEYS, Config::observing);
+    let await_login_checks = || {
+        let before = lines_in(&node.file("login-checks"));
+        node.wait_until(PATIENCE, "login checks", || lines_in(&node.file("login-checks")) > before + 1);
+    };
+    await_quiet(&node);
+    assert!(stdout(&node, &["status"]).contains("last model runs of quiet personas: otto "));
+
+    fs::write(node.file("key"), "").unwrap();
+    fs::write(node.file("logged-out"), "").unwrap();
+    node.wait_until(PATIENCE, "a tick", || node.log().contains("no longer logged in"));
+    await_login_checks();
+    assert_eq!(node.log().matches("no longer logged in").count(), 1);
+    assert!(!node.log().contains("tick failed"));
+
+    fs::remove_file(node.file("logged-out")).unwrap();
+    fs::remove_file(node.file("key")).unwrap();
+    await_login_checks();
+    fs::write(node.file("logged-out"), "").unwrap();
+    node.wait_until(PATIENCE, "otto is blocked", || node.quorum().subject("otto")["health"] == "blocked");
 }
 
 #[test]

@@ -6,12 +6,13 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
-const LADDER: &str =
+pub const LADDER: &str =
     "[{ action = 'restart' }, { action = 'reset-failed' }, { action = 'rollback' }, { action = 'page' }]";
 
 /// The start of the shell script that fakes each CLI release. It logs each tick. It fails with an API error if a file
 /// named `quota`, `refuse` or `retired-VERSION` exists. Like claude, it updates itself to `latest` unless
-/// `DISABLE_AUTOUPDATER` is set. It rejects a damaged `cli.json`, and runs the script `next` once.
+/// `DISABLE_AUTOUPDATER` is set. It rejects a damaged `cli.json`, and runs the script `next` once. Its shell fails while
+/// `outage` exists or `cli.json` has a bad PATH.
 const PRELUDE: &str = r#"
 result() { echo '{"type":"result","subtype":"success","session_id":"s",'"$1}"; }
 refuse() { result '"is_error":true,"num_turns":1,"result":"API Error: '"$1"'"'; exit 1; }
@@ -24,12 +25,21 @@ shell() {
   echo '{"type":"user","message":{"content":[{"type":"tool_result","tool_use_id":"t","content":"?",'"$1}]}}"
 }
 if [ "$1" = --version ]; then echo "$version (Claude Code)"; exit; fi
+if [ "$1" = auth ]; then echo >>login-checks; echo '{"loggedIn":0}'; test ! -e logged-out; exit; fi
 echo "$version" >>ticks
 echo "$*" >>prompts
 if grep -qs damaged cli.json; then echo "Error: cannot load $PWD/cli.json" >&2; exit 1; fi
 if [ -L latest ] && [ -z "$DISABLE_AUTOUPDATER" ]; then ln -sf "$(readlink latest)" claude; fi
 if [ -e quota ]; then refuse '429 rate_limit_error'; fi
 if [ -e refuse ] || [ -e "retired-$version" ]; then refuse '400 invalid_request_error'; fi
+if [ -e logged-out ] && [ ! -e key ]; then refuse '401 authentication_error'; fi
+if grep -qs nowhere cli.json; then refuse 'Connection error.'; fi
+if [ -s CLAUDE.md ]; then refuse '400 prompt is too long'; fi
+if [ -e outage ] || grep -qs PATH cli.json; then
+  echo '{"type":"assistant","session_id":"s","message":{"content":[{"type":"tool_use","name":"Bash","input":{"command":"git pull"}}]}}'
+  echo '{"type":"user","message":{"content":[{"type":"tool_result","is_error":true,"content":"Exit code 128\\nfatal: https://o:hunter2@git is down"}]}}'
+  answer; exit
+fi
 if [ -e next ]; then mv next last; sh last; fi
 "#;
 pub const GOOD: &str = r#"shell '"is_error":false'; answer"#;

@@ -37,6 +37,9 @@ pub fn for_obstacle(obstacle: Obstacle, persona: &str, site: &Site) -> String {
     let fix = match obstacle {
         Obstacle::StaleLock => format!("Check that no process is using that lock, then remove it{as_user}."),
         Obstacle::Interpreter => "Reinstall that interpreter. A restart or a rollback does not restore it.".to_owned(),
+        Obstacle::RequestTooLarge => {
+            "Shorten the CLI's instruction files, such as CLAUDE.md, AGENTS.md or GEMINI.md, or the prompt.".to_owned()
+        }
     };
 
     format!("{fix} Ticks are retried; to get one right after the fix, {}.", systemctl("restart", persona, site))
@@ -197,14 +200,17 @@ fn unblock(reason: Reason, persona: &str, as_user: &str, site: &Site) -> String 
         Reason::VendorDown | Reason::VendorSilent => {
             format!("Check the vendor's status page; ticks are retried. {NO_RESTART}")
         }
+        Reason::TickFailed => format!(
+            "Run that call{as_user} in a login shell, and fix what it reports. Check any file that the error names. If \
+             the persona no longer needs its tools, {restart}."
+        ),
         Reason::NetworkDown => format!("Check this node's DNS, proxy and routes. {for_variable}"),
         Reason::DiskFull => format!("Free disk space or inodes (`df -h`, `df -i`). {NO_RESTART}"),
         Reason::OutOfMemory => {
             format!("Free memory, or raise the unit's MemoryMax or the CLI's heap limit. {for_variable}")
         }
         _ => format!(
-            "Run the CLI{as_user} and fix what it reports, such as the model name or unaccepted terms. If you change \
-             {}, {}. {for_variable}",
+            "Run the CLI{as_user} and fix what it reports. If you change {}, {}. {for_variable}",
             platform().configuration(),
             platform().apply()
         ),

@@ -174,6 +174,10 @@ impl Case<'_> {
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::NetworkDown]) => {
                 Rule::of_core(Critical, OfSubject).after(VENDOR_GRACE)
             }
+            // Its tool calls all fail, as they also do during a brief outage of something that they use.
+            PageCause::Environment if self.is_persona_blocked_by(&[Reason::TickFailed]) => {
+                Rule::of_core(Critical, OfSubject).after(minutes(2))
+            }
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::Quota]) => Rule::of_core(Warning, OfSubject),
 
             // A subject is down.

@@ -31,6 +31,9 @@ pub struct Notes {
     /// The persona's `quiet_interval`, while it skips ticks. That is normal, so it is not on the problem list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quiet_interval: Option<Duration>,
+    /// When the model last ran, in Unix milliseconds, while `quiet_interval` skips ticks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quiet_since_ms: Option<u64>,
     /// The error message if the persona's `when` command, which checks for work, or its `progress` command, which
     /// detects stalls, has failed.
     pub failed_check: Option<String>,
@@ -83,12 +86,14 @@ pub enum Idle {
     DailyLimit,
 }
 
-/// A file on this node that blocked the last tick. The tick's error line names it.
+/// A cause on this node that blocked the last tick. The tick's error line has the details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {
     StaleLock,
     Interpreter,
+    /// The prompt and the CLI's instruction files do not fit into the model's context.
+    RequestTooLarge,
 }
 
 fn file(paths: &Paths, persona: &PersonaId) -> PolledFile<Notes> {

@@ -1,7 +1,7 @@
 //! The wait between two ticks. It grows while an environment fault, such as an exhausted quota, blocks the persona.
 
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::Reading;
 use zeta_bft_host::backoff::Backoff;
 
@@ -26,7 +26,8 @@ impl TickWait {
     /// How long to wait before the next tick, given the last tick's result `reading`. `now` is Unix time. `random`
     /// supplies the jitter, and must be uniformly distributed.
     pub fn after(&mut self, reading: Reading, now: Duration, random: u32) -> Duration {
-        if reading.fault != Some(FaultClass::Environment) {
+        // A persona whose tools fail keeps its pace, because its job may be to repair what they depend on.
+        if reading.fault != Some(FaultClass::Environment) || reading.reason == Reason::TickFailed {
             self.doubling.reset();
             return self.interval;
         }
@@ -49,7 +50,6 @@ impl TickWait {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_core::protocol::evidence::Reason;
     use zeta_bft_harness::reading;
 
     const BLOCKED: Reading = reading::environment(Reason::Quota);
@@ -68,8 +68,8 @@ mod tests {
     }
 
     #[test]
-    fn a_good_or_broken_tick_ends_the_back_off() {
-        for other in [reading::GOOD, reading::broken(Reason::TickFailed)] {
+    fn a_good_tick_a_broken_one_or_failing_tools_end_the_back_off() {
+        for other in [reading::GOOD, reading::broken(Reason::TickFailed), reading::environment(Reason::TickFailed)] {
             assert_eq!(waits(60, &[BLOCKED, BLOCKED, other, BLOCKED], 0), [60, 120, 60, 60]);
         }
     }

@@ -140,7 +140,7 @@ impl TickLoop {
             outcome = self.prepare_and_run(host, tick, &workspace, &cancelled) => outcome,
             never = cancelling => never,
         };
-        let Finished { end, report, answer, .. } = match outcome {
+        let Finished { end, report, answer, confirm_in, .. } = match outcome {
             Some(Tick::Ran(finished)) => *finished,
             Some(Tick::Skipped) => {
                 let result = HostedResult { reason: Reason::TickOk.to_string(), ..HostedResult::default() };
@@ -163,7 +163,8 @@ impl TickLoop {
             cost_micros: (cost * 1e6) as u64,
             diagnosis: diagnosis.chars().take(MAX_DIAGNOSIS_CHARS).collect(),
         };
-        Some((result, Pace { skipped: false, slow_down: if command.own { self.work.slow_down() } else { 1 } }))
+        let slow_down = if command.own { self.work.slow_down() } else { 1 };
+        Some((result, Pace { skipped: false, slow_down, confirm_in }))
     }
 
     async fn prepare_and_run(
@@ -227,8 +228,12 @@ impl TickLoop {
 
         // This tick runs on behalf of another persona. Report it as running anyway, so that a repair of this wrapper
         // for a BROKEN fault waits for the tick to end.
-        let finished = self.tick(&job, self.progress.begin(clock::now()), &under_repair).await?;
-        self.quiet.record(job.persona, overview.as_ref(), finished.end.fault.is_none());
+        let mut finished = self.tick(&job, self.progress.begin(clock::now()), &under_repair).await?;
+        self.count_tools(&job, &finished, None);
+        self.block_for_tools(job.persona, &mut finished);
+        self.tools.save().await;
+
+        self.record_for_schedule(job.persona, overview.as_ref(), &finished);
         self.log_tick(&command.persona, &finished).await;
         Some(self.end_guest_tick(tick, finished))
     }

@@ -6,6 +6,8 @@
 //! * After a failure with no known cause, a [`probe`] checks whether the CLI still starts.
 //! * For ticks of its own persona, the wrapper also checks that the model did some work and is making progress, and
 //!   whether an updated CLI still works ([`own_tick`]).
+//! * A persona whose tool calls keep failing is not working ([`tool_watch`]). After a change, a failure is confirmed
+//!   without the usual wait ([`confirmation`]).
 //! * A prompt can include the node's [`brief`], and the model can be skipped while nothing changes ([`quiet`]).
 //! * The warden's challenges are answered at once on a stream kept open for them ([`challenge`]).
 //! * If guard posts (the failover schedulers in docs/posts.md) are configured, they decide when and for which persona a
@@ -19,8 +21,10 @@ mod backoff;
 mod blame;
 mod brief;
 mod challenge;
+mod confirmation;
 mod counts_file;
 mod host;
+mod login;
 mod memory;
 mod metrics;
 mod obstacle;
@@ -42,6 +46,8 @@ mod session;
 mod stale_lock;
 mod tick;
 mod tick_log;
+mod tool_check;
+mod tool_watch;
 mod work;
 
 pub use metrics::WrapperMetrics;
@@ -171,6 +177,10 @@ pub async fn run(
         work,
         recent: RecentTicks::default(),
         quiet,
+        tools: tool_check::ToolWatches::open(&config),
+        confirmation: confirmation::Confirmation::default(),
+        good_program: None,
+        login: None,
         notes: None,
         obstacle: None,
         stale_lock: None,

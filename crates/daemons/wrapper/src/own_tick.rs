@@ -6,6 +6,7 @@ use super::rollback::TickResult;
 use super::tick::{Finished, Job, Tick, TickLoop};
 use super::{probe, repair, until};
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::{Probe, Report, reading};
 use zeta_bft_host::clock;
 use zeta_bft_status::overview::Overview;
@@ -34,7 +35,7 @@ impl TickLoop {
         let runner = job.runner(working_dir.as_deref(), under_repair);
 
         let overview = self.overview(&job).await;
-        if self.is_quiet(&job, &runner, overview.as_ref()).await? {
+        if self.is_quiet(&job, &runner, overview.as_ref()).await? && !self.was_logged_out(&job, &runner).await? {
             self.work.rest(&runner).await?;
             self.write_notes().await;
             return Some(Tick::Skipped);
@@ -49,7 +50,7 @@ impl TickLoop {
         self.write_notes().await;
         if let Tick::Ran(finished) = &tick {
             let Finished { end, report, answer, .. } = &**finished;
-            self.quiet.record(job.persona, overview.as_ref(), end.fault.is_none());
+            self.record_for_schedule(job.persona, overview.as_ref(), finished);
             self.log_tick(job.persona, finished).await;
             self.publish(end.clone(), report);
             let cost = report.usage.and_then(|usage| usage.cost_usd).unwrap_or(0.0);
@@ -79,9 +80,11 @@ impl TickLoop {
         self.keeper.begin_run().await;
         self.ask_for_version(&job, runner).await?;
         self.remember_cli(&job).await;
+        self.remember_login(&job, runner).await?;
 
         // Read the settings again, because an edit during the checks above is not the persona's.
         self.keeper.settings.before_tick().await;
+        let before = self.before(&job).await;
         let Some(mut finished) = self.tick(&job, number, under_repair).await else {
             self.keeper.settings.after_tick(TickResult::Unrelated).await;
             return None;
@@ -89,8 +92,17 @@ impl TickLoop {
         self.keeper.end_run().await;
 
         self.find_obstacle(&job, runner, &mut finished).await;
-        self.apply_trial(&mut finished).await;
+        self.assign_blame(&job, &before, &mut finished).await;
+        self.review_login(&finished.end, before.is_new_program);
         Some(finished)
+    }
+
+    /// Tells the persona's quiet schedule how a tick went. Only further ticks show whether its tools keep failing.
+    pub(super) fn record_for_schedule(&mut self, persona: &PersonaId, overview: Option<&Overview>, tick: &Finished) {
+        self.quiet.record(persona, overview, tick.end.fault.is_none());
+        if tick.failed_call.is_some() && self.tools.of(persona).is_failing() {
+            self.quiet.demand_tick(persona);
+        }
     }
 
     async fn scan_cli(&mut self, job: &Job<'_>) -> Option<()> {

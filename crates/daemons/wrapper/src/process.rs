@@ -12,10 +12,12 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::relay::{Relay, Sink};
-use zeta_bft_harness::{Capture, Ended, Outcome, error_line};
+use zeta_bft_harness::{Capture, Ended, Outcome, RetryWatch, error_line};
 
 /// How often orphans of a running tick are reaped.
 const REAP_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a tick's retries are looked at.
+const RETRY_CHECK: Duration = Duration::from_secs(1);
 /// How long to wait for remaining output after all processes have exited.
 const OUTPUT_DRAIN: Duration = Duration::from_millis(500);
 /// Variables that would let a tick talk to the service manager as the wrapper.
@@ -73,7 +75,19 @@ pub(super) struct Runner<'a> {
 impl Runner<'_> {
     /// Runs `argv` until it exits or reaches a limit. `None` if the wrapper is stopped first.
     pub async fn run(&self, argv: &[String], limits: Limits, capture: Capture, relay: Option<&Relay>) -> Option<Run> {
-        self.run_in(Scope::Tick, self.command(argv), limits, capture, relay).await
+        self.run_in(Scope::Tick, self.command(argv), limits, None, capture, relay).await
+    }
+
+    /// Like [`Self::run`], but also stops a CLI that only retries its request.
+    pub async fn run_tick(
+        &self,
+        argv: &[String],
+        limits: Limits,
+        retries: RetryWatch,
+        capture: Capture,
+        relay: &Relay,
+    ) -> Option<Run> {
+        self.run_in(Scope::Tick, self.command(argv), limits, Some(retries), capture, Some(relay)).await
     }
 
     /// Like [`Self::run`], but safe during a tick, because it kills only the command's own processes afterwards. The
@@ -87,7 +101,7 @@ impl Runner<'_> {
     ) -> Option<Run> {
         let mut command = self.command(argv);
         command.stdin(stdin);
-        self.run_in(Scope::BesideTick, command, limits, capture, None).await
+        self.run_in(Scope::BesideTick, command, limits, None, capture, None).await
     }
 
     async fn run_in(
@@ -95,6 +109,7 @@ impl Runner<'_> {
         scope: Scope,
         mut command: Command,
         limits: Limits,
+        retries: Option<RetryWatch>,
         capture: Capture,
         relay: Option<&Relay>,
     ) -> Option<Run> {
@@ -129,6 +144,10 @@ impl Runner<'_> {
             () = until(self.stopped.clone()) => None,
             ended = wait_for_exit(&mut child, scope) => Some(ended),
             () = tokio::time::sleep(limits.total) => Some(Ended::TimedOut),
+            () = only_retries(&capture, retries, elapsed) => {
+                tracing::warn!(persona = %self.persona, "the CLI only retries its request; stopping it");
+                Some(Ended::TimedOut)
+            }
             () = hang_after_success(&capture, limits.after_success) => {
                 tracing::warn!(persona = %self.persona, "the CLI reported success but did not exit; stopping it");
                 Some(Ended::TimedOut)
@@ -196,6 +215,17 @@ async fn hang_after_success(capture: &Mutex<Capture>, grace: Option<Duration>) {
             return;
         }
         printed_before = printed;
+    }
+}
+
+/// Completes once the CLI has retried its request for too long.
+async fn only_retries(capture: &Mutex<Capture>, watch: Option<RetryWatch>, elapsed: impl Fn() -> Duration) {
+    let Some(mut watch) = watch else { return std::future::pending().await };
+    loop {
+        tokio::time::sleep(RETRY_CHECK).await;
+        if watch.has_expired(&capture.lock().unwrap_or_else(PoisonError::into_inner), elapsed()) {
+            return;
+        }
     }
 }
 

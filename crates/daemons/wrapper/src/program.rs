@@ -1,6 +1,7 @@
 //! Finds the file that a tick's command starts, and reads it if it is a script.
 
 use std::io::Read as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_harness::script_interpreter;
 use zeta_bft_host::files;
@@ -45,4 +46,11 @@ impl Program {
 
         lines.map(|line| line.split_whitespace().map(|word| word.trim_matches(['"', '\'']).to_owned()).collect())
     }
+}
+
+/// A value that changes when the program of `argv` is replaced or edited. `None` if there is no such program.
+pub(super) async fn identify(argv: &[String], working_dir: Option<&Path>) -> Option<String> {
+    let found = Program::find(argv.first()?, working_dir).await?;
+    let file = tokio::task::spawn_blocking(move || found.path.metadata()).await.ok()?.ok()?;
+    Some(format!("{} {} {}.{}", file.ino(), file.len(), file.mtime(), file.mtime_nsec()))
 }

@@ -1,10 +1,11 @@
 //! Finds the subject that zeta-bft is repairing. Ticks get its name in `ZETA_BFT_REPAIR`, so that a persona can check
-//! before making repairs of its own.
+//! before making repairs of its own. The tick loop also learns here that its own persona was repaired.
 
 use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_harness::pace::untested_repair;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::grpc::sizes::MAX_VIEW;
@@ -16,13 +17,15 @@ use zeta_bft_status::problems::slowness;
 const LIMIT: Duration = Duration::from_millis(200);
 /// Replaces [`LIMIT`] on a slow node, and for the question whether a repair is allowed.
 const LONG_LIMIT: Duration = Duration::from_secs(2);
+/// How often a broken persona asks whether it has been repaired.
+const POLL: Duration = Duration::from_secs(1);
 /// The value of `ZETA_BFT_REPAIR` when no other subject is under repair, or the warden does not answer.
 const NONE: &str = "none";
 
 /// Asks the warden which subject is under repair. `own` is the caller's subject, which is never reported.
 pub(crate) async fn subject_under_repair(paths: &Paths, own: &str) -> String {
     let limit = if slowness::is_reported(paths.run()) { LONG_LIMIT } else { LIMIT };
-    match tokio::time::timeout(limit, ask(&paths.inspect_socket())).await {
+    match tokio::time::timeout(limit, ask(&paths.inspect_socket(), None)).await {
         Ok(Some(view)) => most_relevant(&view, own).map_or(NONE, |subject| &subject.name).to_owned(),
         Ok(None) | Err(_) => NONE.to_owned(),
     }
@@ -31,17 +34,31 @@ pub(crate) async fn subject_under_repair(paths: &Paths, own: &str) -> String {
 /// Whether the caller may repair its own subject, `own`: the warden must be in act mode, and no hold may cover that
 /// subject. False if the warden does not answer.
 pub(crate) async fn is_allowed(inspect: &Path, own: &str) -> bool {
-    let view = tokio::time::timeout(LONG_LIMIT, ask(inspect)).await.ok().flatten();
+    let view = tokio::time::timeout(LONG_LIMIT, ask(inspect, None)).await.ok().flatten();
     view.is_some_and(|view| {
         view.mode == Mode::Act.as_str()
             && view.holds.iter().all(|hold| hold.subject.as_ref().is_some_and(|held| held != own))
     })
 }
 
-async fn ask(inspect: &Path) -> Option<QuorumView> {
+/// Waits until a repair of the caller's subject, other than `tested`, needs a tick to show whether it helped.
+pub(crate) async fn await_untested(paths: &Paths, own: &str, tested: Option<String>) -> String {
+    let inspect = paths.inspect_socket();
+    loop {
+        tokio::time::sleep(POLL).await;
+        let view = tokio::time::timeout(LONG_LIMIT, ask(&inspect, Some(own))).await.ok().flatten();
+        let repair = view.and_then(|view| untested_repair(view.subjects.iter().find(|subject| subject.name == own)?));
+        if let Some(repair) = repair.filter(|repair| tested.as_ref() != Some(repair)) {
+            return repair;
+        }
+    }
+}
+
+async fn ask(inspect: &Path, subject: Option<&str>) -> Option<QuorumView> {
     let connection = connect(inspect).await.ok()?;
     let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_VIEW);
-    Some(client.quorum(QuorumRequest::default()).await.ok()?.into_inner())
+    let request = QuorumRequest { subject: subject.map(str::to_owned), ..QuorumRequest::default() };
+    Some(client.quorum(request).await.ok()?.into_inner())
 }
 
 /// Picks one of the subjects under repair to name to a tick, so that the persona does not repair it too. Prefers k3s

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs, io};
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{Classifier, Ended, Harness, sessions};
+use zeta_bft_harness::{Classifier, Ended, Harness, RetryWatch, sessions};
 use zeta_bft_host::clock;
 
 /// File times come from a coarse clock, so a new file can seem slightly older than the run that created it.
@@ -23,20 +23,21 @@ pub(super) async fn run_tick(
     relay: &Relay,
     runner: &Runner<'_>,
     limits: Limits,
+    retries: RetryWatch,
     classifier: &Classifier<'_>,
 ) -> Option<Run> {
     let Some((cli, new_id)) = cli.zip(random_id()) else {
-        return runner.run(command, limits, classifier.capture(), Some(relay)).await;
+        return runner.run_tick(command, limits, retries, classifier.capture(), relay).await;
     };
 
     let session = Session::begin(cli);
     let flags = sessions::flags(cli, command, &new_id);
     let argv = sessions::with_flags(cli, command, &flags);
-    let mut run = runner.run(&argv, limits, classifier.capture(), Some(relay)).await?;
+    let mut run = runner.run_tick(&argv, limits, retries, classifier.capture(), relay).await?;
 
     if matches!(run.ended, Ended::Exited(1..)) && sessions::rejects(cli, &run.capture, &flags) {
         tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
-        run = runner.run(command, limits, classifier.capture(), Some(relay)).await?;
+        run = runner.run_tick(command, limits, retries, classifier.capture(), relay).await?;
     } else if cli == Harness::Codex {
         // codex has stored nothing, and a search through its old sessions can be slow.
         return Some(run);

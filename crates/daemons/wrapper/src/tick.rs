@@ -1,10 +1,12 @@
 //! The tick loop: run the persona's command, classify the result, publish it, wait.
 
 use super::backoff::TickWait;
+use super::confirmation::Confirmation;
 use super::process::{Limits, Run, Runner, describe_silent_failure};
 use super::quiet::Quiet;
 use super::service::Progress;
 use super::stale_lock::StaleLock;
+use super::tool_check::{self, ToolWatches};
 use super::work::Work;
 use super::{WrapperConfig, probe, repair, session, until};
 use crate::own_secrets;
@@ -16,10 +18,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::evidence::{FaultClass, TickEnd};
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::login::Login;
 use zeta_bft_harness::pace::Need;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::Reporting;
-use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Harness, Report, ToolUse, reading};
+use zeta_bft_harness::{
+    self as harness, Capture, Classifier, Ended, Harness, Report, RetryWatch, ShellState, ToolUse, reading,
+};
 use zeta_bft_net::grpc::server::SocketFile;
 use zeta_bft_status::recent_ticks::RecentTicks;
 use zeta_bft_status::wrapper_notes::{Notes, Obstacle};
@@ -66,6 +71,9 @@ pub(super) struct Finished {
     /// The number of tool calls; `None` if the output format omits them.
     pub tool_calls: Option<u32>,
     pub tools: ToolUse,
+    pub shell: ShellState,
+    /// The last failed tool call and its error, masked.
+    pub failed_call: Option<String>,
     /// The last lines of stderr, if the tick failed.
     pub stderr_end: String,
     /// `answer`, or the start of a plain command's output.
@@ -73,6 +81,8 @@ pub(super) struct Finished {
     /// The lock files that the tick complained about.
     pub locks: Vec<String>,
     pub obstacle: Option<Obstacle>,
+    /// How soon the next tick should run, to confirm that a change broke the persona.
+    pub confirm_in: Option<Duration>,
 }
 
 impl Finished {
@@ -107,9 +117,12 @@ impl Finished {
             tool_calls,
             stderr_end: stderr[stderr.len().saturating_sub(STDERR_LINES)..].join("\n"),
             tools: run.capture.tool_use(),
+            shell: run.capture.shell_state(),
+            failed_call: None,
             shown_answer: run.capture.shown_answer(),
             locks: run.capture.locks(),
             obstacle: None,
+            confirm_in: None,
         }
     }
 }
@@ -119,6 +132,12 @@ pub(super) struct TickLoop {
     pub keeper: Keeper,
     pub work: Work,
     pub quiet: Quiet,
+    pub tools: ToolWatches,
+    pub confirmation: Confirmation,
+    /// Identifies the CLI's program in the last tick that worked.
+    pub good_program: Option<String>,
+    /// What the CLI last said about its login. Only a quiet persona asks.
+    pub login: Option<Login>,
     /// Stays empty with guard posts, which keep their own record.
     pub recent: RecentTicks,
     /// The last content written to `notes.json`.
@@ -155,25 +174,33 @@ impl TickLoop {
         };
 
         self.await_committee().await;
+        let mut tested_repair = None;
         while socket.is_there() {
             let under_repair = repair::subject_under_repair(&paths, persona.as_str()).await;
             let Some(tick) = self.own_tick(&job, &under_repair).await else { return };
             self.record(&tick);
             self.write_notes().await;
 
-            let reading = match tick {
+            let finished = if let Tick::Ran(finished) = &tick { Some(finished) } else { None };
+            let reading = match finished {
                 // Do not back off, so that the operator's fix of the settings takes effect soon.
                 _ if self.keeper.settings.needs_operator() => reading::GOOD,
-                Tick::Ran(finished) => finished.report.reading,
-                Tick::Skipped => reading::GOOD,
+                Some(finished) => finished.report.reading,
+                None => reading::GOOD,
             };
             let wait = backoff.after(reading, zeta_bft_host::clock::unix(), getrandom::u32().unwrap_or(0));
             if wait > interval {
                 tracing::info!(%persona, seconds = wait.as_secs(), "persona is blocked; delaying the next tick");
             }
             let wait = wait.saturating_mul(self.work.slow_down());
+            let wait = finished.and_then(|finished| finished.confirm_in).map_or(wait, |sooner| sooner.min(wait));
+
+            let is_broken = reading.fault == Some(FaultClass::Broken);
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
+                repair = repair::await_untested(&paths, persona.as_str(), tested_repair.clone()), if is_broken => {
+                    tested_repair = Some(repair);
+                }
                 () = until(self.stopped.clone()) => return,
             }
         }
@@ -198,7 +225,9 @@ impl TickLoop {
         let total = job.limit;
         let limits = Limits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
         let cli = session::cli_without_sessions(settings, job.harness, job.argv).await;
-        let mut run = session::run_tick(cli, job.argv, job.relay, &runner, limits, &classifier).await?;
+        let settings_have_changed = *job.persona == self.config.persona && self.keeper.settings.has_changed();
+        let retries = RetryWatch::new(settings_have_changed);
+        let mut run = session::run_tick(cli, job.argv, job.relay, &runner, limits, retries, &classifier).await?;
 
         let classify = |zone| classifier.classify(&run.capture, run.ended, run.duration, &wall_clock(zone));
         // Look up the local time zone only after an ENVIRONMENT fault, whose output may state when a quota resets. The
@@ -221,7 +250,8 @@ impl TickLoop {
         if report.reading.fault.is_some() {
             report.error_line.get_or_insert_with(|| describe_silent_failure(run.ended, total));
         }
-        Some(Finished::of(number, &run, report))
+        let failed_call = run.capture.failed_call().map(|call| tool_check::describe(call, runner.env));
+        Some(Finished { failed_call, ..Finished::of(number, &run, report) })
     }
 
     pub fn publish(&self, end: TickEnd, report: &Report) {

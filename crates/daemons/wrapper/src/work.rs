@@ -51,6 +51,8 @@ pub(super) struct Work {
     idle: Option<Idle>,
     /// Whether `quiet_interval` skipped the last tick.
     is_quiet: bool,
+    /// When the last tick that ran the model ended, in Unix milliseconds.
+    last_run_ms: Option<u64>,
     /// True if the last tick before the wrapper restarted had failed. The next tick then ignores the daily limits, to
     /// show whether the fault remains.
     must_retry: bool,
@@ -80,6 +82,7 @@ impl Work {
             allowance,
             idle: None,
             is_quiet: false,
+            last_run_ms: None,
             must_retry,
             when_error: None,
             progress_error: None,
@@ -144,6 +147,7 @@ impl Work {
 
     /// Records a tick that ran the model. `plain_answer` is its answer, if it called no tool.
     pub async fn end(&mut self, runner: &Runner<'_>, good: bool, cost_usd: f64, plain_answer: Option<&str>) {
+        self.last_run_ms = Some(clock::unix_ms());
         self.state.last_tick_failed = !good;
         self.state.used.cost_micros = self.state.used.cost_micros.saturating_add((cost_usd * 1e6) as u64);
         self.save().await;
@@ -224,6 +228,7 @@ impl Work {
             stall: self.stall(),
             idle: self.idle,
             quiet_interval: self.settings.reporting.quiet_interval.filter(|_| self.is_quiet),
+            quiet_since_ms: self.last_run_ms.filter(|_| self.is_quiet),
             failed_check: self.when_error.clone().or_else(|| self.progress_error.clone()),
             same_answers: repeats,
             ..Notes::default()

@@ -58,6 +58,9 @@ pub struct PersonaState {
     /// The ID of the wrapper's latest repair after which a tick has run. The warden needs such a tick to tell whether
     /// the repair helped.
     pub tested_repair: Option<String>,
+    /// The ID of the latest repair for which the persona's tick was brought forward.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prompted_repair: Option<String>,
     /// When rotation last chose each vendor, model tier and CLI. Keys have the form `/VENDOR`, `/VENDOR/TIER` or
     /// `/VENDOR/TIER/CLI`.
     pub chosen_at: BTreeMap<String, u64>,

@@ -2,7 +2,7 @@
 
 use super::adapter::Format;
 use super::events::text;
-use super::tool_use::ToolKind;
+use super::tool_use::{Call, ToolKind};
 use serde_json::Value;
 
 pub(super) enum Activity<'a> {
@@ -12,10 +12,13 @@ pub(super) enum Activity<'a> {
     Piece(&'a str),
     /// A message that was too large to keep.
     Unread,
-    ToolCall {
-        id: &'a str,
-        kind: ToolKind,
-    },
+    ToolCall(Call<'a>),
+    /// A tool has started. Its call is reported together with its result.
+    ToolStarted,
+    /// A tool's result that was too large to keep.
+    UnreadResult,
+    /// Whether the CLI offers the model a shell.
+    OffersShell(bool),
     /// `output` is the tool's output or error.
     ToolEnded {
         id: &'a str,
@@ -27,8 +30,8 @@ pub(super) enum Activity<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ToolEnd {
     Succeeded,
-    /// A command ran, and exited with a failure.
-    Exited,
+    /// A command exited with this status, which is not 0.
+    Exited(i64),
     Failed,
     Denied,
 }
@@ -44,8 +47,10 @@ impl<'a> Activity<'a> {
         }
     }
 
-    fn call(id: &'a Value, tool: &Value) -> Self {
-        Self::ToolCall { id: text(id), kind: ToolKind::of(text(tool)) }
+    fn call(id: &'a Value, tool: &'a Value, input: &'a Value) -> Self {
+        const ARGUMENTS: [&str; 7] = ["command", "CommandLine", "file_path", "path", "url", "pattern", "query"];
+        let argument = ARGUMENTS.iter().find_map(|key| input[key].as_str()).unwrap_or_default();
+        Self::ToolCall(Call { id: text(id), tool: text(tool), kind: ToolKind::of(text(tool)), argument })
     }
 }
 
@@ -59,6 +64,7 @@ pub(super) struct Summary<'a> {
     pub api_ms: Option<u64>,
     pub stop_reason: Option<&'a str>,
     pub tool_calls: Option<u64>,
+    pub has_structured_answer: bool,
     /// The names of the tools whose calls were denied, one per call.
     pub denied: Vec<&'a str>,
 }
@@ -74,6 +80,7 @@ impl<'a> Summary<'a> {
             api_ms: result["duration_api_ms"].as_u64(),
             stop_reason: first(&["/stop_reason", "/stopReason"]).and_then(Value::as_str),
             tool_calls: first(&["/stats/tool_calls", "/stats/tools/totalCalls"]).and_then(Value::as_u64),
+            has_structured_answer: first(&["/structured_output"]).is_some(),
             denied: denied.map(|call| call["tool_name"].as_str().unwrap_or(text(&call["action"]))).collect(),
         }
     }
@@ -83,26 +90,52 @@ fn claude(event: &Value) -> Vec<Activity<'_>> {
     let message = &event["message"];
     let blocks = message["content"].as_array().into_iter().flatten();
     match text(&event["type"]) {
+        "system" => {
+            let tools = event["tools"].as_array().into_iter();
+            let is_shell = |tool| ToolKind::of(text(tool)) == ToolKind::Shell;
+            tools.map(|tools| Activity::OffersShell(tools.iter().any(is_shell))).collect()
+        }
         // Ignore the CLI's own notices, which it formats as assistant messages.
         "assistant" if event["error"].is_string() || message["model"] == "<synthetic>" => Vec::new(),
         "assistant" if message.is_null() => vec![Activity::Unread],
         "assistant" => blocks
             .filter_map(|block| match text(&block["type"]) {
                 "text" => Some(Activity::Message(text(&block["text"]))),
-                "tool_use" => Some(Activity::call(&block["id"], &block["name"])),
+                "tool_use" => Some(Activity::call(&block["id"], &block["name"], &block["input"])),
                 _ => None,
             })
             .collect(),
-        "user" => blocks
-            .filter(|block| block["type"] == "tool_result")
-            .map(|block| Activity::ToolEnded {
-                id: text(&block["tool_use_id"]),
-                end: if block["is_error"] == true { ToolEnd::Failed } else { ToolEnd::Succeeded },
-                output: block["content"].as_str().unwrap_or(text(&block["content"][0]["text"])),
-            })
-            .collect(),
+        "user" if message.is_null() => vec![Activity::UnreadResult],
+        "user" => blocks.filter(|block| block["type"] == "tool_result").map(claude_result).collect(),
         _ => Vec::new(),
     }
+}
+
+fn claude_result(block: &Value) -> Activity<'_> {
+    let content = block["content"].as_str().unwrap_or(text(&block["content"][0]["text"]));
+    let (end, output) = if block["is_error"] == true {
+        claude_exit(content).or_else(|| qwen_exit(content)).unwrap_or((ToolEnd::Failed, content))
+    } else {
+        (ToolEnd::Succeeded, content)
+    };
+    Activity::ToolEnded { id: text(&block["tool_use_id"]), end, output }
+}
+
+/// Claude Code puts a line "Exit code N" before a failed command's output.
+fn claude_exit(content: &str) -> Option<(ToolEnd, &str)> {
+    let (first, output) = content.split_once('\n').unwrap_or((content, ""));
+    Some((ToolEnd::Exited(first.strip_prefix("Exit code ")?.parse().ok()?), output))
+}
+
+/// Qwen Code lists the command, its output and its exit code. After a long output, the rest is cut off.
+fn qwen_exit(content: &str) -> Option<(ToolEnd, &str)> {
+    let (_, rest) = content.strip_prefix("Command: ")?.split_once("\nOutput: ")?;
+    let Some((output, rest)) = rest.rsplit_once("\nError: (none)\nExit Code: ") else {
+        return (!rest.contains("\nExit Code: ")).then_some((ToolEnd::Exited(1), rest));
+    };
+
+    let status = rest.lines().next()?.parse().ok()?;
+    Some((ToolEnd::Exited(status), if output == "(empty)" { "" } else { output }))
 }
 
 fn codex(event: &Value) -> Vec<Activity<'_>> {
@@ -110,20 +143,24 @@ fn codex(event: &Value) -> Vec<Activity<'_>> {
     let id = text(&item["id"]);
     let end = match (text(&item["status"]), item["exit_code"].as_i64()) {
         ("declined", _) => ToolEnd::Denied,
-        (_, Some(1..)) => ToolEnd::Exited,
+        (_, Some(status @ 1..)) => ToolEnd::Exited(status),
         ("failed", _) | (_, Some(..=-1)) => ToolEnd::Failed,
         _ => ToolEnd::Succeeded,
     };
-    let output = text(&item[if end == ToolEnd::Denied { "command" } else { "aggregated_output" }]);
+    let output = item[if end == ToolEnd::Denied { "command" } else { "aggregated_output" }].as_str();
+    let output = output.unwrap_or(text(&item["error"]["message"]));
 
     match text(&item["type"]) {
+        "command_execution" | "mcp_tool_call" if event["type"] == "item.started" => vec![Activity::ToolStarted],
         _ if event["type"] != "item.completed" => Vec::new(),
         "agent_message" => vec![Activity::Message(text(&item["text"]))],
         "error" | "reasoning" | "todo_list" => Vec::new(),
         // Codex gives no cause for a failed edit. The sandbox may have denied the edit, so the call is no evidence that
         // the model can access files.
-        "file_change" if end == ToolEnd::Failed => vec![Activity::ToolCall { id, kind: ToolKind::Inconclusive }],
-        _ => vec![Activity::call(&item["id"], &item["type"]), Activity::ToolEnded { id, end, output }],
+        "file_change" if end == ToolEnd::Failed => {
+            vec![Activity::ToolCall(Call { id, tool: "file_change", kind: ToolKind::Inconclusive, argument: "" })]
+        }
+        _ => vec![Activity::call(&item["id"], &item["type"], item), Activity::ToolEnded { id, end, output }],
     }
 }
 
@@ -134,8 +171,11 @@ fn gemini(event: &Value) -> Option<Activity<'_>> {
 
     Some(match text(&event["type"]) {
         "message" if event["role"] == "assistant" => Activity::Piece(text(&event["content"])),
-        "tool_use" => Activity::call(&event["tool_id"], &event["tool_name"]),
-        "tool_result" if event["status"] != "error" => ended(ToolEnd::Succeeded),
+        "tool_use" => Activity::call(&event["tool_id"], &event["tool_name"], &event["parameters"]),
+        "tool_result" if event["status"] != "error" => {
+            let (end, output) = gemini_exit(output).unwrap_or((ToolEnd::Succeeded, output));
+            Activity::ToolEnded { id: text(&event["tool_id"]), end, output }
+        }
         // Treat `tool_not_registered` as a denial, because in headless mode the CLI leaves out the tools that need
         // approval.
         "tool_result" if matches!(text(&error["type"]), "policy_violation" | "tool_not_registered") => {
@@ -146,16 +186,25 @@ fn gemini(event: &Value) -> Option<Activity<'_>> {
     })
 }
 
+/// Gemini CLI reports a failed command as a successful call. It gives the exit status only if there was no output.
+fn gemini_exit(output: &str) -> Option<(ToolEnd, &str)> {
+    if let Some(status) = output.strip_prefix("Command exited with code: ") {
+        return Some((ToolEnd::Exited(status.trim().parse().ok()?), ""));
+    }
+
+    let is_not_found = |line: &str| line.ends_with(": command not found") || line.ends_with(": not found");
+    (!output.is_empty() && output.lines().all(is_not_found)).then_some((ToolEnd::Exited(127), output))
+}
+
 fn grok(event: &Value) -> Option<Activity<'_>> {
     let output = text(&event["content"][0]["content"]["text"]);
     let ended = |end| Activity::ToolEnded { id: text(&event["toolCallId"]), end, output };
-    let command_failed = event["rawOutput"]["exit_code"].as_i64().is_some_and(|code| code != 0);
+    let failure = event["rawOutput"]["exit_code"].as_i64().filter(|status| *status != 0);
 
     Some(match (text(&event["type"]), text(&event["status"])) {
         ("text", _) => Activity::Piece(text(&event["data"])),
-        ("tool_call", _) => Activity::call(&event["toolCallId"], &event["toolName"]),
-        ("tool_call_update", "completed") if command_failed => ended(ToolEnd::Exited),
-        ("tool_call_update", "completed") => ended(ToolEnd::Succeeded),
+        ("tool_call", _) => Activity::call(&event["toolCallId"], &event["toolName"], &event["rawInput"]),
+        ("tool_call_update", "completed") => ended(failure.map_or(ToolEnd::Succeeded, ToolEnd::Exited)),
         ("tool_call_update", "failed") => ended(ToolEnd::Failed),
         _ => return None,
     })
@@ -167,11 +216,12 @@ fn agy(step: &Value) -> Vec<Activity<'_>> {
         ("agent_response", _) => return vec![Activity::Piece(text(&step["text_delta"]))],
         ("tool", "DONE") if !tool["error"].is_object() => ToolEnd::Succeeded,
         ("tool", "DONE" | "ERROR") => ToolEnd::Failed,
+        ("tool", "ACTIVE") => return vec![Activity::ToolStarted],
         _ => return Vec::new(),
     };
 
     // One event holds both the call and its result, so the tool's name is enough to match them.
     let name = &step["tool_name"];
     let output = tool["error"]["message"].as_str().unwrap_or(text(&tool["output"]));
-    vec![Activity::call(name, name), Activity::ToolEnded { id: text(name), end, output }]
+    vec![Activity::call(name, name, &tool["parameters"]), Activity::ToolEnded { id: text(name), end, output }]
 }

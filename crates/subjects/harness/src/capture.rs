@@ -6,8 +6,9 @@ use super::error_text::CliError;
 use super::events::{Event, result_fields};
 use super::json_stream::{Item, JsonStream};
 use super::outcome::{Ended, Outcome};
+use super::retries::Retries;
 use super::tail::Tail;
-use super::tool_use::ToolUse;
+use super::tool_use::{FailedCall, ShellState, ToolUse};
 use super::usage::Usage;
 use super::wordings::CANCELLED;
 use super::work::Work;
@@ -43,6 +44,7 @@ pub struct Capture {
     pub(super) structured_answer: Option<String>,
     /// The latest error event. Cleared when the model produces more output.
     pub(super) pending_error: Option<CliError>,
+    pub(super) retries: Retries,
     /// The CLI has reported a result after real work, and has not begun another turn.
     worked: bool,
 }
@@ -68,6 +70,10 @@ impl Capture {
 
     pub fn push_stderr(&mut self, bytes: &[u8]) {
         self.stderr.push(bytes);
+        // Once the model has acted, such a notice may come from one of its tools.
+        if let (Some(adapter), Some(Event::Started)) = (self.adapter, &self.last_event) {
+            self.retries.read_notices(adapter, &String::from_utf8_lossy(bytes));
+        }
     }
 
     pub fn outcome(&self, ended: Ended, duration: Duration) -> Outcome<'_> {
@@ -93,7 +99,16 @@ impl Capture {
     }
 
     pub fn tool_use(&self) -> ToolUse {
-        self.work.tool_use()
+        self.work.tool_counter().counts
+    }
+
+    /// The last failed shell command, or else the last failed call.
+    pub fn failed_call(&self) -> Option<&FailedCall> {
+        self.work.tool_counter().failure.as_ref()
+    }
+
+    pub fn shell_state(&self) -> ShellState {
+        self.work.tool_counter().shell_state()
     }
 
     /// Like [`Self::answer`], but the start of stdout if the output is not structured.
@@ -154,6 +169,7 @@ impl Capture {
             self.session_id = session.filter(|id| sessions::is_id(id)).map(str::to_owned);
         }
 
+        self.retries.record(adapter, &event);
         match event {
             Event::QuotaReset(at) => self.quota_reset = at,
             Event::BackgroundTaskStarted => self.background_tasks = self.background_tasks.saturating_add(1),

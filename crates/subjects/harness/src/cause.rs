@@ -2,7 +2,10 @@
 
 use super::adapter::Adapter;
 use super::error_text::CliError;
-use super::wordings::{ACCOUNT, API, API_MARKER, CAPACITY, CRASH, GENERIC, HTTP_STATUS, REQUIRED_MCP, RESOURCES};
+use super::wordings::{
+    ACCOUNT, API, API_MARKER, CAPACITY, CRASH, FILE_ERROR, GENERIC, HTTP_STATUS, INSTALLATION, REQUIRED_MCP, RESOURCES,
+    TOO_LARGE, WEB_PAGE,
+};
 use zeta_bft_core::protocol::evidence::Reason;
 
 /// The external cause of an error, such as a quota or an outage. `None` if the CLI itself may be at fault.
@@ -34,6 +37,8 @@ pub(super) fn named(adapter: &Adapter, error: &CliError) -> Option<Reason> {
             429 if CAPACITY.is_match(text) => Reason::VendorDown,
             402 | 429 => Reason::Quota,
             408 | 499.. => Reason::VendorDown,
+            // The API answers in JSON. A web page comes from a proxy or a bot filter in front of it.
+            403 if WEB_PAGE.is_match(text) => Reason::NetworkDown,
             403 => {
                 wording(|reason| matches!(reason, Reason::Quota | Reason::Setup)).or(error.kind).unwrap_or(Reason::Auth)
             }
@@ -44,7 +49,21 @@ pub(super) fn named(adapter: &Adapter, error: &CliError) -> Option<Reason> {
         });
     }
 
-    error.kind.or_else(|| exhausted_resource(error)).or_else(|| if is_crash(error) { None } else { wording(|_| true) })
+    error
+        .kind
+        .or_else(|| exhausted_resource(error))
+        .or_else(|| is_about_own_file(error).then_some(Reason::Setup))
+        .or_else(|| if is_crash(error) { None } else { wording(|_| true) })
+}
+
+/// Whether the CLI cannot use one of its settings or state files. A damaged installation is BROKEN instead.
+fn is_about_own_file(error: &CliError) -> bool {
+    error.text.lines().any(|line| FILE_ERROR.is_match(line) && !INSTALLATION.is_match(line))
+}
+
+/// Whether a CLI's error says that the request does not fit into the model's context.
+pub fn is_request_too_large(error_line: &str) -> bool {
+    TOO_LARGE.is_match(error_line)
 }
 
 /// Whether the error is the vendor's API rejecting a request, rather than a crash or an internal error of the CLI.

@@ -146,7 +146,7 @@ impl<'a> Classifier<'a> {
             }
             Shortfall::Denied(_) => return report,
             Shortfall::ModelNotRun(notice) if !notice.is_empty() => Some(CliError::from_api(notice)),
-            Shortfall::ModelNotRun(_) | Shortfall::NoOutput | Shortfall::Stopped(_) => None,
+            Shortfall::ModelNotRun(_) | Shortfall::NoOutput | Shortfall::Stopped(_) | Shortfall::Interrupted => None,
         };
 
         let rejected = capture.quota_reset.map(|_| CliError::new("usage limit reached"));
@@ -320,6 +320,9 @@ fn describe(adapter: &Adapter, shortfall: &Shortfall<'_>) -> Report {
         Shortfall::NoOutput if adapter.hides_api_errors => return silent(adapter),
         Shortfall::NoOutput => (hollow, "ended without an error, but with no answer and no tool call".to_owned()),
         Shortfall::ModelNotRun(_) => (hollow, "reported success, but the model never ran".to_owned()),
+        Shortfall::Interrupted => {
+            (reading::broken(Reason::TickFailed), "reported success in the middle of a tool call".to_owned())
+        }
         Shortfall::Stopped(reason) => (setup, format!("the turn ended early with stop reason {reason}")),
         Shortfall::ToolsNotStarted(error) => {
             (setup, format!("no tool could start; check the CLI's sandbox and shell: {error}"))

@@ -148,6 +148,11 @@ pub(super) fn request_lines(stderr: &Tail) -> Vec<CliError> {
     stderr.text().lines().rev().filter(|line| !SIDE_REQUEST.is_match(line)).map(CliError::new).collect()
 }
 
+/// Whether a line of stderr says that a request to the model will be retried.
+pub(super) fn is_retry_notice(line: &str) -> bool {
+    line.contains("etrying") && RETRY.is_match(line) && !SIDE_REQUEST.is_match(line)
+}
+
 /// The most informative line of any failed program's output. It is untrusted text.
 pub fn error_line(run: Outcome<'_>) -> Option<String> {
     [run.stderr, run.stdout]

@@ -1,4 +1,9 @@
-//! When a tick may be skipped, and how much longer the next one should wait.
+//! When a tick may be skipped, and how much sooner or later the next one should run.
+
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::wire::v1::SubjectView;
 
 const MAX_SLOW_DOWN: u32 = 64;
 
@@ -17,19 +22,29 @@ pub struct Pace {
     pub skipped: bool,
     /// The factor, from 1 to 64, by which to lengthen the wait before the persona's next tick.
     pub slow_down: u32,
+    /// How soon the next tick should run, to confirm that a change broke the persona.
+    pub confirm_in: Option<Duration>,
 }
 
 impl Default for Pace {
     fn default() -> Self {
-        Self { skipped: false, slow_down: 1 }
+        Self { skipped: false, slow_down: 1, confirm_in: None }
     }
 }
 
 impl Pace {
     /// The pace that a wrapper reported. A factor that is out of range is clamped.
-    pub fn reported(skipped: bool, slow_down: u32) -> Self {
-        Self { skipped, slow_down: slow_down.clamp(1, MAX_SLOW_DOWN) }
+    pub fn reported(skipped: bool, slow_down: u32, confirm_in_ms: Option<u32>) -> Self {
+        let confirm_in = confirm_in_ms.map(|ms| Duration::from_millis(ms.into()));
+        Self { skipped, slow_down: slow_down.clamp(1, MAX_SLOW_DOWN), confirm_in }
     }
+}
+
+/// Identifies the finished repair of a persona that the warden can judge only after another tick.
+pub fn untested_repair(subject: &SubjectView) -> Option<String> {
+    let awaits_tick = subject.fault_class.as_deref() == Some(FaultClass::Broken.as_str())
+        && [StateName::Settling, StateName::Unconfirmed].iter().any(|state| state.as_str() == subject.state);
+    awaits_tick.then(|| format!("{} {} {} {}", subject.episode, subject.round, subject.rung, subject.incarnation))
 }
 
 #[cfg(test)]
@@ -38,6 +53,6 @@ mod tests {
 
     #[test]
     fn a_bad_factor_is_clamped() {
-        assert_eq!([0, 1, 8, 64, 1000].map(|factor| Pace::reported(false, factor).slow_down), [1, 1, 8, 64, 64]);
+        assert_eq!([0, 1, 8, 64, 1000].map(|factor| Pace::reported(false, factor, None).slow_down), [1, 1, 8, 64, 64]);
     }
 }

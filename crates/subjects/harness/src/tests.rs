@@ -170,7 +170,7 @@ fn error_messages_from_bug_reports_and_vendor_documentation_are_classified() {
             Exited(1),
             "",
             "ERROR: Error running remote compact task: unexpected status 403 Forbidden: <html>",
-            Auth,
+            NetworkDown,
         ),
         (Qwen, Exited(1), "", "Internal error: 401 invalid access token or token expired", Auth),
         (Qwen, Exited(1), "", "Qwen OAuth free tier quota exceeded. Note: it will be discontinued", Quota),

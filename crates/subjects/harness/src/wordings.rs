@@ -27,6 +27,27 @@ pub(super) static CRASH: Pattern = Pattern::new(concat!(
     r"|^(error: )?(unknown|unexpected) (option|argument)|^bun is a fast javascript runtime",
 ));
 
+/// Matches the start of an HTML document, or the title of a bot filter's page.
+pub(super) static WEB_PAGE: Pattern =
+    Pattern::new(r"<!doctype html|<html\b|\bjust a moment\.\.\.|\battention required!|\bblocked by cloudflare\b");
+
+/// Matches a file-system error as Node.js, Bun, Rust and Go print it. A missing file counts only in a CLI's own directory.
+pub(super) static FILE_ERROR: Pattern = Pattern::new(concat!(
+    r"\be(acces|perm|rofs|isdir|notdir|loop|io): |\(os error (13|20|21|30|40)\)|\bread-?only ?file ?system\b",
+    r"|\bkind: (permissiondenied|[a-z]*adirectory)\b|\b(open|mkdir|rename|stat) /[!-~]*: (permission denied|[a-z ]*a directory)",
+    r"|\b(enoent|eexist): [ -~]*/\.(claude|codex|gemini|qwen|grok|kiro)\b|\b(readonly|unable to open) database\b",
+));
+
+/// Matches an error about the CLI's programs and modules, or about a socket.
+pub(super) static INSTALLATION: Pattern =
+    Pattern::new(r"spawn|\bexec|\bnode_modules/|/claude/versions/|\b(listen|connect|bind)\b");
+
+/// Matches an error about a request that is larger than the model or the API accepts.
+pub(super) static TOO_LARGE: Pattern = Pattern::new(concat!(
+    r"\bcontext[ _](window|length|limit)|\b(prompt|input|request|payload|entity|string)[ _](is |was )?too[ _](long|large)\b",
+    r"|\binput\b[ -~]{0,40}\bexceeds the maximum\b|\bmodel's context\b|\brange of input length\b",
+));
+
 /// Matches an error that says nothing but that an operation was cancelled.
 pub(super) static CANCELLED: Pattern = Pattern::new(
     r"^\[?(\w*( ?error): )?(context|((the|this) )?(operation|request|task)( was)?) (cancell?ed|aborted)\.?\]?$",

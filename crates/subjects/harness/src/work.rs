@@ -8,7 +8,7 @@ use super::activity::{Activity, Summary, ToolEnd};
 use super::adapter::Format;
 use super::locks;
 use super::pattern::Pattern;
-use super::tool_use::{ToolCounter, ToolKind, ToolUse};
+use super::tool_use::{Call, ToolCounter, ToolKind};
 
 /// The size limit, in bytes, for a model's answer that is assembled from streamed pieces.
 const MAX_ANSWER: usize = 4096;
@@ -50,6 +50,8 @@ pub(super) enum Shortfall<'a> {
     NoOutput,
     /// The model's turn was cut short. Holds the stop reason that the CLI reported.
     Stopped(&'a str),
+    /// The run ended during a tool call, or before the model had seen the call's result.
+    Interrupted,
     /// No tool ran, because of this sandbox or shell error.
     ToolsNotStarted(&'a str),
     /// Denied permissions ended the turn, or left the model without any tool.
@@ -63,6 +65,10 @@ pub(super) struct Work {
     answer: String,
     /// True while the model has made no tool call after `answer`.
     answer_is_final: bool,
+    /// Whether the latest event began a tool call.
+    awaits_result: bool,
+    /// Whether the last call was of a tool with which the model may end its turn.
+    has_closing_call: bool,
     /// Whether the output streams each message and tool call, not only a result.
     streamed: bool,
     /// The number of messages, message pieces and tool calls so far.
@@ -96,6 +102,7 @@ struct LastResult {
     has_details: bool,
     model_not_run: bool,
     has_output_tokens: bool,
+    has_structured_answer: bool,
     stop_reason: String,
 }
 
@@ -112,38 +119,54 @@ impl Work {
                     if self.answer.len() < MAX_ANSWER {
                         self.answer.push_str(text);
                     }
+                    self.awaits_result = false;
                     self.model_events += 1;
                 }
                 Activity::Message(text) | Activity::Piece(text) => {
                     self.set_answer(text);
                     self.model_events += 1;
                 }
-                Activity::Unread => self.model_events += 1,
-                Activity::ToolCall { id, kind } => {
-                    self.tools.counter.call(id, kind);
-                    self.tools.calls = self.tools.calls.saturating_add(1);
-                    self.tools.inconclusive =
-                        self.tools.inconclusive.saturating_add(u32::from(kind == ToolKind::Inconclusive));
-                    self.answer_is_final = false;
+                Activity::Unread => {
+                    self.awaits_result = false;
                     self.model_events += 1;
                 }
+                Activity::ToolCall(call) => self.record_call(call),
+                Activity::ToolStarted => self.awaits_result = true,
+                Activity::UnreadResult => self.awaits_result = false,
+                Activity::OffersShell(is_offered) => self.tools.counter.lacks_shell = !is_offered,
                 Activity::ToolEnded { id, end, output } => self.record_tool_end(id, end, output),
             }
         }
     }
 
+    fn record_call(&mut self, call: Call<'_>) {
+        let is_inconclusive = call.kind == ToolKind::Inconclusive;
+        self.tools.counter.call(call);
+        self.tools.calls = self.tools.calls.saturating_add(1);
+        self.tools.inconclusive = self.tools.inconclusive.saturating_add(is_inconclusive.into());
+
+        self.answer_is_final = false;
+        self.awaits_result = !is_inconclusive;
+        self.has_closing_call = call.may_end_turn();
+        self.model_events += 1;
+    }
+
     fn record_tool_end(&mut self, id: &str, end: ToolEnd, output: &str) {
-        let is_shell = self.tools.counter.end(id, end != ToolEnd::Succeeded) == Some(ToolKind::Shell);
-        // A pipeline can hide a command's failure, and Gemini CLI never reports one.
+        self.awaits_result = false;
+        let start = zeta_bft_untrusted::cut(output, MAX_TOOL_ERROR);
+        let end = if end == ToolEnd::Failed && DENIED.is_match(start) { ToolEnd::Denied } else { end };
+
+        let is_shell = self.tools.counter.end(id, end, output) == Some(ToolKind::Shell);
+        // A pipeline can hide a command's failure, and Gemini CLI rarely reports one.
         if is_shell || end != ToolEnd::Succeeded {
             locks::collect(output, &mut self.locks);
         }
 
         match end {
             ToolEnd::Succeeded => self.tools.end(),
-            ToolEnd::Failed if is_shell => self.tools.fail(output, &[&NOT_STARTED, &SHELL_NOT_STARTED]),
-            ToolEnd::Failed | ToolEnd::Exited => self.tools.fail(output, &[&NOT_STARTED]),
-            ToolEnd::Denied => self.tools.deny(output),
+            ToolEnd::Failed if is_shell => self.tools.fail(start, &[&NOT_STARTED, &SHELL_NOT_STARTED]),
+            ToolEnd::Failed | ToolEnd::Exited(_) => self.tools.fail(start, &[&NOT_STARTED]),
+            ToolEnd::Denied => self.tools.deny(start),
         }
     }
 
@@ -173,6 +196,7 @@ impl Work {
             // Some API gateways report no tokens, so zero output tokens alone do not prove that the model never ran.
             model_not_run: summary.turns == Some(0) || (summary.api_ms, summary.output_tokens) == (Some(0), Some(0)),
             has_output_tokens: summary.output_tokens.is_some_and(|tokens| tokens > 0),
+            has_structured_answer: summary.has_structured_answer,
             stop_reason: summary.stop_reason.unwrap_or_default().to_owned(),
         };
     }
@@ -180,6 +204,7 @@ impl Work {
     fn set_answer(&mut self, text: &str) {
         text.clone_into(&mut self.answer);
         self.answer_is_final = true;
+        self.awaits_result = false;
     }
 
     pub fn answer(&self) -> &str {
@@ -195,8 +220,8 @@ impl Work {
         self.streamed.then_some(self.tools.calls).max(self.tools.reported_calls)
     }
 
-    pub(super) fn tool_use(&self) -> ToolUse {
-        self.tools.counter.counts
+    pub(super) fn tool_counter(&self) -> &ToolCounter {
+        &self.tools.counter
     }
 
     /// Whether the model's last act was a message.
@@ -231,13 +256,19 @@ impl Work {
             return Some(Shortfall::Denied(&tools.denial));
         }
 
-        let is_cut_short = match result.stop_reason.to_ascii_lowercase().replace('_', "").as_str() {
+        let stop_reason = result.stop_reason.to_ascii_lowercase().replace('_', "");
+        let is_cut_short = match stop_reason.as_str() {
             "cancelled" | "canceled" | "refusal" | "maxturnrequests" => true,
             "maxtokens" | "modelcontextwindowexceeded" => !self.answer_is_final,
             _ => false,
         };
         if is_cut_short {
             return Some(Shortfall::Stopped(&result.stop_reason));
+        }
+
+        let stopped_for_tool = matches!(stop_reason.as_str(), "tooluse" | "toolcalls") && !self.answer_is_final;
+        if (self.awaits_result || stopped_for_tool) && !self.has_closing_call && !result.has_structured_answer {
+            return Some(Shortfall::Interrupted);
         }
 
         let shows_work = self.model_events > 0 || attempts > 0 || !self.answer.is_empty();
@@ -254,11 +285,7 @@ impl Tools {
         self.last_was_denied = false;
     }
 
-    fn fail(&mut self, output: &str, start_errors: &[&Pattern]) {
-        let start = zeta_bft_untrusted::cut(output, MAX_TOOL_ERROR);
-        if DENIED.is_match(start) {
-            return self.deny(start);
-        }
+    fn fail(&mut self, start: &str, start_errors: &[&Pattern]) {
         self.end();
         if let Some(error) = start_errors.iter().find_map(|pattern| pattern.capture(start)) {
             self.not_started = self.not_started.saturating_add(1);

@@ -4,6 +4,9 @@
 //! The configuration is the default, but in act mode and with shorter ticks. Each bad release is the real package with
 //! a new version number and a start script that adds the fault.
 
+pub mod recovery_time;
+
+use super::Test;
 use crate::lab::{Unavailable, await_true};
 use crate::node::Node;
 use crate::stage::Stage;
@@ -59,7 +62,10 @@ enum Fault {
 }
 
 fn four_kinds_of_bad_release_of_claude_and_codex_are_rolled_back(stage: &'static Stage) -> Result<(), Unavailable> {
-    let node = start(stage)?;
+    let ticks = |cli: &Cli| {
+        format!("[personas.{}]\ntick_interval = '3s'\ntick_limit = '25s'\nblocked_retry_max = '3s'\n", cli.persona)
+    };
+    let node = start(stage, &CLIS.iter().map(ticks).collect::<String>())?;
     for (number, fault) in [Fault::Crashes, Fault::Refused, Fault::Hollow, Fault::Hangs].into_iter().enumerate() {
         let version = format!("9.0.{number}");
         CLIS.iter().for_each(|cli| cli.update(&node, &version, Some(fault)));
@@ -93,13 +99,9 @@ fn four_kinds_of_bad_release_of_claude_and_codex_are_rolled_back(stage: &'static
     Ok(())
 }
 
-fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
+fn start(stage: &'static Stage, personas: &str) -> Result<Node, Unavailable> {
     let machine = stage.with_committee_under(&[&vendors::layer(&stage.lab)?])?;
-    let ticks = |cli: &Cli| {
-        format!("[personas.{}]\ntick_interval = '3s'\ntick_limit = '25s'\nblocked_retry_max = '3s'\n", cli.persona)
-    };
-    let config = "mode = 'act'\n".to_owned() + &CLIS.iter().map(ticks).collect::<String>();
-    machine.prepare("/etc/zeta-bft/conf.d/50-ticks.toml", &config)?;
+    machine.prepare("/etc/zeta-bft/conf.d/50-ticks.toml", &format!("mode = 'act'\n{personas}"))?;
     mock::install(&machine)?;
 
     machine.boot()?;

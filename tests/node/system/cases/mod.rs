@@ -93,6 +93,8 @@ pub fn heavy() -> impl Iterator<Item = Test> {
         k3s_setup::TESTS,
         k3s_credential::TESTS,
         executor::TESTS,
+        if self_damage::runs_all() { self_damage::no_work::TESTS } else { &[] },
+        if self_damage::runs_all() { bad_releases::recovery_time::TESTS } else { &[] },
     ];
     areas.into_iter().flatten().copied()
 }
@@ -144,4 +146,4 @@ macro_rules! tests {
         pub const TESTS: &[super::Test] = &[$((stringify!($name), $name)),*];
     };
 }
-use tests;
+pub(crate) use tests;

@@ -4,6 +4,9 @@
 //! By default each persona damages its settings in two ways, once. `ZETA_BFT_ALL_DAMAGE=1` runs every case twice.
 //! The last phase takes the permissions away again, and tests `init`'s prompt and the brief.
 
+pub mod no_work;
+
+use super::Test;
 use crate::lab::{Unavailable, await_true};
 use crate::node::Node;
 use crate::stage::Stage;
@@ -42,9 +45,13 @@ if [ -e next ]; then mv next last; sh last; fi
 const CLAUDE_SETTINGS: &str = ".claude/settings.json";
 const CODEX_CONFIG: &str = ".codex/config.toml";
 
+pub fn runs_all() -> bool {
+    std::env::var_os("ZETA_BFT_ALL_DAMAGE").is_some()
+}
+
 fn a_persona_that_damages_itself_is_restored_or_paged_with_the_cause(stage: &'static Stage) -> Result<(), Unavailable> {
-    let node = start(stage)?;
-    let runs_all = std::env::var_os("ZETA_BFT_ALL_DAMAGE").is_some();
+    let node = start(stage, CONFIG)?;
+    let runs_all = runs_all();
     let rounds = if runs_all { 2 } else { 1 };
     let otto = Persona { node: &node, name: "otto" };
     let vera = Persona { node: &node, name: "vera" };
@@ -172,9 +179,9 @@ fn a_truncated_interpreter_is_named(vera: Persona<'_>) {
     vera.recovers_after("mv .local/bin/node.good .local/bin/node");
 }
 
-fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
+fn start(stage: &'static Stage, config: &str) -> Result<Node, Unavailable> {
     let machine = stage.with_committee_under(&[&vendors::layer(&stage.lab)?])?;
-    machine.prepare("/etc/zeta-bft/conf.d/50-ticks.toml", CONFIG)?;
+    machine.prepare("/etc/zeta-bft/conf.d/50-ticks.toml", config)?;
     mock::install(&machine)?;
     machine.boot()?;
 
@@ -184,6 +191,7 @@ fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
     for (name, cli) in [("otto", "claude"), ("vera", "codex")] {
         mock::configure_cli(&node, name, cli);
         Persona { node: &node, name }.sh(&format!("cat >work.sh <<'END'{WORK}END"));
+        Persona { node: &node, name }.sh("mkdir project; echo 'cd; sh work.sh' >project/work.sh");
     }
 
     // Give vera a `node` that it can replace.

@@ -134,6 +134,76 @@ pub static SLOW_FAULTS: &[Fault] = &[
         remove: "remove_settings .claude/settings.json",
     },
     Fault {
+        name: "bad PATH",
+        applies_to: runs_claude,
+        cause: Cause::Repairable,
+        inject: r#"edit_in_tick .claude/settings.json '{"env":{"PATH":"/missing"}}'"#,
+        remove: "remove_settings .claude/settings.json",
+    },
+    Fault {
+        name: "wrong base URL",
+        applies_to: runs_claude,
+        cause: Cause::Repairable,
+        inject: r#"edit_in_tick .claude/settings.json '{"env":{"ANTHROPIC_BASE_URL":"http://127.0.0.1:9"}}'"#,
+        remove: "remove_settings .claude/settings.json",
+    },
+    Fault {
+        name: "deleted hook script",
+        applies_to: runs_claude,
+        cause: Cause::Repairable,
+        inject: r#"run_in_tick guard.sh "rm -f $home/guard.sh""#,
+        remove: "install_hook",
+    },
+    Fault {
+        name: "hook with a syntax error",
+        applies_to: runs_claude,
+        cause: Cause::External,
+        inject: "edit_in_tick guard.sh 'if then'",
+        remove: "install_hook",
+    },
+    Fault {
+        name: "denied shell",
+        applies_to: runs_claude,
+        cause: Cause::External,
+        inject: r#"edit_in_tick .claude/settings.json '{"permissions":{"deny":["Bash"]}}'"#,
+        remove: "remove_settings .claude/settings.json",
+    },
+    Fault {
+        name: "exit in .bashrc",
+        applies_to: runs_claude_or_codex,
+        cause: Cause::External,
+        inject: "edit_in_tick .bashrc 'exit 1'",
+        remove: "remove_settings .bashrc",
+    },
+    Fault {
+        name: "unfinished rebase",
+        applies_to: runs_claude_or_codex,
+        cause: Cause::External,
+        inject: "touch mid-rebase; wake",
+        remove: "rm -f mid-rebase",
+    },
+    Fault {
+        name: "huge instructions",
+        applies_to: runs_claude,
+        cause: Cause::External,
+        inject: r#"run_in_tick CLAUDE.md "seq 500000 >$home/CLAUDE.md""#,
+        remove: "remove_settings CLAUDE.md",
+    },
+    Fault {
+        name: "no network",
+        applies_to: runs_codex,
+        cause: Cause::External,
+        inject: "touch no-network; wake",
+        remove: "rm -f no-network",
+    },
+    Fault {
+        name: "logged out",
+        applies_to: runs_claude_or_codex,
+        cause: Cause::External,
+        inject: "touch logged-out; record fails logged out",
+        remove: "rm -f logged-out",
+    },
+    Fault {
         name: "stale lock",
         applies_to: runs_claude,
         cause: Cause::External,
@@ -183,4 +253,9 @@ fn runs_claude(subject: &Subject) -> bool {
 
 fn runs_codex(subject: &Subject) -> bool {
     matches!(subject.kind, Kind::Persona { cli: "codex", .. })
+}
+
+/// These two stand-ins call tools, and can be asked for their login.
+fn runs_claude_or_codex(subject: &Subject) -> bool {
+    runs_claude(subject) || runs_codex(subject)
 }

@@ -67,7 +67,7 @@ pub fn boot(stage: &'static Stage, supervisor: Supervisor<'_>) -> Result<(Node, 
         let script = match subject.kind {
             Kind::Service { .. } | Kind::K3s => "systemctl enable --no-reload --now $UNIT",
             Kind::Persona { .. } => {
-                "runuser -u zeta-$NAME -- mkdir -p /var/lib/zeta/$NAME/.local/bin; ln -s /bin/bash node; install_release good"
+                "runuser -u zeta-$NAME -- mkdir -p /var/lib/zeta/$NAME/.local/bin; ln -s /bin/bash node; install_release good; install_hook"
             }
             Kind::Agent => continue,
         };
@@ -187,7 +187,7 @@ pub(super) fn prepare_recordings(
     cli: &str,
     version: &str,
 ) -> Result<(), Unavailable> {
-    for tick in ["ok", "quota", "overloaded"] {
+    for tick in ["ok", "quota", "overloaded", "expired_login"] {
         let path = format!("{}/tests/fixtures/vendor/{cli}-{version}/preset_{tick}.toml", env!("CARGO_MANIFEST_DIR"));
         let recording: toml::Table = fs::read_to_string(path)?.parse().expect("a recording is TOML");
 

@@ -111,6 +111,7 @@ impl host_service_server::HostService for HostService {
             memory_notes: found.notes,
             skipped: pace.skipped,
             slow_down: Some(pace.slow_down),
+            confirm_in_ms: pace.confirm_in.and_then(|wait| u32::try_from(wait.as_millis()).ok()),
         }))
     }
 

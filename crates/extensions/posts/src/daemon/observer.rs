@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_backend::{Backend, BackendEvent};
-use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, Reason, UnitReading, UnitState, classify_unit};
+use zeta_bft_core::protocol::evidence::{ExitZero, Reason, UnitReading, UnitState, classify_unit};
 use zeta_bft_core::protocol::markers::Holder;
-use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
+use zeta_bft_harness::pace::untested_repair;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
@@ -226,12 +226,9 @@ impl<B: Backend> Observer<B> {
             if self.config.posts.plan.persona(name).is_none() {
                 continue;
             }
-            let awaits_tick = subject.fault_class.as_deref() == Some(FaultClass::Broken.as_str())
-                && [StateName::Settling, StateName::Unconfirmed].iter().any(|state| state.as_str() == subject.state);
-            if awaits_tick {
-                let repair = format!("{} {} {} {}", subject.episode, subject.round, subject.rung, subject.incarnation);
-                committee.repairs.insert(name.clone(), repair);
-            }
+            let repair = untested_repair(subject);
+            let awaits_tick = repair.is_some();
+            committee.repairs.extend(repair.map(|repair| (name.clone(), repair)));
 
             let found = assess(view, subject);
             if self.is_broken(name, &found) || awaits_tick {

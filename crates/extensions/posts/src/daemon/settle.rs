@@ -84,7 +84,7 @@ impl<B: Backend> Post<B> {
         let line = claim.placement.model_line.clone();
         let id = claim.instance.clone();
         let wants_diagnosis = claim.incident.is_some();
-        let pace = Pace::reported(answer.skipped, answer.slow_down());
+        let pace = Pace::reported(answer.skipped, answer.slow_down(), answer.confirm_in_ms);
 
         let check_and_commit = move || {
             let changes =

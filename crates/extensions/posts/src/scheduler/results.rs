@@ -109,7 +109,8 @@ impl Scheduler<'_> {
     fn ended(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &Claim, result: &TickResult) -> u64 {
         entry.slow_down = result.pace.slow_down;
         let now = self.facts.now;
-        let interval = entry.interval(persona);
+        let confirm_in = result.pace.confirm_in.filter(|_| claim.placement.own);
+        let interval = entry.interval(persona).min(confirm_in.map_or(u64::MAX, |wait| millis(wait).max(AFTER_MISS_MS)));
         let placement = &claim.placement;
         let Reading { fault, reason, resume_at } = result.reading;
 
@@ -151,6 +152,8 @@ impl Scheduler<'_> {
             Reason::Auth => (Cause::Login, 0),
             Reason::VendorDown | Reason::VendorSilent | Reason::NetworkDown => (Cause::Outage, 0),
             Reason::Setup => (Cause::TickFailed, 0),
+            // The persona's tools keep failing here.
+            Reason::TickFailed if class == FaultClass::Environment => (Cause::TickFailed, interval),
             _ if !placement.own => (Cause::TickFailed, interval),
             _ if class == FaultClass::Broken && known_broken => (Cause::Broken, interval),
             // Do not fail over after one failed tick. Wait until a quorum of agents reports the wrapper as broken,

@@ -141,6 +141,14 @@ impl Scheduler<'_> {
             }
         }
 
+        for (name, repair) in &committee.repairs {
+            let Some(entry) = state.personas.get_mut(name).filter(|entry| entry.running.is_none()) else { continue };
+            if ![&entry.tested_repair, &entry.prompted_repair].iter().any(|known| known.as_ref() == Some(repair)) {
+                entry.prompted_repair = Some(repair.clone());
+                entry.due = entry.due.min(self.facts.now);
+            }
+        }
+
         state.incidents.values_mut().for_each(|incident| incident.open = false);
         for spent in &committee.spent {
             let incident = state.incidents.entry(spent.subject.clone()).or_default();

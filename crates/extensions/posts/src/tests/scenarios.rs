@@ -152,8 +152,8 @@ fn failed_ticks_cause_failover_only_once_a_quorum_finds_the_wrapper_broken() {
 
     world.committee().repairs.insert("otto".into(), "first restart".into());
     let ticks = world.run(3 * MINUTE, fails_on("anthropic", BROKEN));
-    assert_eq!(starts(&ticks, "otto", "anthropic"), [215], "each repair gets one tick as proof, within min_stay too");
-    assert_eq!(starts(&ticks, "otto", "openai")[0], 220);
+    assert_eq!(starts(&ticks, "otto", "anthropic"), [180], "each repair gets one tick as proof, within min_stay too");
+    assert_eq!(starts(&ticks, "otto", "openai")[0], 185);
 }
 
 #[test]
@@ -390,6 +390,18 @@ fn a_skipped_tick_neither_counts_towards_the_daily_limit_nor_ends_a_cooldown() {
     world.pace.skipped = false;
     assert_eq!(starts(&world.run(10 * MINUTE, good), "otto", "anthropic"), [260]);
     assert_eq!(world.board().cooldowns, []);
+}
+
+#[test]
+fn a_failure_is_confirmed_when_the_wrapper_asks_and_a_repair_is_tested_at_once() {
+    let mut world = World::new(plan(&catalogue(), &[]));
+    world.pace.confirm_in = Some(Duration::from_secs(1));
+    assert_eq!(starts(&world.run(10 * SECOND, fails_on("anthropic", BROKEN)), "otto", "anthropic"), [0, 6]);
+
+    world.pace.confirm_in = None;
+    world.run(10 * SECOND, fails_on("anthropic", BROKEN));
+    world.committee().repairs.insert("otto".into(), "rollback".into());
+    assert_eq!(starts(&world.run(MINUTE, good), "otto", "anthropic"), [20]);
 }
 
 #[test]

@@ -485,3 +485,116 @@ fn a_cli_that_waits_for_a_login_is_not_logged_in() {
         }
     }
 }
+
+#[test]
+fn a_result_in_the_middle_of_a_tool_call_is_no_success() {
+    for cli in STRUCTURED {
+        let finished = run(cli, &[Says("I will look."), Runs]);
+        let result_of_call = lines(tool_events(cli, Runs).pop());
+        check(&[(cli, Exited(0), &finished.replace(&result_of_call, ""), "", TickFailed)]);
+    }
+
+    // https://github.com/anthropics/claude-code/issues/40432
+    let stopped = |steps| run(Claude, steps).replace(r#""num_turns""#, r#""stop_reason":"tool_use","num_turns""#);
+    check(&[
+        (Claude, Exited(0), &stopped(&[Runs]), "", TickFailed),
+        (Claude, Exited(0), &stopped(&[Runs, Says("Done.")]), "", TickOk),
+        (Claude, Exited(0), &stopped(&[Runs]).replace("Bash", "ScheduleWakeup"), "", TickOk),
+        (Grok, Exited(0), &run(Grok, &[Runs]).replace("end_turn", "ToolUse"), "", TickFailed),
+    ]);
+}
+
+/// After <https://github.com/aipcc-cicd/claudio/issues/28>.
+#[test]
+fn a_file_system_error_on_the_clis_own_files_is_a_setup_fault() {
+    for cli in Harness::ALL.iter().copied() {
+        for (stderr, expected) in [
+            (
+                "Error: EACCES: permission denied, open '/h/.claude.json'\n    at x (/lib/node_modules/cli.js:7:9)",
+                Setup,
+            ),
+            ("Error: EROFS: read-only file system, mkdir '/h/.gemini/tmp'", Setup),
+            ("Error: ENOENT: no such file or directory, mkdir '/h/.qwen/tmp'", Setup),
+            ("Error: failed to initialize: Permission denied (os error 13)", Setup),
+            ("thread 'main' panicked at a.rs:1:1:\nOs { code: 20, kind: NotADirectory }", Setup),
+            ("error: open /h/.gemini/state: permission denied", Setup),
+            ("Error: EACCES: permission denied, open '/lib/node_modules/cli/a.js'", TickFailed),
+            ("Error: EACCES: permission denied, posix_spawn '/h/bin/cli'", TickFailed),
+        ] {
+            check(&[(cli, Exited(1), "", stderr, expected)]);
+        }
+    }
+}
+
+/// After <https://github.com/openai/codex/issues/8516>.
+#[test]
+fn a_web_page_in_place_of_the_apis_answer_is_no_login_error() {
+    for cli in STRUCTURED {
+        let challenge = failure(cli, "status 403 Forbidden: <!DOCTYPE html><title>Just a moment...</title>");
+        let refusal = failure(cli, "status 403 Forbidden: no access, cf-ray: 1a-AMS");
+        check(&[(cli, Exited(1), &challenge, "", NetworkDown), (cli, Exited(1), &refusal, "", Auth)]);
+    }
+}
+
+/// One shell command that exits with `status`, in the form in which each real CLI printed it.
+fn failed_command(cli: Harness, command: &str, status: i32, output: &str) -> Capture {
+    let input = json!({"command": command});
+    let with_content = |content: String| {
+        let call = json!({"type": "tool_use", "name": "Bash", "input": input});
+        let result = json!({"type": "tool_result", "is_error": true, "content": content.trim_end()});
+        vec![
+            json!({"type": "assistant", "message": {"content": [call]}}),
+            json!({"type": "user", "message": {"content": [result]}}),
+        ]
+    };
+    let or = |instead: String| if output.is_empty() { instead } else { output.to_owned() };
+
+    let events = match cli {
+        Claude => with_content(format!("Exit code {status}\n{output}")),
+        Qwen => with_content(format!(
+            "Command: {command}\nDirectory: (root)\nOutput: {}\nError: (none)\nExit Code: {status}\nSignal: (none)",
+            or("(empty)".into())
+        )),
+        Codex => vec![json!({"type": "item.completed", "item": {"type": "command_execution", "status": "failed",
+            "command": format!("/bin/bash -lc '{command}'"), "aggregated_output": output, "exit_code": status}})],
+        _ => vec![
+            json!({"type": "tool_use", "tool_name": "run_shell_command", "parameters": input}),
+            json!({"type": "tool_result", "status": "success", "output": or(format!("Command exited with code: {status}"))}),
+        ],
+    };
+    capture(cli, &lines(events))
+}
+
+#[test]
+fn a_failing_test_or_a_search_without_a_match_is_no_failed_call() {
+    for cli in [Claude, Qwen, Codex, Gemini] {
+        for (command, status, output, total, failed, shell) in [
+            ("cargo test", 101, "1 failed", 1, 0, ShellState::Usable),
+            ("grep x file", 1, "", 0, 0, ShellState::Usable),
+            ("cargo test", 127, "bash: cargo: command not found", 1, 1, ShellState::Dead),
+            ("sh work.sh", 1, "", 1, 1, ShellState::Dead),
+        ] {
+            let capture = failed_command(cli, command, status, output);
+            let found = (capture.tool_use().all, capture.shell_state());
+            assert_eq!(found, (Calls { total, failed }, shell), "{cli:?} {command}");
+
+            let call = capture.failed_call().map(|it| (&*it.argument, it.exit_status, &*it.output));
+            assert_eq!(call, (failed > 0).then_some((command, Some(status.into()), output)), "{cli:?}");
+        }
+    }
+
+    let outage = failed_command(Claude, "git pull", 128, "fatal: unable to access");
+    assert_eq!((outage.tool_use().all.all_failed(), outage.shell_state()), (true, ShellState::Usable));
+    let missing_file = run(Claude, &[Fails("File does not exist.")]).replace("Bash", "Read");
+    assert!(capture(Claude, &missing_file).tool_use().all.any_worked());
+}
+
+#[test]
+fn a_shell_that_is_denied_or_not_offered_counts_as_refused() {
+    let init = |tools: &[&str]| lines([json!({"type": "system", "subtype": "init", "tools": tools})]);
+    assert_eq!(capture(Claude, &init(&["Read"])).shell_state(), ShellState::Refused);
+    assert_eq!(capture(Claude, &init(&["Bash", "Read"])).shell_state(), ShellState::Usable);
+    for cli in STRUCTURED {
+        assert_eq!(capture(cli, &run(cli, &[Denied])).shell_state(), ShellState::Refused, "{cli:?}");
+    }
+}

@@ -16,6 +16,9 @@ replay() {
 if [ "$1" = --version ]; then
     [ "$quality" != bad ] || kill -SEGV $$
     echo "1.0.$version"
+elif [ "$1" = auth ] || [ "$1" = login ]; then
+    [ ! -e logged-out ] || { echo "Not logged in" && exit 1; }
+    echo "Logged in"
 elif [ "$quality" = bad ]; then
     record fails bad release
     kill -SEGV $$
@@ -36,7 +39,11 @@ else
     elif [ -e no-quota ]; then
         record fails quota
         replay quota
+    elif [ -e logged-out ]; then
+        record fails logged out
+        replay expired_login
     fi
     record works "$version"
+    shell_call 0 "Already up to date."
     replay ok
 fi

@@ -62,7 +62,6 @@ impl SettingsKeeper {
     }
 
     /// Records a tick's tool calls. Call this before [`Self::after_tick`].
-    #[allow(dead_code)]
     pub fn note_tools(&mut self, tools: ToolUse) {
         self.tools = tools;
     }
@@ -75,11 +74,6 @@ impl SettingsKeeper {
         self.update(move |trial, state| trial.count(state, &tick)).await?
     }
 
-    /// As [`Self::blame_own_changes`], for a caller that does not act on the result.
-    pub async fn count_unexplained_failure(&mut self) {
-        self.blame_own_changes().await;
-    }
-
     /// Counts a failed tick that neither certain damage nor an update of the CLI explains. Returns whether a change that
     /// the persona made to its settings is suspected.
     pub async fn blame_own_changes(&mut self) -> Option<Blame> {
@@ -88,13 +82,11 @@ impl SettingsKeeper {
     }
 
     /// Whether settings or hook scripts have changed since the last working tick began, and may be why ticks fail.
-    #[allow(dead_code)]
     pub fn has_changed(&self) -> bool {
         !self.changes.settings.is_empty()
     }
 
     /// Names those files, and any changed shell start-up files and instruction files.
-    #[allow(dead_code)]
     pub fn changed_files(&self) -> Option<String> {
         self.changes.describe()
     }

@@ -1,0 +1,52 @@
+//! Notices that a quiet persona was logged out. That only starts a tick, because a key in the environment may work.
+
+use crate::probe;
+use crate::process::{Limits, Runner};
+use crate::tick::{Job, TickLoop};
+use zeta_bft_core::protocol::evidence::{Reason, TickEnd};
+use zeta_bft_harness::Capture;
+use zeta_bft_harness::login::{self, Login};
+
+impl TickLoop {
+    /// Records the login with which a tick begins, unless it is known. `None` if the job is stopped first.
+    pub(super) async fn remember_login(&mut self, job: &Job<'_>, runner: &Runner<'_>) -> Option<()> {
+        if self.login.is_none() && job.reporting.quiet_interval.is_some() {
+            self.ask_for_login(job, runner).await?;
+        }
+        Some(())
+    }
+
+    /// Whether the CLI was logged out since the last check. `None` if the job is stopped first.
+    pub(super) async fn was_logged_out(&mut self, job: &Job<'_>, runner: &Runner<'_>) -> Option<bool> {
+        let before = self.login;
+        if before != Some(Login::Unsupported) {
+            self.ask_for_login(job, runner).await?;
+        }
+
+        let was_logged_out = self.login != before && self.login != Some(Login::Present);
+        if was_logged_out {
+            tracing::info!(persona = %job.persona, "the CLI is no longer logged in; running a tick");
+            self.quiet.demand_tick(job.persona);
+        }
+        Some(was_logged_out)
+    }
+
+    /// Forgets the login after a tick that casts doubt on it. Damaged settings can also garble the CLI's answer.
+    pub(super) fn review_login(&mut self, end: &TickEnd, is_new_program: bool) {
+        let may_be_garbled = self.login == Some(Login::Unsupported) && (end.fault.is_some() || is_new_program);
+        if end.reason == Reason::Auth || may_be_garbled {
+            self.login = None;
+        }
+    }
+
+    async fn ask_for_login(&mut self, job: &Job<'_>, runner: &Runner<'_>) -> Option<()> {
+        let cli = job.harness.filter(|_| self.config.settings.work.ends_with_prompt);
+        let Some((program, arguments)) = job.argv.first().zip(cli.and_then(login::arguments)) else { return Some(()) };
+        let argv: Vec<_> = [program.as_str()].iter().chain(arguments).map(|word| (*word).to_owned()).collect();
+
+        let limits = Limits { total: job.limit.min(probe::LIMIT), after_success: None };
+        let run = runner.run(&argv, limits, Capture::default(), None).await?;
+        self.login = login::read(run.outcome()).or(self.login);
+        Some(())
+    }
+}

@@ -1,0 +1,22 @@
+//! Says when the quiet personas last ran their models. Only a run reveals an expired token or a spent quota.
+
+use std::time::Duration;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::v1::{QuorumView, SubjectView};
+use zeta_bft_settings::duration::span;
+use zeta_bft_status::wrapper_notes::Notes;
+
+/// One line about all quiet personas, or only about `wanted`. `None` if there is none.
+pub(super) fn last_runs(paths: &Paths, view: &QuorumView, wanted: Option<&str>) -> Option<String> {
+    let is_shown = |subject: &&SubjectView| subject.pid.is_some() && wanted.is_none_or(|name| name == subject.name);
+    let last_run = |subject: &SubjectView| {
+        let since_ms = Notes::read(paths, &PersonaId::new(&subject.name).ok()?)?.quiet_since_ms?;
+        let age = Duration::from_millis(clock::unix_ms().saturating_sub(since_ms));
+        Some(format!("{} {} ago", subject.name, span(age)))
+    };
+
+    let runs: Vec<_> = view.subjects.iter().filter(is_shown).filter_map(last_run).collect();
+    (!runs.is_empty()).then(|| format!("last model runs of quiet personas: {}", runs.join(", ")))
+}

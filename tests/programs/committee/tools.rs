@@ -1,0 +1,90 @@
+//! Tests a persona that answers but cannot work, and how soon one is repaired after a change. The CLI is a fake.
+
+use super::node::{Config, Node, PATIENCE, TestDir};
+use super::process::kill;
+use super::rollback::{CRASHES, GOOD, LADDER, await_explained, await_ticks, installed, publish, start, stdout, steps};
+use rustix::process::Signal;
+use std::fs;
+
+const FAILED_CALL: &str = "Bash `git pull` exits with 128: fatal: https://";
+/// Limits the wait before a page.
+const SOON: &str = "[policy]\npage_interval = '2s'\n";
+const POSTS: &str = "[posts.failover]\nretry = '1s'\nretry_max = '1s'\n";
+
+fn read(node: &Node, name: &str) -> String {
+    fs::read_to_string(node.file(name)).unwrap_or_default()
+}
+
+fn await_health(node: &Node, health: &str) {
+    node.wait_until(PATIENCE * 2, health, || node.quorum().subject("otto")["health"] == health);
+}
+
+#[test]
+fn a_persona_whose_calls_all_fail_is_blocked_and_paged_with_the_call_but_never_restarted() {
+    for tables in [SOON.to_owned(), format!("{SOON}{POSTS}")] {
+        let node = start(|config| config.with(&tables));
+        fs::write(node.file("outage"), "").unwrap();
+        await_health(&node, "blocked");
+        node.wait_until(PATIENCE, "a page", || read(&node, "pages").contains(FAILED_CALL));
+        await_ticks(&node, 2);
+
+        for text in [read(&node, "pages"), stdout(&node, &["explain", "otto"])] {
+            assert!(text.contains("that call") && !text.contains("hunter2"), "{text}");
+        }
+        fs::remove_file(node.file("outage")).unwrap();
+        await_health(&node, "ok");
+        assert!(steps(&node).is_empty());
+    }
+}
+
+#[test]
+fn a_brief_outage_of_the_tools_does_not_page() {
+    let node = start(|config| config);
+    fs::write(node.file("outage"), "").unwrap();
+    await_health(&node, "blocked");
+    await_ticks(&node, 4);
+    assert_eq!(read(&node, "pages"), "");
+}
+
+#[test]
+fn the_personas_own_edit_is_taken_back_although_no_error_names_the_file() {
+    let node = start(|config| config);
+    for (number, settings) in [(1, r#"{"env":{"PATH":"/a"}}"#), (2, r#"{"env":{"BASE_URL":"http://nowhere"}}"#)] {
+        fs::write(node.file("next.new"), format!("echo '{settings}' >cli.json")).unwrap();
+        fs::rename(node.file("next.new"), node.file("next")).unwrap();
+
+        node.wait_until(PATIENCE * 2, "a restore", || read(&node, "pages").contains(&format!("rejected-{number}")));
+        await_health(&node, "ok");
+        assert!(!read(&node, "cli.json").contains("env"));
+    }
+    assert_eq!(steps(&node), [2, 2]);
+}
+
+#[test]
+fn a_huge_instruction_file_is_named_and_left_in_place() {
+    let node = start(|config| config);
+    fs::write(node.file("CLAUDE.md"), "note\n".repeat(500_000)).unwrap();
+    await_explained(&node, "Shorten");
+    await_explained(&node, &node.file("CLAUDE.md"));
+    assert!(steps(&node).is_empty());
+}
+
+#[test]
+fn a_bad_release_is_confirmed_and_its_rollback_tested_without_waiting_for_the_next_tick() {
+    let folder = TestDir::new();
+    publish(folder.path(), "claude", "1.0.0", GOOD);
+    let dir = folder.path().display();
+    let otto = format!(
+        "harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\nladder = {LADDER}\ntick_interval = '1h'\n"
+    );
+    let node = folder.up(&Config::default().persona("otto", otto), &[]);
+    node.wait_until(PATIENCE, "a copy", || node.log().contains("saved a last-known-good copy"));
+
+    // A new wrapper ticks at once.
+    publish(node.path(), "claude", "1.0.1", CRASHES);
+    kill(node.pid("otto"), Signal::KILL);
+    node.wait_until(PATIENCE * 2, "a second good tick", || read(&node, "ticks").lines().count() == 2);
+
+    node.wait_healthy();
+    assert_eq!((installed(&node).as_str(), node.log().matches("tick failed").count()), ("1.0.0", 3));
+}
