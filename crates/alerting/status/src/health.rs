@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict, closed_set};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::wire::v1::{PersonaView, QuorumView, SubjectView, VerdictView};
-use zeta_bft_settings::platform::Platform;
 
 /// Whether this member of the roster is missing from the warden's configuration. `view` must cover the whole node.
 pub fn is_absent_voter(view: &QuorumView, persona: &str) -> bool {
@@ -89,13 +88,6 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
 }
 
 impl Assessment {
-    /// Whether the node's configuration keeps this persona stopped, as on a worker. That is the node's normal state.
-    /// NixOS masks the unit of such a persona, and a unit cannot be masked there in any other way.
-    pub fn is_declared_stopped(self, subject: &SubjectView, platform: Platform) -> bool {
-        let is_masked = self.health == Health::Stopped && self.reason == Some(Reason::Masked);
-        is_masked && subject.kind == "persona" && platform.is_nixos()
-    }
-
     /// Changes `Failing` to `Stopped`, for a unit that is known to be suspended with `systemctl freeze`. Agents can
     /// mistake such a unit for a failing one, because systemd before version 256 sends no D-Bus signal for a freeze.
     pub fn of_frozen_unit(self) -> Self {

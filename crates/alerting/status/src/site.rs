@@ -1,14 +1,26 @@
 //! Facts about this node that status messages need but the warden does not report, such as user names.
 
+use crate::health::{Assessment, Health};
 use crate::step_names::StepNames;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
+use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::status::Status;
+use zeta_bft_core::wire::v1::SubjectView;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::platform::{Platform, platform};
+
+impl Assessment {
+    /// Whether the node's configuration keeps this persona stopped, as on a worker. That is the node's normal state.
+    /// NixOS masks the unit of such a persona, and a unit cannot be masked there in any other way.
+    pub fn is_declared_stopped(self, subject: &SubjectView, platform: Platform) -> bool {
+        let is_masked = self.health == Health::Stopped && self.reason == Some(Reason::Masked);
+        is_masked && subject.kind == "persona" && platform.is_nixos()
+    }
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct Site {
