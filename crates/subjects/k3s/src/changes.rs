@@ -79,6 +79,12 @@ impl Changes {
         })
     }
 
+    /// Withdraws the advice to undo the changes, because they are not the likely cause.
+    fn cleared(self) -> Self {
+        let way_back = "Probably not needed. k3s has worked since, and this fault has a cause of its own.".to_owned();
+        Self { way_back, has_new_binary: false, ..self }
+    }
+
     pub(crate) fn since(self, when: &str) -> Self {
         Self { what: format!("Since {when}, {}", self.what), ..self }
     }

@@ -12,9 +12,9 @@
 //!    * Probe rules and BROKEN wait for the start-up grace and for enough consecutive samples.
 //!
 //!    A withheld finding is UNKNOWN and does not page.
-//! 5. The fatal line of an earlier run never causes a vote, because its cause may have been fixed. After the
-//!    start-up grace, it gives way to any error that the current run logs. So does an error that k3s has stopped
-//!    repeating. An old line that is still quoted is marked as old.
+//! 5. The fatal line of an earlier run counts only within its crash loop, and never causes a vote, because its cause may
+//!    have been fixed. After the start-up grace, it gives way to any error that the current run logs. So does an error
+//!    that k3s has stopped repeating. An old line that is still quoted is marked as old.
 //! 6. If a fault returns after its repair step was tried, the fault class is unchanged, but the finding pages instead
 //!    of acting. If a fatal line merely repeats, restarts are no longer requested, but other steps are.
 //! 7. If a restart did not renew a certificate but k3s has no other fault, k3s counts as healthy. The finding pages,
@@ -25,7 +25,9 @@
 //!    run's last line wins.
 //! 10. If the rule recognises only a symptom, `causes` may replace its advice with a cause from the log.
 
+mod cause;
 mod recency;
+pub(crate) mod steady;
 
 use super::causes::{Explanation, explain, explain_newer};
 use super::history::{Cause, History, Noted, signature};
@@ -122,6 +124,10 @@ pub struct Finding {
     pub detail: String,
     /// The reason, if the rule matched but is not acted on.
     pub withheld: Option<Withheld>,
+    /// The [name](cause) that tells this fault from others, if it has one.
+    pub(crate) fault_name: Option<String>,
+    /// Whether the rule names the cause, or finds it outside k3s.
+    pub(crate) is_explained: bool,
     /// The cause that the repair step should remove, if known.
     lasting: Option<Cause>,
     /// Whether systemd reports that k3s exited.
@@ -154,6 +160,8 @@ impl Finding {
             says: "The state of k3s is unknown.".into(),
             detail: String::new(),
             withheld: None,
+            fault_name: None,
+            is_explained: false,
             lasting: None,
             ended: false,
             is_inherited: false,
@@ -187,10 +195,6 @@ pub fn log_line(finding: &Finding) -> Option<&str> {
 pub fn record(finding: &Finding, history: &mut History, sample: &Sample, unit: &UnitState) {
     history.count_restarts(unit, sample.at);
     history.record(sample, finding.noted(), finding.exit_line.as_deref());
-
-    if finding.ended && finding.reason == Reason::Setup {
-        history.note_refusal(sample);
-    }
 }
 
 /// Formats the finding as one line: the rule, the fault class and the observations. If the finding is not acted on, the
@@ -296,7 +300,9 @@ impl Judge {
 
         let of_before = row.when.asks_last_words() && facts.is_of_before();
         let ended = matches!(reading, UnitReading::Crashed(_));
-        let asks_end = class == Some(FaultClass::Crash) || row.when.asks_last_words();
+        // The fatal line may yet name the cause of a fault that is paged as unknown.
+        let is_unexplained = class == Some(FaultClass::Unknown) && row.page;
+        let asks_end = class == Some(FaultClass::Crash) || row.when.asks_last_words() || is_unexplained;
         let withheld = match class {
             _ if ended && asks_end && sample.at < unit.since => Some(Withheld::TooOld),
             Some(FaultClass::Crash) => (!ended).then_some(Withheld::NotEnded),
@@ -365,7 +371,7 @@ impl Judge {
             self.table.rows().iter().filter(asked).filter_map(|row| {
                 let (mut why, quote) = row.when.matches(facts)?;
                 if let Some(detected) = self.table.detected(row) {
-                    if detected == Detected::CrashLoop && facts.is_well() && history.has_refused_to_start() {
+                    if detected == Detected::CrashLoop && facts.is_well() && !history.crashes_while_healthy(sample.at) {
                         return None;
                     }
                     why.insert(0, detected.holds(sample, history, ended, exit, self.grace)?);
@@ -447,12 +453,16 @@ impl Judge {
         }
         let on_error_line = matches!(quote, Some(Quote::Error(_)));
         let soft = row.when.is_soft() || detected.is_some_and(Detected::is_soft) || on_error_line && !ended;
+        let evidence = cause::Evidence { quote, exit_line: exit_line.or(crash_line), lasting: lasting.as_ref() };
+        let fault_name = if is_outdated { Some(NO_ROW.to_owned()) } else { cause::name(&self.table, row, evidence) };
         let finding = Finding {
             row: if is_outdated { NO_ROW.to_owned() } else { row.name.clone() },
             act: if on_error_line { Act::None } else { row.act },
             frozen: row.frozen,
             says: cause.map_or_else(|| row.says.clone(), |cause| cause.says),
             detail: detail.join("; "),
+            fault_name,
+            is_explained: row.class == Some(FaultClass::Environment) || self.table.is_specific(row),
             lasting,
             ended,
             is_inherited: !ended

@@ -3,9 +3,11 @@
 //! * A run is one invocation of k3s, from start to exit.
 //! * Samples are consecutive only if they show the same fault class in the same run. A healthy or unknown sample ends
 //!   the series.
-//! * A fatal line is used to classify the run that logged it. It is also used for a later run that is active or
-//!   starting, but only until k3s is healthy and for at most [`FORGET`]. It is never used for a later run that has
-//!   exited ([`History::applicable_fatal`]).
+//! * A fatal line is used to classify the run that logged it. It is also used for a later run of the same
+//!   [crash loop](exits) that is active or starting, but for at most [`FORGET`]. It is never used for a later run that
+//!   has exited ([`History::applicable_fatal`]).
+//! * A healthy run ends a series of failed starts. Crashes of runs that had been healthy are counted until a run lasts
+//!   for [`STABLE`]. A start that systemd did not make by itself forgets all crashes but the one just before it.
 //! * A fatal line is recognised by its [`signature`]. It counts as repeated if another run logged the same signature.
 //! * A repair step counts as tried only when its effect is seen, because a hold, another repair or a missing vote may
 //!   have prevented a requested step. A step that moves empty files aside counts once those files are gone. A planned
@@ -15,8 +17,10 @@
 //!   certificate is not forgotten, so one certificate never causes two restarts.
 
 mod crashes;
+mod exits;
 
 use super::Sample;
+use super::changes::STABLE;
 use super::fatal::Fatal;
 use super::words::Port;
 use std::collections::BTreeMap;
@@ -135,8 +139,7 @@ pub struct History {
     /// For each port, the last invocation of k3s in which the port responded.
     answered: BTreeMap<Port, Incarnation>,
     crashes: crashes::Crashes,
-    /// When k3s first refused to start because of its set-up, unless it has been healthy since.
-    refused_since: Option<Timestamp>,
+    exits: exits::Exits,
 }
 
 impl History {
@@ -154,11 +157,15 @@ impl History {
     }
 
     /// The sample's fatal log line, if it is still relevant. A line from an earlier invocation of k3s is relevant only
-    /// while the sampled invocation is younger than `FORGET` and has not yet been healthy.
+    /// within its crash loop, while the sampled invocation is younger than `FORGET` and has not yet been healthy.
     pub(crate) fn applicable_fatal<'a>(&self, sample: &'a Sample) -> Option<&'a Fatal> {
         let fatal = sample.fatal.as_ref()?;
         let run = sample.run?;
-        let of_before = || self.well_in != Some(run) && sample.age.is_some_and(|age| age < FORGET);
+        let of_before = || {
+            self.well_in != Some(run)
+                && self.exits.is_same_loop(fatal, run)
+                && sample.age.is_some_and(|age| age < FORGET)
+        };
         (fatal.run == run.invocation || of_before()).then_some(fatal)
     }
 
@@ -178,7 +185,7 @@ impl History {
     /// How many times k3s has exited since it was last healthy.
     pub(crate) fn runs_ended(&self, sample: &Sample) -> u32 {
         let changed = self.run.is_some() && sample.run.is_some() && self.run != sample.run;
-        self.ended_runs.saturating_add(u32::from(changed))
+        self.ended_runs.saturating_add(u32::from(changed && !self.exits.is_first(sample.run)))
     }
 
     /// The number of recent crashes, and the time since the first one. If `ended` is true, the sampled run of k3s
@@ -225,21 +232,28 @@ impl History {
             }
     }
 
-    /// Notes that the sampled run exited because of its set-up. If it was never healthy, a later healthy run shows that
-    /// the set-up was corrected, and the failed starts then no longer count as crashes.
-    pub(crate) fn note_refusal(&mut self, sample: &Sample) {
-        if self.well_in != sample.run {
-            self.refused_since.get_or_insert(sample.at);
-        }
+    /// Whether k3s keeps crashing although its starts succeed.
+    pub(super) fn crashes_while_healthy(&self, now: Timestamp) -> bool {
+        self.crashes.recent(now).filter(|crash| crash.was_healthy).count() >= CRASH_LOOP
     }
 
-    pub(crate) const fn has_refused_to_start(&self) -> bool {
-        self.refused_since.is_some()
+    /// Follows the unit's state. Returns whether a start by hand or by a repair has just broken any crash loop.
+    ///
+    /// The crash just before that start still counts, so that a restart which did not help is recognised.
+    pub(crate) fn follow(&mut self, unit: &UnitState) -> bool {
+        let previous = self.exits.current_run();
+        if !self.exits.follow(unit) {
+            return false;
+        }
+
+        let crashes = self.crashes.keep(|crash| Some(crash.run) == previous);
+        self.ended_runs = u32::from(crashes > 0);
+        true
     }
 
     /// Counts a crash that no sample saw, but that raised systemd's restart counter.
     pub(crate) fn count_restarts(&mut self, unit: &UnitState, at: Timestamp) {
-        self.crashes.note_counter(unit.incarnation, unit.restarts, at);
+        self.crashes.note_counter(unit.incarnation, unit.restarts, at, self.well_in);
     }
 
     /// Whether a sample taken at time `at` is newer than all recorded samples.
@@ -251,7 +265,7 @@ impl History {
     /// last recorded one, only its crash, if any, is recorded.
     pub(crate) fn record(&mut self, sample: &Sample, noted: Noted<'_>, exit_line: Option<&str>) {
         if let Some(run) = sample.run.filter(|_| noted.ended) {
-            self.crashes.record(run, sample.at, exit_line);
+            self.crashes.record(run, sample.at, exit_line, self.well_in);
         }
         if !self.is_new(sample.at) {
             return;
@@ -290,12 +304,16 @@ impl History {
             asked.done |= noted.in_vain.is_some();
         }
 
+        let earlier = sample.fatal.as_ref().filter(|fatal| sample.run.is_some_and(|run| run.invocation != fatal.run));
+        if let Some(fatal) = earlier.filter(|_| noted.well || self.exits.is_first(sample.run)) {
+            self.exits.outdate(fatal.run);
+        }
+
         if noted.well {
             self.ended_runs = 0;
             self.well_in = sample.run;
-            if let Some(since) = self.refused_since.take() {
-                self.crashes.forget_since(since);
-            }
+            let is_stable = sample.age.is_some_and(|age| age >= STABLE);
+            self.crashes.keep(|crash| crash.was_healthy && !is_stable);
             if sample.age.is_some_and(|age| age >= FORGET) {
                 self.fatal = None;
                 self.causes.retain(|cause, _| matches!(cause, Cause::Ends { .. }));

@@ -2,6 +2,8 @@
 //!
 //! * The reason encodes the repair step of the rule that produced the finding. The warden runs only a step that matches
 //!   the signed reason.
+//! * The digest covers only the fault's name, if it has one. Equal digests show the warden that agents found the same
+//!   cause, and a new digest that the cause has changed.
 //! * If the fault's class allows a repair but its rule has no repair step, the operator is paged instead.
 //! * A damaged datastore is reported as ENVIRONMENT while k3s runs or starts, and is backed up only after k3s has
 //!   exited. zeta-bft never stops k3s for that backup, because the error may predate the last start and be fixed by
@@ -25,12 +27,15 @@ pub fn reading(
 ) -> ServiceReading {
     let unit_reading = classify_unit(unit, exit_zero, now);
     let class = class(finding, unit_reading);
+    let name = finding.fault_name.as_ref().filter(|_| finding.verdict == Verdict::Down || finding.page);
+    let evidence = name.map_or_else(|| format!("{sample:?} {unit:?}"), |name| format!("fault {name}"));
+
     ServiceReading {
         run: unit.incarnation,
         verdict: finding.verdict,
         class,
         reason: reason(finding, class),
-        digest: Digest::of(format!("{sample:?} {unit:?}").as_bytes()),
+        digest: Digest::of(evidence.as_bytes()),
     }
 }
 

@@ -11,6 +11,7 @@
 
 use crate::blame::Blame;
 use crate::changes::{Changes, record::Record};
+use crate::classify::steady::SteadyCause;
 use crate::classify::{self, Finding, Judge, Unit};
 use crate::collected::CollectedFile;
 use crate::credential::Monitor;
@@ -66,6 +67,7 @@ pub struct Sampler {
     observer: Observer,
     judge: Judge,
     history: History,
+    steady: SteadyCause,
     blame: Blame,
     adviser: Adviser,
     credential: Monitor,
@@ -110,6 +112,7 @@ impl Sampler {
             observer: Observer::start(settings, collector, Some(config.clone()))?,
             judge: Judge::new(config),
             history: History::default(),
+            steady: SteadyCause::new(config.grace),
             blame: Blame::default(),
             adviser: Adviser::new(config),
             credential: Monitor::new(config),
@@ -244,6 +247,9 @@ impl Sampler {
         if shape_of(now) != shape_of(self.unit) {
             self.since = clock::now();
         }
+        if now.is_some_and(|unit| self.history.follow(&unit)) {
+            self.steady.forget();
+        }
         std::mem::replace(&mut self.unit, now) != now
     }
 
@@ -278,8 +284,10 @@ impl Sampler {
         let is_readiness_unknown = self.credential.qualify(&mut finding, sample, &state);
         self.trial.apply(&mut finding, self.judge.table(), sample, &state, || self.observer.restartable());
 
+        let signed = self.steady.apply(now, &finding, sample.at < self.since);
+
         // The signed verdict stays UP, but the log and `explain` must not say "healthy".
-        let mut shown = finding.clone();
+        let mut shown = signed.clone();
         if is_readiness_unknown {
             shown.class = Some(FaultClass::Unknown);
         }
@@ -295,7 +303,7 @@ impl Sampler {
         self.blame.note(&state);
         agent.diagnose(state.incarnation, rule, self.blame.has_failed(&finding, &state));
 
-        agent.report(reading(&finding, sample, &state, self.exit_zero, now), challenge).await;
+        agent.report(reading(&signed, sample, &state, self.exit_zero, now), challenge).await;
         Some(finding)
     }
 
@@ -308,7 +316,7 @@ impl Sampler {
                 tokio::task::spawn_blocking(save);
             }
         }
-        record.changes().map(|changes| withdraw_rollback(changes, finding))
+        record.changes_for(finding.is_explained).map(|changes| withdraw_rollback(changes, finding))
     }
 
     /// Logs the finding if it differs from the last one in its rule, its fault class or whether it may be acted on.

@@ -2,6 +2,8 @@
 //! directory, so it survives a reboot.
 //!
 //! * The first healthy invocation is recorded at once. A later one replaces it after being healthy for [`STABLE`].
+//! * A change with which k3s has worked for [`WORKING`] is blamed only for a fault that has no other explanation: no newer
+//!   change, and no cause that a rule names. That much is kept in memory only.
 //! * A marker file holds the boot id while the agent runs. A marker left from another boot shows an unclean shutdown.
 //!   Removing the marker needs no free space, so a full disk is not mistaken for an unclean shutdown.
 //! * An unreadable record is treated as missing, and a failed write is only logged.
@@ -9,6 +11,7 @@
 use super::{Changes, Fingerprint, STABLE};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tracing::warn;
 use zeta_bft_core::protocol::types::{BootId, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::files;
@@ -16,6 +19,8 @@ use zeta_bft_host::paths::Paths;
 
 /// Maximum size of the file in which a [`Record`] is stored, in bytes.
 const MAX_RECORD: u64 = 256 * 1024;
+/// After this much health, the next fault is a new incident.
+const WORKING: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -32,6 +37,8 @@ pub struct Record {
     path: PathBuf,
     stored: Stored,
     current: Fingerprint,
+    /// The last fingerprint with which k3s was healthy for [`WORKING`].
+    worked: Option<Fingerprint>,
     /// Since when k3s has been healthy without a change to `current` (its version, configuration and so on). `None`
     /// while it is unhealthy.
     healthy_since: Option<Timestamp>,
@@ -56,7 +63,7 @@ impl Record {
         if left_by.as_ref() != Some(&boot) {
             write(&marker, boot.as_bytes());
         }
-        Self { path, stored, current: Fingerprint::default(), healthy_since: None }
+        Self { path, stored, current: Fingerprint::default(), worked: None, healthy_since: None }
     }
 
     /// Updates the record with one sample. If the record changed, returns a blocking closure that saves it to disk.
@@ -76,7 +83,12 @@ impl Record {
         };
         let unchanged = std::mem::replace(&mut self.current, current) == self.current;
         self.healthy_since = healthy.then(|| self.healthy_since.filter(|_| unchanged).unwrap_or(now));
-        let is_stable = now.saturating_since(self.healthy_since?) >= STABLE;
+        let healthy_for = now.saturating_since(self.healthy_since?);
+        if healthy_for >= WORKING {
+            self.worked = Some(self.current.clone());
+        }
+
+        let is_stable = healthy_for >= STABLE;
         let stored = Stored { stable: Some(self.current.clone()), unclean: self.stored.unclean && !is_stable };
         if stored == self.stored || !is_stable && self.stored.stable.is_some() {
             return None;
@@ -86,9 +98,20 @@ impl Record {
         Some(move || stored.save(&path))
     }
 
-    pub fn changes(&self) -> Option<Changes> {
+    /// The changes that may have caused a fault. `is_explained` says whether a rule has found its cause.
+    pub(crate) fn changes_for(&self, is_explained: bool) -> Option<Changes> {
         let stable = self.stored.stable.as_ref().unwrap_or(&self.current);
-        Some(Changes::between(stable, &self.current, self.stored.unclean)?.since("k3s was last stable"))
+        let all =
+            Changes::between(stable, &self.current, self.stored.unclean).map(|it| it.since("k3s was last stable"));
+        let worked =
+            self.worked.as_ref().filter(|worked| Changes::between(stable, worked, self.stored.unclean).is_some());
+        let Some(worked) = worked else { return all };
+
+        match Changes::between(worked, &self.current, false) {
+            Some(newer) => Some(newer.since("k3s last worked")),
+            None if is_explained => all.map(Changes::cleared),
+            None => all,
+        }
     }
 }
 

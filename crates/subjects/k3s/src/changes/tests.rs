@@ -87,7 +87,7 @@ impl Node {
                 save();
             }
         }
-        record.changes()
+        record.changes_for(false)
     }
 
     fn fails(&mut self) -> Option<String> {
@@ -156,6 +156,36 @@ fn a_config_change_is_reported_throughout_a_crash_loop_until_k3s_stays_healthy()
     assert_eq!(node.sample(2, true), None);
     node.boot();
     assert_eq!(node.fails(), None);
+}
+
+/// A node whose k3s has been healthy for `minutes` since an upgrade.
+fn upgraded(minutes: u32) -> Node {
+    let mut node = Node::new();
+    node.sample(1, true);
+    node.write(BINARY, "\x7fELF two");
+    node.run += 1;
+    node.sample(minutes, true);
+    node
+}
+
+#[test]
+fn an_upgrade_that_has_worked_is_blamed_only_for_a_fault_without_another_cause() {
+    for (minutes, is_explained, is_blamed) in [(2, true, false), (2, false, true), (0, true, true)] {
+        let mut node = upgraded(minutes);
+        node.fails();
+
+        let changes = node.record.as_ref().unwrap().changes_for(is_explained).unwrap();
+        assert!(changes.what.contains("the k3s binary changed"), "{changes}");
+        assert_eq!((changes.way_back.contains("Reinstall"), changes.has_new_binary), (is_blamed, is_blamed));
+    }
+}
+
+#[test]
+fn after_an_upgrade_that_has_worked_only_a_newer_edit_is_to_be_undone() {
+    let mut node = upgraded(2);
+    node.write(CONFIG, "token: [");
+    let wanted = format!("Since k3s last worked, /{CONFIG} changed. | Undo the edit and restart k3s.");
+    assert_eq!(node.fails(), Some(wanted));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Counts k3s crashes over a sliding window. Healthy periods between crashes do not reset the count.
+//! Counts k3s crashes over a sliding window.
 
 use super::{FORGET, signature};
 use std::collections::VecDeque;
@@ -13,6 +13,8 @@ pub(super) struct Crash {
     pub(super) at: Timestamp,
     /// The last error line that k3s logged before the crash.
     pub(super) line: Option<String>,
+    /// Whether the run had been healthy. Otherwise it was a failed start.
+    pub(super) was_healthy: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,7 +27,7 @@ pub(super) struct Crashes {
 
 impl Crashes {
     /// Records a crash. Each invocation of k3s is counted at most once.
-    pub(super) fn record(&mut self, run: Incarnation, at: Timestamp, line: Option<&str>) {
+    pub(super) fn record(&mut self, run: Incarnation, at: Timestamp, line: Option<&str>, well_in: Option<Incarnation>) {
         if let Some(known) = self.list.iter_mut().find(|crash| crash.run == run) {
             known.line = line.map(str::to_owned).or(known.line.take());
             return;
@@ -33,22 +35,30 @@ impl Crashes {
         if self.list.len() == MAX_CRASHES {
             self.list.pop_front();
         }
-        self.list.push_back(Crash { run, at, line: line.map(str::to_owned) });
+        self.list.push_back(Crash { run, at, line: line.map(str::to_owned), was_healthy: well_in == Some(run) });
     }
 
     /// Records a crash if systemd's restart counter has risen. This catches crashes that no sample sees because
     /// `RestartSec` is short. A manual restart resets the counter and is not counted.
-    pub(super) fn note_counter(&mut self, run: Incarnation, restarts: u32, at: Timestamp) {
+    pub(super) fn note_counter(
+        &mut self,
+        run: Incarnation,
+        restarts: u32,
+        at: Timestamp,
+        well_in: Option<Incarnation>,
+    ) {
         match self.counter {
             Some((before, _)) if before == run => return,
-            Some((before, counted)) if restarts > counted => self.record(before, at, None),
+            Some((before, counted)) if restarts > counted => self.record(before, at, None, well_in),
             _ => {}
         }
         self.counter = Some((run, restarts));
     }
 
-    pub(super) fn forget_since(&mut self, time: Timestamp) {
-        self.list.retain(|crash| crash.at < time);
+    /// Keeps only the crashes that pass `test`, and returns their number.
+    pub(super) fn keep(&mut self, test: impl Fn(&Crash) -> bool) -> usize {
+        self.list.retain(test);
+        self.list.len()
     }
 
     /// The crashes within [`FORGET`] before `now`, oldest first.

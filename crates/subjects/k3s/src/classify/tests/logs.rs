@@ -156,8 +156,8 @@ fn healthy_periods_between_crashes_do_not_reset_the_crash_count() {
 }
 
 #[test]
-fn starts_with_a_refused_configuration_are_no_crash_loop_once_k3s_is_healthy() {
-    for (line, rule) in [("flag provided but not defined: -old", "well"), ("unheard of", "crashed-recently")] {
+fn failed_starts_are_no_crash_loop_once_k3s_is_healthy() {
+    for line in ["flag provided but not defined: -old", "unheard of"] {
         let mut driver = Driver::new(judge());
         for number in 1..=8 {
             let exited = Sample { fatal: words(number, format!("level=fatal msg=\"{line}\"")), ..ended(number) };
@@ -166,7 +166,7 @@ fn starts_with_a_refused_configuration_are_no_crash_loop_once_k3s_is_healthy() {
 
         let healthy = Sample { run: Some(run(9)), age: Some(Duration::from_secs(5)), ..well() };
         for _ in 0..3 {
-            assert_eq!(driver.sample(&healthy, &of_run(9, UnitWord::Active)).row, rule, "{line}");
+            assert_eq!(driver.sample(&healthy, &of_run(9, UnitWord::Active)).row, "well", "{line}");
         }
     }
 }
