@@ -7,10 +7,12 @@
 
 mod budget;
 mod harm;
+mod pages;
 mod votes;
 
 use self::budget::{Budget, Charge};
 use self::harm::PendingChallenge;
+use self::pages::EarlyPages;
 use crate::actors::Signer;
 use crate::schedule::{Liars, Plan};
 use crate::signatures::Scheme;
@@ -20,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Activity, Enablement, Remedy, UnitState};
-use zeta_bft_core::protocol::policy::{Action, Consent, Mode, Policy};
+use zeta_bft_core::protocol::policy::{Action, Consent, Mode, Policy, SubjectKind};
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::VerifyingKey;
@@ -86,6 +88,7 @@ pub struct Checker {
     heartbeats: BTreeMap<PublicKey, Verified<Heartbeat>>,
     /// The time of the last page, per cause and subject, and whether it asked for a person.
     pages: BTreeMap<(&'static str, Option<SubjectName>), (u64, bool)>,
+    early_pages: EarlyPages,
     pub acts: u32,
     /// The subject and kind of each action, in order.
     pub done: Vec<(SubjectName, &'static str)>,
@@ -132,6 +135,7 @@ impl Checker {
             latest: BTreeMap::new(),
             heartbeats: BTreeMap::new(),
             pages: BTreeMap::new(),
+            early_pages: EarlyPages::default(),
             acts: 0,
             done: Vec::new(),
             would_act: 0,
@@ -382,7 +386,14 @@ impl Checker {
             self.broken("hold", format_args!("acts on {subject}, which is held"));
         }
 
+        let is_k3s = policy.is_some_and(|policy| policy.kind == SubjectKind::K3s);
+        let is_datastore_copy = is_k3s && matches!(permit.action(), Action::CopyAside { .. });
+        if is_datastore_copy {
+            self.pages.remove(&("copied_aside", Some(subject.clone())));
+        }
+
         let charge = Charge {
+            is_free: is_datastore_copy,
             at: intended,
             is_retry: self.retrying.contains(&subject),
             warden: permit.attempt().episode.instance(),
@@ -460,7 +471,7 @@ impl Checker {
     }
 
     /// Checks a page. The warden may page only once per `page_interval` for each cause and subject, and once more when
-    /// a person must take over. It may page about the journal only if it is `damaged`.
+    /// a person must take over or the fault has changed. It may page about the journal only if it is `damaged`.
     pub fn paged(&mut self, page: &Page, damaged: bool, world: u64, warden_began: u64) {
         if page.cause.as_str() == "journal" && !damaged {
             self.broken("S10", format_args!("nobody damaged the journal: {}", page.text));
@@ -472,6 +483,7 @@ impl Checker {
             && (had_asked || !asks)
             && last >= warden_began
             && world - last < interval
+            && !page.subject.as_ref().is_some_and(|subject| self.early_pages.allow(subject, world, interval))
         {
             self.broken("page", format_args!("paged twice for {} of {:?}", page.cause, page.subject));
         }

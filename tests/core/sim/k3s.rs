@@ -94,7 +94,8 @@ impl K3sFault {
             }
         };
 
-        let digest = Digest::of(format!("{self:?} {unit:?}").as_bytes());
+        let cause = if matches!(self, Self::Fails { .. }) { Self::Fails { starts: 0 } } else { self };
+        let digest = Digest::of(format!("{cause:?}").as_bytes());
         ServiceReading { run: unit.incarnation, verdict, class, reason, digest }
     }
 }

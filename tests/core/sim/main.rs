@@ -4,7 +4,8 @@
 //! fault schedule. The [`invariants`] are checked after every step, and once the faults stop the node must recover. A
 //! failing seed prints its replay command and the smallest part of its schedule that still fails.
 //!
-//! [`outcomes`] runs the same world with default timings for hours or days. [`shown`] checks rule L5 over arbitrary states.
+//! [`outcomes`] runs the same world with default timings for hours or days. [`shown`] checks rule L5 over arbitrary states,
+//! and [`incidents`] rule L6 over sequences of faults.
 //!
 //! Most seeds use cheap symbolic [`signatures`]; one in 16 of the first 10,000 uses Ed25519, and fewer after that.
 //! `./tests/run` builds the simulator with `--profile sim`, which optimises it.
@@ -20,6 +21,7 @@ mod campaign;
 mod claims;
 mod cli;
 mod cut;
+mod incidents;
 mod invariants;
 mod journal;
 mod k3s;

@@ -67,6 +67,8 @@ pub struct Charge {
     /// When the repair's INTENT record was written.
     pub at: u64,
     pub is_retry: bool,
+    /// The copy of a damaged datastore costs nothing.
+    pub is_free: bool,
     pub warden: WardenInstance,
 }
 
@@ -106,6 +108,9 @@ impl Budget {
 
         let bucket = self.buckets.entry(subject.clone()).or_default();
         bucket.last = charge;
+        if charge.is_free {
+            return Ok(());
+        }
         bucket.tokens -= i64::from(bucket.pays_for(charge));
         bucket.retries.extend(charge.is_retry.then_some(charge.at));
         if bucket.pays_for(charge) || vendor.is_some() {
@@ -160,6 +165,9 @@ impl Budget {
     pub fn give_back(&mut self, policy: &Policy, subject: &SubjectName) {
         let (Some(bucket), Some(policy)) = (self.buckets.get_mut(subject), policy.subject(subject)) else { return };
         let charge = bucket.last;
+        if charge.is_free {
+            return;
+        }
         bucket.from_reserve.take_if(|taken| taken.at == charge.at);
         bucket.tokens = (bucket.tokens + i64::from(bucket.pays_for(charge))).min(policy.budget.capacity.into());
 

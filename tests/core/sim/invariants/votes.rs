@@ -5,6 +5,7 @@ use super::{Checker, Truth};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_core::protocol::evidence::Verdict;
+use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::signing::{Domain, VerifyingKey};
 use zeta_bft_core::protocol::statement::{
     ActionCertificate, Choice, Envelope, EpisodeStatement, Heartbeat, Receipt, Session, Vote,
@@ -24,6 +25,12 @@ impl Checker {
         };
         if envelope.domain == Domain::Heartbeat {
             let Ok(heartbeat) = envelope.open::<Heartbeat>(key, &self.codec) else { return };
+            if !self.is_liar(&heartbeat.header.persona) {
+                for verdict in &heartbeat.attestations {
+                    let is_k3s = self.policy.subject(&verdict.subject).is_some_and(|it| it.kind == SubjectKind::K3s);
+                    self.early_pages.reported(verdict, is_k3s);
+                }
+            }
             let newest = self.heartbeats.entry(envelope.key).or_insert_with(|| heartbeat.clone());
             if heartbeat.header.seq > newest.header.seq {
                 *newest = heartbeat;

@@ -378,6 +378,7 @@ impl Node {
             return Err(NotDone::Untouched("the final check failed".into()));
         }
 
+        self.history.steps.extend(step.is_none().then_some(attempt.rung.0));
         if let Some(RunbookStep { index, undo }) = step {
             let effect = self.setup.runbooks[index].1;
             self.history.executed.push(format!("{} r{index}", if undo { "undo" } else { "run" }));

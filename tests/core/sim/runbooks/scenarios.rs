@@ -4,6 +4,7 @@ use super::node::Effect::*;
 use super::node::Move::*;
 use super::node::{Effect, Move, Node, Setup};
 use std::sync::Arc;
+use std::time::Duration;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::{PERSONAS, subject, vendor};
@@ -71,6 +72,32 @@ fn a_fault_and_the_request_to_approve_its_runbook_are_one_page_despite_a_release
 fn a_fault_that_no_runbook_fits_pages_as_before() {
     let mut node = Node::new(by_check(&[Inapplicable]));
     assert!(node.expect(&[Lie, Break, Run(3)], &[]).page("environment").contains("tunnel is blocked"));
+}
+
+#[test]
+fn a_different_fault_just_after_a_runbook_has_helped_is_paged_and_undoes_nothing() {
+    let mut setup = by_check(&[Fixes]);
+    setup.runbooks[0].0.verify = Duration::from_mins(5);
+    let mut node = Node::new(setup);
+    node.expect(&[Break, Run(5)], &["run r0"]);
+
+    let setup = Arc::make_mut(&mut node.setup);
+    setup.fault = Some(FaultClass::Crash);
+    setup.runbooks[0].1 = Inapplicable;
+    node.expect(&[Break, Run(30)], &[]).page("ladder_spent");
+    assert_eq!(node.warden.0.runbook_status().transactions, []);
+}
+
+#[test]
+fn a_runbook_that_did_not_help_is_tried_again_only_for_a_different_fault() {
+    for (next, executed) in [(FaultClass::Crash, ["run r0", "undo r0"].as_slice()), (FaultClass::Environment, &[])] {
+        let mut node = Node::new(by_check(&[Nothing]));
+        node.expect(&[Break, Run(20), Heal, Run(15)], &["run r0", "undo r0"]);
+
+        Arc::make_mut(&mut node.setup).fault = Some(next);
+        node.history.tried.clear();
+        node.expect(&[Break, Run(40)], executed);
+    }
 }
 
 #[test]

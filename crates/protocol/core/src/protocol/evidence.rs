@@ -29,7 +29,7 @@ pub struct Attestation {
     pub class: Option<FaultClass>,
     pub evidence: Evidence,
     pub reason: Reason,
-    /// Digest of the raw observation behind the verdict.
+    /// Digest of the observation behind the verdict. For k3s, it is [`ServiceReading::digest`].
     pub observation: Digest,
     /// When the agent made the observation. The fault itself may have begun earlier.
     pub observed_at: Timestamp,
@@ -47,7 +47,8 @@ pub struct ServiceReading {
     /// The fault class. `None` if the verdict is UP.
     pub class: Option<FaultClass>,
     pub reason: Reason,
-    /// Digest of the whole sample.
+    /// Digest of the evidence: of the fault's cause if that is known, and otherwise of the whole sample. Agents that
+    /// found the same cause thus have the same digest.
     pub digest: Digest,
 }
 

@@ -7,7 +7,8 @@
 //!   Unless the budget is a hard cap, all uptime does;
 //! * a day is 24 h of uptime summed over all boots (`accumulated`), so neither a reboot nor a clock change starts a new
 //!   day;
-//! * the ladder and the cool-down reset after `ladder_reset` of active time, or sooner if the warden sees a recovery.
+//! * the ladder and the cool-down reset after `ladder_reset` of active time. A recovery can renew the ladder sooner, but
+//!   not the cool-down.
 //!
 //! This state survives restarts of the warden and of the node, as a [`LedgerEntry`] in the journal.
 
@@ -279,10 +280,19 @@ impl Ledger {
 
     /// Returns to the first repair step and clears the cool-down.
     pub fn reset_ladder(&mut self) {
+        self.renew_steps();
+        self.cool_down = Duration::ZERO;
+    }
+
+    /// Returns to the first repair step, and keeps the cool-down.
+    pub(crate) fn renew_steps(&mut self) {
         self.rung = Rung(0);
         self.tried = 0;
-        self.cool_down = Duration::ZERO;
         self.exhausted = false;
+    }
+
+    pub(crate) fn has_tried_any(&self) -> bool {
+        self.tried != 0
     }
 
     pub fn try_rung(&mut self, rung: Rung) {

@@ -15,6 +15,7 @@
 //!
 //! This file handles unit changes and resume from suspend; [`orders`] handles operator commands. [`runbooks`] and
 //! [`retries`] handle the faults that no ladder step fixes, and [`downtime`] follows each fault to its end.
+//! [`incidents`] tells it from the next one.
 //! [`restraints`] holds back repairs that would do harm, and [`deadline`] pages every subject that is not shown to work.
 //!
 //! When in doubt, the warden takes no action, states the reason and pages (S10).
@@ -29,9 +30,13 @@ mod deadline;
 mod downtime;
 pub mod explanation;
 mod exploration;
+mod fault;
 mod futility;
 pub mod gate;
+mod incidents;
+mod k3s_steps;
 mod moves;
+mod news;
 mod orders;
 mod page_cause;
 mod pages;
@@ -55,6 +60,7 @@ pub use api::{
     Answer, NotDone, Page, PeerFacts, PeerUnit, PlacedHold, Recovered, ReplyTo, WardenConfig, WardenEffect,
     WardenEvent, WardenInput, WardenOptions,
 };
+pub use incidents::Incident;
 pub use page_cause::PageCause;
 pub use permit::ActionPermit;
 pub use refusal::Refusal;
@@ -115,6 +121,8 @@ pub struct Warden<C: StatementCodec> {
     subjects: BTreeMap<SubjectName, Subject>,
     /// One entry for each subject.
     downtimes: BTreeMap<SubjectName, downtime::Downtime>,
+    /// One entry for each subject.
+    incidents: BTreeMap<SubjectName, incidents::Incidents>,
     /// One entry for each subject.
     circumstances: BTreeMap<SubjectName, restraints::Circumstances>,
     deadlines: deadline::Deadlines,
@@ -182,6 +190,7 @@ impl<C: StatementCodec> Warden<C> {
             places: 0,
             subjects: BTreeMap::new(),
             downtimes: BTreeMap::new(),
+            incidents: BTreeMap::new(),
             circumstances: policy.subjects.keys().map(|name| (name.clone(), Default::default())).collect(),
             deadlines: deadline::Deadlines::default(),
             retries: BTreeMap::new(),
@@ -226,6 +235,7 @@ impl<C: StatementCodec> Warden<C> {
         }
         warden.recover_runbooks(&recovered);
         warden.recover_downtimes();
+        warden.recover_incidents(&recovered);
         if warden.damage.is_none() {
             let record = Record::Boot { instance: warden.instance, boot, at: now };
             warden.boot_record = warden.append(record);
@@ -318,6 +328,7 @@ impl<C: StatementCodec> Warden<C> {
         self.credit_active_time();
         self.reset_ladders_after_good_ticks();
         self.track_downtimes();
+        self.track_incidents();
         self.track_runs();
         self.track_deadlines();
         self.extend_approvals();
@@ -507,8 +518,7 @@ impl<C: StatementCodec> Warden<C> {
             && subject.state.class() == Some(FaultClass::Broken)
             && self.quorum_reports_working(subject)
         {
-            self.subjects.get_mut(name).expect("it was just read").ledger.reset_ladder();
-            self.journal_ledger(name);
+            self.restart_ladder(name);
         }
         self.new_episode(name);
         self.enter(name, State::Healthy, reason);

@@ -124,11 +124,11 @@ impl Node {
         header.clone()
     }
 
-    fn vote(&mut self, index: usize, attestation: Attestation) {
+    pub fn vote(&mut self, index: usize, attestation: Attestation) {
         let EpisodeStatement { id: episode, round, nonce, set_epoch, subject, incarnation, rung, challenge, .. } =
             self.episode.clone().unwrap();
         let header = self.next_header(index);
-        let class = FaultClass::Crash;
+        let class = attestation.class.expect("a vote is for a fault");
         let choice = Choice::Approve;
         let vote = Vote {
             header,

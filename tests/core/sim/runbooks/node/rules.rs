@@ -19,6 +19,8 @@ pub struct History {
     pub violation: Option<&'static str>,
     /// The steps and undos that the executor ran, such as `undo r0`.
     pub executed: Vec<String>,
+    /// The ladder steps that the executor ran.
+    pub steps: Vec<u32>,
     /// Labels for what has happened so far, such as how each runbook ended. Tests use them to check that an event can
     /// be reached.
     pub facts: BTreeSet<&'static str>,
@@ -36,7 +38,7 @@ pub struct History {
     /// runbook ended with a hold.
     accounted_for: BTreeSet<usize>,
     /// The runbooks that started automatically in this episode.
-    tried: Vec<usize>,
+    pub tried: Vec<usize>,
     /// When the correct agents last saw the subject broken.
     seen_broken: Timestamp,
     /// How long the correct agents have seen the subject healthy since each runbook's step began.

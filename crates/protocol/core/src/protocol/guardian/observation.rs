@@ -324,7 +324,9 @@ impl Observation {
         if let Some(service) = self.service.as_ref().filter(|_| !matches!(reading, UnitReading::Operator(_))) {
             let Assessment { verdict, class, evidence, reason, observed_at } =
                 service.assess(now, &unit, reading, health, timing);
-            return Attestation { evidence, observed_at, ..attest(verdict, class, reason) };
+            // The sample's digest is signed as it is, so that the warden can see which agents found the same cause.
+            let observation = service.digest().unwrap_or(self.raw);
+            return Attestation { evidence, observed_at, observation, ..attest(verdict, class, reason) };
         }
 
         match reading {

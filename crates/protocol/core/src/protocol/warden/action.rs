@@ -45,6 +45,11 @@ impl<C: StatementCodec> Warden<C> {
             // If this ladder fails too, page at once, however recently the last one did.
             self.lift_page_limit(PageCause::LadderSpent, Some(name));
         }
+        if self.subjects[name].is_datastore_copy(self.subjects[name].episode.rung) {
+            self.lift_page_limit(PageCause::CopiedAside, Some(name));
+        }
+        self.note_repair(name);
+
         let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
         if !is_retry {
             subject.ledger.try_rung(subject.episode.rung);
@@ -57,7 +62,7 @@ impl<C: StatementCodec> Warden<C> {
         let rung = subject.policy.ladder.get(attempt.rung.0 as usize);
         let time_limit = rung.map_or(Duration::ZERO, |rung| subject.policy.longest(&rung.action));
         let time_limit = time_limit + subject.policy.time_to_stop(class);
-        self.charge(name, self.step_cost(name));
+        self.charge(name, self.cost_of(name, attempt));
 
         let blank = self.blank_receipt(name, ReceiptKind::Intent, attempt, class, incarnation);
         let intent = self.append_receipt(Receipt { certificate: Some(certificate), ..blank });
@@ -80,8 +85,9 @@ impl<C: StatementCodec> Warden<C> {
         self.enter(name, State::Acting(acting), "intent");
     }
 
-    fn step_cost(&self, name: &SubjectName) -> Cost {
-        if self.is_retrying(name) { Self::retry_cost(&self.subjects[name]) } else { Cost::STEP }
+    fn cost_of(&self, name: &SubjectName, attempt: Attempt) -> Cost {
+        let subject = &self.subjects[name];
+        if self.is_retrying(name) { Self::retry_cost(subject) } else { Self::step_cost(subject, attempt.rung) }
     }
 
     /// Continues an action whose record has now reached the disk.
@@ -323,7 +329,7 @@ impl<C: StatementCodec> Warden<C> {
         }
         subject.ledger.wait_after_abort(&subject.policy.paced(&self.policy.timing), accumulated);
         subject.came_to(Fruitless::Abort, self.now);
-        self.refund(name, self.step_cost(name), acting.charged_at);
+        self.refund(name, self.cost_of(name, acting.attempt), acting.charged_at);
         let blank = self.blank_receipt(name, ReceiptKind::Abort, acting.attempt, acting.class, acting.incarnation);
         let outcome = Some(Outcome::Aborted);
         let intent = Some(acting.intent);
@@ -359,6 +365,7 @@ impl<C: StatementCodec> Warden<C> {
         self.follow_incarnation(name);
         self.without_credit.remove(name);
         self.count_retry(name);
+        self.incidents_mut(name).repairs.has_run_step = true;
         let kind = &self.subjects[name].policy.kind;
         let timing = &self.policy.timing;
         // A probe's failures do not count during its grace, so nothing can be judged before that ends.

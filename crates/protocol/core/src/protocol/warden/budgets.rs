@@ -9,7 +9,7 @@ use super::{Subject, Warden, node_budget};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::ladder::{BudgetSpent, DAY};
 use crate::protocol::policy::{DefaultLimits, SubjectKind};
-use crate::protocol::types::SubjectName;
+use crate::protocol::types::{Rung, SubjectName};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ impl Cost {
     pub(super) const STEP: Self = Self { budget: true, subject_day: true, node_day: true, cool_down: true };
     /// The default ladder leaves just one repair in the budget, so spending it would let only one runbook run.
     pub(super) const RUNBOOK: Self = Self { budget: false, ..Self::STEP };
+    const FREE: Self = Self { budget: false, subject_day: false, node_day: false, cool_down: false };
 }
 
 impl<C: StatementCodec> Warden<C> {
@@ -37,6 +38,11 @@ impl<C: StatementCodec> Warden<C> {
             }
         }
         self.default_limits = Arc::new(defaults);
+    }
+
+    /// The copy of a damaged datastore has [its own allowance](super::k3s_steps).
+    pub(super) fn step_cost(subject: &Subject, step: Rung) -> Cost {
+        if subject.is_datastore_copy(step) { Cost::FREE } else { Cost::STEP }
     }
 
     pub(super) fn retry_cost(subject: &Subject) -> Cost {

@@ -100,7 +100,8 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn is_working(&self, subject: &Subject) -> bool {
-        (matches!(subject.state, State::Healthy | State::Suspect) || self.has_recovered(&subject.name))
-            && self.works_steadily(subject)
+        let name = &subject.name;
+        let has_recovered = self.has_recovered(name) || self.incident(name).is_some_and(|incident| incident.is_over);
+        (matches!(subject.state, State::Healthy | State::Suspect) || has_recovered) && self.works_steadily(subject)
     }
 }

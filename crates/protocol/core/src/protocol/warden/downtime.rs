@@ -1,7 +1,7 @@
 //! Follows each fault from the moment a quorum sees it until the subject recovers, whatever repairs run meanwhile.
 //!
 //! * A subject has *recovered* once a quorum has seen one invocation work for [`RECOVERY`]. Its next fault then gets a
-//!   new ladder. The budget is not refunded (rule S6).
+//!   new ladder. The budget and the cool-down stay as they are (rule S6).
 //! * Until it has recovered, its [clock](super::deadline) runs.
 //! * A crash loop counts as down, although the unit runs between crashes.
 
@@ -48,8 +48,9 @@ impl Downtime {
 
 impl Subject {
     /// Whether the next fault would find steps missing. k3s keeps the steps that it has tried until `ladder_reset`,
-    /// unless none is left, because a fault that returns after its restart should page.
-    fn needs_new_ladder(&self) -> bool {
+    /// unless none is left, because a fault that returns after its restart should page. A different fault gets
+    /// them back: see [`super::incidents`].
+    pub(super) fn needs_new_ladder(&self) -> bool {
         self.is_ladder_spent() || (self.ledger.rung != Rung(0) && self.policy.kind != SubjectKind::K3s)
     }
 }
@@ -159,7 +160,10 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn awaits_recovery(&self, subject: &Subject, downtime: &Downtime) -> bool {
-        downtime.predates_warden || subject.needs_new_ladder() || self.retries.contains_key(&subject.name)
+        downtime.predates_warden
+            || subject.needs_new_ladder()
+            || self.retries.contains_key(&subject.name)
+            || self.incidents[&subject.name].awaits_recovery()
     }
 
     fn track_downtime(&mut self, name: &SubjectName) {
@@ -188,6 +192,7 @@ impl<C: StatementCodec> Warden<C> {
         self.renew_ladder(name);
         // A persona that runs again may still be blocked, say by its quota.
         if !is_down {
+            self.end_incident(name);
             let is_done = !self.awaits_recovery(&self.subjects[name], &self.downtimes[name]);
             let downtime = self.downtime_mut(name);
             downtime.since = None;
@@ -208,12 +213,6 @@ impl<C: StatementCodec> Warden<C> {
             return;
         }
 
-        let subject = self.subjects.get_mut(name).expect("it was just read");
-        if subject.needs_new_ladder() {
-            subject.ledger.reset_ladder();
-            self.journal_ledger(name);
-        }
-        self.new_episode(name);
-        self.enter(name, State::Healthy, "well_again");
+        self.end_judgement(name, "well_again");
     }
 }

@@ -19,6 +19,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
             subjects: self.subjects.clone(),
             default_limits: self.default_limits.clone(),
             downtimes: self.downtimes.clone(),
+            incidents: self.incidents.clone(),
             circumstances: self.circumstances.clone(),
             deadlines: self.deadlines.clone(),
             retries: self.retries.clone(),
@@ -73,6 +74,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
             places,
             subjects,
             downtimes,
+            incidents,
             circumstances,
             deadlines: _,
             retries,
@@ -101,6 +103,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
         (soft_from, mass_accusation, disputes, broken).hash(into);
         (restored, runbooks, downtimes, circumstances, retries).hash(into);
 
+        incidents.values().for_each(|incidents| incidents.repairs.hash(into));
         gate.iter().for_each(|gate| gate.hash(into));
         subjects.values().for_each(|subject| hash_subject(subject, into));
         for (persona, agent) in agents {

@@ -64,6 +64,10 @@ pub(super) enum Move {
     EndRetry,
     /// The repair helped: the episode ends.
     Recover,
+    /// The subject has recovered since its repair, and now has a different fault: the episode ends.
+    EndJudgement(&'static str),
+    /// Makes the steps that an earlier incident has used available again.
+    RenewSteps,
     /// The subject hung before a tick showed whether the repair helped. Handle the hang first.
     DeferJudgement,
     /// The unit has kept running and no quorum says that the repair failed, so the episode ends.
@@ -82,13 +86,17 @@ impl<C: StatementCodec> Warden<C> {
         if self.damage.is_some() || !self.booted {
             return None;
         }
+        if let Some(next) = self.new_incident_move(subject) {
+            return Some(next);
+        }
 
         match &subject.state {
             State::Healthy | State::Operator(_) if self.is_retrying(&subject.name) => Some(Move::EndRetry),
             State::Suspect if self.is_retrying(&subject.name) && !self.quorum_wants_retry(subject) => {
                 Some(Move::EndRetry)
             }
-            State::Healthy | State::Held(_) if self.runbooks.blocks_ladder(&subject.name) => None,
+            State::Healthy | State::Held(_) if self.awaits_runbook(subject) => None,
+            State::Suspect if self.awaits_runbook(subject) => Some(Move::NewRound(State::Healthy, "runbook")),
             State::Healthy => self.healthy_move(subject),
             State::Suspect => self.suspect_move(subject, reading),
             State::Challenged(challenged) => self.challenged_move(subject, challenged, reading),
@@ -116,15 +124,19 @@ impl<C: StatementCodec> Warden<C> {
                 return Some(Move::NewRound(State::Healthy, "hold"));
             }
         }
-        if subject.state.is_open() && subject.state != State::Healthy && self.restraint(subject).is_some() {
+        if subject.state.is_open() && subject.state != State::Healthy && self.is_held_back(subject) {
             return Some(Move::NewRound(State::Healthy, "restrained"));
         }
         None
     }
 
+    fn awaits_runbook(&self, subject: &Subject) -> bool {
+        self.runbooks.blocks_ladder(&subject.name) && self.due_datastore_copy(subject).is_none()
+    }
+
     fn healthy_move(&self, subject: &Subject) -> Option<Move> {
         let held = self.hold_on(&subject.name).is_some();
-        (!held && self.is_accused(subject) && self.restraint(subject).is_none())
+        (!held && self.is_accused(subject) && !self.is_held_back(subject))
             .then_some(Move::To(State::Suspect, "accused"))
     }
 
@@ -214,7 +226,7 @@ impl<C: StatementCodec> Warden<C> {
             let until = self.now + self.policy.timing.approval;
             return Some(Move::To(State::AwaitingApproval { class, until }, "needs_approval"));
         }
-        if let Err(spent) = self.budget_allows(subject) {
+        if let Err(spent) = self.can_pay(subject, Self::step_cost(subject, subject.episode.rung)) {
             return Some(Move::OutOfBudget(spent));
         }
 
@@ -266,11 +278,11 @@ impl<C: StatementCodec> Warden<C> {
         attempt: Attempt,
         reading: Option<UnitReading>,
     ) -> Option<Move> {
-        if matches!(reading, Some(UnitReading::Crashed(_))) {
-            return Some(Move::NextStep("crashed_while_settling"));
-        }
-
         let due = self.now >= until;
+        if matches!(reading, Some(UnitReading::Crashed(_))) {
+            let may_be_unrelated = !due && self.awaits_new_fault(&subject.name);
+            return (!may_be_unrelated).then_some(Move::NextStep("crashed_while_settling"));
+        }
 
         // A BROKEN persona's repair can be judged as soon as a tick ends. Other repairs first get their
         // recovery time (`settle`). The `not_helped` check below ignores BROKEN verdicts from just after the
@@ -344,6 +356,10 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn held_move(&self, subject: &Subject, held_by: HeldBy) -> Option<Move> {
+        if let Some(copy) = self.late_copy_move(subject) {
+            return Some(copy);
+        }
+
         match held_by {
             HeldBy::Budget if self.budget_allows(subject).is_ok() => {
                 Some(Move::NewRound(State::Healthy, "budget_refilled"))
@@ -440,6 +456,8 @@ impl<C: StatementCodec> Warden<C> {
             Move::Retry(step) => self.start_retry(name, step),
             Move::EndRetry => self.end_retry(name, "retry_ended"),
             Move::Recover => self.recover(name),
+            Move::EndJudgement(reason) => self.end_judgement(name, reason),
+            Move::RenewSteps => self.renew_steps(name),
             Move::DeferJudgement => {
                 let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
                 subject.unjudged = Some(subject.episode.rung);

@@ -3,7 +3,8 @@
 //! * A problem that needs an operator is paged again every `page_interval`, because a page can be lost or forgotten. An
 //!   operator's hold on the subject silences these pages.
 //! * Other events are paged when they occur, but at most once per `page_interval` for each cause and subject.
-//! * The daemon can reset that rate limit when a problem recurs or its reason changes: see [`super::causes`].
+//! * A different fault does not wait for that interval: see [`super::news`]. The daemon can also reset the rate limit
+//!   when a problem recurs: see [`super::causes`].
 
 use super::deadline::minutes;
 use super::restraints::Restraint;
@@ -54,12 +55,16 @@ impl<C: StatementCodec> Warden<C> {
             return;
         }
         self.pages.insert((cause, subject.cloned()), self.now);
+        if let Some(name) = subject {
+            self.note_page(cause, name);
+        }
         self.out.push(WardenEffect::Page(Page { cause, subject: subject.cloned(), text: text.to_owned() }));
     }
 
     pub(super) fn is_page_due(&self, cause: PageCause, subject: Option<&SubjectName>) -> bool {
         let last = self.pages.get(&(cause, subject.cloned()));
         last.is_none_or(|last| self.now.saturating_since(*last) >= self.policy.timing.page_interval)
+            || subject.is_some_and(|name| self.has_news(cause, name))
     }
 
     /// After a release, lets the new repairs of a subject, or of all, page at once. A page about a problem that the
@@ -93,7 +98,7 @@ impl<C: StatementCodec> Warden<C> {
                 continue;
             }
             let waits = !matches!(cause, PageCause::Equivocation | PageCause::NoVote) && self.expects_runbook(&name);
-            if waits && !self.is_overdue(&name) {
+            if waits && !self.is_overdue(&name) && !self.is_page_outdated(cause, &name) {
                 continue;
             }
 
@@ -154,7 +159,9 @@ impl<C: StatementCodec> Warden<C> {
     /// out: systemd restarts an agent, and the separate `no_vote` page reports one that stays down.
     fn observe_mode_faults(&self) -> impl Iterator<Item = Problem> {
         let is_observed = |subject: &&Subject| {
-            self.policy.mode == Mode::Observe && !matches!(subject.policy.kind, SubjectKind::Agent(_))
+            self.policy.mode == Mode::Observe
+                && !matches!(subject.policy.kind, SubjectKind::Agent(_))
+                && !self.quorum_reports_unexplained(subject)
         };
 
         self.subjects.values().filter(is_observed).filter_map(|subject| {
@@ -352,7 +359,11 @@ impl<C: StatementCodec> Warden<C> {
             });
 
             let has_quorum = |why: &&Reason| {
-                agreed_on(&|verdict: &Attestation| verdict.repairable_fault().is_none() && verdict.reason == **why)
+                agreed_on(&|verdict: &Attestation| match verdict.repairable_fault() {
+                    None => verdict.reason == **why,
+                    // The page does not wait for a restart that is only a guess.
+                    Some(_) => subject.is_unexplained(verdict) && **why == Reason::WantsHuman,
+                })
             };
             let is_k3s = subject.policy.kind == SubjectKind::K3s;
             // A subject that is an ordinary systemd unit pages here only for `WantsHuman`, which agents report when its

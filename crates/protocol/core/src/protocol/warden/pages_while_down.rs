@@ -93,7 +93,8 @@ impl<C: StatementCodec> Warden<C> {
                 && *at >= since
                 && self.now < *at + self.policy.timing.page_interval * 2
         });
-        (!is_covered).then(|| (cause, name.clone(), format!("{text}. See `zeta-bft explain {name}`")))
+        (!is_covered || self.is_page_outdated(cause, name))
+            .then(|| (cause, name.clone(), format!("{text}. See `zeta-bft explain {name}`")))
     }
 
     /// What the ladder is doing about the subject. `None` if a runbook has taken over.

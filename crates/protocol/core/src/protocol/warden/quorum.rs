@@ -4,7 +4,8 @@ use super::{Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Word;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading, Verdict};
-use crate::protocol::policy::Mode;
+use crate::protocol::policy::{Mode, SubjectKind};
+use crate::protocol::runbook::fault_in;
 use crate::protocol::types::{Nonce, Timestamp, VendorId};
 use crate::protocol::vote_keeper::{Ballot, Tally};
 use std::collections::BTreeSet;
@@ -112,11 +113,18 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Whether a quorum reports that the repair of a `class` fault did not help. That is so if a quorum reports CRASH,
-    /// or a quorum reports HANG, or a quorum has observed `class` again at or after the time `from`.
+    /// or a quorum reports HANG, or a quorum has observed `class` again at or after the time `from`. A k3s that was
+    /// BROKEN is also no better if it now needs the operator.
     pub(super) fn quorum_reports_not_helped(&self, subject: &Subject, class: FaultClass, from: Timestamp) -> bool {
         let reports = |class, from| self.quorum_reports_down_since(subject, class, from);
         let unresponsive = [FaultClass::Crash, FaultClass::Hang];
-        unresponsive.iter().any(|class| reports(*class, Timestamp::ZERO)) || reports(class, from)
+        let was_broken_k3s = class == FaultClass::Broken && subject.policy.kind == SubjectKind::K3s;
+        let needs_operator =
+            |verdict: &Attestation| fault_in(verdict) == Some(FaultClass::Unknown) && verdict.observed_at >= from;
+
+        unresponsive.iter().any(|class| reports(*class, Timestamp::ZERO))
+            || reports(class, from)
+            || (was_broken_k3s && self.quorum_reports(subject, needs_operator))
     }
 
     /// Whether a quorum now reports HANG for a subject that was repaired for BROKEN. A brief hang before the first tick

@@ -126,12 +126,10 @@ impl<C: StatementCodec> Warden<C> {
         let subjects = self.broken.iter().filter_map(|name| self.subjects.get(name)).filter(recovered);
         for name in subjects.map(|subject| subject.name.clone()).collect::<Vec<_>>() {
             self.broken.remove(&name);
-            let subject = self.subjects.get_mut(&name).expect("the name was just listed");
+            let subject = &self.subjects[&name];
             if subject.ledger.rung != Rung(0) || subject.has_rolled_back() {
-                subject.ledger.reset_ladder();
-                subject.episode.rung = subject.ledger.rung;
+                self.restart_ladder(&name);
                 self.new_round(&name);
-                self.journal_ledger(&name);
             }
         }
     }
@@ -152,7 +150,7 @@ impl<C: StatementCodec> Warden<C> {
             if works && !subject.state.is_committed() {
                 // A successful tick has now shown that the earlier repair helped. Reset the ladder, as `recover` does,
                 // so that the next fault starts at the first step.
-                subject.ledger.reset_ladder();
+                subject.ledger.renew_steps();
                 subject.episode.rung = subject.ledger.rung;
                 earned.push(name.clone());
             }

@@ -68,7 +68,8 @@ impl Subject {
             Some(FaultClass::Broken) => self.policy.kind.persona().is_none(),
             fault => fault.is_some(),
         };
-        is_down && verdict.reason.remedy() == Remedy::Restart && verdict.reason != Reason::CertificateEnds
+        let gets_one_restart = verdict.reason == Reason::CertificateEnds || self.is_unexplained(verdict);
+        is_down && verdict.reason.remedy() == Remedy::Restart && !gets_one_restart
     }
 
     /// When systemd will restart the unit, if it does so often enough by itself.
@@ -163,7 +164,9 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Schedules the first retry of each Held subject, and notes what rules out further ones.
     pub(super) fn schedule_retries(&mut self) {
-        let held = self.subjects.values().filter(|subject| matches!(subject.state, State::Held(_)));
+        // A report of a damaged datastore takes a subject out of Held, for the copy.
+        let is_held = |it: &&Subject| matches!(it.state, State::Held(_)) || self.retries.contains_key(&it.name);
+        let held = self.subjects.values().filter(is_held);
         for name in held.map(|subject| subject.name.clone()).collect::<Vec<_>>() {
             let subject = &self.subjects[&name];
             let has_damaged_datastore = self.quorum_reports(subject, |verdict| verdict.reason == Reason::Datastore);

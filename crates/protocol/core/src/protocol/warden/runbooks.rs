@@ -126,15 +126,20 @@ impl Runbooks {
         self.quote.map_or_else(|| format!("{text:?}"), |quote| quote(text))
     }
 
-    /// Applies `zeta-bft release`: lets the runbooks of one subject, or of all, start automatically again. Excludes a
-    /// runbook that was tried and not undone, because a second run could overwrite the files that its undo needs.
+    /// Applies `zeta-bft release`: lets the runbooks of one subject, or of all, start automatically again.
     pub(super) fn release(&mut self, subject: Option<&SubjectName>) {
         if subject.is_none() {
             self.saved.preventive_runs = PreventiveRuns::default();
         }
+        self.start_over_if_safe(|runbook| subject.is_none_or(|subject| *subject == runbook.subject));
+    }
+
+    /// Like [`Self::start_over`], but excludes a runbook that was tried and not undone, because a second run could
+    /// overwrite the files that its undo needs.
+    fn start_over_if_safe(&mut self, test: impl Fn(&Runbook) -> bool) {
         let before = self.saved.clone();
         self.start_over(|runbook| {
-            subject.is_none_or(|subject| *subject == runbook.subject)
+            test(runbook)
                 && !(before.applied.contains(&runbook.name) && before.marks.get(&runbook.name) == Some(&Mark::Tried))
                 && before.chain(&runbook.subject).next().is_none()
         });
@@ -167,6 +172,15 @@ impl<C: StatementCodec> Warden<C> {
         }
         self.runbooks.list = list.into();
         self.runbooks.quote = quote;
+    }
+
+    /// Gives a new incident its own vote on runbooks, and its own attempts. If a runbook is still being verified, its
+    /// judgement does that.
+    pub(super) fn renew_runbooks(&mut self, name: &SubjectName) {
+        if self.runbooks.cases.contains_key(name) && !self.runbooks.is_working_on(name) {
+            self.runbooks.start_over_if_safe(|runbook| runbook.subject == *name && !runbook.preventive);
+            self.renew_case(name, false);
+        }
     }
 
     /// Stores a ballot (an agent's vote on runbooks). Its sender, `pid`, must be the main process of the agent that

@@ -6,6 +6,7 @@ mod budgets;
 mod causes;
 mod challenges;
 mod gate;
+mod incidents;
 mod journal;
 mod k3s;
 mod lasting;

@@ -57,7 +57,7 @@ impl<C: StatementCodec> Warden<C> {
             State::Held(_) => true,
             State::Healthy | State::Suspect => {
                 !class.is_votable()
-                    || self.restraint(subject).is_some()
+                    || self.is_held_back(subject)
                     || self.is_already_recorded(subject, class)
                     || self.is_looping_service(subject)
                     || self.runbooks.saved.chain(&subject.name).any(|open| open.charged)

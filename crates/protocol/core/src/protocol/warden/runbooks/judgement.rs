@@ -69,7 +69,8 @@ impl<C: StatementCodec> Warden<C> {
         if verification.elapsed >= BLAME_WINDOW || (verification.has_worked && open.had_fault()) {
             self.clear_healthy_subjects(&open);
         }
-        if verification.has_worked && sample.is_failing() && self.is_new_fault(&open) {
+        let has_worked = verification.has_worked || self.incidents[name].repairs.has_moved_on();
+        if has_worked && sample.is_failing() && self.is_new_fault(&open) {
             let why = format!("{name} worked after it, and its next failure is handled as a new fault");
             return self.end_chain(&open, Event::Left, Outcome::Unconfirmed, &why);
         }
@@ -248,7 +249,8 @@ impl<C: StatementCodec> Warden<C> {
     fn refund_ladder(&mut self, name: &SubjectName) {
         let subject = self.subjects.get_mut(name).expect("the subject was just verified");
         let steps = (0..).zip(&subject.policy.ladder).filter(|(_, step)| step.action.kind() != ActionKind::Page);
-        let failed: u32 = steps.map(|(number, _)| u32::from(subject.ledger.has_tried(Rung(number)))).sum();
+        let charged = steps.map(|(number, _)| Rung(number)).filter(|step| !subject.is_datastore_copy(*step));
+        let failed: u32 = charged.map(|step| u32::from(subject.ledger.has_tried(step))).sum();
         subject.ledger.tokens = (subject.ledger.tokens + failed).min(subject.policy.budget.capacity);
         subject.ledger.reset_ladder();
         subject.unjudged = None;

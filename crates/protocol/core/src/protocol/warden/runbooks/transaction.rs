@@ -136,6 +136,9 @@ impl<C: StatementCodec> Warden<C> {
         if charged {
             self.charge_runbook(&runbook);
         }
+        if self.agreed_fault(&self.subjects[name]).is_some() {
+            self.note_repair(name);
+        }
         let healthy = self.subjects.values().filter(|subject| {
             self.health(subject) == Health::Healthy && (subject.name == *name || !self.is_unsteady(&subject.name))
         });

@@ -52,6 +52,8 @@ fn each_bad_cli_update_is_fixed_by_a_single_rollback() {
         vote_broken(&mut bench, &BOTH);
         a_tick_ends(&mut bench, None, Reason::TickOk);
         assert_eq!(bench.state("otto"), StateName::Healthy);
+        // Wait for the cool-down.
+        bench.pass(4 * S);
     }
     assert_eq!(steps(&bench), [2, 2, 2]);
 }

@@ -1,0 +1,104 @@
+//! Tells one fault of a subject from another.
+//!
+//! A fault is known by its symptom, which is the class and reason of a quorum's verdicts, and by a detail if there is
+//! one: the exit status that systemd reports, or the cause that the agents found in k3s. No single vendor can change
+//! either.
+
+use super::{Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::{Activity, Attestation, FaultClass, LastExit, Reason, Remedy};
+use crate::protocol::policy::SubjectKind;
+use crate::protocol::runbook::fault_in;
+use crate::protocol::types::Digest;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Fault {
+    class: Option<FaultClass>,
+    reason: Reason,
+    detail: Option<Detail>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Detail {
+    Exit(LastExit),
+    /// The observation digest that a quorum shares.
+    Cause(Digest),
+}
+
+impl Fault {
+    const CRASH: Self = Self { class: Some(FaultClass::Crash), reason: Reason::Exited, detail: None };
+
+    /// The fault in one agent's verdict. A k3s that works but needs attention has one too.
+    pub(super) fn in_verdict(kind: &SubjectKind, verdict: &Attestation) -> Option<Self> {
+        let is_k3s = *kind == SubjectKind::K3s;
+        if fault_in(verdict).is_none() && !(is_k3s && verdict.reason.calls_human()) {
+            return None;
+        }
+
+        let is_plain_crash = verdict.class == Some(FaultClass::Crash) && verdict.reason.remedy() == Remedy::Restart;
+        let reason = if is_plain_crash { Self::CRASH.reason } else { verdict.reason };
+        // An OPERATOR verdict rests on systemd's state alone.
+        let has_cause =
+            is_k3s && verdict.class != Some(FaultClass::Operator) && verdict.observation != Digest::default();
+        Some(Self { class: verdict.class, reason, detail: has_cause.then_some(Detail::Cause(verdict.observation)) })
+    }
+
+    /// The most exact fault among `reports` that `has_quorum` accepts. It gets a test for the reports that support one.
+    pub(super) fn agreed(
+        reports: impl Iterator<Item = Self> + Clone,
+        has_quorum: impl Fn(&dyn Fn(Self) -> bool) -> bool,
+    ) -> Option<Self> {
+        let exact = reports.clone().find(|fault| has_quorum(&|other| other == *fault));
+        exact.or_else(|| reports.map(Self::symptom).find(|fault| has_quorum(&|other| other.symptom() == *fault)))
+    }
+
+    /// Whether there is evidence that these are two faults. The details decide if both are known, because one cause
+    /// can have several symptoms: a damaged datastore is CRASH after an exit, and ENVIRONMENT during the next start.
+    pub(super) fn differs_from(self, other: Self) -> bool {
+        match self.detail.zip(other.detail) {
+            Some((one, other)) => one != other,
+            None => self.symptom() != other.symptom(),
+        }
+    }
+
+    /// The fault as it is known after the report `newer`, which may lack a detail that was seen before.
+    pub(super) fn updated(self, newer: Self) -> Self {
+        if self.differs_from(newer) { newer } else { Self { detail: newer.detail.or(self.detail), ..newer } }
+    }
+
+    pub(super) fn is_repairable(self) -> bool {
+        self.class.is_some_and(FaultClass::is_votable)
+    }
+
+    fn symptom(self) -> Self {
+        Self { detail: None, ..self }
+    }
+}
+
+impl Subject {
+    /// How the unit's last run ended. k3s exits with status 1 for any error, so only a signal says something about it.
+    fn exit(&self) -> Option<Detail> {
+        let unit = self.unit.filter(|unit| !matches!(unit.activity, Activity::Active | Activity::Activating))?;
+        let is_telling = match unit.last_exit {
+            LastExit::Signal(_) => true,
+            LastExit::Code(_) => self.policy.kind != SubjectKind::K3s,
+            LastExit::None | LastExit::StartLimit | LastExit::Dependency => false,
+        };
+        is_telling.then_some(Detail::Exit(unit.last_exit))
+    }
+}
+
+impl<C: StatementCodec> Warden<C> {
+    /// The fault that a quorum reports now, or the crash loop that systemd shows.
+    pub(super) fn current_fault(&self, subject: &Subject) -> Option<Fault> {
+        let read = |verdict: &Attestation| Fault::in_verdict(&subject.policy.kind, verdict);
+        let fault = if self.is_crash_looping(subject) {
+            Fault::CRASH
+        } else {
+            let reports = subject.words.values().filter_map(|word| read(&word.attestation));
+            Fault::agreed(reports, |supports| self.quorum_reports(subject, |it| read(it).is_some_and(supports)))?
+        };
+
+        Some(if fault == Fault::CRASH { Fault { detail: subject.exit(), ..fault } } else { fault })
+    }
+}

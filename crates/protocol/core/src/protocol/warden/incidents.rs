@@ -1,0 +1,272 @@
+//! Keeps a subject's outages apart (rule L6 in docs/protocol.md).
+//!
+//! * An *incident* begins when a quorum sees a fault, and ends when the subject has [recovered](super::downtime).
+//! * If the next incident has a [different fault](super::fault), the last repair keeps its credit, and the steps and
+//!   runbooks that were tried are available again. The budget and the cool-down stay as they are (rule S6).
+//! * Within an incident, a new symptom renews no step. It only [updates the page](super::news).
+
+use super::fault::Fault;
+use super::moves::Move;
+use super::news::News;
+use super::{Recovered, State, Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::policy::SubjectKind;
+use crate::protocol::statement::{Codec, Receipt, ReceiptKind, Vote};
+use crate::protocol::types::{SubjectName, Timestamp};
+use crate::protocol::view::HeldBy;
+
+/// One outage of a subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Incident {
+    /// Counts the subject's incidents since the warden started, from 1.
+    pub number: u32,
+    pub began: Timestamp,
+    /// Whether the subject has recovered.
+    pub is_over: bool,
+}
+
+/// What the warden remembers of one subject's incidents.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Incidents {
+    latest: Option<Incident>,
+    pub(super) repairs: Repairs,
+    pub(super) news: News,
+}
+
+/// The part of [`Incidents`] that decides repairs.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Repairs {
+    /// The last fault that was seen in this incident. It stays known while the unit restarts.
+    pub(super) fault: Option<Fault>,
+    /// The last fault of the previous incident, until this one has a fault.
+    previous: Option<Fault>,
+    /// The first fault of this incident that the ladder could repair.
+    first_repairable: Option<Fault>,
+    /// The faults for which a step or a runbook has recently started, oldest first.
+    repaired: Vec<(Fault, Timestamp)>,
+    aftermath: Aftermath,
+    /// Whether a ladder step has run in this incident.
+    pub(super) has_run_step: bool,
+}
+
+/// How the subject has done since its last repair began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Aftermath {
+    /// There was no repair, or a later incident has been given its own steps.
+    #[default]
+    Settled,
+    Down,
+    /// A quorum has seen it work, but not for long enough.
+    Worked,
+    Recovered {
+        /// Whether the repair brought that about, with no further failure or restart in between.
+        has_credit: bool,
+    },
+}
+
+impl Incidents {
+    fn is_open(&self) -> bool {
+        self.latest.is_some_and(|incident| !incident.is_over)
+    }
+
+    pub(super) fn awaits_recovery(&self) -> bool {
+        self.is_open() || matches!(self.repairs.aftermath, Aftermath::Down | Aftermath::Worked)
+    }
+
+    pub(super) fn begin(&mut self, now: Timestamp) {
+        if !self.is_open() {
+            let number = self.latest.map_or(0, |last| last.number).saturating_add(1);
+            self.latest = Some(Incident { number, began: now, is_over: false });
+        }
+    }
+
+    /// Notes the present fault. Returns whether it is the first since a recovery from a different one.
+    fn observe(&mut self, now: Timestamp, seen: Fault) -> bool {
+        let repairs = &mut self.repairs;
+        let follows_another = repairs.previous.take().is_some_and(|previous| previous.differs_from(seen));
+        let has_changed = repairs.fault.is_none_or(|known| known.differs_from(seen));
+        let fault = repairs.fault.map_or(seen, |known| known.updated(seen));
+        repairs.fault = Some(fault);
+
+        if fault.is_repairable() && repairs.first_repairable.is_none_or(|first| !first.differs_from(fault)) {
+            repairs.first_repairable = Some(fault);
+        }
+        self.news.observe(now, fault, has_changed);
+        follows_another
+    }
+}
+
+impl Repairs {
+    fn has_recovered(&self) -> bool {
+        matches!(self.aftermath, Aftermath::Recovered { .. })
+    }
+
+    /// Whether the subject has worked since its last repair, and now has another fault than that repair was for.
+    pub(super) fn has_moved_on(&self) -> bool {
+        let is_other = |(fault, (repaired, _)): (Fault, &(Fault, Timestamp))| fault.differs_from(*repaired);
+        (self.has_recovered() || self.aftermath == Aftermath::Worked)
+            && self.fault.zip(self.repaired.last()).is_some_and(is_other)
+    }
+
+    fn deserves_new_steps(&self) -> bool {
+        let is_new = |first: Fault| self.repaired.iter().all(|(repaired, _)| first.differs_from(*repaired));
+        self.has_recovered() && !self.repaired.is_empty() && self.first_repairable.is_some_and(is_new)
+    }
+}
+
+impl<C: StatementCodec> Warden<C> {
+    /// The subject's current or last incident.
+    pub fn incident(&self, name: &SubjectName) -> Option<Incident> {
+        self.incidents.get(name)?.latest
+    }
+
+    pub(super) fn incidents_mut(&mut self, name: &SubjectName) -> &mut Incidents {
+        self.incidents.get_mut(name).expect("callers pass a configured subject")
+    }
+
+    /// Reads from the receipts which fault k3s's used steps were for. Other subjects keep no steps after a recovery.
+    pub(super) fn recover_incidents(&mut self, recovered: &Recovered) {
+        for subject in self.subjects.values() {
+            let mut incidents = Incidents::default();
+            if subject.policy.kind == SubjectKind::K3s && subject.ledger.has_tried_any() {
+                let mut newest_first = recovered.receipts.iter().rev().filter_map(|it| self.own_receipt(it));
+                let fault = newest_first.find_map(|receipt| self.voted_fault(subject, &receipt));
+                incidents.repairs.repaired.extend(fault.map(|fault| (fault, self.now)));
+                incidents.repairs.aftermath = Aftermath::Down;
+            }
+            self.incidents.insert(subject.name.clone(), incidents);
+        }
+    }
+
+    /// The fault in the votes of a receipt, if it is the start of a ladder step on `subject`.
+    fn voted_fault(&self, subject: &Subject, receipt: &Receipt) -> Option<Fault> {
+        if receipt.subject != subject.name || receipt.kind != ReceiptKind::Intent {
+            return None;
+        }
+
+        let votes = receipt.certificate.as_ref()?.votes.iter();
+        let votes = votes.filter_map(|envelope| Codec::<Vote>::decode(&self.codec, &envelope.payload).ok());
+        let faults: Vec<_> =
+            votes.filter_map(|vote| Fault::in_verdict(&subject.policy.kind, &vote.attestation)).collect();
+        Fault::agreed(faults.iter().copied(), |supports| {
+            faults.iter().filter(|fault| supports(**fault)).count() >= self.roster.q()
+        })
+    }
+
+    /// Begins incidents, and notes their faults.
+    pub(super) fn track_incidents(&mut self) {
+        if self.damage.is_some() || !self.booted {
+            return;
+        }
+
+        let mut all = std::mem::take(&mut self.incidents);
+        let mut with_new_fault = Vec::new();
+        for ((subject, downtime), incidents) in
+            self.subjects.values().zip(self.downtimes.values()).zip(all.values_mut())
+        {
+            if downtime.since.is_some() {
+                incidents.begin(self.now);
+            }
+            match self.current_fault(subject) {
+                Some(fault) => with_new_fault.extend(incidents.observe(self.now, fault).then(|| subject.name.clone())),
+                None if incidents.repairs.aftermath == Aftermath::Down && self.works_steadily(subject) => {
+                    incidents.repairs.aftermath = Aftermath::Worked;
+                }
+                None => {}
+            }
+        }
+        self.incidents = all;
+
+        for name in with_new_fault {
+            self.renew_runbooks(&name);
+        }
+    }
+
+    /// Call this when a ladder step or a runbook starts for the subject's fault.
+    pub(super) fn note_repair(&mut self, name: &SubjectName) {
+        let now = self.now;
+        let memory = self.policy.timing.ladder_reset;
+        let repairs = &mut self.incidents_mut(name).repairs;
+        repairs.aftermath = Aftermath::Down;
+
+        let fault = repairs.fault;
+        repairs.repaired.retain(|(earlier, at)| Some(*earlier) != fault && now < *at + memory);
+        repairs.repaired.extend(fault.map(|fault| (fault, now)));
+    }
+
+    /// Call this when the subject has recovered.
+    pub(super) fn end_incident(&mut self, name: &SubjectName) {
+        let has_credit = !self.without_credit.contains(name);
+        let incidents = self.incidents_mut(name);
+        if !incidents.awaits_recovery() {
+            return;
+        }
+
+        let aftermath = match incidents.repairs.aftermath {
+            Aftermath::Down | Aftermath::Worked => Aftermath::Recovered { has_credit },
+            unchanged => unchanged,
+        };
+        let repaired = std::mem::take(&mut incidents.repairs.repaired);
+        incidents.repairs = Repairs { previous: incidents.repairs.fault, repaired, aftermath, ..Repairs::default() };
+        incidents.latest = incidents.latest.map(|incident| Incident { is_over: true, ..incident });
+        incidents.news.end_outage();
+
+        self.renew_datastore_copy(name);
+    }
+
+    /// Leaves the last incident's repair behind, if the subject has recovered from it and now has a different fault.
+    pub(super) fn new_incident_move(&self, subject: &Subject) -> Option<Move> {
+        let repairs = &self.incidents[&subject.name].repairs;
+        let Aftermath::Recovered { has_credit } = repairs.aftermath else { return None };
+
+        match subject.state {
+            State::Settling { .. } if repairs.has_moved_on() => {
+                Some(Move::EndJudgement(if has_credit { "recovered" } else { "recovered_later" }))
+            }
+            State::Healthy
+            | State::Suspect
+            | State::Held(HeldBy::Ladder)
+            | State::Challenged(_)
+            | State::Certified(_) => {
+                let is_due = subject.policy.kind == SubjectKind::K3s
+                    && subject.ledger.has_tried_any()
+                    && repairs.deserves_new_steps()
+                    && !self.runbooks.blocks_ladder(&subject.name);
+                is_due.then_some(Move::RenewSteps)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the subject has recovered from its last repair, and no quorum has named a fault since. An exit then does
+    /// not yet show that the repair failed.
+    pub(super) fn awaits_new_fault(&self, name: &SubjectName) -> bool {
+        let repairs = &self.incidents[name].repairs;
+        repairs.has_recovered() && repairs.fault.is_none()
+    }
+
+    /// Ends the judgement of a repair from which the subject has recovered. As after any recovery, a ladder that was
+    /// used up starts over.
+    pub(super) fn end_judgement(&mut self, name: &SubjectName, reason: &'static str) {
+        if self.subjects[name].needs_new_ladder() {
+            self.restart_ladder(name);
+        }
+        self.retries.remove(name);
+        self.new_episode(name);
+        self.enter(name, State::Healthy, reason);
+    }
+
+    pub(super) fn renew_steps(&mut self, name: &SubjectName) {
+        self.incidents_mut(name).repairs.aftermath = Aftermath::Settled;
+        self.restart_ladder(name);
+        self.end_judgement(name, "new_incident");
+    }
+
+    /// Returns the subject to its first step, and journals that.
+    pub(super) fn restart_ladder(&mut self, name: &SubjectName) {
+        let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
+        subject.ledger.renew_steps();
+        subject.episode.rung = subject.ledger.rung;
+        self.journal_ledger(name);
+    }
+}

@@ -1,0 +1,88 @@
+//! The two k3s steps that have limits of their own (rule S6 in docs/protocol.md).
+//!
+//! * Copying a damaged datastore, which also stops k3s, is no repair: it keeps further starts from doing more damage.
+//!   It therefore costs no budget, and runs even if the ladder is spent or a runbook is being verified. It runs once,
+//!   and again only after k3s has recovered. Holds, observe mode and the cool-down apply as to any step.
+//! * A k3s that has long been broken for an unknown reason gets a restart only as the first step of an incident, and
+//!   is never retried. Without that restart, it is left to its page and its runbooks.
+
+use super::moves::Move;
+use super::{Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::{Attestation, FaultClass, Reason, Remedy};
+use crate::protocol::policy::{Action, Mode, SubjectKind};
+use crate::protocol::types::{Rung, SubjectName};
+
+impl Subject {
+    pub(super) fn is_datastore_copy(&self, step: Rung) -> bool {
+        let action = self.policy.ladder.get(step.0 as usize).map(|step| &step.action);
+        self.policy.kind == SubjectKind::K3s && matches!(action, Some(Action::CopyAside { .. }))
+    }
+
+    fn datastore_copies(&self) -> impl Iterator<Item = Rung> {
+        (0..).map(Rung).take(self.policy.ladder.len()).filter(|step| self.is_datastore_copy(*step))
+    }
+
+    /// Whether the verdict says that k3s is broken, and that the agent cannot see why.
+    pub(super) fn is_unexplained(&self, verdict: &Attestation) -> bool {
+        self.policy.kind == SubjectKind::K3s
+            && verdict.repairable_fault() == Some(FaultClass::Broken)
+            && verdict.reason == Reason::CannotSee
+    }
+
+    /// Whether the next step for a fault that a restart may fix is a plain restart.
+    fn has_restart_left(&self) -> bool {
+        let mut steps = (0..).map(Rung).zip(&self.policy.ladder);
+        let next = steps.find(|(number, step)| step.action.serves(Remedy::Restart) && !self.ledger.has_tried(*number));
+        next.is_some_and(|(_, step)| step.action == Action::Restart)
+    }
+}
+
+impl<C: StatementCodec> Warden<C> {
+    /// The copy step, if a quorum reports that k3s has exited on a damaged datastore which has not been copied yet.
+    pub(super) fn due_datastore_copy(&self, subject: &Subject) -> Option<Rung> {
+        let step = subject.datastore_copies().find(|step| !subject.ledger.has_tried(*step))?;
+        let is_damaged = |verdict: &Attestation| {
+            verdict.repairable_fault() == Some(FaultClass::Crash) && verdict.reason == Reason::Datastore
+        };
+        let is_due = self.policy.mode == Mode::Act
+            && self.quorum_reports(subject, is_damaged)
+            && self.has_crashed(subject)
+            && !self.is_with_operator(subject)
+            && self.runbooks.running(Some(&subject.name)).is_none();
+        is_due.then_some(step)
+    }
+
+    /// Asks for votes on the copy, although the ladder or the budget is spent.
+    pub(super) fn late_copy_move(&self, subject: &Subject) -> Option<Move> {
+        self.due_datastore_copy(subject).map(|step| Move::Rung(step.0 as usize, "datastore_damaged"))
+    }
+
+    /// Allows another copy. Call this when k3s has recovered, because any later damage is new.
+    pub(super) fn renew_datastore_copy(&mut self, name: &SubjectName) {
+        let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
+        let used: Vec<_> = subject.datastore_copies().filter(|step| subject.ledger.has_tried(*step)).collect();
+        if used.is_empty() {
+            return;
+        }
+
+        for step in used {
+            subject.ledger.untry_rung(step);
+        }
+        self.journal_ledger(name);
+    }
+
+    pub(super) fn quorum_reports_unexplained(&self, subject: &Subject) -> bool {
+        subject.policy.kind == SubjectKind::K3s && self.quorum_reports(subject, |it| subject.is_unexplained(it))
+    }
+
+    /// Whether the subject's fault gets no ladder step, because that would do harm or has no prospect of helping.
+    pub(super) fn is_held_back(&self, subject: &Subject) -> bool {
+        let may_restart = || {
+            !self.incidents[&subject.name].repairs.has_run_step
+                && subject.has_restart_left()
+                && self.budget_allows(subject).is_ok()
+        };
+        self.restraint(subject).is_some() || (self.quorum_reports_unexplained(subject) && !may_restart())
+    }
+}
