@@ -55,6 +55,8 @@ pub enum Event {
     Ended,
     /// It was started, and conflicts with this unit.
     Started,
+    /// It was a transient unit, and is gone. Either it conflicted with this unit, or the operator stopped this one.
+    Vanished,
 }
 
 /// What a job that has ended did to its unit.

@@ -55,6 +55,8 @@ pub enum DownCause {
     StoppedWith(String),
     /// The start of this conflicting unit stopped it.
     DisplacedBy(String),
+    /// This transient unit may have done so, or the operator stopped it at the same moment.
+    MaybeDisplacedBy(String),
     /// This timer, socket or path unit should start it, but is not active.
     TriggerDown(String),
 }

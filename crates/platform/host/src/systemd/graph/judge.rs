@@ -105,6 +105,7 @@ impl Graph {
             Event::Failed => DownCause::FailureOf(origin),
             Event::Stopped | Event::Ended => DownCause::StoppedWith(origin),
             Event::Started => DownCause::DisplacedBy(origin),
+            Event::Vanished => DownCause::MaybeDisplacedBy(origin),
         });
     }
 
@@ -189,14 +190,16 @@ impl Graph {
         let units = reached.into_iter().filter_map(|name| self.units.get_key_value(name));
         let started: Vec<_> = units.filter(|(_, unit)| unit.is_going_down() && unit.facts.can_start()).collect();
 
+        let is_stopped = |other: &str, unit: &Unit| {
+            unit.current_ending().is_some_and(|it| it.event == Event::Stopped && it.origin != name)
+                && self.is_off(other, 0)
+        };
         let others = started.iter().filter(|(other, _)| *other != name);
         let would_start = others.map(|(other, unit)| DownUnit {
             unit: (*other).clone(),
             subject: unit.subject.clone(),
             // A unit with a job may be in the middle of a restart. If it is being stopped, systemd keeps that job.
-            is_stopped: unit.facts.job() == 0
-                && unit.current_ending().is_some_and(|it| it.event == Event::Stopped && it.origin != name)
-                && self.is_off(other, 0),
+            is_stopped: unit.facts.job() == 0 && (is_stopped(other, unit) || self.is_stop_in_doubt(other)),
         });
         let rivals = started.iter().flat_map(|(_, unit)| &unit.facts.links.conflicts);
         let is_running = |rival: &&String| self.units.get(*rival).is_some_and(|it| !it.is_going_down());

@@ -4,6 +4,7 @@
 //! sign that it stopped a subject.
 
 use super::{Event, Graph};
+use crate::systemd::facts::Facts;
 use std::collections::BTreeMap;
 
 /// How many jobs are kept.
@@ -54,10 +55,26 @@ impl Graph {
         overlapping.take(MAX_SUSPECTS).map(|job| job.unit.clone()).collect()
     }
 
-    /// Records that the start of `rival` caused the unit's unexplained stop.
-    pub(in crate::systemd) fn blame_rival(&mut self, name: &str, rival: &str) {
+    /// Applies the properties of a suspect. Returns whether it explains the unit's stop, or puts it in doubt.
+    pub(in crate::systemd) fn judge_suspect(&mut self, name: &str, suspect: &str, facts: &Facts) -> bool {
+        let event = if facts.is_gone() {
+            Event::Vanished
+        } else if facts.links.conflicts.iter().any(|rival| rival == name) {
+            Event::Started
+        } else {
+            return false;
+        };
+
         if self.units.get(name).is_some_and(|unit| unit.has_unexplained_stop(name)) {
-            self.revise(name, (rival.to_owned(), Event::Started));
+            self.revise(name, (suspect.to_owned(), event));
         }
+        true
+    }
+
+    /// Whether the operator may have stopped the unit, or one that took it along. No repair may start it then.
+    pub(super) fn is_stop_in_doubt(&self, name: &str) -> bool {
+        let own = self.ending(name);
+        let of_origin = own.and_then(|ending| self.ending(&ending.origin));
+        own.into_iter().chain(of_origin).any(|ending| ending.event == Event::Vanished)
     }
 }

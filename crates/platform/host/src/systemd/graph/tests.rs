@@ -260,8 +260,30 @@ fn a_service_whose_job_overlapped_a_stop_is_suspected_of_causing_it() {
     systemd.run_stop(APP, stop);
     assert_eq!(systemd.graph.suspects(APP), ["rival.service"]);
 
-    systemd.graph.blame_rival(APP, "rival.service");
+    let mut rival = Facts::default();
+    assert!(!systemd.graph.judge_suspect(APP, "rival.service", &rival));
+    assert_eq!(systemd.read(), (STOPPED, None));
+
+    rival.set("Conflicts", &vec![APP].into());
+    assert!(systemd.graph.judge_suspect(APP, "rival.service", &rival));
     assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::DisplacedBy("rival.service".into()))));
+}
+
+#[test]
+fn a_stop_beside_a_vanished_transient_unit_is_paged_and_not_undone() {
+    let mut gone = Facts::default();
+    gone.set("LoadState", &"not-found".into());
+
+    let mut systemd = Systemd::with("Wants");
+    systemd.stop(APP);
+    systemd.graph.judge_suspect(APP, "run-1.service", &gone);
+    assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::MaybeDisplacedBy("run-1.service".into()))));
+
+    let mut systemd = Systemd::with("Wants");
+    systemd.stop(DB);
+    systemd.graph.judge_suspect(DB, "run-1.service", &gone);
+    systemd.exit(APP, 1);
+    assert!(systemd.judge().context.side_effect().is_some_and(|why| why.contains(DB)));
 }
 
 #[test]

@@ -81,17 +81,15 @@ impl Observer {
         Ok(())
     }
 
-    /// Reading a unit loads it again, and so shows its conflicts. A transient unit is gone for good. It is blamed,
-    /// because in doubt a stop does not count as the operator's.
-    async fn look_for_finished_rival(&mut self, unit: &String) -> Result<(), Lost> {
+    /// Reading a unit loads it again, and so shows its conflicts.
+    async fn look_for_finished_rival(&mut self, unit: &str) -> Result<(), Lost> {
         for suspect in self.graph.suspects(unit) {
             let facts = match self.attend(bus::properties(self.connection.clone(), bus::object_of(&suspect))).await? {
                 Ok(facts) => facts,
                 Err(Lost::Call(_)) => continue,
                 Err(lost) => return Err(lost),
             };
-            if facts.is_gone() || facts.links.conflicts.contains(unit) {
-                self.graph.blame_rival(unit, &suspect);
+            if self.graph.judge_suspect(unit, &suspect, &facts) {
                 self.form_all();
                 break;
             }

@@ -146,6 +146,9 @@ fn left_down(subject: &Subject, context: &UnitContext, cause: &DownCause) -> Exp
             (format!("it went down together with {other}, and was not started again"), start_or_stop)
         }
         DownCause::DisplacedBy(other) => (format!("the start of {other} stopped it (Conflicts=)"), start_or_stop),
+        DownCause::MaybeDisplacedBy(other) => {
+            (format!("it was stopped just as {other} ran, which may conflict with it and is gone now"), start_or_stop)
+        }
         DownCause::TriggerDown(other) => (
             format!("{other}, which starts it, is not active"),
             format!("See `systemctl status {other}`, then run `systemctl start {other}`."),

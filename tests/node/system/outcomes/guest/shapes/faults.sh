@@ -74,7 +74,9 @@ when_a_new_unit_conflicts_with_a_subject() {
         systemd-run --quiet --property=Conflicts=displaced-unit.service sleep 20
 }
 
+# It waits for the other scenarios' stops, because a stop at the same moment would be in doubt, and would page.
 when_a_conflicting_transient_unit_is_gone_at_once() {
+    sleep 15
     note briefly-displaced may-restart "a conflicting unit starts"
     expect_only_a_page briefly-displaced "a conflicting unit stopped it" \
         systemd-run --quiet --property=Conflicts=briefly-displaced.service true
