@@ -3,6 +3,7 @@
 //! Damage to containerd's database shows in one of two ways. With a damaged header, containerd runs without its CRI
 //! service, and k3s waits for ever. With damaged database pages, containerd panics, and k3s exits with it.
 
+use crate::log::RunLog;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
@@ -74,9 +75,14 @@ pub struct Runtime {
     pub failing_for: Duration,
     /// The failure that containerd logged since k3s started. `None` while containerd is ready.
     pub failure: Option<Failure>,
-    /// The name of the pause image, if containerd does not have it. That is normal until the first pod starts.
+    /// The name of the pause image, if containerd does not have it and could not pull it.
     #[serde(default)]
     pub missing_pause_image: Option<String>,
+}
+
+/// The kubelet's report that the pause image could not be pulled.
+pub(crate) fn pause_pull_error(log: &RunLog) -> Option<&str> {
+    log.errors.iter().map(|error| error.line.as_str()).find(|line| line.contains("failed to get sandbox image"))
 }
 
 /// bbolt's errors for a file whose header is damaged or cut off.

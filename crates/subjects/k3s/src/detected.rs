@@ -2,6 +2,7 @@
 //! log line shows them.
 
 use super::collected::NODE_PASSWORD;
+use super::containerd::pause_pull_error;
 use super::history::{CRASH_LOOP, History};
 use super::when::{Port, quoted, shown};
 use super::words::Detected;
@@ -37,8 +38,7 @@ impl Detected {
     /// The log line that is the evidence for this condition, if any.
     pub(super) fn log_line(self, sample: &Sample) -> Option<&str> {
         if self == Self::PauseImageMissing {
-            let mut lines = sample.run_log()?.errors.iter().map(|error| error.line.as_str());
-            return lines.find(|line| line.contains("failed to get sandbox image"));
+            return pause_pull_error(sample.run_log()?);
         }
 
         let reads_log = matches!(self, Self::ContainerdDamaged | Self::ContainerdExited | Self::ContainerdNotStarted);
@@ -89,8 +89,7 @@ impl Detected {
                 .filter(|runtime| runtime.was_ready || sample.node_ready == Some(false))
                 .map(|runtime| runtime.state.to_string()),
             Self::PauseImageMissing => {
-                let image = sample.missing_pause_image()?;
-                self.log_line(sample).map(|_| format!("containerd does not have {image}"))
+                sample.missing_pause_image().map(|image| format!("containerd does not have {image}"))
             }
             Self::CutOff => {
                 sample.cut_off.filter(|cut_off| cut_off.lasted >= grace).map(|cut_off| match cut_off.server {

@@ -4,6 +4,7 @@
 use super::containerd::ContainerdWatch;
 use super::journal::Journal;
 use super::log_file::LogFile;
+use super::pause_image::PullWatch;
 use super::restartable::RestartWatch;
 use super::setup::KeptSetup;
 use crate::changes::Fingerprint;
@@ -178,6 +179,7 @@ pub(super) struct DetailsWatch {
     disk: Worker<Disk, DiskFacts>,
     /// The containerd probe. It is recreated whenever k3s restarts.
     containerd: Option<ContainerdWatch>,
+    pause_pull: PullWatch,
     /// The current invocation of k3s or, if k3s is not running, the last one.
     run: Option<InvocationId>,
     tally: Tally,
@@ -216,6 +218,7 @@ impl DetailsWatch {
             unit,
             disk,
             containerd: None,
+            pause_pull: PullWatch::default(),
             run: None,
             tally: Tally::default(),
             cursor: None,
@@ -282,6 +285,9 @@ impl DetailsWatch {
         if let Some(setup) = setup.as_ref().filter(|setup| setup.starts_containerd) {
             let new = || ContainerdWatch::new(&self.root, &self.unit, &setup.data_dir);
             runtime = self.containerd.get_or_insert_with(new).collect(limit).await;
+        }
+        if let Some(runtime) = &mut runtime {
+            self.pause_pull.qualify(runtime, &log);
         }
 
         let run = run.map(|run| run.to_string());

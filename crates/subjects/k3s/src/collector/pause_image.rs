@@ -1,5 +1,7 @@
 //! Asks containerd whether it has the pause image, which every pod needs to start.
 
+use crate::containerd::{Runtime, State, pause_pull_error};
+use crate::log::RunLog;
 use std::path::Path;
 use tonic::Request;
 use tonic::client::Grpc;
@@ -29,6 +31,23 @@ struct ImageStatusResponse {
     /// Absent if containerd does not have the image.
     #[prost(message, optional, tag = "1")]
     image: Option<()>,
+}
+
+/// Remembers that the missing image could not be pulled. A restart of k3s empties the log, but does not end the fault.
+#[derive(Default)]
+pub(super) struct PullWatch {
+    has_failed: bool,
+}
+
+impl PullWatch {
+    /// Leaves a missing image in `runtime` only if it could not be pulled. A new node lacks it until the first pod starts.
+    pub(super) fn qualify(&mut self, runtime: &mut Runtime, log: &RunLog) {
+        if runtime.state == State::Ready {
+            self.has_failed =
+                runtime.missing_pause_image.is_some() && (self.has_failed || pause_pull_error(log).is_some());
+        }
+        runtime.missing_pause_image.take_if(|_| !self.has_failed);
+    }
 }
 
 /// The name of the pause image in containerd's configuration.
@@ -67,6 +86,30 @@ pub(super) async fn is_missing(channel: &Channel, image: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_image_is_reported_from_a_failed_pull_until_it_is_back() {
+        let line = r#"E0102 03:04:05.678901 1 log.go:32] "RunPodSandbox from runtime service failed" err="failed to get sandbox image""#;
+        let failed = crate::log::input::read(line.as_bytes()).unwrap().runs.remove(0).log;
+        let quiet = RunLog::default();
+        let mut watch = PullWatch::default();
+
+        for (step, state, is_missing, log, is_reported) in [
+            ("no pod needs it yet", State::Ready, true, &quiet, false),
+            ("the pull fails", State::Ready, true, &failed, true),
+            ("k3s restarts", State::Absent, false, &quiet, false),
+            ("it has restarted", State::Ready, true, &quiet, true),
+            ("it is imported", State::Ready, false, &failed, false),
+            ("it is deleted again", State::Ready, true, &quiet, false),
+        ] {
+            let missing_pause_image = is_missing.then(|| "pause:1".to_owned());
+            let failing_for = std::time::Duration::ZERO;
+            let mut runtime = Runtime { state, was_ready: true, failing_for, failure: None, missing_pause_image };
+
+            watch.qualify(&mut runtime, log);
+            assert_eq!(runtime.missing_pause_image.is_some(), is_reported, "{step}");
+        }
+    }
 
     #[test]
     fn the_name_is_found_in_each_version_of_the_configuration() {

@@ -15,7 +15,6 @@ const SOLE: Restartable = Restartable { has_peers: false, is_server: true };
 const MEMBER: Restartable = Restartable { has_peers: true, is_server: true };
 /// From k3s issue 8059.
 const NO_ADDRESS: &str = r#"time="x" level=error msg="Failed to configure agent: invalid node-ip ""#;
-const NO_PAUSE: &str = r#"E0102 03:04:05.678901 1 log.go:32] "RunPodSandbox from runtime service failed" err="failed to get sandbox image""#;
 
 struct Case {
     config: K3sConfig,
@@ -154,22 +153,16 @@ fn the_turns_of_servers_are_a_minute_apart() {
 }
 
 #[test]
-fn a_missing_pause_image_is_a_fault_once_it_could_not_be_pulled() {
-    let with_image = |missing: Option<&str>| {
-        let missing_pause_image = missing.map(str::to_owned);
-        let runtime = Runtime {
-            state: State::Ready,
-            was_ready: true,
-            failing_for: Duration::ZERO,
-            failure: None,
-            missing_pause_image,
-        };
-        Sample { runtime: Some(runtime), ..well() }
+fn a_missing_pause_image_gets_a_restart_which_may_import_it() {
+    let missing_pause_image = Some("rancher/mirrored-pause:3.6".to_owned());
+    let runtime = Runtime {
+        state: State::Ready,
+        was_ready: true,
+        failing_for: Duration::ZERO,
+        failure: None,
+        missing_pause_image,
     };
-    let missing = with_image(Some("rancher/mirrored-pause:3.6"));
-    let restart = |sample: Sample| Case::of(SOLE).restart(|_| sample.clone());
 
-    assert_eq!(restart(repeating(NO_PAUSE, missing.clone())), Some((300, "pause-image-missing".to_owned())));
-    assert_eq!(restart(missing), None, "no pod has needed it yet");
-    assert_eq!(restart(repeating(NO_PAUSE, with_image(None))), None, "it has been imported since");
+    let restart = Case::of(SOLE).restart(|_| Sample { runtime: Some(runtime.clone()), ..well() });
+    assert_eq!(restart, Some((300, "pause-image-missing".to_owned())));
 }
