@@ -20,6 +20,8 @@ use zeta_bft_untrusted::mask::Secrets;
 const DETECTION_MS: u64 = 3 * 60 * 1000;
 /// Once a subject has run for this long, its last exit no longer counts as its current error.
 const CRASH_LOOP_MS: u64 = 60 * 1000;
+/// An exit is noticed within this time. An earlier one belongs to an earlier fault.
+const EXIT_NOTICED_MS: u64 = 10 * 1000;
 /// Most of a healthy k3s's log has nothing to do with a failing workload.
 const WORKLOAD_LOG_BYTES: usize = 6000;
 const MAIN_ERRORS: usize = 3;
@@ -254,7 +256,9 @@ impl<'a> Subject<'a> {
         }
 
         let is_running = findings.is_some_and(|findings| findings.is_running);
-        let exited_after_ms = is_running.then(|| zeta_bft_host::clock::unix_ms().saturating_sub(CRASH_LOOP_MS));
+        let recent_ms = zeta_bft_host::clock::unix_ms().saturating_sub(CRASH_LOOP_MS);
+        let fault_ms = findings.and_then(|findings| findings.since_ms).unwrap_or(0).saturating_sub(EXIT_NOTICED_MS);
+        let exited_after_ms = is_running.then_some(recent_ms.max(fault_ms));
         let mut errors = log.map(|log| log.exit_errors(exited_after_ms)).unwrap_or_default();
         // The errors before k3s's fatal one differ from run to run.
         errors.truncate(if self.k3s.is_some() { 1 } else { MAIN_ERRORS });
