@@ -9,6 +9,7 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::Role;
 use zeta_bft_k3s::credential::renewal::Holder;
+use zeta_bft_k3s::discovery::DiscoveryError;
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::collector;
 use zeta_bft_settings::platform::platform;
@@ -68,11 +69,12 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let unit = unit.as_ref().map(|unit| format!("{}.service", unit.strip_suffix(".service").unwrap_or(unit)));
     let found = guard::find(unit.as_deref())
         .ok_or_else(|| Failure::new("found no k3s unit on this node").hint("name the unit with --unit"))?
-        .map_err(|error| {
-            Failure::new(error).hint(format!(
+        .map_err(|error| match error {
+            DiscoveryError::Yaml { .. } => Failure::new(error).hint("correct that line; k3s would reject it too"),
+            _ => Failure::new(error).hint(format!(
                 "run it as root, or {} as k3s.md describes",
                 platform().add_table("subjects.k3s", "node.toml")
-            ))
+            )),
         })?;
     let file = paths.conf_d().join("k3s.toml");
     let credentials = guard::credential_directory(paths);
