@@ -1,7 +1,7 @@
 //! Injects k3s faults in act mode, and checks the matching rule, the repair and the page for each. The API server and
 //! etcd are real. Budgets are lifted, so only a rule can prevent a repair.
 
-use crate::kube::{Client, DATASTORE, KUBELET_KEY, Kube, SERVING_KEY, prepare_kubelet, subject};
+use crate::kube::{Client, KUBELET_KEY, Kube, SERVING_KEY, prepare_kubelet, subject};
 use crate::lab::Unavailable;
 use crate::node::{Config, Node, WATCH};
 use crate::stage::Stage;
@@ -11,7 +11,6 @@ super::tests! {
     a_crashed_or_hung_k3s_is_restarted_but_an_unverifiable_one_is_not,
     an_empty_k3s_key_is_moved_aside_and_an_expiring_certificate_is_renewed_once,
     a_k3s_that_hangs_during_startup_is_restarted_once,
-    a_corrupt_k3s_datastore_is_copied_once_and_k3s_is_left_stopped,
     a_full_disk_or_a_repeated_k3s_fatal_error_pages_without_a_repair,
     a_k3s_with_a_dead_datastore_or_a_failing_dependency_is_left_alone,
     a_foreign_process_on_the_k3s_port_pages_without_a_repair,
@@ -129,7 +128,9 @@ fn an_empty_k3s_key_is_moved_aside_and_an_expiring_certificate_is_renewed_once(
         !looks.is_empty() && looks.iter().all(|look| look["row"] == "renewal" && look["fault_class"].is_null())
     });
     assert_no_more_repairs(&kube, starts, &done);
-    assert_eq!(kube.pages(), ["wants_human"], "the empty key already caused this page");
+    kube.await_until("the certificate has its own page, after that of the empty key", || {
+        kube.pages() == ["wants_human"; 2]
+    });
     kube.verify();
     Ok(())
 }
@@ -147,47 +148,6 @@ fn a_k3s_that_hangs_during_startup_is_restarted_once(stage: &'static Stage) -> R
     kube.await_until("the repair is judged", || kube.k3s_repairs() == ["BROKEN restart ok"]);
     assert_no_more_repairs(&kube, 3, &["BROKEN restart ok"]);
     assert!(kube.pages().is_empty(), "{:?}", kube.pages());
-    kube.verify();
-    Ok(())
-}
-
-fn a_corrupt_k3s_datastore_is_copied_once_and_k3s_is_left_stopped(stage: &'static Stage) -> Result<(), Unavailable> {
-    let kube = with(stage, "")?;
-
-    // Stop k3s before damaging the datastore. Otherwise etcd's exit could crash k3s, and that crash would match a
-    // different rule.
-    kube.ask(&["systemctl", "stop", K3S]);
-    kube.await_state("k3s", "operator");
-    kube.damage_datastore();
-    kube.await_until("etcd ended", || kube.unit("etcd.service").get("ActiveState") == "failed");
-    let snapshot = format!("{DATASTORE}/snapshots/etcd-snapshot-node-1-1767225600");
-    kube.sh(&format!("install -D /root/db.whole {snapshot}")).expect_ok();
-    let sums = || kube.ask(&["sh", "-c", &format!("cd {DATASTORE}; find . -type f | sort | xargs sha256sum")]);
-    let damaged = sums();
-
-    // Make k3s fail with the recorded output of an etcd whose database is truncated. Only its stack shows the cause.
-    std::fs::write(kube.file("/root/etcd.log"), include_str!("../../../fixtures/k3s/etcd/db-truncated.log"))?;
-    let say =
-        |level: &str, words: &str| format!("echo \"time=\\\"$(date -Is)\\\" level={level} msg=\\\"{words}\\\"\" >&2");
-    // Make the fake k3s log a line and sync the journal before it fails. If a process exits at once, journald may not
-    // attribute its output to the unit.
-    kube.replace_by(&[&say("info", "Starting k3s"), "journalctl --sync", "exec sed '$q2' /root/etcd.log"].join("\n"));
-
-    kube.ask(&["systemctl", "start", "--no-block", K3S]);
-    kube.await_page("copied_aside");
-    kube.await_logged_rule("etcd-damaged", "ENVIRONMENT");
-    kube.await_until("it is left stopped", || kube.unit(K3S).get("ActiveState") == "inactive");
-
-    let starts = kube.starts(K3S);
-    assert_no_more_repairs(&kube, starts, &["CRASH copy-aside ok"]);
-    kube.await_until("the sole server is told how to restore its snapshot", || {
-        let report = kube.sh("zeta-bft explain k3s --json").out;
-        let report: serde_json::Value = serde_json::from_str(&report).unwrap_or_default();
-        report["next_step"].to_string().contains(&format!("--cluster-reset-restore-path={snapshot}`"))
-    });
-    assert_eq!(sums(), damaged);
-    let copy = "cd /var/lib/rancher/k3s/server/db.aside-*; find . -type f | sort | xargs sha256sum; cd ..; stat -c %a:%U db.aside-*";
-    assert_eq!(kube.ask(&["sh", "-c", copy]), format!("{damaged}\n700:root"));
     kube.verify();
     Ok(())
 }
@@ -250,9 +210,9 @@ fn a_k3s_with_a_dead_datastore_or_a_failing_dependency_is_left_alone(stage: &'st
     kube.sh("systemctl reset-failed etcd.service; systemctl start etcd.service").expect_ok();
     await_ready(&kube);
     assert_eq!(kube.unit(K3S).run(), run);
-    // Allow a second page: on a slow machine the API server also times out while its datastore is down.
+    // On a slow machine the API server also times out for a while, and each change of cause is paged.
     let earlier = kube.pages();
-    assert!(earlier == ["environment"] || earlier == ["environment", "wants_human"], "{earlier:?}");
+    assert!(["environment", "wants_human", "environment"].map(String::from).starts_with(&earlier), "{earlier:?}");
 
     kube.refuse_preflight();
     kube.ask(&["systemctl", "stop", K3S]);
@@ -277,15 +237,6 @@ fn a_foreign_process_on_the_k3s_port_pages_without_a_repair(stage: &'static Stag
     kube.await_page("wants_human");
     assert_no_more_repairs(&kube, 2, &[]);
     assert_eq!((kube.unit(K3S).run(), kube.pages()), (&*run, vec!["wants_human".into()]));
-
-    // Move k3s back to the occupied port. k3s cannot bind the port, and systemd keeps restarting k3s.
-    kube.sh("rm /etc/default/k3s; systemctl restart k3s.service");
-    kube.await_rule("port-taken", "ENVIRONMENT");
-    kube.await_page("environment");
-    assert_eq!((kube.k3s_repairs(), kube.pages()), (vec![], vec!["wants_human".into(), "environment".into()]));
-    kube.free_port();
-    await_ready(&kube);
-    assert_eq!(kube.k3s_repairs(), Vec::<String>::new());
     Ok(())
 }
 

@@ -16,6 +16,7 @@ mod isolation;
 mod k3s;
 mod k3s_credential;
 mod k3s_faults;
+mod k3s_outages;
 mod k3s_pods;
 mod k3s_runbooks;
 mod k3s_setup;
@@ -75,6 +76,7 @@ pub fn light() -> impl Iterator<Item = Test> {
 /// The CPU-heavy tests: those that run real CLIs, an API server or many units, or that flood a daemon.
 pub fn heavy() -> impl Iterator<Item = Test> {
     let areas = [
+        k3s_outages::TESTS,
         bad_releases::TESTS,
         fleet::TESTS,
         vendor_clis::TESTS,

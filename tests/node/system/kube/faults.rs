@@ -29,18 +29,6 @@ impl Kube {
         self.sh(&lines).expect_ok();
     }
 
-    /// Stops k3s, and starts an unrelated TLS server on the API server's port.
-    #[track_caller]
-    pub fn squat_port(&self) {
-        let lines = "set -e; systemctl stop k3s.service; cd /root
-            openssl req -x509 -config TLS/openssl.cnf -extensions server -newkey ec -pkeyopt ec_paramgen_curve:P-256 \
-                -nodes -days 30 -subj /CN=stranger -keyout stranger.key -out stranger.crt 2>/dev/null
-            systemd-run --quiet --collect --unit=squatter --property=WorkingDirectory=/root \
-                openssl s_server -accept 127.0.0.1:6443 -www -cert stranger.crt -key stranger.key";
-        self.sh(&lines.replace("TLS", TLS)).expect_ok();
-        self.await_until("the foreign server answers", || self.get(Client::Anonymous, "/livez").curl == 60);
-    }
-
     /// Restarts the API server on another port.
     #[track_caller]
     pub fn listen_on(&self, port: u16) {
@@ -95,13 +83,6 @@ impl Kube {
              for number in 1 2; do eat 'ulimit -v 400000; while :; do tail /dev/zero; done'; done"
         );
         self.sh(&lines).expect_ok();
-    }
-
-    /// Stops the unrelated server that the test started on the API server's port.
-    #[track_caller]
-    pub fn free_port(&self) {
-        // Send SIGKILL, because that server may have been stopped with SIGSTOP and then reacts to nothing else.
-        self.sh("systemctl kill -s KILL squatter.service; systemctl stop squatter.service");
     }
 
     /// Truncates a file to zero bytes, as a write to a full disk can. Keeps a copy for [`Kube::refill`].

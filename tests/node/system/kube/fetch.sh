@@ -1,5 +1,6 @@
 #!/bin/sh
-# Fetches kube-apiserver and kubectl from conda-forge, and etcd, containerd and openssl from Debian 12, into FOLDER/usr. The host is not changed.
+# Fetches kube-apiserver, the kubelet and kubectl from conda-forge into FOLDER/usr. etcd, containerd, runc, the CNI plugins, busybox and
+# openssl come from Debian 12. The host is not changed.
 #
 #   fetch.sh FOLDER DEBIAN_MIRROR
 set -eu
@@ -22,12 +23,16 @@ APT::Update::Error-Mode "any";
 export APT_CONFIG="$work/apt.conf"
 cd "$work"
 apt-get -q update
-apt-get -q download etcd-server containerd openssl
+apt-get -q download etcd-server containerd runc containernetworking-plugins busybox-static openssl
 dpkg-deb --fsys-tarfile etcd-server_*.deb | tar -x -C "$place" ./usr/bin/etcd
 dpkg-deb --fsys-tarfile containerd_*.deb | tar -x -C "$place" ./usr/bin/containerd ./usr/bin/containerd-shim-runc-v2 ./usr/bin/ctr
+dpkg-deb --fsys-tarfile runc_*.deb | tar -x -C "$place" ./usr/sbin/runc
+dpkg-deb --fsys-tarfile containernetworking-plugins_*.deb | tar -x -C "$place" ./usr/lib/cni/bridge ./usr/lib/cni/host-local ./usr/lib/cni/loopback
+dpkg-deb --extract busybox-static_*.deb busybox
+install -D busybox/bin/busybox "$place/usr/local/share/busybox"
 dpkg-deb --fsys-tarfile openssl_*.deb | tar -x -C "$place" ./usr/bin/openssl
 
-micromamba create --quiet --yes --no-deps --prefix "$work/conda" --channel conda-forge kubernetes-server=1.34.3 kubernetes-client=1.34.3
-install -D "$work/conda/bin/kube-apiserver" "$place/usr/local/bin/kube-apiserver"
-install -D "$work/conda/bin/kubectl" "$place/usr/local/bin/kubectl"
+micromamba create --quiet --yes --no-deps --prefix "$work/conda" --channel conda-forge \
+    kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3
+install -D -t "$place/usr/local/bin" "$work/conda/bin/kube-apiserver" "$work/conda/bin/kubelet" "$work/conda/bin/kubectl"
 rm -r "$work"

@@ -38,8 +38,8 @@ pub const DATASTORE: &str = "/var/lib/rancher/k3s/server/db";
 pub const CREDENTIAL: &str = "/etc/zeta-bft/k3s";
 const FETCH_LIMIT: Duration = Duration::from_secs(15 * 60);
 
-/// Builds a disk layer that adds kube-apiserver, etcd, containerd and openssl to a test node. Unless it is cached, the
-/// programs are downloaded from conda-forge and Debian. `$ZETA_BFT_MIRROR` sets the Debian mirror.
+/// Builds a disk layer that adds Kubernetes, etcd, a container runtime and openssl to a test node. Unless it is cached,
+/// the programs are downloaded from conda-forge and Debian. `$ZETA_BFT_MIRROR` sets the Debian mirror.
 pub fn layer(lab: &Lab) -> Result<Layer, Unavailable> {
     // Remember the result, even a failure, because each download attempt is slow without a network.
     static LAYER: OnceLock<Result<Layer, Unavailable>> = OnceLock::new();

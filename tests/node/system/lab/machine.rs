@@ -45,6 +45,7 @@ pub struct Machine<'lab> {
     name: String,
     folder: PathBuf,
     layers: Vec<PathBuf>,
+    runs_containers: bool,
     running: Mutex<Option<Running>>,
 }
 
@@ -63,7 +64,8 @@ impl<'lab> Machine<'lab> {
             fs::create_dir_all(folder.join(part))?;
             fs::set_permissions(folder.join(part), fs::Permissions::from_mode(0o755))?;
         }
-        let machine = Self { lab, name: name.to_owned(), folder, layers, running: Mutex::new(None) };
+        let machine =
+            Self { lab, name: name.to_owned(), folder, layers, runs_containers: false, running: Mutex::new(None) };
         let space = lab.own_name(name);
         must(&["ip", "netns", "add", &space])?;
         must(&["ip", "-n", &space, "link", "set", "lo", "up"])?;
@@ -71,6 +73,11 @@ impl<'lab> Machine<'lab> {
         machine.prepare("/etc/machine-id", &id)?;
         machine.prepare("/etc/hostname", &format!("{name}\n"))?;
         Ok(machine)
+    }
+
+    /// Allows the system calls that runc needs, from the next boot.
+    pub fn allow_containers(&mut self) {
+        self.runs_containers = true;
     }
 
     /// Writes a file to the disk before the machine boots. Parent directories keep their owner and mode.
@@ -111,6 +118,7 @@ impl<'lab> Machine<'lab> {
         boot.arg(&cgroup).arg(layers.join(":")).arg(&self.folder);
         boot.args(["--quiet", "--register=no", "--keep-unit", "--boot", "--console=read-only", "--resolv-conf=off"]);
         boot.args(["--timezone=off", "--link-journal=no", "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK,CAP_WAKE_ALARM"]);
+        boot.args(self.runs_containers.then_some("--system-call-filter=bpf @keyring"));
         boot.arg(format!("--directory={}/root", self.folder.display()));
         boot.arg(format!("--machine={own_name}")).arg(format!("--hostname={}", self.name));
         boot.arg(format!("--network-namespace-path=/run/netns/{own_name}"));

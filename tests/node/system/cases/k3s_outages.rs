@@ -1,0 +1,33 @@
+//! Gives a node with real pods one k3s fault after another, mixed with an operator's fixes.
+//!
+//! etcd, kube-apiserver, containerd and the kubelet are real, and run under a stand-in for k3s. The faults and the
+//! assertions are in `k3s_outages/scenario.sh`, which is read at run time.
+
+use crate::kube;
+use crate::lab::{Unavailable, run};
+use crate::node::{Node, PATIENCE};
+use crate::stage::Stage;
+use std::time::Duration;
+
+super::tests! {
+    each_k3s_outage_is_paged_with_its_own_cause_and_pods_survive_every_repair,
+}
+
+const LIMIT: Duration = Duration::from_mins(20);
+
+fn each_k3s_outage_is_paged_with_its_own_cause_and_pods_survive_every_repair(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let mut machine = stage.with_committee_under(&[&kube::layer(&stage.lab)?])?;
+    machine.allow_containers();
+    machine.boot()?;
+
+    for directory in ["kube", "cases/k3s_outages"] {
+        let source = format!("{}/tests/node/system/{directory}", env!("CARGO_MANIFEST_DIR"));
+        run(PATIENCE, &["cp", "-r", "--preserve=mode", &source, &machine.file("/opt").to_string_lossy()]).expect_ok();
+    }
+
+    println!("{}", machine.exec_within(LIMIT, &["bash", "/opt/k3s_outages/scenario.sh"]).expect_ok());
+    Node::on(machine).verify();
+    Ok(())
+}

@@ -1,0 +1,161 @@
+#!/bin/bash
+# One k3s fault after another, with an operator's fixes and no quiet time between them.
+set -Eeuo pipefail
+
+data=/var/lib/rancher/k3s
+config=/etc/rancher/k3s/config.yaml
+good_config() { echo 'disable-kube-proxy: true'; }
+
+# shellcheck source=tests/node/system/cases/k3s_outages/support.sh
+source /opt/k3s_outages/support.sh
+# shellcheck source=tests/node/system/cases/k3s_outages/node.sh
+source /opt/k3s_outages/node.sh
+trap 'report_failure "$BASH_COMMAND"' ERR
+
+set_up() {
+    prepare_host
+    build_image
+    install_k3s
+    ctr images import /root/images.tar >/dev/null
+    start_pod web
+    start_committee
+
+    await pod_answers web
+    web_address=$(address_of web)
+    web_process=$(pgrep --full 'busybox httpd')
+    await is_healthy
+}
+
+the_credential_reads_only_health_and_nodes() {
+    local path credential=(--cert /etc/zeta-bft/k3s/client.crt --key /etc/zeta-bft/k3s/client.key)
+
+    for path in livez readyz livez/ping readyz/etcd "api/v1/nodes/$HOSTNAME"; do
+        [[ $(http_status "$path" "${credential[@]}") == 200 && $(http_status "$path") == 401 ]]
+    done
+    for path in api/v1/secrets api/v1/nodes api/v1/namespaces/kube-system metrics logs; do
+        [[ $(http_status $path "${credential[@]}") == 403 ]]
+    done
+}
+
+a_port_clash() {
+    next_fault 'address already in use'
+    stop_k3s
+    systemd-run --quiet --unit squatter /usr/local/share/busybox httpd -f -p 127.0.0.1:6443
+    systemctl start --no-block k3s
+
+    await_page 'cannot bind'
+}
+
+a_typo_while_fixing_it() {
+    next_fault 'unknown flag: --max-pod'
+    echo 'kubelet-arg: max-pod=250' >>$config
+    systemctl stop squatter
+
+    await_page 'rejects its configuration'
+    fails has_text notices 'resolved '
+
+    good_config >$config
+    await_recovery
+}
+
+an_empty_key_just_after() {
+    local key=$data/server/tls/serving-kube-apiserver.key
+    next_fault 'missing content for serving cert'
+    cp $key /root/serving.key
+    : >$key
+    systemctl restart --no-block k3s
+
+    await_page 'key or certificate'
+    fails has_text pages max-pod
+    fails has_text pages 'Undo the edit'
+    repairs_are
+
+    cp /root/serving.key $key
+    await_recovery
+}
+
+a_hung_datastore() {
+    next_fault 'failed checks: etcd'
+    kill -STOP "$(pgrep --exact etcd)"
+
+    await_page "datastore checks fail"
+    fails has_text pages 'Undo the edit'
+
+    kill -CONT "$(pgrep --exact etcd)"
+    await_recovery
+    repairs_are
+}
+
+a_hang() {
+    forget_notices
+    kill -STOP "$(pgrep --exact kube-apiserver)"
+
+    await repairs_are 'BROKEN restart ok'
+    await_recovery
+}
+
+# No rule repairs this. The page does not wait for the trial restart, and the restart for the hang is not relabelled.
+a_lost_cni_configuration() {
+    next_fault 'cni plugin not initialized'
+    rm $data/agent/etc/cni/net.d/10-flannel.conflist
+
+    await has_text headline 'no working CNI plugin'
+    repairs_are 'BROKEN restart ok'
+    await_page 'no working CNI plugin'
+
+    await repairs_are 'BROKEN restart ok' 'BROKEN restart ok'
+    await_recovery
+    fails has_text history 'did not help'
+}
+
+a_lost_pause_image() {
+    next_fault 'failed to get sandbox image'
+    ctr images remove images.test/pause:1 >/dev/null
+    start_pod second
+
+    await_page 'pause image is missing'
+    ctr images import /root/images.tar >/dev/null
+    await pod_answers second
+    await_recovery
+}
+
+checksums() { (cd "$1" && find . -type f ! -name '*.tmp' | sort | xargs sha256sum); }
+
+# The two restarts have spent k3s's budget.
+a_damaged_datastore() {
+    local database=$data/server/db/etcd/member/snap/db snapshot=$data/server/db/snapshots/etcd-snapshot-node-1767225600
+    next_fault 'failed to open database'
+    stop_k3s
+    install -D $database $snapshot
+    dd if=/dev/zero of=$database bs=4096 count=2 conv=notrunc status=none
+    systemctl start --no-block k3s
+
+    await repairs_are 'BROKEN restart ok' 'BROKEN restart ok' 'CRASH copy-aside ok'
+    await unit_has ActiveState=inactive
+    await_page 'damaged'
+    await has_text last_page "--cluster-reset-restore-path=$snapshot"
+    [[ $(checksums $data/server/db) == "$(checksums $data/server/db.aside-*)" ]]
+    [[ $(stat -c %a:%U $data/server/db.aside-*) == 700:root ]]
+    unit_has ActiveState=inactive
+}
+
+a_restore() {
+    cp $data/server/db/snapshots/* $data/server/db/etcd/member/snap/db
+    forget_notices
+    systemctl start k3s
+
+    await_recovery
+    fails has_text notices 'firing environment'
+    repairs_are 'BROKEN restart ok' 'BROKEN restart ok' 'CRASH copy-aside ok'
+}
+
+steps=(set_up the_credential_reads_only_health_and_nodes a_port_clash a_typo_while_fixing_it an_empty_key_just_after a_hung_datastore
+    a_hang a_lost_cni_configuration a_lost_pause_image a_damaged_datastore a_restore)
+for step in "${steps[@]}"; do
+    started=$SECONDS
+    $step
+    kill -0 "$web_process"
+    answers "$web_address"
+    echo "k3s outages: $step took $((SECONDS - started)) s"
+done
+journalctl --quiet --identifier paged --output cat
