@@ -13,7 +13,6 @@
     zeta-bft-rollout.environment = { ZETA_BFT_ROLLOUT_PAUSE = "0.5"; ZETA_BFT_ROLLOUT_PATIENCE = "150"; };
   };
 
-  # The scenarios kill these two. systemd must not restart them before the committee does, however slow the host is.
-  zeta.bft.personas.lior.restartSec = 600;
+  # A scenario kills otto. systemd must not restart it before the committee does, however slow the host is.
   zeta.bft.personas.otto.restartSec = 600;
 }

@@ -43,13 +43,11 @@ END
     await all_work
 }
 
-# The scenarios of tests/services/nixos/vm/script.py. Its switch is part of `change_units`.
+# The scenarios of tests/services/nixos/vm/script.py. Its switch is part of `change_units`, and its repair of
+# `boot_earlier_generation`.
 vm_test() {
     for directory in /run/zeta-bft/{wrap,agent}-{lior,otto,vera}; do mountpoint --quiet "$directory"; done
     await grep -xF 'zeta:operators /home/zeta 100% "quoted"' /home/zeta/last-tick
-
-    kill_and_await_repair lior
-    zeta-bft verify /var/lib/zeta-bft/warden
 
     systemctl stop zeta-vera
     await has_health vera stopped
