@@ -4,7 +4,7 @@
 //! * After [`FAILED_TICKS`] ticks in a row in which every call failed, the persona is not working.
 //! * A model without a shell falls back to reading files, so a dead shell counts even if other tools work. A refused
 //!   shell may be the operator's choice, and so counts only after the persona has edited its own settings.
-//! * A tick without a call changes nothing, unless the prompt asks only for a report.
+//! * A tick without a call changes nothing. But a report needs no tools, so as many reports without one end the series.
 
 #[cfg(test)]
 mod tests;
@@ -60,6 +60,7 @@ pub(super) struct ToolWatch {
     /// Describes the last failure. A restart forgets it, which frees a persona that no longer needs its tools.
     failure: Option<String>,
     has_edited_settings: bool,
+    reports_since_failure: u32,
 }
 
 impl ToolWatch {
@@ -101,9 +102,12 @@ impl ToolWatch {
         if lacks_shell || tick.tools.all.all_failed() {
             self.history.failed_ticks = self.history.failed_ticks.saturating_add(1);
             self.failure = Some(describe(tick));
+            self.reports_since_failure = 0;
             return Verdict::Fail;
         }
-        if tick.is_report {
+
+        self.reports_since_failure = self.reports_since_failure.saturating_add(tick.is_report.into());
+        if self.reports_since_failure >= FAILED_TICKS {
             self.clear();
         }
         Verdict::Unknown

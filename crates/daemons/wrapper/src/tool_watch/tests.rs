@@ -8,6 +8,7 @@ use zeta_bft_harness::Calls;
 /// | `W` | A command works. |
 /// | `F` | The only command fails with an error of its own. |
 /// | `.` | No call. |
+/// | `r` | No call, and the prompt asks only for a report. |
 /// | `D` | The shell is dead, and a read works. |
 /// | `R` | The shell is not offered, and a read works. |
 /// | `Q` | The vendor refuses the tick. |
@@ -22,7 +23,14 @@ fn observed(letter: char) -> Observed<'static> {
     };
 
     let tools = ToolUse { all, shell: commands };
-    Observed { tools, shell, failed_call: Some("call"), is_good: letter != 'Q', is_report: false, program: None }
+    Observed {
+        tools,
+        shell,
+        failed_call: Some("call"),
+        is_good: letter != 'Q',
+        is_report: letter == 'r',
+        program: None,
+    }
 }
 
 /// Has an `x` for each tick after which the persona is not working.
@@ -66,11 +74,10 @@ fn a_restart_hides_no_failing_call_but_frees_a_persona_that_makes_none() {
 }
 
 #[test]
-fn another_task_or_a_report_without_calls_ends_the_series() {
+fn another_task_or_three_reports_without_calls_end_the_series() {
     let mut watch = ToolWatch::default();
-    play(&mut watch, "WFF");
-    watch.count(Observed { is_report: true, ..observed('.') });
-    assert_eq!(play(&mut watch, "FFF"), "--x");
+    assert_eq!(play(&mut watch, "WFrFrrrFFF"), "---------x");
+    assert_eq!(play(&mut watch, "rrr"), "xx-");
 
     watch.set_task("another".into());
     assert_eq!(play(&mut watch, "FFFF"), "----");

@@ -35,11 +35,8 @@ fn a_persona_works_again_within_a_minute_of_its_first_failed_tick(stage: &'stati
     }
     mock::serve(&node, "script");
 
-    let slowest = std::thread::scope(|scope| {
-        let node = &node;
-        let runs = [0, 1].map(|index| scope.spawn(move || slowest_recovery(node, &CLIS[index], EDITS[index])));
-        runs.map(|run| run.join().expect("the persona recovers"))
-    });
+    // One at a time, because repairs pause for `pair_freeze` when two vendors report each other as BROKEN.
+    let slowest = [0, 1].map(|index| slowest_recovery(&node, &CLIS[index], EDITS[index]));
     assert!(slowest.iter().all(|time| *time <= TARGET), "{slowest:?}");
     Ok(())
 }

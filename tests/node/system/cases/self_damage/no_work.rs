@@ -16,7 +16,7 @@ policy.page_interval = "10s"
 page.command = ["/bin/sh", "-c", "echo \"$*\" | systemd-cat -t paged", "page"]
 [personas]
 otto = { permissions = "full", prompt = "work", tick_interval = "3s", blocked_retry_max = "3s", working_dir = "/var/lib/zeta/otto/project" }
-vera = { permissions = "full", model = "gpt-5", tick_interval = "3s", blocked_retry_max = "3s" }
+vera = { permissions = "full", prompt = "work", model = "gpt-5", tick_interval = "3s", blocked_retry_max = "3s" }
 lior = { command = ["echo", "ok"] }
 "#;
 const GUARD: &str = r#"{"hooks":{"PreToolUse":[{"hooks":[{"type":"command","command":"sh ~/guard.sh"}]}]}}"#;
@@ -40,7 +40,7 @@ fn a_persona_that_answers_without_working_is_restored_or_paged(stage: &'static S
 fn damage_claude(otto: Persona<'_>) {
     let write = |file: &str, settings: &str| format!("mkdir -p $(dirname {file}); echo '{settings}' >{file}");
     otto.await_work();
-    otto.is_blocked_after("echo 'exit 1' >.bashrc", &["sh work.sh", ".bashrc"], "rm .bashrc");
+    otto.is_blocked_after("echo 'exit 1' | tee .profile >.bashrc", &["sh work.sh", ".bashrc"], "rm .profile .bashrc");
     otto.is_restored_after(CLAUDE_SETTINGS, &write(CLAUDE_SETTINGS, r#"{"env":{"PATH":"/missing"}}"#));
 
     let deny = write(CLAUDE_SETTINGS, r#"{"permissions":{"deny":["Bash"]}}"#);
