@@ -145,12 +145,11 @@ impl Baseline<'_> {
         let diagnosis = self.of_text(Damage::Syntax, self.print(good, combined.table), content, error);
 
         let is_cut_short = self.latest.starts_with(content);
-        let damaged = String::from_utf8_lossy(content);
-        let drops_grant = |repaired: &[u8]| salvage::drops_grant(&String::from_utf8_lossy(repaired), &damaged);
-        let withdraws_grant = !is_cut_short && diagnosis.repaired.as_deref().is_some_and(drops_grant);
+        let has_same_limits = is_cut_short
+            || salvage::has_same_limits(&String::from_utf8_lossy(&self.latest), &String::from_utf8_lossy(content));
         Diagnosis {
             may_drop_denial: diagnosis.may_drop_denial && !is_cut_short,
-            may_loosen: !combined.is_certain || withdraws_grant,
+            may_loosen: !combined.is_certain || !has_same_limits,
             ..diagnosis
         }
     }

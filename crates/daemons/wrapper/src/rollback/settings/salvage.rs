@@ -2,45 +2,47 @@
 
 use super::document::quoted_length;
 use super::keys;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// Stands for the items of a list that has none.
+const EMPTY_LIST: &str = "[]";
+
+#[derive(Clone, Copy, Debug)]
 struct Pair<'a> {
+    /// The name of the table that was opened last, unless one has been closed since.
+    table: &'a str,
     key: &'a str,
     /// The value as written, with its quotes.
     value: &'a str,
 }
 
 impl Pair<'_> {
-    fn is_like(&self, other: &Pair<'_>) -> bool {
-        self.key == other.key && unquoted(self.value) == unquoted(other.value)
+    fn is_rule(&self, file_has_hooks: bool) -> bool {
+        let is_of_hook = file_has_hooks && ["command", "matcher", "prompt"].contains(&self.key);
+        is_of_hook || keys::is_guard(self.key) || keys::is_denial(self.value)
     }
 }
 
 /// Whether `damaged` seems to have a deny rule, a hook or a permission setting that `repaired` lacks.
 pub(super) fn has_new_denial(repaired: &str, damaged: &str) -> bool {
     let has_hooks = damaged.contains("hooks");
-    let is_of_hook = |key: &str| has_hooks && ["command", "matcher", "prompt"].contains(&key);
-    let is_rule = |Pair { key, value }: &Pair<'_>| keys::is_guard(key) || keys::is_denial(value) || is_of_hook(key);
-
-    // These keys take their meaning from the table around them, so a second equal pair is another rule.
-    let count = |all: &[Pair<'_>], pair: &Pair<'_>| all.iter().filter(|it| it.is_like(pair)).count();
-    let known = pairs(repaired);
-    let all = pairs(damaged);
-    let is_repeated =
-        |pair: &Pair<'_>| (pair.key == "enabled" || is_of_hook(pair.key)) && count(&all, pair) > count(&known, pair);
-
-    let is_cut_short = repaired.starts_with(damaged);
-    !is_cut_short && (new_pairs(repaired, damaged).iter().any(is_rule) || all.iter().any(is_repeated))
+    new_pairs(repaired, damaged).iter().any(|pair| pair.value != EMPTY_LIST && pair.is_rule(has_hooks))
 }
 
-/// Whether `damaged` has a list of permissions from which an item of `repaired` is missing.
-pub(super) fn drops_grant(repaired: &str, damaged: &str) -> bool {
-    let kept = pairs(damaged);
-    pairs(repaired).iter().any(|pair| {
-        let is_grant = keys::is_guard(pair.key) && !keys::is_denial(pair.key);
-        is_grant && keys::mentions(damaged, pair.key) && !kept.iter().any(|it| it.is_like(pair))
-    })
+/// Whether each limit that `damaged` states has the same values in `latest`, in the same table.
+pub(super) fn has_same_limits(latest: &str, damaged: &str) -> bool {
+    let has_hooks = damaged.contains("hooks");
+    let known = limits(latest, has_hooks);
+    limits(damaged, has_hooks).iter().all(|(name, values)| known.get(name) == Some(values))
+}
+
+/// The values of each limit, by its table and key.
+fn limits(text: &str, has_hooks: bool) -> BTreeMap<(&str, &str), BTreeSet<&str>> {
+    let mut limits = BTreeMap::<_, BTreeSet<_>>::new();
+    for pair in pairs(text).into_iter().filter(|pair| pair.is_rule(has_hooks) || keys::is_guard(pair.table)) {
+        limits.entry((pair.table, pair.key)).or_default().insert(unquoted(pair.value));
+    }
+    limits
 }
 
 /// Returns `repaired` with the newer secrets of `damaged`. `None` if it is not clear where one belongs.
@@ -76,25 +78,44 @@ fn unquoted(token: &str) -> &str {
 fn pairs(mut rest: &str) -> Vec<Pair<'_>> {
     let is_separator = |it: char| it.is_whitespace() || it.is_control() || "{}[],:=".contains(it);
     let mut pairs = Vec::new();
+    let mut table = "";
     let mut key = "";
 
     loop {
         let start = rest.trim_start_matches(is_separator);
-        if rest[..rest.len() - start.len()].contains([']', '}']) {
+        let gap = &rest[..rest.len() - start.len()];
+        let marks: String = gap.split_whitespace().collect();
+        if marks.trim_start_matches([':', '=']).starts_with(EMPTY_LIST) {
+            pairs.push(Pair { table, key, value: EMPTY_LIST });
+        }
+
+        // A hook belongs to its event, which names the table around the list `hooks`.
+        if marks.starts_with(":{") || (marks.starts_with(":[{") && key != "hooks") {
+            table = key;
+        } else if marks.contains('}') && !marks.ends_with('{') {
+            table = "";
+        }
+        if marks.contains([']', '}']) {
             key = "";
         }
         if start.is_empty() {
             return pairs;
         }
 
-        let length = if start.starts_with(['"', '\'']) { quoted_length(start) } else { start.find(is_separator) };
+        let is_quoted = start.starts_with(['"', '\'']);
+        let length = if is_quoted { quoted_length(start) } else { start.find(is_separator) };
         let (token, after) = start.split_at(length.or_else(|| start.find('\n')).unwrap_or(start.len()));
         rest = after;
 
         if after.trim_start().starts_with([':', '=']) {
             key = unquoted(token);
+        } else if !is_quoted && ["[", "[["].contains(&gap.rsplit('\n').next().unwrap_or(gap).trim()) {
+            // A header of TOML.
+            table = token;
+            key = "";
+            pairs.push(Pair { table, key, value: token });
         } else {
-            pairs.push(Pair { key, value: token });
+            pairs.push(Pair { table, key, value: token });
             // A secret has one value, whereas a deny list has many.
             if keys::is_secret(key) {
                 key = "";

@@ -203,7 +203,6 @@ impl Case {
 }
 
 #[tokio::test]
-#[ignore = "a file that does not parse can still lose a withdrawn permission"]
 async fn an_unattended_restore_keeps_every_restriction_of_both_versions() {
     let given = std::env::var("ZETA_BFT_SEED").ok().map(|seed| seed.parse().unwrap());
     let seed = given.unwrap_or_else(|| u64::from(getrandom::u32().unwrap()));
