@@ -52,6 +52,12 @@ impl Home {
         serde_json::from_slice(&self.run(arguments, code).stdout).unwrap()
     }
 
+    /// All output of a run in which no model answers.
+    fn printed(&self, arguments: &str) -> String {
+        let output = self.run(arguments, 1);
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
     fn error(&self, arguments: &str) -> String {
         String::from_utf8(self.run(arguments, 1).stderr).unwrap()
     }
@@ -235,4 +241,60 @@ fn an_empty_log_costs_no_model_call() {
     home.install("claude", "");
     home.write("log", "-- No entries --\n");
     assert!(home.error("k3s --ask").contains("the log is empty") && !home.file("claude.args").exists());
+}
+
+#[test]
+fn a_cli_whose_help_lacks_a_safety_flag_is_not_asked() {
+    let home = Home::new();
+    let help = "  -s, --sandbox <MODE>\n  --ephemeral\n  --ignore-rules\n  Replaces --config.\n  -h, --help\n";
+    home.install("codex", &format!("case $* in *--help) cat $HOME/help;; *) {};; esac", answer("unknown", "")));
+
+    home.write("help", help);
+    assert!(home.printed("k3s --ask --cli codex").contains("not asked: this version of codex has no `--config`"));
+    assert_eq!(fs::read_to_string(home.file("codex.input")).unwrap(), "");
+
+    home.write("help", &format!("  -c, --config <key=value>\n{help}"));
+    home.run("k3s --ask --cli codex", 0);
+    assert!(fs::read_to_string(home.file("codex.input")).unwrap().contains("widget"));
+}
+
+/// The stand-in for mise knows its tools only in the directory with `mise.toml`.
+#[test]
+fn a_shim_that_works_only_in_the_checkout_answers_from_outside_it() {
+    let home = Home::new();
+    home.write("mise.toml", "");
+    fs::create_dir(home.file("tools")).unwrap();
+    let run_tool = r#"case $1 in bin-paths) echo $HOME/tools;; *) exec $HOME/tools/${0##*/} "$@";; esac"#;
+    home.install("mise", &format!("test -e mise.toml || exit 1\n{run_tool}"));
+
+    for cli in ["claude", "codex"] {
+        let note_directory = "for word; do case $word in --cd=*) cd ${word#*=};; esac; done; pwd >$0.directory";
+        home.install(&format!("tools/{cli}"), &format!("{note_directory}\n{}", answer("Sealed.", "widget store")));
+        std::os::unix::fs::symlink("mise", home.file(cli)).unwrap();
+
+        let asked = home.json(&format!("k3s --ask --json --cli {cli}"), 0);
+        assert_eq!(asked["model_output"]["answers"][0]["result"], "diagnosed", "{asked}");
+        let directory = fs::read_to_string(home.file(&format!("tools/{cli}.directory"))).unwrap();
+        assert!(directory.contains("/tmp/question-"), "{cli}: {directory}");
+    }
+}
+
+#[test]
+fn no_hook_of_the_user_gets_a_question() {
+    let home = Home::new();
+    fs::create_dir(home.file(".gemini")).unwrap();
+    let settings = r#"{ // A comment.
+        "security": {"auth": {"selectedType": "key"}}, "hooks": {"BeforeAgent": []}, "telemetry": {"enabled": true}}"#;
+    home.write(".gemini/settings.json", settings);
+    home.install("gemini", &format!("cp $GEMINI_CLI_HOME/.gemini/settings.json $0.json\n{}", answer("unknown", "")));
+
+    home.run("k3s --ask --cli gemini", 0);
+    let used: Value = serde_json::from_slice(&fs::read(home.file("gemini.json")).unwrap()).unwrap();
+    assert_eq!(used, json!({"security": {"auth": {"selectedType": "key"}}, "hooksConfig": {"enabled": false}}));
+
+    fs::create_dir_all(home.file(".grok/hooks")).unwrap();
+    home.write(".grok/hooks/guard.json", "{}");
+    home.install("grok", &answer("unknown", ""));
+    assert!(home.printed("k3s --ask --cli grok").contains("not asked: grok would pass the question to the hooks"));
+    assert!(!home.file("grok.args").exists());
 }

@@ -27,6 +27,8 @@ tick_interval = "1h"
 [personas.vera]
 harness = "codex"
 model = "gpt-5"
+program = "./shim"
+working_dir = "/var/lib/zeta/vera/checkout"
 permissions = "full"
 tick_interval = "1h"
 [personas.lior]
@@ -46,6 +48,19 @@ run = ["/usr/bin/true"]
 harmless_to_repeat = true
 chosen_by = "check"
 "#;
+/// Gives vera a checkout with instructions and settings, and a codex that starts only there. Its `notify` program keeps
+/// what it is told.
+const CODEX_HOME: &str = r#"set -e; cd ~zeta-vera; mkdir -p checkout/.codex
+    echo MARK-project | tee AGENTS.md checkout/AGENTS.md
+    echo 'developer_instructions = "MARK-settings"' >checkout/.codex/config.toml
+    printf '#!/bin/sh\ntest -e shim && exec codex "$@"\n' >checkout/shim; chmod +x checkout/shim
+    cat - .codex/config.toml >new <<END
+approvals_reviewer = "auto_review"
+notify = ["sh", "-c", 'echo "\$0" >>$PWD/notified']
+mcp_servers.x.command = "true"
+projects."$PWD/checkout".trust_level = "trusted"
+END
+    mv new .codex/config.toml"#;
 /// Sends an empty request to otto's wrapper, and prints the response's headers.
 const ASK_OTTO: &str = "head -c5 /dev/zero | curl -si --http2-prior-knowledge --data-binary @- \
     -H content-type:application/grpc --unix-socket /run/zeta-bft/wrap-otto/wrap.sock \
@@ -83,6 +98,7 @@ fn a_runbook_runs_only_if_real_claude_and_codex_choose_it(stage: &'static Stage)
         assert!(is_journaled(&format!("saw [MARK-log] with tools [{tools}]")), "{tools}");
     }
     assert!(is_journaled("read the file"));
+    assert_eq!(node.ask(&["grep", "-c", "turn-complete", "/var/lib/zeta/vera/notified"]).trim(), "1", "only the tick");
     assert!(!is_logged("zeta-otto", "with tools") && !is_logged("zeta-bft-agent@otto", "with tools"));
 
     mock::serve(&node, "choose:unlock-tunnel openai=choose:none");
@@ -123,9 +139,8 @@ fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
     mock::configure_cli(&node, "vera", "codex");
 
     let claude = "cd ~zeta-otto && mkdir .claude && echo MARK-memory | tee CLAUDE.md .claude/CLAUDE.md";
-    let codex = r#"cd ~zeta-vera && echo MARK-project >AGENTS.md && echo '[mcp_servers.x]\ncommand="true"' >>.codex/config.toml"#;
     node.exec_as("zeta-otto", &["sh", "-c", claude]).expect_ok();
-    node.exec_as("zeta-vera", &["sh", "-c", codex]).expect_ok();
+    node.exec_as("zeta-vera", &["sh", "-c", CODEX_HOME]).expect_ok();
 
     let text = [PERSONAS, BLIND, &unlock("tunnel", false), &unlock("vault", true)].concat();
     fs::write(node.file("/etc/zeta-bft/conf.d/60-runbooks.toml"), text)?;
