@@ -23,6 +23,7 @@ mod brief;
 mod challenge;
 mod confirmation;
 mod counts_file;
+mod disk_growth;
 mod host;
 mod login;
 mod memory;
@@ -207,6 +208,7 @@ pub async fn run(
             WrapperError::SocketGone(socket.clone())
         }),
         never = feed_watchdog() => match never {},
+        never = disk_growth::keep_publishing(&config) => match never {},
         never = pulse::keep_writing(&socket, config.ping, &progress) => match never {},
     };
     tracing::info!(persona = %config.persona, "shutting down");

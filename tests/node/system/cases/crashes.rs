@@ -283,6 +283,7 @@ fn crashes_are_repaired_on_a_full_disk(stage: &'static Stage) -> Result<(), Unav
         node.await_state("worker", "healthy");
     }
     assert_eq!(node.intents("worker"), 5);
+    a_persona_that_fills_a_disk_is_named(&node);
 
     // Truncate the journal's preallocated space and fill the disk again. The warden must then free space by deleting
     // the older of two fake archive files.
@@ -301,6 +302,21 @@ fn crashes_are_repaired_on_a_full_disk(stage: &'static Stage) -> Result<(), Unav
     assert_eq!(node.ask(&["ls", "/var/lib/zeta-bft/warden/archive"]).trim(), newest);
     node.verify();
     Ok(())
+}
+
+fn a_persona_that_fills_a_disk_is_named(node: &Node) {
+    node.sh(
+        "systemctl stop zeta-otto && mount -t tmpfs -o size=32M tmpfs /var/lib/zeta/otto && systemctl start zeta-otto",
+    )
+    .expect_ok();
+    assert!(!node.exec_as("zeta-otto", &["sh", "-c", "cat /dev/zero >/var/lib/zeta/otto/dump"]).ok());
+
+    node.await_until("status names the persona and its file", || {
+        let status = node.exec(&["zeta-bft", "status"]).out;
+        ["the files of otto grew", "/var/lib/zeta/otto/dump"].iter().all(|part| status.contains(part))
+    });
+    node.ask(&["rm", "/var/lib/zeta/otto/dump"]);
+    node.await_until("the notice ends", || !node.exec(&["zeta-bft", "status"]).out.contains("the files of otto"));
 }
 
 /// Tests a race. systemd announces the new invocation ID while the unit is still `inactive`. The executor's reply can

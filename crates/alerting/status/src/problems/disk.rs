@@ -1,5 +1,7 @@
 //! Reports full file systems, whether or not the node runs k3s.
 
+pub mod growth;
+
 use super::{Kind, Node, Problem, Severity};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -38,7 +40,7 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
 
     let full = directories.into_iter().filter_map(FullDisk::at);
     let by_mount_point: BTreeMap<_, _> = full.map(|disk| (disk.mount_point.clone(), disk.problem())).collect();
-    by_mount_point.into_values().collect()
+    by_mount_point.into_values().chain(growth::problems(node)).collect()
 }
 
 impl FullDisk {
