@@ -27,7 +27,7 @@ tick_interval = "1h"
 [personas.vera]
 harness = "codex"
 model = "gpt-5"
-program = "./shim"
+program = "/var/lib/zeta/vera/checkout/shim"
 working_dir = "/var/lib/zeta/vera/checkout"
 permissions = "full"
 tick_interval = "1h"

@@ -11,6 +11,7 @@
 //! run is in force. Where [`restrictions`] cannot show that, the restore needs the operator.
 
 mod changes;
+mod content;
 mod diagnosis;
 mod document;
 mod hooks;
@@ -24,6 +25,7 @@ mod restrictions;
 mod salvage;
 mod scripts;
 mod state;
+mod syntax;
 #[cfg(test)]
 mod tests;
 mod trial;

@@ -3,12 +3,14 @@
 //! A hook that runs and refuses ends just like one that is broken, so only its files can tell them apart. No hook is
 //! ever run here, and a command that is not fully understood counts as one that starts.
 
+use super::content::{checksum, read_settings};
 use super::document::Table;
-use super::{keys, scripts, state};
+use super::{keys, syntax};
 use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
+use zeta_bft_harness::script_interpreter;
 use zeta_bft_host::files;
 
 /// Programs whose first argument is a script. Listed without version suffix.
@@ -42,8 +44,8 @@ impl Script {
         match self {
             Self::Executed(path) => access(path, Access::EXEC_OK).is_ok(),
             Self::Interpreted(path) => access(path, Access::READ_OK).is_ok(),
-            Self::Invalid { path, checksum } => {
-                state::read_settings(path).is_none_or(|content| state::checksum(&content) != *checksum)
+            Self::Invalid { path, checksum: invalid } => {
+                read_settings(path).is_none_or(|content| checksum(&content) != *invalid)
             }
         }
     }
@@ -60,6 +62,15 @@ pub(super) struct HookScript {
     pub file: Script,
     /// The program that the hook's command gives the script to.
     pub interpreter: Option<String>,
+}
+
+impl HookScript {
+    /// Only shell scripts are checked. Other interpreters end with status 1, which blocks no tool.
+    pub fn has_syntax_error(&self, content: &[u8]) -> bool {
+        let text = String::from_utf8_lossy(content);
+        let interpreter = self.interpreter.as_deref().or_else(|| script_interpreter(&text));
+        interpreter.is_some_and(|shell| syntax::is_rejected_by(shell, content))
+    }
 }
 
 /// How closely a hook is examined.
@@ -107,7 +118,7 @@ fn has_invalid_command(hook: &Value) -> bool {
     // The CLIs use either shell, and bash accepts more.
     let shell = if files::is_installed("bash") { "bash" } else { "sh" };
     let command = hook["command"].as_str().filter(|_| hook["args"].is_null());
-    command.is_some_and(|command| scripts::is_rejected_by(shell, command.as_bytes()))
+    command.is_some_and(|command| syntax::is_rejected_by(shell, command.as_bytes()))
 }
 
 /// Adds those of an event's `old` hooks that `entries` lacks. A hook with another matcher or time limit is another hook.
@@ -187,8 +198,8 @@ impl Directories {
         }
 
         let path = script.file.path().to_owned();
-        let content = state::read_settings(&path).filter(|content| script.has_syntax_error(content))?;
-        Some(Script::Invalid { path, checksum: state::checksum(&content) })
+        let content = read_settings(&path).filter(|content| script.has_syntax_error(content))?;
+        Some(Script::Invalid { path, checksum: checksum(&content) })
     }
 
     fn script(&self, hook: &Value) -> Option<HookScript> {

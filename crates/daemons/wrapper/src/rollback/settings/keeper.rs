@@ -1,7 +1,8 @@
 //! Connects the tick loop to the settings' trial. File access runs on another thread, so a slow disk delays no ping.
 
 use super::changes::Changes;
-use super::state::{self, DIRECTORY, Restore, State};
+use super::content::checksum;
+use super::state::{DIRECTORY, Restore, State};
 use super::trial::{Blame, FAILS_TOO, Fingerprint, Period, Snapshot, Tick, TickResult, Trial};
 use super::watched::Files;
 use super::{notes, restore};
@@ -43,7 +44,7 @@ impl SettingsKeeper {
         needs_approval: bool,
     ) -> Self {
         let Some(files) = Files::of(members, persona) else { return Self::default() };
-        let command = state::checksum(members.personas[persona].command.join("\0").as_bytes());
+        let command = checksum(members.personas[persona].command.join("\0").as_bytes());
         Self { needs_approval, ..Self::of(Trial { dir: target.store.join(DIRECTORY), files, command }) }
     }
 

@@ -1,5 +1,6 @@
 //! Installs the repaired settings files, and puts the rejected ones back if that did not help.
 
+use super::content::{checksum, read_settings, read_stored};
 use super::hooks::Script;
 use super::state::{self, DIRECTORY, Finding, PRIVATE, Remedy, Restore, Restored, State, Tracked, Version};
 use crate::rollback::error::{AtPath as _, RollbackError};
@@ -45,8 +46,8 @@ impl Damaged {
     /// `None` unless the damage is still as the last tick found it. The operator may be fixing it right now.
     fn read(path: &Path, tracked: &Tracked, allowed: Remedy) -> Option<Self> {
         let finding = tracked.finding.clone().filter(|finding| finding.remedy <= allowed)?;
-        let content = state::read_settings(path)?;
-        let is_unchanged = state::checksum(&content) == tracked.seen && !finding.missing.iter().any(Script::can_start);
+        let content = read_settings(path)?;
+        let is_unchanged = checksum(&content) == tracked.seen && !finding.missing.iter().any(Script::can_start);
         is_unchanged.then(|| Self { path: path.to_owned(), content, finding })
     }
 }
@@ -70,7 +71,7 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
         }
 
         let tracked = state.files.entry(path.clone()).or_default();
-        tracked.seen = state::checksum(&repaired);
+        tracked.seen = checksum(&repaired);
         tracked.finding = None;
         tracked.was_put_back = false;
         tracked.has_answered = false;
@@ -92,16 +93,16 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
 pub(super) fn put_back(state: &mut State) -> Result<(), RollbackError> {
     for Restored { path, rejected, replaceable, .. } in state.restore.iter_mut().flat_map(|last| &mut last.files) {
         let Some(restored) = replaceable.take() else { continue };
-        if state::read_settings(path).is_none_or(|content| state::checksum(&content) != restored) {
+        if read_settings(path).is_none_or(|content| checksum(&content) != restored) {
             continue;
         }
 
-        let content = state::read_stored(rejected)?;
+        let content = read_stored(rejected)?;
         overwrite(path, &content)?;
         tracing::warn!(?path, "restoring the settings did not help; put the rejected file back");
 
         let tracked = state.files.entry(path.clone()).or_default();
-        tracked.seen = state::checksum(&content);
+        tracked.seen = checksum(&content);
         tracked.was_put_back = true;
     }
     Ok(())

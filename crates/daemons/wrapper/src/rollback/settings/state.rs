@@ -1,15 +1,13 @@
 //! The settings store on disk: `state.json`, the versions of each file, and the rejected files.
 
 use super::changes::Stamps;
-use super::document::Format;
+use super::content::{checksum, read_stored};
 use super::hooks::Script;
 use crate::rollback::error::{AtPath as _, RollbackError};
 use crate::rollback::store::Store;
 use crate::rollback::tools::Worked;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
 use zeta_bft_status::settings_note::Damage;
@@ -18,7 +16,6 @@ use zeta_bft_status::settings_note::Damage;
 pub(super) const DIRECTORY: &str = "settings";
 pub(super) const PRIVATE: u32 = 0o600;
 const STATE: &str = "state.json";
-const MAX_BYTES: u64 = 16 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -188,20 +185,4 @@ pub(super) fn stored_name(file: &Path) -> String {
 
 pub(super) fn rejected_dir(dir: &Path, slot: u8) -> PathBuf {
     dir.join(format!("rejected-{slot}"))
-}
-
-pub(super) fn read_stored(path: &Path) -> Result<Vec<u8>, RollbackError> {
-    files::read_regular(path, MAX_BYTES).at(path)
-}
-
-/// Reads a settings file. A missing one has no settings. `None` if it is unreadable, too large or not a regular file.
-pub(super) fn read_settings(path: &Path) -> Option<Vec<u8>> {
-    match files::read_regular(path, MAX_BYTES) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Some(Format::of(path).empty().to_vec()),
-        content => content.ok(),
-    }
-}
-
-pub(super) fn checksum(content: &[u8]) -> String {
-    data_encoding::HEXLOWER.encode(&Sha256::digest(content))
 }

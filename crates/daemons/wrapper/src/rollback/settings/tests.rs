@@ -31,7 +31,8 @@ struct Home {
 
 impl Home {
     async fn with(name: &str, good: &str) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        // Every write is synced, which is slow on a disk.
+        let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let home = Self { file: dir.path().join(name), dir, is_shared: false, prompt: "work" };
         home.write(good);
         assert_eq!(home.tick(TickResult::Good).await, None);

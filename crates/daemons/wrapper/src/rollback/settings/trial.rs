@@ -1,10 +1,11 @@
 //! Follows the settings files from tick to tick: who changed them, whether they work, and whether a restore helped.
 
 use super::changes::{self, Changes, Stamps};
+use super::content::{checksum, read_settings};
 use super::diagnosis::{Baseline, Diagnosis};
 use super::document::Format;
 use super::remedy;
-use super::state::{self, Finding, Remedy, State, Suspicion, Tracked, Version};
+use super::state::{Finding, Remedy, State, Suspicion, Tracked, Version};
 use super::watched::{Files, Role, Watched};
 use crate::rollback::error::RollbackError;
 use std::collections::BTreeMap;
@@ -95,12 +96,12 @@ impl Trial {
             Version::remove_all(&self.dir, path)?;
         }
 
-        let read = |it: &Watched| Some((it.file.path.clone(), state::read_settings(&it.file.path)?));
+        let read = |it: &Watched| Some((it.file.path.clone(), read_settings(&it.file.path)?));
         let contents: BTreeMap<_, _> = watched.iter().filter_map(read).collect();
         state.files.retain(|path, _| contents.contains_key(path));
 
         for (path, content) in &contents {
-            let seen = state::checksum(content);
+            let seen = checksum(content);
             let known = state.files.get(path);
             if known.is_some_and(|tracked| tracked.seen == seen) {
                 continue;
@@ -229,9 +230,9 @@ impl Trial {
 
     pub fn fingerprints(&self) -> Vec<Fingerprint> {
         let fingerprint = |watched: &Watched| {
-            let content = state::read_settings(&watched.file.path);
+            let content = read_settings(&watched.file.path);
             let diagnosis = content.as_ref().and_then(|content| self.diagnose(watched, content, ""));
-            let checksum = content.filter(|_| !watched.file.is_state).map(|content| state::checksum(&content));
+            let checksum = content.filter(|_| !watched.file.is_state).map(|content| checksum(&content));
             Fingerprint { checksum, is_damaged: diagnosis.is_some() }
         };
         self.files.watched(&self.dir).iter().map(fingerprint).collect()
@@ -240,7 +241,7 @@ impl Trial {
     pub fn changes(&self, state: &State) -> Changes {
         let is_state = |path: &PathBuf| self.files.settings.iter().any(|file| file.is_state && file.path == *path);
         let differs = |(path, tracked): &(&PathBuf, &Tracked)| {
-            Version::Good.read(&self.dir, path).is_ok_and(|good| state::checksum(&good) != tracked.seen)
+            Version::Good.read(&self.dir, path).is_ok_and(|good| checksum(&good) != tracked.seen)
         };
 
         let candidates = state.files.iter().filter(|(path, tracked)| !is_state(path) && !tracked.was_put_back);
@@ -260,8 +261,8 @@ impl Trial {
 
     fn suspect(&self, watched: &Watched, tracked: &Tracked, suspicion: Suspicion) -> Option<Diagnosis> {
         let baseline = self.baseline(watched)?;
-        let content = state::read_settings(&watched.file.path)?;
-        if content == baseline.good || state::checksum(&content) != tracked.seen {
+        let content = read_settings(&watched.file.path)?;
+        if content == baseline.good || checksum(&content) != tracked.seen {
             return None;
         }
 

@@ -1,8 +1,9 @@
 //! Lists the files that a persona's ticks depend on.
 
+use super::content::read_settings;
 use super::document::Format;
 use super::hooks::{Directories, HookScript};
-use super::state::{self, Version};
+use super::state::Version;
 use crate::rollback::target::Members;
 use crate::rollback::tree;
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,7 +88,7 @@ impl Files {
 
         for settings in self.settings.iter().filter(|file| !file.is_state) {
             let good = self.scripts_in(settings, Version::Good.read(store, &settings.path).ok());
-            let current = self.scripts_in(settings, state::read_settings(&settings.path));
+            let current = self.scripts_in(settings, read_settings(&settings.path));
             let uses = good.into_iter().map(|it| (it, false)).chain(current.into_iter().map(|it| (it, true)));
 
             for (script, is_used) in uses {

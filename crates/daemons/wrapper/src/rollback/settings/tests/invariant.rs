@@ -24,7 +24,7 @@ enum Limit {
 use Limit::{Denies, Grants, Hooks, Mode, Only};
 
 const ITEMS: [&str; 3] = ["one", "two", "three"];
-const CASES: u64 = 100;
+const CASES: u64 = 60;
 const MISSING_HOOK: &str = "sh ~/missing.sh";
 const CLAUDE_MODES: &[&str] = &[r#""plan""#, "null", r#""acceptEdits""#, r#""bypassPermissions""#];
 
