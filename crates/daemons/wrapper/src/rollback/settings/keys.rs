@@ -31,7 +31,9 @@ const PERMISSION_PARTS: &[&str] = &[
     "web_search",
 ];
 /// Limits whose names are too common to look for in parts of words.
-const PERMISSION_NAMES: &[&str] = &["core", "defaultMode", "features", "profile"];
+const PERMISSION_NAMES: &[&str] = &["core", "defaultMode", "features", "filters", "include_only", "inherit", "profile"];
+/// codex's table for the shell's environment. Only some of its settings are limits; `set` holds variables such as `PATH`.
+const SHELL_ENVIRONMENT: &str = "shell_environment_policy";
 /// Lists that permit nothing when they are empty or missing.
 const GRANT_LISTS: &[&str] =
     &["allow", "allowedTools", "additionalDirectories", "includeDirectories", "writable_roots", "excludedCommands"];
@@ -65,7 +67,8 @@ pub(super) fn is_denial(key: &str) -> bool {
 
 /// Whether the setting may limit what the model can do.
 pub(super) fn is_guard(key: &str) -> bool {
-    is_denial(key) || has_part(key, PERMISSION_PARTS) || PERMISSION_NAMES.contains(&key)
+    let is_permission = key != SHELL_ENVIRONMENT && has_part(key, PERMISSION_PARTS);
+    is_denial(key) || is_permission || PERMISSION_NAMES.contains(&key)
 }
 
 /// What the list `key` in the table `parent` does. `None` if that is not known.

@@ -53,7 +53,9 @@ impl Files {
 
         let mut settings = settings_of(own, places);
         settings.retain(|file| {
-            let is_valid = !file.path.ancestors().any(tree::is_credential) && !file.path.is_dir();
+            // claude's state file has a login, which its restore keeps.
+            let is_login = !file.is_state && file.path.ancestors().any(tree::is_credential);
+            let is_valid = !is_login && !file.path.is_dir();
             if !is_valid {
                 tracing::warn!(path = ?file.path, "ignoring a settings file that is a login or a directory");
             }

@@ -104,6 +104,15 @@ async fn a_copy_that_does_not_help_is_tried_only_once() {
 }
 
 #[tokio::test]
+async fn a_bad_path_for_the_shell_of_codex_is_no_restriction() {
+    let home = Home::with(TOML, "model = 'good'").await;
+    home.work(|| home.write("model = 'good'\n[shell_environment_policy.set]\nPATH = '/missing'")).await;
+
+    assert_eq!(home.fail(TickResult::NoWork).await, Some(Blame::Restorable));
+    assert_eq!(home.restore(Step), "model = 'good'");
+}
+
+#[tokio::test]
 async fn a_deleted_settings_file_comes_back() {
     let home = Home::with(TOML, "model = 'good'").await;
     home.work(|| fs::remove_file(&home.file).unwrap()).await;
