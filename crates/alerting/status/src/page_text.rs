@@ -35,6 +35,9 @@ pub struct PageText {
     /// What the headline states, if the page is about a subject that does not work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
+    /// The start time in the fields, if the page is about a listed problem. In Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
 }
 
 impl PageText {
@@ -46,13 +49,14 @@ impl PageText {
             Some(Field::new("Action", problem.attention().text())),
             problem.next_step.as_ref().map(|next_step| Field::new("Next step", next_step)),
         ];
-        Self { headline: untrusted::field(&problem.text), fields: fields.into_iter().flatten().collect(), outage: None }
+        let fields = fields.into_iter().flatten().collect();
+        Self { headline: untrusted::field(&problem.text), fields, outage: None, since_ms: problem.since_ms }
     }
 
     /// The page about an outage. `repair` says what zeta-bft does about it.
     pub fn of_outage(outage: Outage, repair: Option<String>) -> Self {
         let fields = repair.map(|repair| Field::new("Repair", repair)).into_iter().collect();
-        Self { headline: outage.headline(None), fields, outage: Some(outage) }
+        Self { headline: outage.headline(None), fields, outage: Some(outage), since_ms: None }
     }
 
     /// Fits the page into [`MAX_TEXT`]. The longest part is cut first, so that the next step at the end stays.
@@ -96,7 +100,7 @@ mod tests {
     fn a_long_page_loses_the_ends_of_its_longest_parts_and_keeps_its_next_step() {
         let words = |count| "wörd ".repeat(count);
         let fields = vec![Field::new("Error", words(900)), Field::new("Next step", "Free space.")];
-        let page = PageText { headline: words(1000), fields, outage: None }.shortened().to_string();
+        let page = PageText { headline: words(1000), fields, ..PageText::default() }.shortened().to_string();
 
         assert!((MAX_TEXT - 10..=MAX_TEXT).contains(&page.chars().count()), "{page}");
         assert!(page.ends_with("… | Next step: Free space."), "{page}");

@@ -75,13 +75,14 @@ async fn of_ended(
     }
 
     fields.push(Field::new(Label::Action.as_str(), Attention::NotNeeded.text()));
-    PageText { headline: format!("ended before this page was delivered: {}", headline(notice)), fields, outage: None }
+    let headline = format!("ended before this page was delivered: {}", headline(notice));
+    PageText { headline, fields, ..PageText::default() }
 }
 
 async fn of_lasting(paths: &Paths, settings: Option<&Settings>, notice: &Notice, limit: Duration) -> PageText {
     // The queued text can quote an invalid configuration.
     let fields = notice.fields.iter().map(|field| Field::new(&field.label, mask_lines(&field.text))).collect();
-    let mut text = PageText { headline: masked(&notice.text), fields, outage: notice.outage.clone() };
+    let mut text = PageText { headline: masked(&notice.text), fields, outage: notice.outage.clone(), since_ms: None };
     // A test page has no cause.
     let Some(cause) = notice.topic.known_cause() else { return text };
 

@@ -152,6 +152,12 @@ impl Alerts {
         self.open_pages().find(|(open, _)| *open == topic).map(|(_, at)| at)
     }
 
+    /// The start time that the open page on a listed problem has stated, unless that problem has ended since.
+    pub(super) fn since_ms(&self, topic: &Topic) -> Option<u64> {
+        let lasting = self.all.iter().find(|alert| alert.message.topic == *topic && alert.over_since.is_none())?;
+        lasting.message.text.since_ms
+    }
+
     /// The topic of each unresolved alert, and the time of its last page.
     pub(super) fn open_pages(&self) -> impl Iterator<Item = (&Topic, Timestamp)> {
         let open = self.all.iter().filter(|alert| alert.resolved_at.is_none());

@@ -123,7 +123,10 @@ impl Listed {
             return None;
         }
         followed.has_worsened = false;
-        Some(Due { topic, text: self.text_of(problem, rule), severity })
+
+        // A restarted warden has seen the problem only since its own start.
+        let problem = problem.clone().since(alerts.since_ms(&topic));
+        Some(Due { topic, text: self.text_of(&problem, rule), severity })
     }
 
     fn text_of(&self, problem: &Problem, rule: Rule) -> PageText {

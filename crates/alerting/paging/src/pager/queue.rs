@@ -117,7 +117,7 @@ impl Queue {
 
     fn delivery(&self, wall_ms: u64, message: &Message, destination: Destination) -> Delivery {
         let Message { topic, text, started_ms, ended_ms, is_warning, diagnosis, raised_ms, .. } = message.clone();
-        let PageText { headline, fields, outage } = text;
+        let PageText { headline, fields, outage, .. } = text;
         let diagnosis = diagnosis.filter(|_| ended_ms.is_none());
         let notice = Notice {
             id: self.last_id,

@@ -88,6 +88,14 @@ fn an_invalid_configuration_is_repeated_and_waits_longer_for_apply() {
 }
 
 #[test]
+fn a_repeat_has_the_start_time_of_the_first_page() {
+    let stopped = |since_ms| problem(Kind::ExecutorDown, Error).since(Some(since_ms));
+    let mut bench = Bench::new();
+    bench.list(200, stopped(5)).list(HOUR, stopped(200_000));
+    assert_eq!((bench.sent.len(), bench.alerts.since_ms(&Topic::of_node("executor_down"))), (2, Some(5)));
+}
+
+#[test]
 fn a_recurrence_gets_its_whole_grace() {
     let stopped = || problem(Kind::ExecutorDown, Error);
     let wanted = ["120 executor_down", "210 end", "340 executor_down"];
