@@ -178,6 +178,10 @@ impl Case<'_> {
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::TickFailed]) => {
                 Rule::of_core(Critical, OfSubject).after(minutes(2))
             }
+            // If the warden sees the full disk too, its one page comes first and names every persona.
+            PageCause::Environment if self.is_persona_blocked_by(&[Reason::DiskFull]) => {
+                Rule::of_core(Critical, OfSubject).after(seconds(15))
+            }
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::Quota]) => Rule::of_core(Warning, OfSubject),
 
             // A subject is down.
@@ -196,7 +200,11 @@ impl Case<'_> {
             PageCause::CopiedAside => {
                 Rule::of_core(Critical, Fixed("Recover the datastore, and only then start SUBJECT."))
             }
-            PageCause::NoQuorum | PageCause::Unheard | PageCause::CpuTimeUnknown | PageCause::KeptFromAnswering => {
+            PageCause::NoQuorum => Rule::of_core(
+                Critical,
+                Fixed("Bring back any agent that cannot vote, or repair SUBJECT yourself. See `zeta-bft quorum`."),
+            ),
+            PageCause::Unheard | PageCause::CpuTimeUnknown | PageCause::KeptFromAnswering => {
                 Rule::of_core(Critical, InText)
             }
             // The agents cannot see any unit while systemd reloads.
