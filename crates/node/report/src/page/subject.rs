@@ -13,6 +13,7 @@ use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, FirstTick, Health};
 use zeta_bft_status::outage::Outage;
 use zeta_bft_status::page_text::{Field, PageText};
+use zeta_bft_status::problems::unix_ms;
 use zeta_bft_untrusted as untrusted;
 
 /// Rewrites the headline from the subject's present state. What the headline then says is taken out of `report`.
@@ -55,9 +56,16 @@ pub(super) fn update(
         report.attention = Some(Attention::IfItLasts);
     }
 
+    // The protocol core pages these faults without knowing whether a restart is still to come.
     let is_running = subject.pid.is_some() && found.health == Health::Failing && !is_explained;
-    let may_restart = || finding.is_some_and(|look| may_restart(view, subject, &look, settings));
-    if cause == PageCause::WantsHuman && is_running && may_restart() {
+    if cause != PageCause::WantsHuman || !is_running {
+        return;
+    }
+    let repaired_ms = subject.last_action.as_ref().and_then(|last| unix_ms(&last.at));
+    let was_repaired = repaired_ms.is_some() && repaired_ms >= outage.since_ms;
+    if let Some(repair) = report.repair.clone() {
+        text.fields = vec![Field::new("Repair", repair)];
+    } else if !was_repaired && finding.is_some_and(|look| may_restart(view, subject, &look, settings)) {
         text.fields = vec![Field::new("Repair", "none yet. If this lasts, a restart may follow")];
         report.attention = Some(Attention::IfItLasts);
     }
