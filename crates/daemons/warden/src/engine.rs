@@ -98,6 +98,8 @@ pub(super) struct Engine<B> {
     booted: bool,
     /// The subjects whose unit state is currently known from systemd. The warden is not ready while this is empty.
     seen: BTreeSet<SubjectName>,
+    /// The number of each incident that was open when [`Self::end_outages`] last ran.
+    open_incidents: BTreeMap<SubjectName, u32>,
     is_executor_down: bool,
     gauges_at: Timestamp,
     stepped_at: Timestamp,
@@ -126,6 +128,7 @@ impl<B: Backend> Engine<B> {
             runbook_event: None,
             booted: false,
             seen: BTreeSet::new(),
+            open_incidents: BTreeMap::new(),
             is_executor_down: false,
             gauges_at: Timestamp::ZERO,
             stepped_at: clock::now(),
@@ -411,6 +414,7 @@ impl<B: Backend> Engine<B> {
         };
         let topic = Topic { cause: cause.to_string(), subject: page.subject.as_ref().map(ToString::to_string), reason };
 
+        self.end_outages();
         let explained = self.core.explanations().find(|(name, _)| Some(*name) == page.subject.as_ref());
         let text = super::paging::text_of(page, &self.overview(), explained.map(|(_, explanation)| explanation));
         let page = &Page { text: text.to_string(), ..page.clone() };
@@ -436,6 +440,7 @@ impl<B: Backend> Engine<B> {
         self.timelines.record(clock::unix_ms(), event, step.as_deref());
         // A repair can start before the problem list has shown its fault.
         if let WardenEvent::StateChanged { subject, to: StateName::Certified, .. } = event {
+            self.end_outages();
             self.parts.tracker.begin_outage(subject.as_str(), self.stepped_ms);
         }
         if matches!(event, WardenEvent::StateChanged { to: StateName::Acting, .. }) {
@@ -518,6 +523,21 @@ impl<B: Backend> Engine<B> {
         None
     }
 
+    /// Tells the tracker which subjects have recovered. One that has failed again since the last call shows that by
+    /// the number of its incident.
+    fn end_outages(&mut self) {
+        for name in self.parts.committee.policy.subjects.keys() {
+            let open = self.core.incident(name).filter(|incident| !incident.is_over).map(|incident| incident.number);
+            let was_open = self.open_incidents.remove(name);
+            self.open_incidents.extend(open.map(|number| (name.clone(), number)));
+
+            // An outage that an earlier warden saw, or a fault that was repaired at once, has no incident.
+            let works = || self.core.cause_state(PageCause::StillDown, Some(name)) == CauseState::Ended;
+            let has_recovered = || (was_open.is_some() && was_open != open) || (open.is_none() && works());
+            self.parts.tracker.end_outage_if(name.as_str(), has_recovered);
+        }
+    }
+
     /// Builds the problem list.
     fn overview(&self) -> Overview {
         let now = clock::now();
@@ -547,10 +567,7 @@ impl<B: Backend> Engine<B> {
         if self.booted {
             self.update_readiness();
         }
-        for name in self.parts.committee.policy.subjects.keys() {
-            let has_recovered = || self.core.cause_state(PageCause::StillDown, Some(name)) == CauseState::Ended;
-            self.parts.tracker.end_outage_if(name.as_str(), has_recovered);
-        }
+        self.end_outages();
         let overview = self.overview();
         self.parts.metrics.set_overview(&overview);
         let journal_trouble = self.core.journal_trouble().is_some();

@@ -93,5 +93,6 @@ fn may_restart(view: &QuorumView, subject: &SubjectView, look: &LookView, settin
     let config = settings.and_then(|settings| settings.k3s.get(&settings.policy.named(&subject.name).ok()?));
     let Some(config) = config.filter(|_| view.mode == Mode::Act.as_str()) else { return false };
 
-    !Table::new(config.faults.clone(), &config.ignored).rules_out_restart(&look.row)
+    let is_operators_rule = config.faults.iter().any(|rule| rule.name == look.row);
+    !is_operators_rule && !Table::built_in().rules_out_restart(&look.row)
 }

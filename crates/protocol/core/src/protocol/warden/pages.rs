@@ -3,6 +3,7 @@
 //! * A problem that needs an operator is paged again every `page_interval`, because a page can be lost or forgotten. An
 //!   operator's hold on the subject silences these pages.
 //! * Other events are paged when they occur, but at most once per `page_interval` for each cause and subject.
+//! * The text of a page about a subject that is down says what is done about it. The daemon adds the headline.
 //! * A different fault does not wait for that interval: see [`super::news`]. The daemon can also reset the rate limit
 //!   when a problem recurs: see [`super::causes`].
 
@@ -177,16 +178,8 @@ impl<C: StatementCodec> Warden<C> {
                 _ => Self::may_be_unwell(subject, Some(reading)) && self.quorum_reports_down(subject, class),
             };
 
-            let fault = match VOTABLE.into_iter().find(|class| is_certified(*class) && lasts(*class))? {
-                FaultClass::Crash => "has crashed",
-                FaultClass::Hang => "is hung",
-                _ => "is broken",
-            };
-            Some((
-                PageCause::Failing,
-                name.clone(),
-                format!("{name} {fault}. This node is in observe mode and repairs nothing"),
-            ))
+            let is_down = VOTABLE.into_iter().any(|class| is_certified(class) && lasts(class));
+            is_down.then(|| (PageCause::Failing, name.clone(), "none, because this node is in observe mode".to_owned()))
         })
     }
 
@@ -315,12 +308,7 @@ impl<C: StatementCodec> Warden<C> {
             };
 
             let (cause, text) = match fruitless {
-                None => (
-                    PageCause::NoQuorum,
-                    format!(
-                        "{name} is reported down, but too few vendors agree on a repair. See `zeta-bft quorum {name}`"
-                    ),
-                ),
+                None => (PageCause::NoQuorum, "none without the votes of enough other vendors".to_owned()),
                 Some(Fruitless::Answer) => (
                     PageCause::Unheard,
                     format!(
@@ -350,8 +338,7 @@ impl<C: StatementCodec> Warden<C> {
                 let why = Reason::ALL
                     .iter()
                     .find(|why| agreed_on(&|verdict| is_environment(verdict) && verdict.reason == **why));
-                let named = why.map_or("agents report different causes".to_owned(), ToString::to_string);
-                let mut text = format!("{name} is blocked ({named}) and will not be restarted");
+                let mut text = "no restart, because it would not remove the cause".to_owned();
                 if self.has_crashed(subject) && subject.auto_restart().is_none() {
                     text += ". A person must act: fix the cause, then start it";
                 }
@@ -371,8 +358,7 @@ impl<C: StatementCodec> Warden<C> {
             let is_unit = subject.policy.kind == SubjectKind::Unit;
             let pages = |why: &&Reason| (is_k3s && why.calls_human()) || (is_unit && **why == Reason::WantsHuman);
             let needs_operator = Reason::ALL.iter().filter(pages).find(has_quorum).map(|why| {
-                let text =
-                    format!("{name} needs attention; no automatic repair applies. See `zeta-bft explain {name}`");
+                let text = "no step is due for this fault".to_owned();
                 ((PageCause::WantsHuman, name.clone(), text), Some(*why))
             });
 

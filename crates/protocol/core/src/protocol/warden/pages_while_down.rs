@@ -1,6 +1,5 @@
 //! The pages about a subject that stays down. Each says what is being tried, or that a person must act.
 
-use super::deadline::minutes;
 use super::pages::Problem;
 use super::retries::Outlook;
 use super::{PageCause, State, Subject, Warden};
@@ -48,7 +47,7 @@ impl<C: StatementCodec> Warden<C> {
             }
             Outlook::NoBudget(_) | Outlook::NeedsOperator => must_act(spent),
         };
-        Some((cause, name.clone(), format!("repairs of {name} are paused: {why}. {next}See `zeta-bft explain {name}`")))
+        Some((cause, name.clone(), format!("{why}. {next}See `zeta-bft explain {name}`")))
     }
 
     /// Sends the page of [`Self::paused_repairs`]. It goes out early if a limit has ended what the last one promised.
@@ -74,13 +73,9 @@ impl<C: StatementCodec> Warden<C> {
         let since = self.unproven_since(name)?;
         let (cause, text) = if self.has_lasting_crash_loop(subject) {
             let restarts = subject.unit?.restarts;
-            (PageCause::CrashLoop, format!("{name} is in a crash loop: systemd has restarted it {restarts} times"))
+            (PageCause::CrashLoop, format!("systemd has restarted it {restarts} times"))
         } else if self.is_overdue(name) {
-            let lasted = minutes(self.now.saturating_since(since));
-            let state =
-                if self.downtimes[name].since.is_some() { "has not recovered" } else { "has not been seen to work" };
-            let progress = self.progress(subject).map(|text| format!(". {text}")).unwrap_or_default();
-            (PageCause::StillDown, format!("{name} {state} for {lasted}{progress}"))
+            (PageCause::StillDown, self.progress(subject).unwrap_or_else(|| "Runbooks have taken over".to_owned()))
         } else {
             return None;
         };
@@ -93,8 +88,7 @@ impl<C: StatementCodec> Warden<C> {
                 && *at >= since
                 && self.now < *at + self.policy.timing.page_interval * 2
         });
-        (!is_covered || self.is_page_outdated(cause, name))
-            .then(|| (cause, name.clone(), format!("{text}. See `zeta-bft explain {name}`")))
+        (!is_covered || self.is_page_outdated(cause, name)).then(|| (cause, name.clone(), text))
     }
 
     /// What the ladder is doing about the subject. `None` if a runbook has taken over.
@@ -135,7 +129,7 @@ impl<C: StatementCodec> Warden<C> {
             {
                 "Its probe has not passed since it started. A person must act if this lasts".to_owned()
             }
-            _ => "No repair applies now. A person must act if this lasts".to_owned(),
+            _ => "None is under way. A person must act if this lasts".to_owned(),
         })
     }
 }

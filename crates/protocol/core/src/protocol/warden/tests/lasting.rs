@@ -218,7 +218,7 @@ fn a_long_ladder_pages_after_five_minutes_with_the_step_that_is_next() {
     assert_eq!(bench.pages, [""; 0]);
     stays_crashed(&mut bench, "tunnel", 5 * S, 5 * S);
     assert_eq!(bench.pages, ["still_down"]);
-    assert!(bench.page_text.contains("5 min. A reset-failed step is waiting"), "{}", bench.page_text);
+    assert!(bench.page_text.contains("A reset-failed step is waiting"), "{}", bench.page_text);
 }
 
 #[test]
