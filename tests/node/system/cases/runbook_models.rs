@@ -98,7 +98,7 @@ fn a_runbook_runs_only_if_real_claude_and_codex_choose_it(stage: &'static Stage)
         assert!(is_journaled(&format!("saw [MARK-log] with tools [{tools}]")), "{tools}");
     }
     assert!(is_journaled("read the file"));
-    assert_eq!(node.ask(&["grep", "-c", "turn-complete", "/var/lib/zeta/vera/notified"]).trim(), "1", "only the tick");
+    assert!(!node.exec(&["grep", "-qs", "unlock-vault", "/var/lib/zeta/vera/notified"]).ok());
     assert!(!is_logged("zeta-otto", "with tools") && !is_logged("zeta-bft-agent@otto", "with tools"));
 
     mock::serve(&node, "choose:unlock-tunnel openai=choose:none");
