@@ -3,7 +3,6 @@
 //! Damage to containerd's database shows in one of two ways. With a damaged header, containerd runs without its CRI
 //! service, and k3s waits for ever. With damaged database pages, containerd panics, and k3s exits with it.
 
-use crate::log::RunLog;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
@@ -78,11 +77,6 @@ pub struct Runtime {
     /// The name of the pause image, if containerd does not have it and could not pull it.
     #[serde(default)]
     pub missing_pause_image: Option<String>,
-}
-
-/// The kubelet's report that the pause image could not be pulled.
-pub(crate) fn pause_pull_error(log: &RunLog) -> Option<&str> {
-    log.errors.iter().map(|error| error.line.as_str()).find(|line| line.contains("failed to get sandbox image"))
 }
 
 /// bbolt's errors for a file whose header is damaged or cut off.

@@ -2,7 +2,6 @@
 //! log line shows them.
 
 use super::collected::NODE_PASSWORD;
-use super::containerd::pause_pull_error;
 use super::history::{CRASH_LOOP, History};
 use super::when::{Port, quoted, shown};
 use super::words::Detected;
@@ -38,7 +37,7 @@ impl Detected {
     /// The log line that is the evidence for this condition, if any.
     pub(super) fn log_line(self, sample: &Sample) -> Option<&str> {
         if self == Self::PauseImageMissing {
-            return pause_pull_error(sample.run_log()?);
+            return sample.run_log()?.pause_pull_error();
         }
 
         let reads_log = matches!(self, Self::ContainerdDamaged | Self::ContainerdExited | Self::ContainerdNotStarted);

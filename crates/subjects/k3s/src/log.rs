@@ -89,6 +89,13 @@ pub struct RunLog {
     pub minor: Option<ErrorLine>,
 }
 
+impl RunLog {
+    /// The kubelet's report that the pause image could not be pulled.
+    pub(crate) fn pause_pull_error(&self) -> Option<&str> {
+        self.errors.iter().map(|error| error.line.as_str()).find(|line| line.contains("failed to get sandbox image"))
+    }
+}
+
 #[derive(Clone, Debug)]
 struct Seen {
     line: String,

@@ -1,6 +1,6 @@
 //! Asks containerd whether it has the pause image, which every pod needs to start.
 
-use crate::containerd::{Runtime, State, pause_pull_error};
+use crate::containerd::{Runtime, State};
 use crate::log::RunLog;
 use std::path::Path;
 use tonic::Request;
@@ -44,7 +44,7 @@ impl PullWatch {
     pub(super) fn qualify(&mut self, runtime: &mut Runtime, log: &RunLog) {
         if runtime.state == State::Ready {
             self.has_failed =
-                runtime.missing_pause_image.is_some() && (self.has_failed || pause_pull_error(log).is_some());
+                runtime.missing_pause_image.is_some() && (self.has_failed || log.pause_pull_error().is_some());
         }
         runtime.missing_pause_image.take_if(|_| !self.has_failed);
     }
