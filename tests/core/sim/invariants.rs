@@ -313,6 +313,9 @@ impl Checker {
     /// Records that a unit state was delivered to the warden.
     pub fn told(&mut self, subject: &SubjectName, state: Option<UnitState>, now: Timestamp) {
         self.told.insert(subject.clone(), (state, now));
+        if let Some(unit) = &state {
+            self.early_pages.unit_changed(subject, unit);
+        }
     }
 
     /// Records that the node resumed from suspend. The time asleep does not count against the warden's deadlines.
@@ -479,11 +482,15 @@ impl Checker {
         let interval = u64::try_from(self.policy.timing.page_interval.as_nanos()).unwrap_or(u64::MAX);
         let key = (page.cause.as_str(), page.subject.clone());
         let asks = page.text.contains(MUST_ACT);
+        let do_all_lie = matches!(self.liars, Liars::Everybody);
         if let Some((last, had_asked)) = self.pages.insert(key, (world, asks))
             && (had_asked || !asks)
             && last >= warden_began
             && world - last < interval
-            && !page.subject.as_ref().is_some_and(|subject| self.early_pages.allow(subject, world, interval))
+            && !page
+                .subject
+                .as_ref()
+                .is_some_and(|subject| self.early_pages.allow(subject, world, interval, do_all_lie))
         {
             self.broken("page", format_args!("paged twice for {} of {:?}", page.cause, page.subject));
         }

@@ -18,7 +18,7 @@ pub(super) struct Evidence<'a> {
     pub(super) lasting: Option<&'a Cause>,
 }
 
-/// `None` if the rule and its evidence fit many faults.
+/// `None` for an exit without a line, which fits many faults.
 pub(super) fn name(table: &Table, rule: &Row, evidence: Evidence<'_>) -> Option<String> {
     if let Some(lasting) = evidence.lasting {
         return Some(lasting.to_string());
@@ -38,6 +38,7 @@ pub(super) fn name(table: &Table, rule: &Row, evidence: Evidence<'_>) -> Option<
         Some(Quote::Fatal(line)) => Some(signature(line)),
         Some(Quote::Error(line)) if Some(line) == evidence.exit_line => Some(signature(line)),
         None if is_any_exit => evidence.exit_line.map(signature),
-        _ => (!is_outside_symptom).then(|| rule.name.clone()),
+        _ if is_outside_symptom => Some(format!("outside k3s: {:?}", rule.reason)),
+        _ => Some(rule.name.clone()),
     }
 }

@@ -238,6 +238,16 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
+    /// Whether the current step has run in this incident, and the unit has not worked since. That happens when it was
+    /// restarted after a crash, and then never passes its probe.
+    pub(super) fn has_step_failed(&self, subject: &Subject) -> bool {
+        let repairs = &self.incidents[&subject.name].repairs;
+        subject.policy.kind == SubjectKind::Unit
+            && subject.ledger.has_tried(subject.episode.rung)
+            && repairs.has_run_step
+            && repairs.aftermath == Aftermath::Down
+    }
+
     /// Whether the subject has recovered from its last repair, and no quorum has named a fault since. An exit then does
     /// not yet show that the repair failed.
     pub(super) fn awaits_new_fault(&self, name: &SubjectName) -> bool {

@@ -215,6 +215,9 @@ impl<C: StatementCodec> Warden<C> {
         if class == FaultClass::Broken && subject.unjudged == Some(subject.episode.rung) {
             return Some(Move::NextStep("not_helped"));
         }
+        if class == FaultClass::Broken && self.has_step_failed(subject) {
+            return Some(Move::NextStep("not_helped"));
+        }
         if self.is_futile(subject, subject.episode.rung, &tally) {
             return Some(Move::Skip);
         }

@@ -25,6 +25,8 @@ pub(super) struct News {
     has_lasted: bool,
     /// The fault that the last page was about.
     told: Option<Fault>,
+    /// Whether the subject has recovered since that page.
+    is_told_over: bool,
     /// The recent pages that were about another fault than the page before, oldest first.
     changes: Vec<(Fault, Timestamp)>,
     changes_in_outage: usize,
@@ -41,16 +43,24 @@ impl News {
         // A restarted warden pages before the agents have reported, and a fault's detail may be learned after its page.
         if self.is_outage_paged && self.told.is_none_or(|told| !told.differs_from(fault)) {
             self.told = Some(fault);
+            self.is_told_over = false;
         }
     }
 
     pub(super) fn end_outage(&mut self) {
         self.changes_in_outage = 0;
         self.is_outage_paged = false;
+        self.is_told_over = true;
+    }
+
+    /// Whether the last page was about another fault. After a recovery, a fault counts as the same only if all that is
+    /// known of it is.
+    fn is_untold(&self, fault: Fault) -> bool {
+        self.told.is_some_and(|told| if self.is_told_over { told != fault } else { told.differs_from(fault) })
     }
 
     fn is_due(&self, now: Timestamp, fault: Fault, interval: Duration) -> bool {
-        if !self.has_lasted || !self.told.is_some_and(|told| told.differs_from(fault)) {
+        if !self.has_lasted || !self.is_untold(fault) {
             return false;
         }
 
@@ -62,11 +72,13 @@ impl News {
     }
 
     fn note_page(&mut self, now: Timestamp, fault: Fault, interval: Duration) {
-        if self.told.replace(fault).is_none_or(|told| told.differs_from(fault)) {
+        if self.told.is_none() || self.is_untold(fault) {
             self.changes.retain(|(_, at)| now < *at + interval);
             self.changes.push((fault, now));
             self.changes_in_outage += 1;
         }
+        self.told = Some(fault);
+        self.is_told_over = false;
     }
 }
 

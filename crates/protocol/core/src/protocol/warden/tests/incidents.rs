@@ -331,12 +331,40 @@ fn a_persona_that_is_blocked_for_another_reason_pages_again() {
     }
 }
 
-#[test]
-fn a_unit_that_exits_with_another_status_pages_again_and_keeps_its_cool_down() {
-    let mut bench = Bench::with(|policy| {
+fn with_tunnel() -> Bench {
+    Bench::with(|policy| {
         let unit = SubjectPolicy { kind: SubjectKind::Unit, vendor: None, ..policy.subjects[&subject("otto")].clone() };
         policy.subjects.insert(subject("tunnel"), unit);
-    });
+    })
+}
+
+#[test]
+fn a_unit_that_fails_its_probe_after_a_crash_is_restarted_again_only_if_it_worked_in_between() {
+    for (worked, steps, pages) in [(Duration::ZERO, 1, 1), (12 * S, 2, 0)] {
+        let mut bench = with_tunnel();
+        bench.subject_suffers("tunnel", PANIC, 30 * S);
+        bench.pass(worked);
+        bench.subject_suffers("tunnel", HANG, 30 * S);
+        assert_eq!((bench.steps(), bench.pages.len()), (vec![0; steps], pages));
+    }
+}
+
+#[test]
+fn after_a_recovery_a_fault_without_a_known_cause_is_not_taken_for_the_last_one() {
+    let mut bench = with_k3s();
+    bench.suffers(EMPTY_KEY, 6 * S);
+    bench.is_fixed("k3s");
+    for _ in 0..12 {
+        bench.tick(500 * MS);
+        bench.reports_fault("lior", "k3s", Seen(FaultClass::Unknown, Reason::WantsHuman, "lior's whole sample"));
+        bench.reports_fault("vera", "k3s", Seen(FaultClass::Unknown, Reason::WantsHuman, "vera's whole sample"));
+    }
+    assert_eq!(bench.pages, ["wants_human"; 2]);
+}
+
+#[test]
+fn a_unit_that_exits_with_another_status_pages_again_and_keeps_its_cool_down() {
+    let mut bench = with_tunnel();
     for _ in 0..3 {
         bench.subject_suffers("tunnel", PANIC, 30 * S);
     }
