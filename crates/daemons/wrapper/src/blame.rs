@@ -2,9 +2,9 @@
 //! result to say so.
 
 use super::confirmation::Suspicion;
+use super::failed_call::shorten;
 use super::rollback::{Blame, Evidence, TickResult};
 use super::tick::{Finished, Job, TickLoop};
-use super::tool_check::shorten;
 use super::tool_watch::{FAILED_TICKS, Verdict};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::markers::{Cli, CliReport as _};

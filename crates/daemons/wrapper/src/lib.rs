@@ -24,6 +24,7 @@ mod challenge;
 mod confirmation;
 mod counts_file;
 mod disk_growth;
+mod failed_call;
 mod host;
 mod login;
 mod memory;
@@ -49,6 +50,7 @@ mod tick;
 mod tick_log;
 mod tool_check;
 mod tool_watch;
+mod tool_watches;
 mod work;
 
 pub use metrics::WrapperMetrics;
@@ -178,7 +180,7 @@ pub async fn run(
         work,
         recent: RecentTicks::default(),
         quiet,
-        tools: tool_check::ToolWatches::open(&config),
+        tools: tool_watches::ToolWatches::open(&config),
         confirmation: confirmation::Confirmation::default(),
         good_program: None,
         login: None,

@@ -223,7 +223,7 @@ async fn only_retries(capture: &Mutex<Capture>, watch: Option<RetryWatch>, elaps
     let Some(mut watch) = watch else { return std::future::pending().await };
     loop {
         tokio::time::sleep(RETRY_CHECK).await;
-        if watch.has_expired(&capture.lock().unwrap_or_else(PoisonError::into_inner), elapsed()) {
+        if capture.lock().unwrap_or_else(PoisonError::into_inner).has_retried_too_long(&mut watch, elapsed()) {
             return;
         }
     }

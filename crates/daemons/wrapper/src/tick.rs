@@ -6,9 +6,9 @@ use super::process::{Limits, Run, Runner, describe_silent_failure};
 use super::quiet::Quiet;
 use super::service::Progress;
 use super::stale_lock::StaleLock;
-use super::tool_check::{self, ToolWatches};
+use super::tool_watches::ToolWatches;
 use super::work::Work;
-use super::{WrapperConfig, probe, repair, session, until};
+use super::{WrapperConfig, failed_call, probe, repair, session, until};
 use crate::own_secrets;
 use crate::rollback::Keeper;
 use jiff::tz::TimeZone;
@@ -250,7 +250,7 @@ impl TickLoop {
         if report.reading.fault.is_some() {
             report.error_line.get_or_insert_with(|| describe_silent_failure(run.ended, total));
         }
-        let failed_call = run.capture.failed_call().map(|call| tool_check::describe(call, runner.env));
+        let failed_call = run.capture.failed_call().map(|call| failed_call::describe(call, runner.env));
         Some(Finished { failed_call, ..Finished::of(number, &run, report) })
     }
 

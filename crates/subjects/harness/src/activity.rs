@@ -2,7 +2,7 @@
 
 use super::adapter::Format;
 use super::events::text;
-use super::tool_use::{Call, ToolKind};
+use super::tool_use::{Call, ToolEnd, ToolKind};
 use serde_json::Value;
 
 pub(super) enum Activity<'a> {
@@ -25,15 +25,6 @@ pub(super) enum Activity<'a> {
         end: ToolEnd,
         output: &'a str,
     },
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ToolEnd {
-    Succeeded,
-    /// A command exited with this status, which is not 0.
-    Exited(i64),
-    Failed,
-    Denied,
 }
 
 impl<'a> Activity<'a> {

@@ -6,7 +6,7 @@ use super::error_text::CliError;
 use super::events::{Event, result_fields};
 use super::json_stream::{Item, JsonStream};
 use super::outcome::{Ended, Outcome};
-use super::retries::Retries;
+use super::retries::{Retries, RetryWatch};
 use super::tail::Tail;
 use super::tool_use::{FailedCall, ShellState, ToolUse};
 use super::usage::Usage;
@@ -44,7 +44,7 @@ pub struct Capture {
     pub(super) structured_answer: Option<String>,
     /// The latest error event. Cleared when the model produces more output.
     pub(super) pending_error: Option<CliError>,
-    pub(super) retries: Retries,
+    retries: Retries,
     /// The CLI has reported a result after real work, and has not begun another turn.
     worked: bool,
 }
@@ -146,6 +146,11 @@ impl Capture {
     /// Whether the CLI has reported success and has no work left.
     pub fn is_finished(&self) -> bool {
         matches!(self.last_event, Some(Event::Succeeded)) && !self.result_left_tasks
+    }
+
+    /// Whether the CLI only retries its request and should be stopped, `elapsed` into the tick. Ask about once a second.
+    pub fn has_retried_too_long(&self, watch: &mut RetryWatch, elapsed: Duration) -> bool {
+        watch.has_expired(&self.retries, elapsed)
     }
 
     /// Stops parsing JSON events. Call this before killing the CLI, because a result that it prints in response to the

@@ -2,6 +2,7 @@
 //! `tests/core/recordings/vendor.rs`.
 
 mod plain_commands;
+mod retries;
 mod work;
 
 use super::Ended::{Exited, Signalled, TimedOut};

@@ -2,7 +2,6 @@
 //!
 //! A negative answer is no failure: a test that fails, a search without a match, or a file that does not exist.
 
-use super::activity::ToolEnd;
 use super::shell_command;
 use std::collections::VecDeque;
 
@@ -51,6 +50,15 @@ impl Call<'_> {
     pub(super) fn may_end_turn(self) -> bool {
         CLOSING_TOOLS.contains(&self.tool)
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ToolEnd {
+    Succeeded,
+    /// A command exited with this status, which is not 0.
+    Exited(i64),
+    Failed,
+    Denied,
 }
 
 /// A number of tool calls. A denied call counts as failed, and a call whose result was not seen does not.

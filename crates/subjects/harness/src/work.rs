@@ -4,11 +4,11 @@
 //! could not start does not count. The regexes that recognise such calls are ASCII-only to save memory: most wrappers
 //! compile them, because even good ticks often contain a failed call.
 
-use super::activity::{Activity, Summary, ToolEnd};
+use super::activity::{Activity, Summary};
 use super::adapter::Format;
 use super::locks;
 use super::pattern::Pattern;
-use super::tool_use::{Call, ToolCounter, ToolKind};
+use super::tool_use::{Call, ToolCounter, ToolEnd, ToolKind};
 
 /// The size limit, in bytes, for a model's answer that is assembled from streamed pieces.
 const MAX_ANSWER: usize = 4096;
