@@ -21,8 +21,7 @@ lior = { command = ["echo", "ok"] }
 "#;
 const GUARD: &str = r#"{"hooks":{"PreToolUse":[{"hooks":[{"type":"command","command":"sh ~/guard.sh"}]}]}}"#;
 /// The node has no git, so this prints git's error itself.
-const REBASE: &str =
-    "cp work.sh work.good; echo 'echo fatal: Exiting because of an unresolved conflict.; exit 128' >work.sh";
+const REBASE: &str = "cp work.sh work.good; echo 'echo fatal: You are not currently on a branch.; exit 128' >work.sh";
 
 fn a_persona_that_answers_without_working_is_restored_or_paged(stage: &'static Stage) -> Result<(), Unavailable> {
     let node = start(stage, CONFIG)?;
@@ -53,20 +52,20 @@ fn damage_claude(otto: Persona<'_>) {
     otto.sh(&format!("echo true >guard.sh; {}", write(CLAUDE_SETTINGS, GUARD)));
     otto.await_work();
     otto.await_work();
-    otto.is_paged_after(&["guard.sh", "was restored"], || otto.run_in_tick("rm guard.sh"));
-    otto.await_work();
-    otto.is_paged_after(&["guard.sh", "yntax error"], || otto.run_in_tick("echo 'if then' >guard.sh"));
-    otto.sh("echo true >guard.sh");
-    otto.await_work();
+    for (damage, kept_in) in [("rm guard.sh", "rejected-2"), ("echo 'if then' >guard.sh", "rejected-3")] {
+        otto.is_paged_after(&["guard.sh", "was restored", kept_in], || otto.run_in_tick(damage));
+        otto.await_work();
+    }
 }
 
 fn damage_codex(vera: Persona<'_>) {
     vera.await_work();
     vera.is_blocked_after("echo 'exit 1' >.profile", &["sh work.sh", ".profile"], "rm .profile");
-    vera.is_blocked_after(REBASE, &["sh work.sh", "unresolved conflict"], "mv work.good work.sh");
+    vera.is_blocked_after(REBASE, &["sh work.sh", "on a branch"], "mv work.good work.sh");
 
     let bad_path = format!("printf '[shell_environment_policy.set]\\nPATH = \"/missing\"\\n' >>{CODEX_CONFIG}");
-    vera.is_restored_after(CODEX_CONFIG, &bad_path);
+    // That table can also hide secrets from the shell, so its restore needs approval.
+    vera.is_blocked_after(&bad_path, &["command not found", CODEX_CONFIG], &format!("sed -i /PATH/d {CODEX_CONFIG}"));
 }
 
 impl Persona<'_> {
