@@ -64,8 +64,7 @@ fn damage_codex(vera: Persona<'_>) {
     vera.is_blocked_after(REBASE, &["sh work.sh", "on a branch"], "mv work.good work.sh");
 
     let bad_path = format!("printf '[shell_environment_policy.set]\\nPATH = \"/missing\"\\n' >>{CODEX_CONFIG}");
-    // That table can also hide secrets from the shell, so its restore needs approval.
-    vera.is_blocked_after(&bad_path, &["command not found", CODEX_CONFIG], &format!("sed -i /PATH/d {CODEX_CONFIG}"));
+    vera.is_restored_after(CODEX_CONFIG, &bad_path);
 }
 
 impl Persona<'_> {
