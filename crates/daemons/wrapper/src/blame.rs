@@ -48,6 +48,11 @@ impl TickLoop {
         let reported = finished.report.reading;
         let evidence = self.evidence(finished);
         let verdict = self.count_tools(job, finished, before.program.as_deref());
+        let was_rolled_back = matches!(before.update, Some(Stage::RolledBack { .. }));
+        if verdict == Verdict::Unknown && (was_rolled_back || self.keeper.settings.notice().is_some()) {
+            // Only a failed call can show that a rollback did not help.
+            self.tools.of(job.persona).forget_failure();
+        }
         let tools_fail = self.block_for_tools(job.persona, finished);
 
         let explanation = self.explain(finished, evidence, verdict, tools_fail).await;

@@ -118,6 +118,11 @@ impl ToolWatch {
         self.failure = None;
     }
 
+    /// Stops holding the last failure against ticks that call no tool. One more failed call brings it back.
+    pub fn forget_failure(&mut self) {
+        self.failure = None;
+    }
+
     /// The error line of a persona whose tools have failed for long enough.
     pub fn lasting_failure(&self) -> Option<&str> {
         self.failure.as_deref().filter(|_| self.history.failed_ticks >= FAILED_TICKS)

@@ -82,3 +82,11 @@ fn another_task_or_three_reports_without_calls_end_the_series() {
     watch.set_task("another".into());
     assert_eq!(play(&mut watch, "FFFF"), "----");
 }
+
+#[test]
+fn a_forgotten_failure_returns_with_the_next_failed_call() {
+    let mut watch = ToolWatch::default();
+    play(&mut watch, "WFFF");
+    watch.forget_failure();
+    assert_eq!(play(&mut watch, "..F"), "--x");
+}
