@@ -29,7 +29,7 @@ let
   check = assertion: message: { inherit assertion message; };
   isName = name: builtins.match "[a-z0-9][a-z0-9._-]{0,63}" name != null;
   nameRule = "1 to 64 characters from a-z, 0-9, `-`, `.` and `_`, starting with a letter or digit";
-  assertions = posts.assertions ++ [
+  assertions = posts.assertions ++ node.metrics.assertions ++ [
     (check (isName cfg.node)
       "zeta.bft.node is \"${cfg.node}\". It defaults to the host name, if the configuration has one. Set it to ${nameRule}.")
     (check (isName cfg.cluster) "zeta.bft.cluster is \"${cfg.cluster}\". Set it to ${nameRule}.")

@@ -14,6 +14,8 @@ let
   kubeconfigHint = lib.optionalString k3s.personaKubeconfig
     "\n  Create the personas' kubeconfig:          the same command with --personas${
       lib.optionalString (cfg.subjects.k3s.api != null) " --server ${cfg.subjects.k3s.api}"}";
+  modeHint = lib.optionalString (cfg.mode != "act")
+    "\n  Turn on repairs:                          set zeta.bft.mode = \"act\" and switch";
 in
 ''
   zeta-bft on ${cfg.node}: ${toString (count names)} personas from ${toString (count vendors)} vendors. A repair needs ${toString cfg.q} votes. Mode: ${cfg.mode}.
@@ -24,8 +26,7 @@ in
     Log each CLI in as its user:              su - ${builtins.head users}
     Move the operator key off this node:      /etc/zeta-bft/keys/operator.pem
     Check the node:                           zeta-bft doctor${lib.optionalString k3s.enable "\n${k3sHint}${kubeconfigHint}"}
-    Review past or proposed repairs:          zeta-bft history
-    Turn on repairs:                          set zeta.bft.mode = "act" and switch
+    Review past or proposed repairs:          zeta-bft history${modeHint}
 
   Daily use
     zeta-bft quorum                           health of every subject

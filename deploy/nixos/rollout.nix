@@ -40,6 +40,15 @@ let
     ++ mapAttrsToList (name: p: "${argument "wrap" p.unit},${name}") running
     ++ map (number: "${argument "post" (postUnit number)},${number}") posts.numbers;
 
+  seconds = duration:
+    let
+      parts = builtins.match "0*([0-9]+)([a-z]+)" duration;
+      milliseconds = { ms = 1; s = 1000; m = 60 * 1000; h = 3600 * 1000; d = 86400 * 1000; };
+    in
+    builtins.fromJSON (builtins.head parts) * milliseconds.${lib.last parts} / 1000;
+  largest = builtins.foldl' (a: b: if a > b then a else b) 0;
+  tickLimit = largest (mapAttrsToList (_: p: seconds p.tickLimit) personas);
+
   script = pkgs.writeShellScript "zeta-bft-rollout" (builtins.readFile ./rollout.sh);
 in
 {
@@ -56,6 +65,10 @@ in
     after = node.daemonUnits ++ [ "zeta-bft-setup.service" ];
     wantedBy = [ "zeta-bft.target" ];
     path = [ cfg.package config.systemd.package ] ++ (with pkgs; [ coreutils curl gnugrep iproute2 jq ]);
+    environment = {
+      ZETA_BFT_ROLLOUT_LOOP = toString tickLimit;
+      ZETA_BFT_ROLLOUT_TICK = toString (largest [ (seconds "2h") (2 * tickLimit) ]);
+    };
     serviceConfig = {
       # Not oneshot, because the switch must not wait for a tick to end. The unit stays active, so that a switch restarts it
       # exactly when a generation has changed.

@@ -13,6 +13,7 @@
 #   * An up-to-date unit is skipped, so an interrupted rollout can be repeated.
 #   * A persona's unit that still runs its program from before zeta-bft, such as a shell loop, is restarted while that sleeps.
 #     It has no tick limit and is not guarded, so it is restarted in any case after LOOP_PATIENCE.
+#     Its health cannot be seen before the restart, so it counts as having worked.
 #   * The first failure ends the rollout. The remaining units keep running unchanged.
 #   * Only worse health than before counts as a failure.
 #   * A wrapper is under the AI's control. None of its files is opened, its answers are limited in time and size, and one
@@ -21,7 +22,7 @@ set -euo pipefail
 
 PATIENCE=${ZETA_BFT_ROLLOUT_PATIENCE:-60}        # seconds for one daemon to come back
 TICK_PATIENCE=${ZETA_BFT_ROLLOUT_TICK:-7200}     # seconds for the ticks of all wrappers to end
-LOOP_PATIENCE=${ZETA_BFT_ROLLOUT_LOOP:-1800}     # seconds for the ticks of shell loops to end: a wrapper's default tick limit
+LOOP_PATIENCE=${ZETA_BFT_ROLLOUT_LOOP:-1800}     # seconds for the ticks of shell loops to end
 RUNG_PATIENCE=${ZETA_BFT_ROLLOUT_RUNG:-600}      # seconds for a step of a repair that root carries out to end
 PAUSE=${ZETA_BFT_ROLLOUT_PAUSE:-2}               # seconds between two looks
 MOST=1048576                                     # bytes that are read of a scrape
@@ -115,10 +116,11 @@ is_no_worse() {
     worse="the warden does not answer"
     status=$(ask status) || return 1
 
-    worse=$(jq -r --argjson before "$status_before" --argjson quorum "$quorum_before" --arg also "${1-}" '
+    worse=$(jq -r --argjson before "$status_before" --argjson quorum "$quorum_before" --arg also "${1-}" \
+        --arg loops "${replaced_loops[*]}" '
         [$before.problems[]? | select(.severity != "notice")] as $known
         | [$known[] | select(.kind == "ticks_fail").subject] as $unsteady
-        | ([$quorum.subjects[]? | select(.health == "ok").name] - $unsteady) as $worked
+        | ([$quorum.subjects[]? | select(.health == "ok").name] - $unsteady + ($loops | split(" "))) as $worked
         | def stopped_working: IN(.subject; $worked[]) and IN(.kind; "failing", "no_good_tick", "blocked", "unknown", $also);
           def is_new_error: $before and .subject == null and .severity == "error" and (IN(.kind; "agent", $known[].kind) | not);
           [.problems[] | select(stopped_working or is_new_error or .kind == "no_quorum").text] | join("; ")
@@ -138,6 +140,20 @@ check_first_ticks() {
     sleep "$PAUSE"
     until_true "$PATIENCE" is_free_of "$1" 'starting|failing|no_good_tick' || is_free_of "$1" 'failing|no_good_tick' ||
         fail "$1 has failed since its restart, so the remaining wrappers were not restarted. See: zeta-bft status"
+}
+
+is_healthy() {
+    local view
+    view=$(ask quorum) || return 1
+    jq -e --arg name "$1" 'any(.subjects[]; .name == $name and .health == "ok")' <<<"$view" >/dev/null
+}
+
+# Ends the rollout if the wrapper that replaced a loop fails. This waits for a good tick, because at first the warden still
+# reports on the loop. A first tick that is still running is no failure.
+check_former_loop() {
+    until_true "$PATIENCE" is_healthy "$1" || is_free_of "$1" 'failing|no_good_tick|blocked|unknown|repair' ||
+        fail "$1 does not work since its wrapper replaced its loop. Any remaining loops still run. See: zeta-bft explain $1." \
+            "To go on, fix it and run: systemctl restart zeta-bft-rollout. To go back, run: nixos-rebuild switch --rollback"
 }
 
 # Sets `heard` to the configured personas whose agents report to the warden, one per line.
@@ -283,7 +299,7 @@ while read -r unit _; do
 done < <(systemctl list-units --plain --no-legend --full --state=active,activating 'zeta-bft-agent@*.service')
 
 restarted=no
-daemons=() agents=() wrappers=()
+daemons=() agents=() wrappers=() replaced_loops=()
 for what in "$@"; do
     case $what in
     agent,*) agents+=("$what") ;;
@@ -310,12 +326,13 @@ for what in "${order[@]}"; do
     renew "$kind" "$unit" "$generation"
 done
 
-old=()
+old=() loops=()
 for what in "${wrappers[@]}"; do
     IFS=, read -r kind unit generation _ <<<"$what"
     is_old "$unit" "$generation" || continue
     old+=("$what")
     if runs_loop "$unit"; then
+        loops+=("$unit")
         printf '%s does not run the wrapper yet; waiting up to %s s for its tick to end\n' "$unit" "$LOOP_PATIENCE"
     fi
 done
@@ -340,7 +357,12 @@ while [ "${#wrappers[@]}" -gt 0 ]; do
         if between_ticks "$kind" "$unit" "$name" && renew "$kind" "$unit" "$generation" "$name"; then
             settled=no
             remaining=$((remaining - 1))
-            if [[ $kind == wrap && $remaining -gt 0 ]] && ! grep -qxF -- "$name" <<<"$troubled"; then check_first_ticks "$name"; fi
+            if [[ " ${loops[*]} " == *" $unit "* ]]; then
+                replaced_loops+=("$name")
+                check_former_loop "$name"
+            elif [[ $kind == wrap && $remaining -gt 0 ]] && ! grep -qxF -- "$name" <<<"$troubled"; then
+                check_first_ticks "$name"
+            fi
         else
             ticking+=("$what")
         fi

@@ -40,14 +40,16 @@ let
       };
     };
 
-  environmentOf = p: {
-    HOME = p.home;
-    PATH = concatStringsSep ":" (
-      optional (p.path != [ ]) (lib.makeBinPath p.path)
-      ++ [ "${p.home}/.bun/bin" "${p.home}/.local/bin" "${p.home}/.local/share/mise/shims" ]
-      ++ [ "/run/wrappers/bin" "/run/current-system/sw/bin" ]);
-  } // optionalAttrs k3s.personaKubeconfig { KUBECONFIG = "/etc/zeta-bft/k3s-personas/kubeconfig"; }
-  // cfg.environment // p.environment;
+  environmentOf = p:
+    let
+      given = cfg.environment // p.environment;
+      defaultPath = [ "${p.home}/.bun/bin" "${p.home}/.local/bin" "${p.home}/.local/share/mise/shims" ]
+        ++ [ "/run/wrappers/bin" "/run/current-system/sw/bin" ];
+      path = optional (p.path != [ ]) (lib.makeBinPath p.path) ++ (if given ? PATH then [ given.PATH ] else defaultPath);
+    in
+    { HOME = p.home; }
+    // optionalAttrs k3s.personaKubeconfig { KUBECONFIG = "/etc/zeta-bft/k3s-personas/kubeconfig"; }
+    // given // { PATH = concatStringsSep ":" path; };
 
   # One value of Environment=. systemd splits it at spaces, reads C escapes as JSON writes them, and expands `%`.
   assignment = name: value:

@@ -27,7 +27,7 @@ in
       (_: harness: {
         inherit harness;    # turns on the rollback of a bad CLI release
         prompt = "<<autonomous-loop>>";    # without it, agy and codex are asked for a health report
-        stopped = config.services.k3s.role == "agent";    # a worker runs only the agents, which guard its k3s
+        stopped = lib.mkDefault (config.services.k3s.role == "agent");    # a worker runs only the agents, which guard its k3s
       })
       harnesses;
 

@@ -8,6 +8,9 @@ tests! {
     the_manual_includes_each_example,
     the_example_keeps_each_personas_prompt_paths_and_tmp,
     the_example_runs_no_persona_on_a_worker,
+    a_persona_of_the_example_can_be_stopped,
+    a_personas_packages_come_before_the_examples_path,
+    the_installed_readme_offers_repairs_only_while_they_are_off,
     the_build_does_not_warn_about_programs_that_only_the_node_has,
     separate_users_share_only_the_claims,
 }
@@ -65,6 +68,28 @@ fn the_example_runs_no_persona_on_a_worker() {
     assert!(PERSONAS.iter().all(|persona| node.service(&format!("zeta-{persona}"))["enable"] == false));
     let k3s = &node.0["settings"]["subjects"]["k3s"];
     assert_eq!((&k3s["role"], &k3s["kube_proxy"]), (&json!("agent"), &json!(false)));
+}
+
+fn a_persona_of_the_example_can_be_stopped() {
+    let node = with_example("server", "{ zeta.bft.personas.vera.stopped = true; }");
+
+    assert_eq!(node.service("zeta-vera")["enable"], false);
+    assert_eq!(node.service("zeta-otto")["enable"], true);
+}
+
+fn a_personas_packages_come_before_the_examples_path() {
+    let node = with_example("server", "({ pkgs, ... }: { zeta.bft.personas.otto.path = [ pkgs.curl ]; })");
+    let shared = node.environment("zeta-lior", "PATH");
+
+    assert!(shared.starts_with("/home/zeta/.bun/bin:") && shared.ends_with(":/usr/bin:/bin"), "{shared}");
+    assert_eq!(node.environment("zeta-otto", "PATH"), format!("{}/bin:{shared}", node.package("curl")));
+}
+
+fn the_installed_readme_offers_repairs_only_while_they_are_off() {
+    let offers = |node: &Node| node.0["etc"]["zeta-bft/README"]["text"].as_str().unwrap().contains("Turn on repairs");
+
+    assert!(offers(&node("{ zeta.bft.active = true; }")));
+    assert!(!offers(&server()));
 }
 
 fn the_build_does_not_warn_about_programs_that_only_the_node_has() {

@@ -9,6 +9,8 @@ tests! {
     the_metrics_stay_on_loopback_by_default,
     one_option_sets_the_addresses_the_ip_filter_and_the_firewall,
     the_rules_suit_the_firewall_that_the_node_has,
+    no_port_is_opened_for_a_loopback_address,
+    only_valid_networks_are_accepted,
     the_operators_resources_match_the_rules_file_and_the_examples_ports,
     the_operators_resources_can_be_made_for_another_cluster,
 }
@@ -59,6 +61,25 @@ fn the_rules_suit_the_firewall_that_the_node_has() {
     let warns = |node: &Node| node.0["warnings"].to_string().contains("firewall is off");
     assert!(!warns(&nftables));
     assert!(warns(&open_to(r#""10.0.0.1""#, "networking.firewall.enable = false;")));
+}
+
+fn no_port_is_opened_for_a_loopback_address() {
+    let addresses = r#"zeta.bft.metrics.agents = "[::1]:9465"; zeta.bft.metrics.wrappers = "127.0.0.1:9475";"#;
+    let node = open_to(r#""10.42.0.0/16""#, addresses);
+
+    let rule = "iptables -w -A nixos-fw -p tcp -s 10.42.0.0/16 --dport 9464 -j nixos-fw-accept";
+    assert_eq!(node.0["firewall"]["extraCommands"], rule);
+}
+
+fn only_valid_networks_are_accepted() {
+    let valid = ["0.0.0.0/0", "192.0.2.255/32", "::/0", "fd00::1/128", "1:2:3:4:5:6:7:8", "::ffff:192.0.2.1"];
+    let invalid = ["10.42.0.0/99", "300.1.1.1", "010.0.0.1", "fd00::/129", "fd00:1", "1::2::3", "fd000::", ":::"];
+    let networks = [valid.join(r#"" ""#), invalid.join(r#"" ""#)].join(r#"" ""#);
+
+    let node = evaluate(&format!(r#"{{ zeta.bft = {{ active = true; metrics.allowFrom = [ "{networks}" ]; }}; }}"#));
+    let node = node.unwrap();
+    let refused: Vec<_> = node.failed().into_iter().map(|message| message.split('"').nth(1).unwrap()).collect();
+    assert_eq!(refused, invalid);
 }
 
 /// Runs `operator.sh` on the targets of a node that imports the example.

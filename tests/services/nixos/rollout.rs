@@ -1,6 +1,6 @@
 //! Tests the NixOS rollout script (`deploy/nixos/rollout.sh`), with stand-ins for systemd, the committee and /proc.
 
-use crate::nix::root;
+use crate::nix::{self, root};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -34,6 +34,9 @@ tests! {
     a_wrapper_without_a_metrics_port_is_restarted_when_it_has_no_child,
     a_shell_loop_is_replaced_while_it_sleeps,
     a_shell_loop_whose_tick_never_ends_is_replaced_too,
+    the_first_wrapper_that_fails_in_place_of_a_loop_ends_the_rollout,
+    the_last_check_counts_a_former_loop_as_having_worked,
+    the_rollout_waits_as_long_as_the_largest_tick_limit,
 }
 
 const HAND: &str = "zeta-bft-hand.service";
@@ -178,13 +181,25 @@ impl Node {
         self.write("proc/104/environ", "HOME=/home/zeta\0");
     }
 
+    /// Makes both personas sleeping shell loops, whose health the warden does not know.
+    fn make_both_loops(&self) {
+        for pid in [104, 105] {
+            self.write(&format!("proc/{pid}/environ"), "HOME=/home/zeta\0");
+            self.write(&format!("proc/{pid}/task/{pid}/children"), "");
+        }
+
+        let unknown = ["otto", "vera"].map(|name| problem("unknown", "warning", Some(name)));
+        self.write("problems", &json!(unknown).to_string());
+        self.program("zeta-bft", &ZETA.replace(r#""health":"ok""#, r#""health":"unknown""#));
+    }
+
     fn roll_out(&self) -> Output {
         self.roll_out_at(OTTO, 60)
     }
 
-    /// Makes these the node's problems once the warden has been restarted.
-    fn set_problems_after(&self, problems: &[Value]) {
-        self.write(&format!("{WARDEN}/on-restart"), &format!("echo '{}' >\"$NODE/problems\"", json!(problems)));
+    /// Makes these the node's problems once `unit` has been restarted.
+    fn set_problems_after(&self, unit: &str, problems: &[Value]) {
+        self.write(&format!("{unit}/on-restart"), &format!("echo '{}' >\"$NODE/problems\"", json!(problems)));
     }
 
     /// Runs `rollout.sh`. `otto` is the address at which that wrapper listens, and `patience` is how many seconds to
@@ -272,7 +287,7 @@ fn only_worse_health_than_before_fails_the_rollout() {
         let node = Node::new();
         node.write("quorum", "1");
         node.write("problems", &json!(before).to_string());
-        node.set_problems_after(&after);
+        node.set_problems_after(WARDEN, &after);
 
         let output = node.roll_out();
         match failure {
@@ -337,7 +352,7 @@ fn a_rollout_that_loses_the_quorum_continues_to_the_warden() {
     let node = Node::new();
     let silence = "mkdir \"$NODE/unheard\"; touch \"$NODE/unheard/otto\"; echo 2 >\"$NODE/quorum\"\n";
     node.write(&format!("{}/on-restart", AGENTS[1]), silence);
-    node.set_problems_after(&[problem("no_quorum", "error", None)]);
+    node.set_problems_after(WARDEN, &[problem("no_quorum", "error", None)]);
     ended(&node.roll_out(), "less healthy than before: no_quorum");
     assert_eq!(node.restarted()[..4], [AGENTS[0], AGENTS[1], HAND, WARDEN]);
 }
@@ -540,6 +555,52 @@ fn a_shell_loop_whose_tick_never_ends_is_replaced_too() {
     let output = node.roll_out_at("", 60);
     assert!(output.status.success(), "{output:?}");
     assert_eq!(node.restarted()[4..], [WRAPPERS[1], WRAPPERS[0]]);
+}
+
+fn the_first_wrapper_that_fails_in_place_of_a_loop_ends_the_rollout() {
+    for kind in ["no_good_tick", "blocked", "unknown"] {
+        let node = Node::new();
+        node.make_both_loops();
+        node.set_problems_after(WRAPPERS[0], &[problem(kind, "warning", Some("otto"))]);
+        node.set_problems_after(WRAPPERS[1], &[problem(kind, "warning", Some("vera"))]);
+
+        ended(&node.roll_out(), "otto does not work since its wrapper replaced its loop");
+        assert_eq!(node.restarted(), ALL[..5], "{kind}: vera's loop still runs");
+
+        ended(&node.roll_out(), "vera does not work since its wrapper replaced its loop");
+        assert_eq!(node.restarted(), ALL, "{kind}: a second rollout goes on, and checks the last loop too");
+    }
+}
+
+fn the_last_check_counts_a_former_loop_as_having_worked() {
+    let starting = problem("starting", "notice", Some("otto"));
+    let failed = problem("no_good_tick", "error", Some("otto"));
+
+    for (at_the_end, is_failure) in [(starting.clone(), false), (failed, true)] {
+        let node = Node::new();
+        node.make_both_loops();
+        node.set_problems_after(WRAPPERS[0], &[starting.clone(), problem("unknown", "warning", Some("vera"))]);
+        node.set_problems_after(WRAPPERS[1], &[at_the_end]);
+
+        let output = node.roll_out();
+        if is_failure {
+            ended(&output, "than before: no_good_tick.");
+        } else {
+            assert!(output.status.success(), "{output:?}");
+        }
+        assert_eq!(node.restarted(), ALL);
+    }
+}
+
+fn the_rollout_waits_as_long_as_the_largest_tick_limit() {
+    for (limit, for_loops, for_wrappers) in [("500ms", "1800", "7200"), ("090m", "5400", "10800")] {
+        let node =
+            nix::node(&format!(r#"{{ zeta.bft = {{ active = true; personas.otto.tickLimit = "{limit}"; }}; }}"#));
+        let environment = &node.service("zeta-bft-rollout")["environment"];
+
+        assert_eq!(environment["ZETA_BFT_ROLLOUT_LOOP"], for_loops);
+        assert_eq!(environment["ZETA_BFT_ROLLOUT_TICK"], for_wrappers);
+    }
 }
 
 fn only_loopback_addresses_are_scraped() {
