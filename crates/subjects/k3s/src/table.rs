@@ -121,7 +121,7 @@ impl Table {
     }
 
     /// Whether the rule `name` says that a restart does harm or cannot help.
-    pub fn rules_out_restart(&self, name: &str) -> bool {
+    pub(crate) fn rules_out_restart(&self, name: &str) -> bool {
         self.row(name).is_some_and(|row| row.veto) || self.built_in.get(name).is_some_and(|keys| keys.no_restart)
     }
 
