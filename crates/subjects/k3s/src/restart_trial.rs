@@ -158,3 +158,8 @@ fn is_turn_of(own: IpAddr, others: &[SocketAddr], unix: u64) -> bool {
 
     unix / TURN_SECONDS % servers.len() as u64 == rank && unix % TURN_SECONDS < TURN_SECONDS / 2
 }
+
+/// Whether the built-in rule `name` says that a restart does harm or cannot help.
+pub fn is_ruled_out_by(name: &str) -> bool {
+    Table::built_in().rules_out_restart(name)
+}

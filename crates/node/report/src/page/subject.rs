@@ -7,7 +7,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_k3s::classify::NO_ROW;
-use zeta_bft_k3s::table::Table;
+use zeta_bft_k3s::restart_trial;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, FirstTick, Health};
@@ -94,5 +94,5 @@ fn may_restart(view: &QuorumView, subject: &SubjectView, look: &LookView, settin
     let Some(config) = config.filter(|_| view.mode == Mode::Act.as_str()) else { return false };
 
     let is_operators_rule = config.faults.iter().any(|rule| rule.name == look.row);
-    !is_operators_rule && !Table::built_in().rules_out_restart(&look.row)
+    !is_operators_rule && !restart_trial::is_ruled_out_by(&look.row)
 }
