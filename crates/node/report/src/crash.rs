@@ -17,6 +17,7 @@ const LIMITS: Limits = Limits { lines: usize::MAX, bytes: 256 * 1024, time: Dura
 /// `SD_MESSAGE_UNIT_PROCESS_EXIT`, which systemd logs when a process of a unit fails.
 const PROCESS_EXIT: &str = "MESSAGE_ID=98e322203f7a4ed290d09fe03c09fe15";
 pub(crate) const SIGKILL: i32 = 9;
+const SIGTERM: i32 = 15;
 
 /// Selects a run of a subject.
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,6 +40,13 @@ pub(crate) struct Crash {
     pub(crate) port_holder: Option<String>,
 }
 
+impl Crash {
+    /// Whether a process is known to have failed, as opposed to ending normally or being asked to stop.
+    fn has_failed(&self) -> bool {
+        self.exit_code.is_some_and(|code| code != 0) || self.signal.is_some_and(|signal| signal != SIGTERM)
+    }
+}
+
 /// `None` if the subject is not configured, or this user finds no such run.
 pub(crate) async fn read(settings: &Settings, run: &Run) -> Option<Crash> {
     let name = settings.policy.named(&run.subject).ok()?;
@@ -51,8 +59,7 @@ pub(crate) async fn read(settings: &Settings, run: &Run) -> Option<Crash> {
     let crash = crash.unwrap_or_default();
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
     Some(Crash {
-        // A killed process had no chance to log the cause.
-        error_line: error_line(&log).filter(|_| crash.signal != Some(SIGKILL)),
+        error_line: error_line(&log, &crash),
         port_holder: port::holder(unit, &log, &probe, run.invocation.is_some()).await,
         ..crash
     })
@@ -95,8 +102,13 @@ async fn log(unit: &str, invocation: &str) -> String {
     journalctl::query(&arguments, LIMITS).await.unwrap_or_default().join("\n")
 }
 
-/// The last log line that mentions an error, or else the last line. Stack frames are skipped.
-fn error_line(log: &str) -> Option<String> {
+/// The last log line that mentions an error, or else the last line of a run that failed. Stack frames are skipped.
+fn error_line(log: &str, crash: &Crash) -> Option<String> {
+    // A killed process had no chance to log the cause.
+    if crash.signal == Some(SIGKILL) {
+        return None;
+    }
+
     let is_go_frame =
         |line: &str| line.ends_with(')') && line.split_once('(').is_some_and(|(name, _)| !name.contains(' '));
     // Mask the whole log, because a line of a private key is recognised only beside the others.
@@ -107,15 +119,32 @@ fn error_line(log: &str) -> Option<String> {
         let line = line.to_ascii_lowercase();
         ["error", "fatal", "panic", "exception", "failed"].iter().any(|word| line.contains(word))
     };
-    lines().find(names_error).or_else(|| lines().next()).map(untrusted::line)
+    lines().find(names_error).or_else(|| lines().next().filter(|_| crash.has_failed())).map(untrusted::line)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn exited(code: i32) -> Crash {
+        Crash { exit_code: Some(code), ..Crash::default() }
+    }
+
+    #[test]
+    fn an_ordinary_line_is_quoted_only_for_a_run_that_failed() {
+        let killed = |signal| Crash { signal: Some(signal), ..Crash::default() };
+        for ended in [Crash::default(), exited(0), killed(SIGTERM)] {
+            assert_eq!(error_line("starting\n", &ended), None, "{ended:?}");
+            assert_eq!(error_line("fatal: no disk\nbye\n", &ended).as_deref(), Some("fatal: no disk"), "{ended:?}");
+        }
+
+        assert_eq!(error_line("starting\n", &killed(6)).as_deref(), Some("starting"));
+        assert_eq!(error_line("fatal: no disk\n", &killed(SIGKILL)), None);
+    }
+
     #[test]
     fn the_error_line_search_skips_stack_frames_and_trailing_lines() {
+        let error_line = |log: &str| error_line(log, &exited(1));
         let log = "starting\nError: Cannot find module 'x'\n    at onError (a.js:1)\n\nNode.js v22.1.0\n";
         assert_eq!(error_line(log).as_deref(), Some("Error: Cannot find module 'x'"));
         assert_eq!(error_line("starting\nport 80 is in use\n").as_deref(), Some("port 80 is in use"));
