@@ -13,6 +13,7 @@ use zeta_bft_net::grpc::client::ConnectError;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_posts as posts;
 use zeta_bft_report::Report;
+use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::warden::{Fault, LastError};
@@ -49,6 +50,11 @@ async fn add_details(paths: Paths, policy: Option<Arc<Policy>>, view: Arc<Quorum
                 None => problem.text,
             };
             Problem { text, error: report.error_line, tried: report.tried, next_step: report.next_step, ..problem }
+        }
+        // The subject works, and only the agents know why it needs attention.
+        (Kind::Repair, Some(subject)) if problem.attention() == Attention::Needed => {
+            let report = Report::collect(&paths, &view, subject, PATIENCE).await;
+            Problem { next_step: report.next_step.or(problem.next_step), ..problem }
         }
         (Kind::Hold, _) => {
             // The journal has start times only for this node's own holds, not for fleet holds.

@@ -131,6 +131,18 @@ fn with_otto(verdict: Verdict, class: Option<FaultClass>, reason: Reason) -> War
 }
 
 #[test]
+fn a_working_subject_that_needs_a_person_is_not_called_healthy_and_has_a_next_step() {
+    let mut view = with_otto(Verdict::Up, None, Reason::HostInDoubt);
+    view.subjects[1].state = StateName::Frozen;
+    let overview = tracked(&tracker(), &view, now(), 0);
+
+    let problem = overview.problems.iter().find(|problem| problem.kind == Kind::Repair).unwrap();
+    assert!(problem.text.starts_with("otto: works, but needs attention"), "{}", problem.text);
+    assert_eq!(problem.attention(), attention::Attention::Needed);
+    assert!(problem.next_step.as_ref().is_some_and(|step| step.contains("`zeta-bft explain otto`")));
+}
+
+#[test]
 fn startup_is_one_problem_until_all_agents_report_or_the_limit_passes() {
     let mut empty = WardenView { vendors_live: 0, ..all_well() };
     for agent in &mut empty.personas {

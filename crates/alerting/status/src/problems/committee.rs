@@ -9,6 +9,7 @@ use crate::wording::{self, votes_missing};
 use crate::{Background, advice};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::ladder::BudgetSpent;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::StateName;
@@ -158,11 +159,20 @@ pub fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Opti
     // If repairs are paused, date the problem from the last repair. The default, the time at which this warden first
     // saw the problem, would be too late after a warden restart.
     let last_repair = subject.last_action.as_ref().filter(|_| is_paused).and_then(|last| unix_ms(&last.at));
-    let problem = Problem::new(kind, severity, wording::headline(subject, found), "").about(&subject.name);
+    let name = &subject.name;
+    let (text, next_step) = if found.health == Health::Ok && found.reason.is_some_and(Reason::calls_human) {
+        let text = format!("{name}: works, but needs attention ({} vendors agree)", found.vendors);
+        let explain = format!("Run `zeta-bft explain {name}` to see what the agents have found.");
+        (text, Some(explain))
+    } else {
+        (wording::headline(subject, found), None)
+    };
+
+    let problem = Problem::new(kind, severity, text, "").about(name);
     Some(Problem {
         repair: wording::repair_at(view, subject, site).filter(|_| !is_idle && kind != Kind::Stopped).or(runbook),
         attention: Some(Attention::of_subject(view, subject, found, site)),
-        next_step: advice::next_step(view, subject, found, site),
+        next_step: advice::next_step(view, subject, found, site).or(next_step),
         ..problem.since(last_repair).normal_at_start(kind == Kind::Unknown && is_idle)
     })
 }
