@@ -103,7 +103,10 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
     notice.diagnosis = notice.diagnosis.as_deref().map(page_text::masked);
     notice.text = match notice.ended_ms {
         _ if notice.destination == Destination::Heartbeat => String::new(),
-        Some(_) => format!("{}: resolved: {headline}", node.node),
+        Some(ended_ms) => {
+            let is_guarded = notice.topic.subject.as_deref().is_some_and(|name| node.policy.named(name).is_ok());
+            format!("{}: resolved: {}", node.node, page_text::resolution(&notice, ended_ms, is_guarded))
+        }
         None if notice.is_update && !notice.destination.replaces_text() => {
             format!("{}: update: {headline}", node.node)
         }

@@ -88,7 +88,9 @@ pub fn pages_and_resolved_notices_are_sent_despite_a_broken_spool() {
     });
     assert!(node.file("state/warden/pages.json.damaged").exists());
     write(&node, "error", "");
-    wait_until("it is resolved", || node.read("pages").contains("\nresolved quota t0ken a: resolved: otto is blocked"));
+    wait_until("it is resolved", || {
+        node.read("pages").contains("\nresolved quota t0ken a: resolved: otto works again after ")
+    });
 }
 
 pub fn test_page_reports_each_destination_and_no_secret_is_shown() {

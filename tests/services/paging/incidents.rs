@@ -50,7 +50,8 @@ pub fn an_incident_is_one_page_across_restarts_and_the_next_has_its_own_start_an
 
     write(&node, "error", "");
     wait_until("it is resolved", || !texts(&webhook, "resolved").is_empty());
-    assert_eq!(texts(&webhook, "resolved"), ["a: resolved: otto is failing: ticks fail"]);
+    let resolved = texts(&webhook, "resolved");
+    assert!(resolved.len() == 1 && resolved[0].starts_with("a: resolved: otto works again after "), "{resolved:?}");
 
     write(&node, "error", LOGIN);
     wait_until("the next fault pages", || texts(&webhook, "firing").len() == 2);

@@ -109,7 +109,7 @@ pub fn pages_follow_each_services_format_and_rate_limit_and_are_resolved() {
     write(&node, "error", "");
     wait_until("each has the resolved notice", || all_have(2));
     for (service, field) in [(&slack, "text"), (&discord, "content"), (&telegram, "text")] {
-        assert!(text(service, 1, field).contains("a: resolved: otto is blocked"));
+        assert!(text(service, 1, field).contains("a: resolved: otto works again after "));
     }
     let resolve = json!({"routing_key": "hunter2", "dedup_key": trigger.body["dedup_key"], "event_action": "resolve"});
     assert_eq!(pagerduty.accepted()[1], resolve);

@@ -353,7 +353,9 @@ impl<W: WardenLink> Task<W> {
 
         // To Alertmanager, a warning that turns critical is a new alert, so end the old one there.
         let is_warning = self.routes.severities && severity == PageSeverity::Warning;
-        if let Some(old) = self.alerts.open_warning(&topic).filter(|_| !is_warning) {
+        if let Some(mut old) = self.alerts.open_warning(&topic).filter(|_| !is_warning) {
+            // The outage goes on, so this notice must not say that the subject works again.
+            old.text.outage = None;
             let alertmanagers = self.alertmanagers();
             self.queue.push(wall_ms, &Message { ended_ms: Some(wall_ms), ..old }, &alertmanagers);
         }

@@ -13,6 +13,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::SubjectView;
 use zeta_bft_paging::notice::Notice;
+use zeta_bft_settings::duration::span;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::causes::{Case, NextStep};
 use zeta_bft_status::overview::Overview;
@@ -35,6 +36,23 @@ pub fn masked(line: &str) -> String {
 pub fn headline(notice: &Notice) -> String {
     // An earlier release queued the fields as part of the text.
     mask_lines(notice.text.split(SEPARATOR).next().unwrap_or_default())
+}
+
+/// What a resolved notice says. For an outage it names no cause, because the page got its own only at delivery.
+/// `is_guarded` says whether the subject is still configured: removing it resolves its pages too.
+pub fn resolution(notice: &Notice, ended_ms: u64, is_guarded: bool) -> String {
+    let Some((name, outage)) = notice.topic.subject.as_ref().zip(notice.outage.as_ref()) else {
+        return headline(notice);
+    };
+
+    match outage.since_ms {
+        _ if !is_guarded => format!("{name} is no longer guarded"),
+        None => format!("{name} no longer needs attention"),
+        Some(since_ms) => {
+            let lasted = Duration::from_secs(ended_ms.saturating_sub(since_ms).div_ceil(1000));
+            format!("{name} works again after {}", span(lasted))
+        }
+    }
 }
 
 /// The whole page on one line, after the node's name. Each source of details gets `limit` to answer.
@@ -182,7 +200,23 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use zeta_bft_paging::destination::Destination;
+    use zeta_bft_status::outage::Outage;
     use zeta_bft_status::wrapper_notes::Notes;
+
+    #[test]
+    fn the_resolved_notice_of_an_outage_gives_its_length_and_no_cause() {
+        let mut notice = Notice::once(Destination::Webhook, "environment", "k3s is not ready: health checks fail", 0);
+        notice.topic.subject = Some("k3s".to_owned());
+        assert_eq!(resolution(&notice, 181_000, true), notice.text, "a page that is not about an outage");
+
+        notice.outage = Some(Outage::default());
+        assert_eq!(resolution(&notice, 181_000, true), "k3s no longer needs attention");
+
+        notice.outage = Some(Outage { since_ms: Some(1000), ..Outage::default() });
+        assert_eq!(resolution(&notice, 181_000, true), "k3s works again after 3 min");
+        assert_eq!(resolution(&notice, 181_000, false), "k3s is no longer guarded");
+    }
 
     #[test]
     fn a_subjects_text_cannot_add_a_field_to_a_page() {
