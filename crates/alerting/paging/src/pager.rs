@@ -308,10 +308,8 @@ impl<W: WardenLink> Task<W> {
                     false
                 });
 
-                for open in &spool.alerts {
-                    if let Some((subject, since_ms)) = open.topic.subject.as_ref().zip(open.outage_since_ms()) {
-                        self.warden.resume_outage(subject, since_ms);
-                    }
+                for (subject, since_ms) in spool.latest_outages() {
+                    self.warden.resume_outage(subject, since_ms);
                 }
                 self.alerts.restore(clock::now(), clock::unix_ms(), spool.alerts);
                 self.queue.restore(spool.queue);

@@ -8,6 +8,7 @@ use super::alerts::Message;
 use super::queue::Delivery;
 use super::{Event, Pager};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -29,6 +30,18 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
+    /// The start of each subject's latest outage, in Unix milliseconds. A page about an earlier one may still be open.
+    pub(super) fn latest_outages(&self) -> BTreeMap<&str, u64> {
+        let mut latest = BTreeMap::new();
+        for open in &self.alerts {
+            if let Some((subject, since_ms)) = open.topic.subject.as_deref().zip(open.outage_since_ms()) {
+                let known = latest.entry(subject).or_insert(since_ms);
+                *known = since_ms.max(*known);
+            }
+        }
+        latest
+    }
+
     pub(super) fn new(alerts: Vec<Message>, queue: Vec<Delivery>) -> Self {
         Self { version: VERSION, alerts, queue }
     }

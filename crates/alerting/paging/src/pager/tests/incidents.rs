@@ -43,6 +43,13 @@ fn a_restarted_warden_repeats_a_page_only_when_that_is_due() {
 }
 
 #[test]
+fn a_restarted_warden_continues_only_the_latest_outage_of_a_subject() {
+    let open = [("crash_loop", 5), ("ladder_spent", 90), ("still_down", 40)];
+    let open = open.map(|(cause, since_ms)| Message::new(of_db(cause), down_since(since_ms, false), 100));
+    assert_eq!(Vec::from_iter(Spool::new(open.into(), Vec::new()).latest_outages()), [("db", 90)]);
+}
+
+#[test]
 fn a_restarted_warden_sends_all_that_is_news() {
     let is_held = |sent, cause, text| after_restart(sent).hold_repeat(at(1001), &of_db(cause), &text);
     assert!(!is_held("ladder_spent", "budget_spent", down_since(5, false)), "another cause");
