@@ -14,6 +14,9 @@ use zeta_bft_untrusted as untrusted;
 /// The k3s rule for a certificate that is not yet valid. It shares its reason with faults that a change can cause.
 const CLOCK_BEHIND: &str = "clock-behind";
 
+/// The k3s rule that matches when every probe passes.
+const WELL: &str = "well";
+
 /// Maximum sentences of advice that are shown.
 const MAX_SENTENCES: usize = 8;
 
@@ -31,6 +34,11 @@ pub(super) fn cause(look: &LookView) -> String {
 /// Whether a quorum reports a damaged datastore. It still does after k3s was stopped for that.
 pub(super) fn is_datastore_damaged(view: &QuorumView, looks: &[LookView]) -> bool {
     agreed(view, looks, |one, other| one.row == other.row).is_some_and(|look| datastore::is_damage(&look.row))
+}
+
+/// Whether a quorum finds that every probe of k3s passes. It counts as crash-looping for some minutes more.
+pub(super) fn is_k3s_well(view: &QuorumView, looks: &[LookView]) -> bool {
+    agreed(view, looks, |one, other| one.row == other.row).is_some_and(|look| look.row == WELL)
 }
 
 /// One of the reports that are `alike` and come from a quorum. It is the one whose evidence most vendors share.
@@ -74,6 +82,17 @@ pub(super) fn changes(view: &QuorumView, observations: &[Observation]) -> Option
 mod tests {
     use super::*;
     use zeta_bft_net::v1::PersonaView;
+
+    #[test]
+    fn k3s_is_well_only_if_a_quorum_finds_that_rule() {
+        let agent = |name: &str| PersonaView { persona: name.into(), vendor: name.into(), ..PersonaView::default() };
+        let look = |name: &str, row: &str| LookView { persona: name.into(), row: row.into(), ..LookView::default() };
+        let view = QuorumView { threshold: 2, personas: vec![agent("a"), agent("b")], ..QuorumView::default() };
+
+        assert!(is_k3s_well(&view, &[look("a", WELL), look("b", WELL)]));
+        assert!(!is_k3s_well(&view, &[look("a", WELL), look("b", CLOCK_BEHIND)]));
+        assert!(!is_k3s_well(&view, &[look("a", CLOCK_BEHIND), look("b", CLOCK_BEHIND)]));
+    }
 
     #[test]
     fn two_personas_of_one_vendor_cannot_choose_the_undo_command() {

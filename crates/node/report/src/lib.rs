@@ -214,6 +214,8 @@ impl Report {
         // `add_agreed_finding` replaces the error line with what the agents observed. Skip that for an ordinary service
         // that crashes, because its own error line is more useful.
         let crashes = subject.kind == "unit" && !matches!(found.reason, Some(Reason::ProbeFailed | Reason::WantsHuman));
+        // Passing probes do not explain a crash loop either.
+        let crashes = crashes || (is_looping && findings::is_k3s_well(view, &report.looks));
         if is_k3s_finding(found) && !crashes || findings::is_datastore_damaged(view, &report.looks) {
             report.add_agreed_finding(view);
         }

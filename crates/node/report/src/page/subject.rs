@@ -28,7 +28,9 @@ pub(super) fn update(
     let Some(raised) = text.outage.clone() else { return };
     let found = health::assess(view, subject);
     let needs_attention = found.reason.is_some_and(Reason::calls_human);
-    let is_up = found.health == Health::Ok && !needs_attention;
+    let runs_after_loop = found.reason == Some(Reason::AutoRestart) && subject.pid.is_some();
+    let is_well_again = runs_after_loop && findings::is_k3s_well(view, &report.looks);
+    let is_up = (found.health == Health::Ok && !needs_attention) || is_well_again;
 
     // The agents may not have reported since a restart, and only the warden can explain a unit that is left down.
     let is_unknown = found.health == Health::Unknown && found.first_tick != Some(FirstTick::Failed);
