@@ -1,4 +1,5 @@
 //! `zeta-bft page warden`: checks the warden, and pages if it stays down. `zeta-bft-warden-check.timer` starts it.
+//! Meanwhile it reads the error lines of crashed units, because only this unit may ask the crash reader.
 //!
 //! `OnFailure=` cannot do this. With `Restart=always`, systemd 252 never triggers it, and 257 does at every exit.
 
@@ -15,10 +16,12 @@ use zeta_bft_host::tools::systemctl;
 use zeta_bft_host::{clock, runtime};
 use zeta_bft_paging::courier::Courier;
 use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, Seen, Watch};
-use zeta_bft_report::client;
+use zeta_bft_report::{client, error_watch};
 
 /// The timer's period. If checks are due more often, one run makes all those of its period.
 const PERIOD: Duration = Duration::from_secs(60);
+/// Shorter than [`PERIOD`], so that the next check starts on time.
+const ERROR_WATCH_TIME: Duration = Duration::from_secs(55);
 const SYSTEMD_LIMIT: Duration = Duration::from_secs(10);
 
 const WARDEN: &str = "zeta-bft-warden.service";
@@ -35,7 +38,10 @@ pub(super) fn run(paths: &Paths) -> Result<ExitCode, Failure> {
     // Do not report the parser's error: it could quote a line with a secret URL.
     let settings = zeta_bft_config::load(paths)
         .map_err(|_| Failure::new("cannot load the configuration").hint("run `zeta-bft check-config`"))?;
-    runtime::block_on(check_for_one_period(Arc::new(settings)))?;
+    let settings = Arc::new(settings);
+    runtime::block_on(async {
+        tokio::join!(check_for_one_period(Arc::clone(&settings)), error_watch::run(&settings, ERROR_WATCH_TIME));
+    })?;
     Ok(ExitCode::SUCCESS)
 }
 

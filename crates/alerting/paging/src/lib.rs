@@ -5,6 +5,7 @@
 
 pub mod courier;
 pub mod destination;
+pub mod error_digests;
 pub mod notice;
 pub mod pager;
 pub mod send;

@@ -4,6 +4,7 @@
 //!   protocol core's pages wait for their grace.
 //! * [`alerts`] tracks each page's cause, so that a resolved notice is sent when it ends. A cause normally pages at
 //!   most once an hour, but can page again sooner if its reason changes.
+//! * [`error_lines`] says when a crashed unit's page is sent again, because its error line has changed.
 //! * [`full_disk`] says which pages report the same full disk, so that only the first is sent.
 //! * [`queue`] retries each destination separately. Delivery is at least once.
 //! * [`spool`] saves alerts and the queue across restarts. Delivery never waits for a write.
@@ -15,6 +16,7 @@
 
 mod alerts;
 mod deferred;
+mod error_lines;
 mod full_disk;
 mod heartbeat;
 mod link;
@@ -31,9 +33,11 @@ pub use link::{PageChange, Settings, WardenLink};
 
 use crate::courier::Routes;
 use crate::destination::Destination;
+use crate::error_digests::{self, ErrorDigest};
 use crate::notice::{Notice, Topic, Undelivered};
 use alerts::{Alerts, Message};
 use deferred::{Decision, Deferred};
+use error_lines::{ErrorLines, Reading};
 use heartbeat::Heartbeat;
 use listed::{Due, Listed};
 use queue::Queue;
@@ -53,7 +57,7 @@ use zeta_bft_host::paths::Manager;
 use zeta_bft_net::v1::{PageResult, UndeliveredPages};
 use zeta_bft_status::causes::PageSeverity;
 use zeta_bft_status::overview::Overview;
-use zeta_bft_status::page_text::PageText;
+use zeta_bft_status::page_text::{Field, PageText};
 use zeta_bft_status::warnings::Reports;
 
 /// The name of the log event that records a page.
@@ -152,6 +156,7 @@ struct Task<W> {
     listed: Listed,
     deferred: Deferred,
     alerts: Alerts,
+    error_lines: ErrorLines,
     queue: Queue,
     heartbeat: Heartbeat,
     poll_at: Timestamp,
@@ -181,6 +186,7 @@ pub async fn run(
         listed: Listed::new(pager.rules.clone(), clock::now() + boot, settings.may_need_approval.clone()),
         deferred: Deferred::default(),
         alerts: Alerts::new(pager.rules.0.timing.page_interval),
+        error_lines: ErrorLines::default(),
         routes: settings.routes.clone(),
         settings,
         pager,
@@ -373,6 +379,28 @@ impl<W: WardenLink> Task<W> {
         self.warden.pages_changed(PageChange::Raised(message.topic));
     }
 
+    fn page_if_error_changed(&mut self, subject: &str, digest: ErrorDigest) {
+        let Some((open, paged)) = self.alerts.of_outage(subject) else { return };
+        if self.listed.is_held(&open.topic) {
+            return;
+        }
+
+        match self.error_lines.observe(subject, paged, digest) {
+            Reading::NoNews => {}
+            Reading::First => info!(subject, "watching for a change of the error line"),
+            Reading::Changed => {
+                let wall_ms = clock::unix_ms();
+                // The models' answers are about the earlier line.
+                let mut message = Message { raised_ms: Some(wall_ms), diagnosis: None, ..open.clone() };
+                message.text.fields.push(Field::new("Update", "the error line has changed"));
+
+                log_page(&message.topic, &message.text);
+                self.warden.paged(&message.topic, &message.text.to_string());
+                self.send(wall_ms, message);
+            }
+        }
+    }
+
     fn announce_open_pages(&self) {
         let open = self.alerts.open_pages().map(|(topic, _)| topic.clone()).collect();
         self.warden.pages_changed(PageChange::StillOpen(open));
@@ -424,6 +452,10 @@ impl<W: WardenLink> Task<W> {
             if was_cancelled || was_announced || (!waits && self.alerts.is_new_reason(clock::now(), &topic, state)) {
                 lift.push(topic);
             }
+        }
+
+        for (subject, digest) in error_digests::load(&self.settings.paths) {
+            self.page_if_error_changed(&subject, digest);
         }
 
         lift.extend(self.alerts.take_held_repeats(clock::now()));

@@ -5,6 +5,7 @@
 
 pub mod client;
 pub mod crash;
+pub mod error_watch;
 mod findings;
 pub mod listeners;
 pub mod page;

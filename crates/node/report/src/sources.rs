@@ -12,10 +12,13 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::{LastExit, TickState, UnitState};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_diagnosis::fingerprint;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::observation::Observation;
 use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
+use zeta_bft_paging::error_digests::{self, ErrorDigest};
 use zeta_bft_untrusted as untrusted;
 
 /// How long a page waits for the crash reader, which systemd must start first.
@@ -83,7 +86,8 @@ pub(super) async fn last_exit(
     Some(within(limit, unit(paths, policy, &name)).await?.last_exit)
 }
 
-/// How the subject's run ended. If it runs again, that is its last run that failed.
+/// How the subject's run ended. If it runs again, that is its last run that failed. The page unit also leaves a digest
+/// of a plain unit's error line for the warden.
 pub(super) async fn crash(
     reader: Reader,
     settings: &Settings,
@@ -98,7 +102,17 @@ pub(super) async fn crash(
 
     match reader {
         Reader::Operator => within(limit, crash::read(settings, &run)).await,
-        Reader::Page { .. } => within(CRASH_READER_LIMIT, crash::service::ask(&settings.paths, &run)).await,
+        Reader::Page { .. } => {
+            let read_ns = clock::now().as_nanos();
+            let crash = within(CRASH_READER_LIMIT, crash::service::ask(&settings.paths, &run)).await?;
+
+            if let Some(line) = crash.error_line.as_deref().filter(|_| subject.kind == SubjectKind::Unit.as_str()) {
+                // A page must go out even if this fails. The next read tries again.
+                let digest = ErrorDigest { digest: fingerprint::of(line), read_ns };
+                let _ = error_digests::save(&settings.paths, &subject.name, digest);
+            }
+            Some(crash)
+        }
         Reader::Brief => None,
     }
 }

@@ -34,7 +34,7 @@ fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(
     let unit = &format!("[Service]\nExecStart=/bin/sh -c 'echo {error}; sleep 1; exit 3'\n");
     let rival = "[Service]\nDynamicUser=yes\nExecStart=/usr/bin/systemd-socket-activate -l 8997 /bin/true\n";
     let looping = "StartLimitIntervalSec=0\n[Service]\nRestart=always\n\
-                   ExecStart=/bin/sh -c 'sleep 2; echo no database; sleep 1; exit 4'\n";
+                   ExecStart=/bin/sh -c 'sleep 2; cat /etc/looping-error 2>/dev/null || echo no database; sleep 1; exit 4'\n";
     let ladder = "[[subjects.worker.ladder]]\naction = \"restart\"\n[[subjects.worker.ladder]]\naction = \"page\"\n";
     let config = Config::drilling().service("rival", rival, "").service("worker", unit, ladder);
     let config = config.service("looping", &format!("[Unit]\n{looping}"), "").with(page);
@@ -55,6 +55,23 @@ fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(
     assert!(about("looping").is_some_and(|page| page.contains("exit status 4, \"no database\"")), "{}", pages());
     let units = node.ask(&["journalctl", "-u", "zeta-bft-page@*", "--no-pager", "-o", "cat"]);
     assert!(!units.is_empty(), "no page unit was started");
+
+    // The cause changes, and the exit status stays. The label tells this page from a repeat.
+    let log = || node.ask(&["journalctl", "-u", "zeta-bft-warden", "--no-pager", "-o", "cat"]);
+    let is_watched = |line: &str| line.contains("watching for a change of the error line") && line.contains("looping");
+    node.await_until("the warden has the first digest", || log().lines().any(is_watched));
+    node.sh("echo bad configuration >/etc/looping-error").expect_ok();
+
+    let updates = || Vec::from_iter(pages().lines().filter(|page| page.contains("| Update: ")).map(str::to_owned));
+    node.await_until("a page about the new cause", || !updates().is_empty());
+    let updates = updates();
+    assert!(updates.len() == 1 && updates[0].contains("exit status 4, \"bad configuration\""), "{updates:?}");
+    let digests = node.sh("cat /run/zeta-bft/page/error-digests.json").out;
+    assert!(digests.contains("looping") && !digests.contains("configuration"), "{digests}");
+
+    let log = log();
+    assert!(!log.contains("bad configuration"), "the warden got log text: {log}");
+    assert!(!log.lines().any(|line| line.contains("page resolved") && line.contains("looping")), "{log}");
     Ok(())
 }
 

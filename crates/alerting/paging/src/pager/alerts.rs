@@ -8,6 +8,7 @@
 //! The protocol core forgets its pages when the warden restarts, and raises them again. Such a repeat is held back until
 //! it is due, so that one incident stays one page.
 
+use super::error_lines::Paged;
 use super::full_disk::{self, JOIN_TIME};
 use crate::notice::Topic;
 use serde::{Deserialize, Serialize};
@@ -85,6 +86,8 @@ fn reports_an_event(cause: PageCause) -> bool {
 struct Alert {
     message: Message,
     paged_at: Timestamp,
+    /// The time of the last page that was not a repeat.
+    news_at: Timestamp,
     refreshed_at: Timestamp,
     calm: Duration,
     /// When the problem behind the alert ended: as `CLOCK_BOOTTIME`, and as Unix time in milliseconds.
@@ -101,6 +104,7 @@ impl Alert {
         Self {
             message,
             paged_at: now,
+            news_at: now,
             refreshed_at: now,
             calm,
             over_since: None,
@@ -176,6 +180,7 @@ impl Alerts {
         let mut message = Message { is_warning, raised_ms: Some(wall_ms), ..Message::new(topic, text, wall_ms) };
 
         let mut is_repeat = false;
+        let mut news_at = now;
         let earlier = self.all.iter().position(|alert| alert.message.topic == message.topic);
         let calm = match earlier.map(|at| self.all.remove(at)) {
             Some(open) if open.resolved_at.is_none() => {
@@ -185,6 +190,9 @@ impl Alerts {
                     message.started_ms = open.message.started_ms;
                     let slack = Duration::from_mins(1).min(self.page_interval / 2);
                     is_repeat = open.is_inherited || now + slack >= open.paged_at + self.page_interval;
+                }
+                if is_repeat {
+                    news_at = open.news_at;
                 }
                 message.diagnosis = open.message.diagnosis;
                 open.calm
@@ -196,7 +204,7 @@ impl Alerts {
         if self.all.len() >= MAX_ALERTS {
             self.all.remove(0);
         }
-        self.all.push(Alert::new(now, message.clone(), calm));
+        self.all.push(Alert { news_at, ..Alert::new(now, message.clone(), calm) });
 
         // A page that comes before its hourly repeat reports a change, which the models' answers do not know of. The
         // alert keeps them, or they would be sent again as an update.
@@ -271,6 +279,16 @@ impl Alerts {
     pub(super) fn over_ms(&self, topic: &Topic) -> Option<u64> {
         let (_, over_ms) = self.all.iter().find(|alert| alert.message.topic == *topic)?.over_since?;
         Some(over_ms)
+    }
+
+    /// The newest page that was sent about the subject's outage, while that lasts.
+    pub(super) fn of_outage(&self, subject: &str) -> Option<(&Message, Paged)> {
+        let lasting = self.all.iter().filter(|alert| alert.resolved_at.is_none() && alert.over_since.is_none());
+        let own = lasting.filter(|alert| alert.message.topic.subject.as_deref() == Some(subject));
+        let sent = own.filter(|alert| !alert.message.is_covered && alert.message.outage_since_ms().is_some());
+
+        let newest = sent.max_by_key(|alert| alert.news_at)?;
+        Some((&newest.message, Paged { since_ms: newest.message.outage_since_ms()?, news_at: newest.news_at }))
     }
 
     /// Sets the diagnosis of the open alerts on `topics`, which are all about one fault. Returns the update to send: the

@@ -74,6 +74,20 @@ fn a_new_outage_on_an_open_topic_has_its_own_start_and_a_changed_cause_loses_its
     assert_eq!(alerts.raise(at(90), 90_000, topic, down_since(80_000, false), false).started_ms, 90_000);
 }
 
+#[test]
+fn a_repeat_is_no_news_of_an_outage_and_an_ended_one_has_no_page_to_send_again() {
+    let mut alerts = Alerts::new(HOUR);
+    let topic = of_db("ladder_spent");
+    for (second, news_second) in [(1, 1), (3601, 1), (3700, 3700)] {
+        alerts.raise(at(second), second * 1000, topic.clone(), down_since(5, false), false);
+        assert_eq!(alerts.of_outage("db").map(|(_, paged)| paged.news_at), Some(at(news_second)));
+    }
+    assert!(alerts.of_outage("web").is_none());
+
+    alerts.observe(at(3701), 0, &topic, Ended, Duration::ZERO);
+    assert!(alerts.of_outage("db").is_none());
+}
+
 /// Raises a page as the pager does, and returns whether it is sent.
 fn is_sent(alerts: &mut Alerts, second: u64, topic: &Topic, is_disk_listed: bool) -> bool {
     let is_covered = alerts.is_covered(at(second), second * 1000, topic, is_disk_listed);

@@ -1,0 +1,56 @@
+//! Reads the error lines of crashed plain units between their pages, so that the pager notices a change of cause.
+
+use crate::{Reader, client, sources};
+use std::time::Duration;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_host::clock;
+use zeta_bft_net::v1::{QuorumView, SubjectView};
+use zeta_bft_status::health::{self, Health};
+
+const READ_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Reads at intervals for at most `period`, and returns as soon as no crashed unit has an error line. Each read leaves
+/// its digest for the warden. Only the page unit may call this.
+pub async fn run(settings: &Settings, period: Duration) {
+    let has_units = settings.policy.subjects.values().any(|subject| subject.kind == SubjectKind::Unit);
+    if !has_units || settings.page.destinations().is_empty() {
+        return;
+    }
+
+    let end = clock::now() + period;
+    let rounds = async {
+        loop {
+            let next = clock::now() + READ_INTERVAL;
+            if !read_all(settings).await || next >= end {
+                return;
+            }
+            tokio::time::sleep(next.saturating_since(clock::now())).await;
+        }
+    };
+    let _ = tokio::time::timeout(period, rounds).await;
+}
+
+/// Returns whether any error line was found.
+async fn read_all(settings: &Settings) -> bool {
+    let Some(view) = client::quorum(&settings.paths).await else { return false };
+
+    let mut has_found = false;
+    for subject in view.subjects.iter().filter(|subject| may_have_crashed(&view, subject)) {
+        let crash = sources::crash(Reader::Page { since_ms: None }, settings, subject, READ_INTERVAL).await;
+        has_found |= crash.is_some_and(|crash| crash.error_line.is_some());
+    }
+    has_found
+}
+
+/// Whether a plain unit has crashed, or has not worked since it was started again.
+fn may_have_crashed(view: &QuorumView, subject: &SubjectView) -> bool {
+    let found = health::assess(view, subject);
+    let is_down = match found.health {
+        Health::Failing => subject.pid.is_none() || found.reason == Some(Reason::AutoRestart),
+        Health::Unknown => true,
+        Health::Ok | Health::Blocked | Health::Stopped => false,
+    };
+    is_down && subject.kind == SubjectKind::Unit.as_str()
+}
