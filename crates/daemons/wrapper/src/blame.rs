@@ -48,8 +48,7 @@ impl TickLoop {
         let reported = finished.report.reading;
         let evidence = self.evidence(finished);
         let verdict = self.count_tools(job, finished, before.program.as_deref());
-        let was_rolled_back = matches!(before.update, Some(Stage::RolledBack { .. }));
-        if verdict == Verdict::Unknown && (was_rolled_back || self.keeper.settings.notice().is_some()) {
+        if verdict == Verdict::Unknown && self.keeper.has_unproven_rollback() {
             // Only a failed call can show that a rollback did not help.
             self.tools.of(job.persona).forget_failure();
         }

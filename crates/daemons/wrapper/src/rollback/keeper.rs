@@ -184,6 +184,11 @@ impl Keeper {
         self.trial.is_on_trial()
     }
 
+    /// Whether the CLI or its settings were rolled back, and it is not yet known whether that helped.
+    pub(crate) fn has_unproven_rollback(&self) -> bool {
+        self.trial.has_unproven_rollback() || self.settings.notice().is_some()
+    }
+
     /// Records a tick's result. Once an updated CLI has had enough good ticks, starts saving it as the copy to roll
     /// back to. Returns whether the tick failed because of an update.
     pub(crate) fn after_tick(&mut self, evidence: Evidence) -> bool {

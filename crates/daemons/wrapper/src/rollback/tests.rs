@@ -401,6 +401,21 @@ async fn failing_tools_are_not_blamed_on_an_update_if_they_never_worked_or_have_
 }
 
 #[tokio::test]
+async fn a_rollback_for_failing_tools_is_unproven_only_until_a_call_works() {
+    let home = Home::npm();
+    let mut wrapper = updated_after(&home, SHELL_WORKS).await;
+    assert!(wrapper.tick_with(ONLY_READING_WORKS).await);
+    assert!(!wrapper.1.has_unproven_rollback());
+    wrapper.roll_back();
+
+    for (tools, is_unproven) in [(ToolUse::default(), true), (SHELL_WORKS, false), (ONLY_READING_WORKS, false)] {
+        wrapper.tick_with(tools).await;
+        assert_eq!(wrapper.1.has_unproven_rollback(), is_unproven, "{tools:?}");
+        assert!(matches!(wrapper.1.note().unwrap().stage, Stage::RolledBack { .. }));
+    }
+}
+
+#[tokio::test]
 async fn an_update_is_put_back_if_the_old_versions_tools_fail_too() {
     let home = Home::npm();
     let mut wrapper = updated_after(&home, SHELL_WORKS).await;

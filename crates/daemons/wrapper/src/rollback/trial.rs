@@ -88,6 +88,11 @@ impl Trial {
         self.is_saved() && self.cleared().is_some()
     }
 
+    /// Whether the restored version is installed, and has neither had a good tick nor been found to fail too.
+    pub fn has_unproven_rollback(&self) -> bool {
+        self.is_saved() && self.record.rollback.as_ref().is_some_and(|it| !it.helped && !it.old_fails_too())
+    }
+
     /// Corrects the evidence of a tick that reported success by how its tools fared.
     ///
     /// Tools also fail for reasons outside the CLI, for example while k3s is down. After a rollback for failing tools,
