@@ -127,7 +127,7 @@ impl SettingsKeeper {
     }
 
     fn restore_note(&self, restore: &Restore) -> Option<SettingsNote> {
-        notes::of_restore(&self.state, &self.trial.as_ref()?.dir, restore)
+        notes::of_restore(&self.trial.as_ref()?.dir, restore)
     }
 
     fn unproven_restore(&self) -> Option<&Restore> {

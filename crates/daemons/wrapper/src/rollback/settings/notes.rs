@@ -23,9 +23,9 @@ pub(super) fn of_damage(state: &State, store: &Path) -> Option<SettingsNote> {
     Some(SettingsNote { files: list(files.map(|(path, _)| path)), damage: finding.damage, stage })
 }
 
-pub(super) fn of_restore(state: &State, store: &Path, Restore { slot, files, .. }: &Restore) -> Option<SettingsNote> {
+pub(super) fn of_restore(store: &Path, Restore { slot, files, .. }: &Restore) -> Option<SettingsNote> {
     let kept_in = list([&state::rejected_dir(store, *slot)]);
-    let files = files.iter().filter(|file| state.files.get(&file.path).is_none_or(|it| !it.was_put_back));
+    let files = files.iter().filter(|file| !file.was_undone);
 
     Some(SettingsNote {
         damage: files.clone().next()?.damage,

@@ -79,7 +79,8 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
         // A CLI that ignores a damaged file ignores its deny rules too, so such a file is never put back.
         let may_return = finding.fails_ticks && !finding.lacks_restriction && !restore.was_approved;
         let replaceable = may_return.then(|| tracked.seen.clone());
-        restore.files.push(Restored { path: path.clone(), rejected, damage: finding.damage, replaceable });
+        let damage = finding.damage;
+        restore.files.push(Restored { path: path.clone(), rejected, damage, replaceable, was_undone: false });
         state.restore = Some(restore.clone());
     }
 
@@ -91,7 +92,8 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
 
 /// Undoes the latest restore. A file that has changed since then stays, because it may have a new key or rule.
 pub(super) fn put_back(state: &mut State) -> Result<(), RollbackError> {
-    for Restored { path, rejected, replaceable, .. } in state.restore.iter_mut().flat_map(|last| &mut last.files) {
+    let files = state.restore.iter_mut().flat_map(|last| &mut last.files);
+    for Restored { path, rejected, replaceable, was_undone, .. } in files {
         let Some(restored) = replaceable.take() else { continue };
         if read_settings(path).is_none_or(|content| checksum(&content) != restored) {
             continue;
@@ -99,6 +101,7 @@ pub(super) fn put_back(state: &mut State) -> Result<(), RollbackError> {
 
         let content = read_stored(rejected)?;
         overwrite(path, &content)?;
+        *was_undone = true;
         tracing::warn!(?path, "restoring the settings did not help; put the rejected file back");
 
         let tracked = state.files.entry(path.clone()).or_default();

@@ -102,6 +102,9 @@ pub(super) struct Restored {
     pub damage: Damage,
     /// The checksum of the restored file, while the rejected one may still be put back over it.
     pub replaceable: Option<String>,
+    /// Unlike [`Tracked::was_put_back`], this outlasts an edit of the file and a working tick.
+    #[serde(default)]
+    pub was_undone: bool,
 }
 
 impl State {

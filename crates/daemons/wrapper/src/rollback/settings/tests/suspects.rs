@@ -104,6 +104,29 @@ async fn a_copy_that_does_not_help_is_tried_only_once() {
 }
 
 #[tokio::test]
+async fn a_restore_that_was_undone_is_never_reported_again() {
+    for is_edited in [false, true] {
+        let home = Home::with(JSON, &with_url("good")).await;
+        home.work(|| home.write(&with_url("innocent"))).await;
+        home.lose_network().await;
+        home.restore(Step);
+        assert!(home.keeper().await.notice().is_some());
+
+        home.lose_network().await;
+        home.lose_network().await;
+        assert_eq!(fs::read_to_string(&home.file).unwrap(), with_url("innocent"));
+
+        if is_edited {
+            home.write(&with_url("edited"));
+        } else {
+            home.work(|| {}).await;
+        }
+        let keeper = home.keeper().await;
+        assert_eq!((keeper.notes(), keeper.notice()), (Vec::new(), None), "edited: {is_edited}");
+    }
+}
+
+#[tokio::test]
 async fn a_bad_path_for_the_shell_of_codex_is_no_restriction() {
     let home = Home::with(TOML, "model = 'good'").await;
     home.work(|| home.write("model = 'good'\n[shell_environment_policy.set]\nPATH = '/missing'")).await;
