@@ -5,6 +5,10 @@
 use super::Harness;
 use std::path::{Path, PathBuf};
 
+/// The start-up files of shells, in a home directory.
+pub const SHELL_FILES: [&str; 8] =
+    [".profile", ".bash_profile", ".bash_login", ".bashrc", ".zshenv", ".zprofile", ".zshrc", ".zlogin"];
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingsFile {
     pub path: PathBuf,

@@ -92,7 +92,7 @@ pub enum ShellState {
     Usable,
     /// The CLI does not offer it, or no command ran and a rule or a hook refused at least one. That may be intended.
     Refused,
-    /// Every command was not found, or failed without any output.
+    /// Every command was not found, or failed without any output of its own.
     Dead,
 }
 
@@ -163,8 +163,8 @@ impl ToolCounter {
         let kind = call.kind;
 
         if call.is_negative_answer(end, output) {
-            // A shell that exits in its start-up file gives the same silent "no".
-            if output.trim().is_empty() {
+            // A shell that exits in its start-up file gives the same "no".
+            if kind == ToolKind::Shell && !shell_command::has_run(&call.argument, output) {
                 self.count(kind, |calls| calls.total = calls.total.saturating_sub(1));
             }
         } else if end != ToolEnd::Succeeded && kind != ToolKind::Inconclusive {
@@ -178,7 +178,8 @@ impl ToolCounter {
         let exit_status = if let ToolEnd::Exited(status) = end { Some(status) } else { None };
 
         if call.kind == ToolKind::Shell {
-            let is_dead = exit_status.is_some_and(|status| CANNOT_RUN.contains(&status) || output.trim().is_empty());
+            let has_run = shell_command::has_run(&call.argument, output);
+            let is_dead = exit_status.is_some_and(|status| CANNOT_RUN.contains(&status) || !has_run);
             self.dead_commands = self.dead_commands.saturating_add(is_dead.into());
             self.refused_commands = self.refused_commands.saturating_add(exit_status.is_none().into());
         } else if self.counts.shell.failed > 0 {

@@ -590,6 +590,27 @@ fn a_failing_test_or_a_search_without_a_match_is_no_failed_call() {
 }
 
 #[test]
+fn a_message_from_a_shells_start_up_file_is_not_the_commands_answer() {
+    const START_UP: &str = "/home/vera/.profile: line 1: /home/vera/.venv/bin/activate: No such file or directory";
+    let warning_and_answer = format!("{START_UP}\nls: cannot access 'a': No such file or directory");
+
+    for cli in [Claude, Qwen, Codex] {
+        for (command, output, total, failed, shell) in [
+            ("ls && cat work.sh", START_UP, 0, 0, ShellState::Usable),
+            ("cargo test", START_UP, 0, 0, ShellState::Usable),
+            ("sh work.sh", START_UP, 1, 1, ShellState::Dead),
+            ("ls", "no environment", 0, 0, ShellState::Usable),
+            ("ls a", warning_and_answer.as_str(), 1, 0, ShellState::Usable),
+            ("cat .profile", "cat: /home/vera/.profile: No such file or directory", 1, 0, ShellState::Usable),
+        ] {
+            let capture = failed_command(cli, command, 1, output);
+            let found = (capture.tool_use().all, capture.shell_state());
+            assert_eq!(found, (Calls { total, failed }, shell), "{cli:?} {command}");
+        }
+    }
+}
+
+#[test]
 fn a_shell_that_is_denied_or_not_offered_counts_as_refused() {
     let init = |tools: &[&str]| lines([json!({"type": "system", "subtype": "init", "tools": tools})]);
     assert_eq!(capture(Claude, &init(&["Read"])).shell_state(), ShellState::Refused);

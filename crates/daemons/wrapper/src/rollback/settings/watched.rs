@@ -11,11 +11,8 @@ use std::env;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::settings_files::{Places, SettingsFile};
+use zeta_bft_harness::settings_files::{Places, SHELL_FILES, SettingsFile};
 use zeta_bft_harness::{Harness, preset};
-
-const SHELL_FILES: [&str; 8] =
-    [".profile", ".bash_profile", ".bash_login", ".bashrc", ".zshenv", ".zprofile", ".zshrc", ".zlogin"];
 
 #[derive(Debug)]
 pub(super) struct Files {
