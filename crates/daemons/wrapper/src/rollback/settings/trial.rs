@@ -287,6 +287,10 @@ impl Trial {
             Version::Repaired.write(&self.dir, &watched.file.path, repaired)?;
         }
 
+        let has_hooks = matches!(watched.role, Role::Settings) && !watched.file.is_state;
+        let may_loosen = diagnosis.may_loosen || (has_hooks && self.files.has_changed_guard(&watched.file, &self.dir));
+        let diagnosis = Diagnosis { may_loosen, ..diagnosis };
+
         let (remedy, caution) = remedy::of(&watched.file, tracked, &diagnosis);
         Ok(Finding {
             damage: diagnosis.damage,

@@ -107,6 +107,21 @@ impl Files {
         settings.chain(scripts.into_values()).collect()
     }
 
+    /// Whether a hook of the good copy of `file` would not guard as it did, even if `file` were restored.
+    pub fn has_changed_guard(&self, file: &SettingsFile, store: &Path) -> bool {
+        let current = self.scripts_in(file, read_settings(&file.path));
+
+        self.scripts_in(file, Version::Good.read(store, &file.path).ok()).iter().any(|script| {
+            let path = script.file.path();
+            let Ok(good) = Version::Good.read(store, path) else { return false };
+            if !path.exists() {
+                // A script that is still in use is restored too.
+                return current.iter().all(|used| used.file.path() != path);
+            }
+            read_settings(path).is_none_or(|content| content != good && !script.has_syntax_error(&content))
+        })
+    }
+
     /// The hook scripts that one version of a settings file names. Programs of the system are left out.
     fn scripts_in(&self, file: &SettingsFile, content: Option<Vec<u8>>) -> Vec<HookScript> {
         let table = content.and_then(|content| Format::of(&file.path).parse(&content)).unwrap_or_default();

@@ -208,6 +208,24 @@ async fn a_guards_script_is_restored_if_it_cannot_run_and_the_hook_stays() {
 }
 
 #[tokio::test]
+async fn a_restore_needs_approval_if_the_copys_guard_would_not_be_in_force() {
+    for (content, blame) in
+        [(Some("true"), Blame::NeedsOperator), (None, Blame::NeedsOperator), (Some(GUARD), Blame::Restorable)]
+    {
+        let (home, script) = Home::guarded().await;
+        let damaged = hooks(&["sh ~/missing.sh"]);
+        home.work(|| {
+            home.write(&damaged.to_string());
+            content.map_or_else(|| fs::remove_file(&script), |text| fs::write(&script, text)).unwrap();
+        })
+        .await;
+
+        assert_eq!(home.fail(TickResult::NoWork).await, Some(blame), "{content:?}");
+        assert_eq!(home.restore_json() == damaged, blame == Blame::NeedsOperator, "{content:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_script_that_was_removed_with_its_hook_stays_removed() {
     let (home, script) = Home::guarded().await;
     home.work(|| {
