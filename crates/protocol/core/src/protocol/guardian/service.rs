@@ -6,7 +6,8 @@
 //!    would help.
 //! 3. While k3s runs or starts, the sample decides the verdict. A k3s that is still starting is never UP.
 //! 4. After an exit, the verdict is CRASH once a sample confirms the exit. If the sample shows a cause that a restart
-//!    cannot fix, that cause is reported instead. A sample from before the exit is ignored.
+//!    cannot fix, that cause is reported instead, even when systemd's own restart is too near for a vote. A sample
+//!    from before the exit is ignored.
 //! 5. An overloaded agent reports DOWN only for a crash that systemd confirms.
 
 use super::super::evidence::{Activity, Evidence, FaultClass, Reason, ServiceReading, UnitReading, UnitState, Verdict};
@@ -19,6 +20,17 @@ use super::super::types::{Digest, Timestamp};
 struct Sample {
     reading: ServiceReading,
     at: Timestamp,
+}
+
+impl Sample {
+    /// Whether the sample shows a fault that is paged and never voted on.
+    fn needs_operator(&self) -> bool {
+        match self.reading.class {
+            Some(FaultClass::Environment) => true,
+            Some(FaultClass::Unknown) => self.reading.reason.calls_human(),
+            _ => false,
+        }
+    }
 }
 
 /// The latest sample of one service.
@@ -72,7 +84,10 @@ impl Service {
         let ttl = timing.broken_k3s.vote_ttl;
         let latest = self.latest.as_ref().filter(|latest| latest.at.age_at(now).is_some_and(|age| age <= ttl));
         let is_starting = unit.activity == Activity::Activating;
+        let is_explained_exit = reading == UnitReading::Unknown(Reason::AutoRestart)
+            && latest.is_some_and(|latest| latest.needs_operator());
         if let UnitReading::Unknown(reason) = reading
+            && !is_explained_exit
             && (!is_starting || latest.is_none())
         {
             return unknown(Evidence::Hard, reason);

@@ -107,6 +107,29 @@ fn a_k3s_exit_is_not_reported_as_a_crash_if_a_restart_cannot_fix_the_cause() {
 }
 
 #[test]
+fn just_before_systemd_restarts_k3s_only_a_cause_that_gets_no_vote_is_reported() {
+    let waiting = (UNKNOWN, Some(FaultClass::Unknown), Reason::AutoRestart);
+    for (class, reason, expected) in [
+        (FaultClass::Environment, Reason::DiskFull, (DOWN, Some(FaultClass::Environment), Reason::DiskFull)),
+        (FaultClass::Unknown, Reason::WantsHuman, (UNKNOWN, Some(FaultClass::Unknown), Reason::WantsHuman)),
+        (FaultClass::Unknown, Reason::CannotSee, waiting),
+        (FaultClass::Crash, Reason::Killed, waiting),
+        (FaultClass::Broken, Reason::ProbeFailed, waiting),
+    ] {
+        let mut alone = with_k3s();
+        let due = Timestamp::ZERO + Duration::from_millis(alone.now + 400);
+        let activity = Activity::AutoRestart { due, wait: Duration::from_secs(5) };
+        alone.unit("k3s", Some(UnitState { activity, ..killed(RUN) }));
+        alone.sample(RUN, Some(class), reason, None);
+        assert_eq!(alone.says("k3s"), expected);
+        assert_eq!(alone.votes(), []);
+
+        alone.run(13_000);
+        assert_eq!(alone.says("k3s"), waiting, "a stale sample is ignored");
+    }
+}
+
+#[test]
 fn a_sample_that_reports_a_crash_is_ignored_while_the_unit_runs() {
     let mut alone = with_k3s();
     alone.sample(RUN, Some(FaultClass::Crash), Reason::Killed, None);
