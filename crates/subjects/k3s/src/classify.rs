@@ -126,6 +126,8 @@ pub struct Finding {
     pub withheld: Option<Withheld>,
     /// The [name](cause) that tells this fault from others, if it has one.
     pub(crate) fault_name: Option<String>,
+    /// The signature of a crash loop's fatal line that only one run has logged. A rule may match once it repeats.
+    new_fatal: Option<String>,
     /// Whether the rule names the cause, or finds it outside k3s.
     pub(crate) is_explained: bool,
     /// The cause that the repair step should remove, if known.
@@ -161,6 +163,7 @@ impl Finding {
             detail: String::new(),
             withheld: None,
             fault_name: None,
+            new_fatal: None,
             is_explained: false,
             lasting: None,
             ended: false,
@@ -455,6 +458,8 @@ impl Judge {
         let soft = row.when.is_soft() || detected.is_some_and(Detected::is_soft) || on_error_line && !ended;
         let evidence = cause::Evidence { quote, exit_line: exit_line.or(crash_line), lasting: lasting.as_ref() };
         let fault_name = if is_outdated { Some(NO_ROW.to_owned()) } else { cause::name(&self.table, row, evidence) };
+        let is_unexplained_loop = row.class == Some(FaultClass::Unknown) && cause::is_any_exit(&self.table, row);
+        let may_repeat = facts.same_fatal == 1 && facts.unit != UnitWord::Failed;
         let finding = Finding {
             row: if is_outdated { NO_ROW.to_owned() } else { row.name.clone() },
             act: if on_error_line { Act::None } else { row.act },
@@ -462,6 +467,7 @@ impl Judge {
             says: cause.map_or_else(|| row.says.clone(), |cause| cause.says),
             detail: detail.join("; "),
             fault_name,
+            new_fatal: facts.fatal().filter(|_| is_unexplained_loop && may_repeat).map(signature),
             is_explained: row.class == Some(FaultClass::Environment) || self.table.is_specific(row),
             lasting,
             ended,

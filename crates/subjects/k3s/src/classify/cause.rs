@@ -18,16 +18,20 @@ pub(super) struct Evidence<'a> {
     pub(super) lasting: Option<&'a Cause>,
 }
 
+/// Whether the rule matches an exit whatever k3s logged.
+pub(super) fn is_any_exit(table: &Table, rule: &Row) -> bool {
+    match table.detected(rule) {
+        Some(detected) => detected == Detected::CrashLoop,
+        None => rule.class == Some(FaultClass::Crash) || rule.when.ended_runs.is_some(),
+    }
+}
+
 /// `None` for an exit without a line, which fits many faults.
 pub(super) fn name(table: &Table, rule: &Row, evidence: Evidence<'_>) -> Option<String> {
     if let Some(lasting) = evidence.lasting {
         return Some(lasting.to_string());
     }
 
-    let is_any_exit = match table.detected(rule) {
-        Some(detected) => detected == Detected::CrashLoop,
-        None => rule.class == Some(FaultClass::Crash) || rule.when.ended_runs.is_some(),
-    };
     // A failing datastore moves between these rules from one sample to the next.
     let is_outside_symptom = rule.class == Some(FaultClass::Environment)
         && rule.act == Act::None
@@ -37,7 +41,7 @@ pub(super) fn name(table: &Table, rule: &Row, evidence: Evidence<'_>) -> Option<
     match evidence.quote {
         Some(Quote::Fatal(line)) => Some(signature(line)),
         Some(Quote::Error(line)) if Some(line) == evidence.exit_line => Some(signature(line)),
-        None if is_any_exit => evidence.exit_line.map(signature),
+        None if is_any_exit(table, rule) => evidence.exit_line.map(signature),
         _ if is_outside_symptom => Some(format!("outside k3s: {:?}", rule.reason)),
         _ => Some(rule.name.clone()),
     }

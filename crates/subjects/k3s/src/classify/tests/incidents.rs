@@ -163,6 +163,34 @@ fn a_new_fatal_line_replaces_the_cause_of_a_crash_loop() {
 }
 
 #[test]
+fn a_long_crash_loop_goes_from_one_cause_straight_to_the_next() {
+    for (old, new, rule) in
+        [(TYPO, PORT, "port-taken"), (UNKNOWN, PORT, "port-taken"), (PORT, UNKNOWN, "same-fatal-again")]
+    {
+        let mut node = Node::new();
+        let before = node.loops(old, 6).pop().unwrap();
+
+        let mut findings = node.loops(new, 2);
+        assert_eq!(findings.pop().unwrap().row, rule);
+        for finding in findings {
+            assert!(finding.page && node.digest(&finding) == node.digest(&before), "{finding}");
+        }
+    }
+}
+
+#[test]
+fn a_crash_loop_whose_line_never_repeats_keeps_its_old_cause_for_one_exit_only() {
+    let mut node = Node::new();
+    node.loops(PORT, 6);
+    node.loops(UNKNOWN, 1);
+
+    for line in ["panic: one thing", "panic: another"] {
+        let finding = node.loops(line, 1).pop().unwrap();
+        assert!(finding.page && log_line(&finding) == Some(line), "{finding}");
+    }
+}
+
+#[test]
 fn agents_sign_the_same_digest_for_the_same_fault_only() {
     let digest = |sample: Sample| {
         reading(&found(&sample), &sample, &unit(UnitWord::Active), ExitZero::Operator, sample.at).digest
