@@ -31,10 +31,10 @@ impl<C: StatementCodec> Warden<C> {
         };
         let next = match self.outlook(subject) {
             _ if self.expects_runbook(name) => String::new(),
-            Outlook::Retry(_) => {
+            Outlook::Retry(_) if subject.is_failed() || !self.is_crash_looping(subject) => {
                 "A restart is retried at growing intervals of up to an hour, unless you hold it. ".to_owned()
             }
-            Outlook::SystemdRestarts(_) => "systemd keeps restarting it. ".to_owned(),
+            Outlook::Retry(_) | Outlook::SystemdRestarts(_) => "systemd keeps restarting it. ".to_owned(),
             Outlook::Refill(_) => "Repairs continue at the next refill. ".to_owned(),
             Outlook::NoBudget(limit @ BudgetSpent::Node { spent, .. }) if spent < self.policy.node_per_day => format!(
                 "No restart is retried: {spent} of the node's {} daily repairs are used, and the rest is kept for new \
@@ -71,7 +71,9 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn lasting_downtime(&self, subject: &Subject) -> Option<Problem> {
         let name = &subject.name;
         let since = self.unproven_since(name)?;
-        let (cause, text) = if self.has_lasting_crash_loop(subject) {
+        // The page about the paused repairs is about to report the same crash loop.
+        let awaits_other_page = self.paused_by(subject).is_some() && self.now < self.downtimes[name].quiet_until;
+        let (cause, text) = if self.has_lasting_crash_loop(subject) && !awaits_other_page {
             let restarts = subject.unit?.restarts;
             (PageCause::CrashLoop, format!("systemd has restarted it {restarts} times"))
         } else if self.is_overdue(name) {

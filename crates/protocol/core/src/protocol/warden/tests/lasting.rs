@@ -208,6 +208,41 @@ fn a_crash_loop_that_systemd_hides_pages_once_despite_a_release_and_resolves_whe
 }
 
 #[test]
+fn a_crash_loop_that_spends_the_ladder_pages_once_and_says_that_systemd_restarts_it() {
+    fn exits(bench: &mut Bench) {
+        let due = bench.now + 3 * S;
+        bench.set("tunnel", |unit| {
+            unit.activity = Activity::AutoRestart { due, wait: 3 * S };
+            unit.last_exit = LastExit::Code(1);
+            unit.main_pid = None;
+            unit.active_since = None;
+        });
+    }
+
+    // The page falls due at a different moment of the cycle for each lifetime.
+    for lifetime in [0, 1, 2, 3, 4].map(Duration::from_secs) {
+        let mut bench = with_defaults(|_| {});
+        let running = bench.units[&subject("tunnel")];
+        bench.on_act = |bench, name| {
+            starts(bench, name);
+            exits(bench);
+        };
+
+        for restarts in 1..=45 {
+            exits(&mut bench);
+            stays_crashed(&mut bench, "tunnel", 3 * S, S);
+            bench.set("tunnel", |unit| {
+                *unit = UnitState { restarts, ..running };
+                unit.incarnation.invocation = InvocationId([100 + restarts as u8; 16]);
+            });
+            bench.pass(lifetime);
+        }
+        assert_eq!(bench.pages, ["ladder_spent"], "{lifetime:?}");
+        assert!(bench.page_text.contains("systemd keeps restarting it"), "{lifetime:?}: {}", bench.page_text);
+    }
+}
+
+#[test]
 fn a_long_ladder_pages_after_five_minutes_with_the_step_that_is_next() {
     let mut bench = with_defaults(|tunnel| {
         tunnel.ladder = vec![tunnel.ladder[1].clone(); 8];
