@@ -37,6 +37,8 @@ pub(super) struct Downtime {
     pub(super) promised_repair: bool,
     /// Until then, no further retry may use the node's reserve of repairs.
     pub(super) reserve_used_until: Timestamp,
+    /// The run of k3s that had already exited at the last release.
+    pub(super) released_run: Option<Incarnation>,
 }
 
 impl Downtime {

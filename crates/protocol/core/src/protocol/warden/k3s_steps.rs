@@ -3,6 +3,7 @@
 //! * Copying a damaged datastore, which also stops k3s, is no repair: it keeps further starts from doing more damage.
 //!   It therefore costs no budget, and runs even if the ladder is spent or a runbook is being verified. It runs once,
 //!   and again only after k3s has recovered. Holds, observe mode and the cool-down apply as to any step.
+//!   After a release it waits for systemd's next start, because the operator may have restored the datastore.
 //! * A k3s that has long been broken for an unknown reason gets a restart only as the first step of an incident, and
 //!   is never retried. Without that restart, it is left to its page and its runbooks.
 
@@ -56,6 +57,20 @@ impl<C: StatementCodec> Warden<C> {
     /// Asks for votes on the copy, although the ladder or the budget is spent.
     pub(super) fn late_copy_move(&self, subject: &Subject) -> Option<Move> {
         self.due_datastore_copy(subject).map(|step| Move::Rung(step.0 as usize, "datastore_damaged"))
+    }
+
+    pub(super) fn note_release(&mut self, name: &SubjectName) {
+        let subject = &self.subjects[name];
+        let has_exited = subject.policy.kind == SubjectKind::K3s && subject.auto_restart().is_some();
+        let run = subject.unit.filter(|_| has_exited).map(|unit| unit.incarnation);
+        self.downtime_mut(name).released_run = run;
+    }
+
+    /// Whether the next step is the copy for an exit from before a release, and systemd is about to start k3s again.
+    pub(super) fn copy_awaits_next_run(&self, subject: &Subject) -> bool {
+        subject.is_datastore_copy(subject.episode.rung)
+            && subject.auto_restart().is_some()
+            && self.downtimes[&subject.name].released_run == subject.unit.map(|unit| unit.incarnation)
     }
 
     /// Allows another copy. Call this when k3s has recovered, because any later damage is new.

@@ -224,6 +224,9 @@ impl<C: StatementCodec> Warden<C> {
         if rung.action == Action::Page {
             return Some(Move::Page);
         }
+        if self.copy_awaits_next_run(subject) {
+            return None;
+        }
 
         if rung.consent == Consent::QuorumAndOperator && !self.is_approved(subject, class) {
             let until = self.now + self.policy.timing.approval;

@@ -184,6 +184,7 @@ impl<C: StatementCodec> Warden<C> {
             if own_hold.is_some_and(|hold| hold.is_in_force(self.now, self.wall_ms)) {
                 still_held.push(name.as_str());
             }
+            self.note_release(name);
 
             let subject = &self.subjects[name];
             // A subject that has recovered is no longer Held, but its budget may still be spent.

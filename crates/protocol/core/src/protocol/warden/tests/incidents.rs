@@ -279,6 +279,31 @@ fn the_copy_obeys_a_hold_and_needs_a_quorum() {
 }
 
 #[test]
+fn after_a_release_the_copy_waits_until_k3s_has_exited_again() {
+    let exits = |bench: &mut Bench| {
+        let due = bench.now + 5 * S;
+        bench.set("k3s", |unit| {
+            unit.activity = Activity::AutoRestart { due, wait: 5 * S };
+            unit.last_exit = LastExit::Code(1);
+            unit.main_pid = None;
+            unit.active_since = None;
+        });
+    };
+
+    let mut bench = with_k3s();
+    bench.order(OperatorOrder::Hold { subject: Some(subject("k3s")), until: None });
+    exits(&mut bench);
+    bench.order(OperatorOrder::Release { subject: Some(subject("k3s")) });
+    bench.suffers(DAMAGE, 4 * S);
+    assert_eq!(bench.steps(), [0; 0]);
+
+    bench.start("k3s");
+    exits(&mut bench);
+    bench.suffers(DAMAGE, 4 * S);
+    assert_eq!(bench.steps(), [COPY]);
+}
+
+#[test]
 fn an_unexplained_fault_gets_one_restart_and_its_page_does_not_wait() {
     let mut bench = with_k3s();
     bench.suffers(LONG_NOT_READY, MIN);
