@@ -49,6 +49,8 @@ a_port_clash() {
 a_typo_while_fixing_it() {
     next_fault 'unknown flag: --max-pod'
     echo 'kubelet-arg: max-pod=250' >>$config
+    # A run that is under way has not read the typo, and would start.
+    await fails unit_has "$(systemctl show --property InvocationID k3s)"
     systemctl stop squatter
 
     await_page 'rejects its configuration'
