@@ -71,7 +71,7 @@ fn a_fault_and_the_request_to_approve_its_runbook_are_one_page_despite_a_release
 #[test]
 fn a_fault_that_no_runbook_fits_pages_as_before() {
     let mut node = Node::new(by_check(&[Inapplicable]));
-    assert!(node.expect(&[Lie, Break, Run(3)], &[]).page("environment").contains("tunnel is blocked"));
+    assert!(node.expect(&[Lie, Break, Run(3)], &[]).page("environment").contains("no restart"));
 }
 
 #[test]
