@@ -42,6 +42,10 @@ pub(super) struct Downtime {
 }
 
 impl Downtime {
+    pub(super) fn is_up_for(&self, time: Duration, now: Timestamp) -> bool {
+        self.up_since.is_some_and(|(since, _)| now >= since + time)
+    }
+
     pub(super) fn start_over(&mut self) {
         self.since = None;
         self.predates_warden = false;

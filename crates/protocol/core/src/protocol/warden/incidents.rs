@@ -14,6 +14,10 @@ use crate::protocol::policy::SubjectKind;
 use crate::protocol::statement::{Codec, Receipt, ReceiptKind, Vote};
 use crate::protocol::types::{SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
+use std::time::Duration;
+
+/// A run that ends sooner does not show that the repair before it helped.
+const MIN_WORK: Duration = Duration::from_secs(2);
 
 /// One outage of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +60,9 @@ enum Aftermath {
     #[default]
     Settled,
     Down,
-    /// A quorum has seen it work, but not for long enough.
+    /// A quorum has seen it run. So does a unit that exits at once.
+    Ran,
+    /// A quorum has seen it work for [`MIN_WORK`], which is too short for a recovery.
     Worked,
     Recovered {
         /// Whether the repair brought that about, with no further failure or restart in between.
@@ -70,7 +76,7 @@ impl Incidents {
     }
 
     pub(super) fn awaits_recovery(&self) -> bool {
-        self.is_open() || matches!(self.repairs.aftermath, Aftermath::Down | Aftermath::Worked)
+        self.is_open() || matches!(self.repairs.aftermath, Aftermath::Down | Aftermath::Ran | Aftermath::Worked)
     }
 
     pub(super) fn begin(&mut self, now: Timestamp) {
@@ -170,6 +176,9 @@ impl<C: StatementCodec> Warden<C> {
             match self.current_fault(subject) {
                 Some(fault) => with_new_fault.extend(incidents.observe(self.now, fault).then(|| subject.name.clone())),
                 None if incidents.repairs.aftermath == Aftermath::Down && self.works_steadily(subject) => {
+                    incidents.repairs.aftermath = Aftermath::Ran;
+                }
+                None if incidents.repairs.aftermath == Aftermath::Ran && downtime.is_up_for(MIN_WORK, self.now) => {
                     incidents.repairs.aftermath = Aftermath::Worked;
                 }
                 None => {}
@@ -203,7 +212,7 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         let aftermath = match incidents.repairs.aftermath {
-            Aftermath::Down | Aftermath::Worked => Aftermath::Recovered { has_credit },
+            Aftermath::Down | Aftermath::Ran | Aftermath::Worked => Aftermath::Recovered { has_credit },
             unchanged => unchanged,
         };
         let repaired = std::mem::take(&mut incidents.repairs.repaired);
