@@ -53,6 +53,8 @@ pub fn an_incident_is_one_page_across_restarts_and_the_next_has_its_own_start_an
     let resolved = texts(&webhook, "resolved");
     assert!(resolved.len() == 1 && resolved[0].starts_with("a: resolved: otto works again after "), "{resolved:?}");
 
+    // The incident ends at about the time of that notice.
+    stays_true(5, "nothing more is sent", || webhook.accepted().len() == 2);
     write(&node, "error", LOGIN);
     wait_until("the next fault pages", || texts(&webhook, "firing").len() == 2);
     let second = texts(&webhook, "firing").remove(1);
