@@ -3,6 +3,11 @@
 
 use crate::problems::{Kind, Problem};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use zeta_bft_core::protocol::types::Timestamp;
+
+/// How long a subject must work to end an earlier warden's outage. After a boot, a broken unit may run for a moment.
+const RECOVERY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct OutageStarts {
@@ -10,6 +15,8 @@ pub(crate) struct OutageStarts {
     since_ms: BTreeMap<String, u64>,
     /// The subjects that this warden has seen work. What an earlier warden recorded about them is over.
     have_worked: BTreeSet<String>,
+    /// Since when each subject with such an earlier outage has looked healthy.
+    healthy_since: BTreeMap<String, Timestamp>,
 }
 
 impl OutageStarts {
@@ -31,7 +38,21 @@ impl OutageStarts {
         self.since_ms.contains_key(subject) || !self.have_worked.contains(subject)
     }
 
+    /// Ends the subject's outage if it `works`, and has done so for long enough.
+    pub(crate) fn observe(&mut self, subject: &str, now: Timestamp, works: bool) {
+        if !works {
+            self.healthy_since.remove(subject);
+            return;
+        }
+
+        let is_inherited = self.since_ms.contains_key(subject) && !self.have_worked.contains(subject);
+        if !is_inherited || now >= *self.healthy_since.entry(subject.to_owned()).or_insert(now) + RECOVERY {
+            self.end(subject);
+        }
+    }
+
     pub(crate) fn end(&mut self, subject: &str) {
+        self.healthy_since.remove(subject);
         self.since_ms.remove(subject);
         self.have_worked.insert(subject.to_owned());
     }
@@ -73,6 +94,20 @@ mod tests {
 
         starts.end("db");
         assert_eq!(since(&mut starts, Kind::Failing, Some(20), 50), 50, "the last repair was for another fault");
+    }
+
+    #[test]
+    fn a_short_run_after_a_reboot_does_not_end_an_outage() {
+        let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
+        let mut starts = OutageStarts::default();
+        starts.resume("db", 10);
+        for (seconds, works) in [(1, true), (4, false), (5, true), (14, true)] {
+            starts.observe("db", at(seconds), works);
+        }
+        assert_eq!(since(&mut starts, Kind::Failing, None, 90), 10);
+
+        starts.observe("db", at(15), true);
+        assert_eq!(since(&mut starts, Kind::Failing, None, 100), 100);
     }
 
     #[test]

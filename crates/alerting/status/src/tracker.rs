@@ -110,11 +110,15 @@ impl Tracker {
         self.state().outages.resume(subject, since_ms);
     }
 
-    /// Ends the subject's outage if it `has_recovered`, which is asked only if there may be one.
-    pub fn end_outage_if(&self, subject: &str, has_recovered: impl FnOnce() -> bool) {
+    pub fn end_outage(&self, subject: &str) {
+        self.state().outages.end(subject);
+    }
+
+    /// Notes whether the subject `works`, which may end its outage. It is asked only if there may be one.
+    pub fn observe_subject(&self, subject: &str, now: Timestamp, works: impl FnOnce() -> bool) {
         let mut state = self.state();
-        if state.outages.may_last(subject) && has_recovered() {
-            state.outages.end(subject);
+        if state.outages.may_last(subject) {
+            state.outages.observe(subject, now, works());
         }
     }
 

@@ -526,15 +526,19 @@ impl<B: Backend> Engine<B> {
     /// Tells the tracker which subjects have recovered. One that has failed again since the last call shows that by
     /// the number of its incident.
     fn end_outages(&mut self) {
+        let now = clock::now();
         for name in self.parts.committee.policy.subjects.keys() {
             let open = self.core.incident(name).filter(|incident| !incident.is_over).map(|incident| incident.number);
             let was_open = self.open_incidents.remove(name);
             self.open_incidents.extend(open.map(|number| (name.clone(), number)));
 
+            if was_open.is_some() && was_open != open {
+                self.parts.tracker.end_outage(name.as_str());
+            }
+
             // An outage that an earlier warden saw, or a fault that was repaired at once, has no incident.
             let works = || self.core.cause_state(PageCause::StillDown, Some(name)) == CauseState::Ended;
-            let has_recovered = || (was_open.is_some() && was_open != open) || (open.is_none() && works());
-            self.parts.tracker.end_outage_if(name.as_str(), has_recovered);
+            self.parts.tracker.observe_subject(name.as_str(), now, || open.is_none() && works());
         }
     }
 
