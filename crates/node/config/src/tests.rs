@@ -13,6 +13,7 @@ mod policy;
 mod posts;
 mod presets;
 mod probes;
+mod reference;
 mod runbooks;
 mod tcp;
 mod users;
