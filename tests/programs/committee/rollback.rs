@@ -12,7 +12,7 @@ pub const LADDER: &str =
 /// The start of the shell script that fakes each CLI release. It logs each tick. It fails with an API error if a file
 /// named `quota`, `refuse` or `retired-VERSION` exists. Like claude, it updates itself to `latest` unless
 /// `DISABLE_AUTOUPDATER` is set. It rejects a damaged `cli.json`, and runs the script `next` once. Its shell fails while
-/// `outage` exists or `cli.json` has a bad PATH.
+/// `outage` exists or `cli.json` has a bad PATH. While `searches` exists, its only call is a search without a match.
 const PRELUDE: &str = r#"
 result() { echo '{"type":"result","subtype":"success","session_id":"s",'"$1}"; }
 refuse() { result '"is_error":true,"num_turns":1,"result":"API Error: '"$1"'"'; exit 1; }
@@ -38,6 +38,11 @@ if [ -s CLAUDE.md ]; then refuse '400 prompt is too long'; fi
 if [ -e outage ] || grep -qs PATH cli.json; then
   echo '{"type":"assistant","session_id":"s","message":{"content":[{"type":"tool_use","name":"Bash","input":{"command":"git pull"}}]}}'
   echo '{"type":"user","message":{"content":[{"type":"tool_result","is_error":true,"content":"Exit code 128\\nfatal: https://o:hunter2@git is down"}]}}'
+  answer; exit
+fi
+if [ -e searches ]; then
+  echo '{"type":"assistant","session_id":"s","message":{"content":[{"type":"tool_use","name":"Bash","input":{"command":"grep -q due tasks"}}]}}'
+  echo '{"type":"user","message":{"content":[{"type":"tool_result","is_error":true,"content":"Exit code 1"}]}}'
   answer; exit
 fi
 if [ -e next ]; then mv next last; sh last; fi

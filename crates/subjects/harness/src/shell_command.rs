@@ -56,35 +56,23 @@ pub(super) fn without_shell(command: &str) -> String {
 
 /// Whether `command` does nothing but run tests and look things up.
 pub(super) fn only_checks(command: &str) -> bool {
-    every_command(command, is_check)
-}
-
-/// Whether the output of a failed `command` shows that it ran. A shell that exits in a start-up file prints nothing,
-/// that file's error, or any message that the file chooses.
-pub(super) fn has_run(command: &str, output: &str) -> bool {
-    let Some(last_line) = output.lines().rfind(|line| !line.trim().is_empty()) else { return false };
-    let is_start_up_error = last_line.split_once(':').is_some_and(|(source, _)| is_start_up_file(source));
-
-    // A query names itself in its errors.
-    let is_unnamed_query = |words: &[&str]| {
-        let program = words.first().map_or("", |path| file_name(path));
-        QUERIES.contains(&program) && !output.contains(&format!("{program}: "))
-    };
-    !is_start_up_error && !every_command(command, is_unnamed_query)
-}
-
-fn is_start_up_file(path: &str) -> bool {
-    path.starts_with('/') && SHELL_FILES.contains(&file_name(path))
-}
-
-/// Whether `command` has simple commands other than [`HELPERS`], and all of them pass `test`.
-fn every_command(command: &str, test: impl Fn(&[&str]) -> bool) -> bool {
     let Some(lines) = command.lines().map(shlex::split).collect::<Option<Vec<_>>>() else { return false };
     let is_operator = |word: &String| matches!(&**word, "&&" | "||" | "|" | "|&") || word.ends_with(';');
 
     let simple_commands = lines.iter().flat_map(|words| words.split_inclusive(is_operator)).map(program_and_arguments);
     let mut deciding = simple_commands.filter(|words| words.first().is_some_and(|it| !HELPERS.contains(it))).peekable();
-    deciding.peek().is_some() && deciding.all(|words| test(&words))
+    deciding.peek().is_some() && deciding.all(|words| is_check(&words))
+}
+
+/// Whether the output of a failed command shows that it ran. A shell that exits in a start-up file prints nothing, or
+/// that file's error.
+pub(super) fn has_run(output: &str) -> bool {
+    let Some(last_line) = output.lines().rfind(|line| !line.trim().is_empty()) else { return false };
+    !last_line.split_once(':').is_some_and(|(source, _)| is_start_up_file(source))
+}
+
+fn is_start_up_file(path: &str) -> bool {
+    path.starts_with('/') && SHELL_FILES.contains(&file_name(path))
 }
 
 /// Drops leading variables, and prefixes such as `timeout 60`.
