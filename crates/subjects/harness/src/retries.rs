@@ -71,6 +71,6 @@ impl RetryWatch {
         let has_retried = std::mem::replace(&mut self.count, retries.count) != retries.count;
         let never_connected = retries.progress == 0 && retries.is_network_error;
         let limit = if self.settings_have_changed && never_connected { LIMIT_AFTER_CHANGE } else { LIMIT };
-        (has_retried && lasted >= limit) || (retries.is_waiting && lasted >= LIMIT)
+        (has_retried || retries.is_waiting) && lasted >= limit
     }
 }

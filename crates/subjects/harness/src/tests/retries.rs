@@ -38,6 +38,7 @@ fn a_cli_that_only_retries_is_stopped_after_five_minutes() {
 #[test]
 fn changed_settings_shorten_the_limit_only_for_a_tick_that_never_connected() {
     assert_eq!(stopped_at(Codex, true, every_5_s(WAITING)), Some(10));
+    assert_eq!(stopped_at(Codex, true, |second| (second == 7).then_some(WAITING)), Some(17));
     assert_eq!(stopped_at(Claude, true, every_5_s(NO_CONNECTION)), Some(10));
     assert_eq!(stopped_at(Claude, true, every_5_s(OVERLOADED)), Some(300));
     assert_eq!(stopped_at(Claude, true, |at| Some(if at == 0 { ANSWER } else { NO_CONNECTION })), Some(301));
