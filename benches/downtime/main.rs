@@ -4,9 +4,9 @@
 //! sudo -E cargo test --workspace --bench downtime    # needs root on Debian
 //! ```
 //!
-//! Each round has two new nodes with the same units, all with `Restart=always`, and gives up to three subjects one
-//! fault each. All rounds run side by side for `ZETA_BFT_MINUTES` (20). An external cause lasts for 30 % of that time.
-//! No operator helps. `ZETA_BFT_BINARY` measures another build.
+//! Each round has a new node for each supervisor, all with the same units, and gives up to three subjects one fault
+//! each. All rounds run side by side for `ZETA_BFT_MINUTES` (20). An external cause lasts for 30 % of that time.
+//! No operator helps. `ZETA_BFT_BINARY` measures another build, and `ZETA_BFT_PREVIOUS` adds an earlier one.
 
 #[path = "../../tests/node/system/lab/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "shared with the system tests")]
@@ -22,7 +22,7 @@ mod report;
 #[allow(dead_code, reason = "shared with the system tests")]
 mod stage;
 
-use lab::{Lab, Unavailable};
+use lab::Unavailable;
 use outcomes::faults::{Cause, FAULTS, Fault, SLOW_FAULTS};
 use outcomes::plan::Action;
 use outcomes::runner::Runner;
@@ -35,8 +35,11 @@ use std::time::Duration;
 
 /// One subject of each kind that has `Restart=always`.
 const MEASURED: [&str; 3] = ["api", "worker", "otto"];
-/// The slow faults that are measured too: damaged settings that an error names, and some that none does.
-const DAMAGED_SETTINGS: [&str; 2] = ["truncated state", "bad PATH"];
+/// The slow faults that are measured too. Each costs a round.
+const MEASURED_SLOW_FAULTS: [&str; 5] =
+    ["truncated state", "bad PATH", "wrong base URL", "exit in .bashrc", "logged out"];
+/// The persona runs its model every minute, as the shell loop does. A quiet one would not meet most faults.
+const ZETA_BFT: Supervisor<'_> = Supervisor::ZetaBft { config: "mode = 'act'\npersonas.otto.quiet_interval = '0s'" };
 /// Outlasts a probe's grace, and ends half-way between two ticks.
 const WARM_UP: Duration = Duration::from_secs(90);
 
@@ -48,17 +51,20 @@ struct Trial {
 
 fn main() -> Result<(), Unavailable> {
     let window = Duration::from_secs(60 * outcomes::setting("ZETA_BFT_MINUTES", 20));
-    let stage: &'static Stage = Box::leak(Box::new(Stage::set(Lab::open()?)?));
+    let stage = Stage::of_build(stage::binary())?;
+    let previous = std::env::var("ZETA_BFT_PREVIOUS").ok().map(Stage::of_build).transpose()?;
 
-    let rows = measure(stage, window);
-    stage.lab.close();
+    let rows = measure(stage, previous, window);
+    for stage in previous.into_iter().chain([stage]) {
+        stage.lab.close();
+    }
     report::print(rows?);
     Ok(())
 }
 
-fn measure(stage: &'static Stage, window: Duration) -> Result<Vec<Row>, Unavailable> {
+fn measure(stage: &'static Stage, previous: Option<&'static Stage>, window: Duration) -> Result<Vec<Row>, Unavailable> {
     // Boot one node at a time, because a start needs far more CPU than a run.
-    let start = |number, supervisor, label| {
+    let start = |number, stage, supervisor, label| {
         let runner = Runner::boot(stage, supervisor)?;
         let name = format!("downtime-{number}-{label}");
         Ok::<_, Unavailable>(thread::spawn(move || run(runner, &round(number), window, &name)))
@@ -66,24 +72,28 @@ fn measure(stage: &'static Stage, window: Duration) -> Result<Vec<Row>, Unavaila
 
     let mut running = Vec::new();
     for number in (0..faults().count()).take_while(|number| !round(*number).is_empty()) {
-        let with = start(number, Supervisor::ZetaBft { mode: "act" }, "with")?;
-        let without = start(number, Supervisor::SystemdAlone, "without")?;
-        running.push((round(number), with, without));
+        let with = start(number, stage, ZETA_BFT, "with")?;
+        let without = start(number, stage, Supervisor::SystemdAlone, "without")?;
+        let earlier = previous.map(|stage| start(number, stage, ZETA_BFT, "previous")).transpose()?;
+        running.push((round(number), with, without, earlier));
     }
 
     let mut rows = Vec::new();
-    for (trials, with, without) in running {
+    for (trials, with, without, earlier) in running {
         let with = with.join().expect("the round ends")?;
         let without = without.join().expect("the round ends")?;
-        for ((trial, with), without) in trials.into_iter().zip(with).zip(without) {
-            rows.push(Row { fault: trial.fault.name, subject: trial.subject.name, with, without });
+        let earlier = earlier.map(|round| round.join().expect("the round ends")).transpose()?;
+
+        let mut earlier = earlier.into_iter().flatten();
+        for ((Trial { subject, fault }, with), without) in trials.into_iter().zip(with).zip(without) {
+            rows.push(Row { fault: fault.name, subject: subject.name, with, without, earlier: earlier.next() });
         }
     }
     Ok(rows)
 }
 
 fn faults() -> impl Iterator<Item = &'static Fault> {
-    FAULTS.iter().chain(SLOW_FAULTS.iter().filter(|fault| DAMAGED_SETTINGS.contains(&fault.name)))
+    FAULTS.iter().chain(SLOW_FAULTS.iter().filter(|fault| MEASURED_SLOW_FAULTS.contains(&fault.name)))
 }
 
 /// Gives each measured subject the fault with this number, among those that apply to it.

@@ -37,6 +37,13 @@ impl Outage {
         downtime += end.saturating_sub(down_since.unwrap_or(end));
         Self { downtime, has_ended: down_since.is_none(), page }
     }
+
+    fn describe_page(&self) -> String {
+        match &self.page {
+            Some((delay, cause)) => format!("{:.0}, `{cause}`", delay.as_secs_f64()),
+            None => "none".to_owned(),
+        }
+    }
 }
 
 impl fmt::Display for Outage {
@@ -53,14 +60,18 @@ pub struct Row {
     pub subject: &'static str,
     pub with: Outage,
     pub without: Outage,
+    /// With the build that `ZETA_BFT_PREVIOUS` names.
+    pub earlier: Option<Outage>,
 }
 
 pub fn print(mut rows: Vec<Row>) {
     rows.sort_by_key(|row| (row.fault, row.subject));
-    println!("| Fault | Subject | Down with zeta-bft (s) | Down without (s) | Ratio | First page (s) |");
-    println!("|---|---|---|---|---|---|");
+    println!(
+        "| Fault | Subject | Down with zeta-bft (s) | Down without (s) | Ratio | First page (s) | Earlier build |"
+    );
+    println!("|---|---|---|---|---|---|---|");
 
-    for Row { fault, subject, with, without } in rows {
+    for Row { fault, subject, with, without, earlier } in rows {
         let ratio = with.downtime.div_duration_f64(without.downtime);
         let ratio = match (with.has_ended, without.has_ended) {
             _ if without.downtime.is_zero() => "no outage".to_owned(),
@@ -69,10 +80,8 @@ pub fn print(mut rows: Vec<Row>) {
             (false, true) => format!("> {:.2}", (ratio * 100.0).floor() / 100.0),
             (false, false) => "unknown".to_owned(),
         };
-        let page = match &with.page {
-            Some((delay, cause)) => format!("{:.0}, `{cause}`", delay.as_secs_f64()),
-            None => "none".to_owned(),
-        };
-        println!("| {fault} | `{subject}` | {with} | {without} | {ratio} | {page} |");
+        let page = with.describe_page();
+        let earlier = earlier.map(|outage| format!("{outage}; page: {}", outage.describe_page())).unwrap_or_default();
+        println!("| {fault} | `{subject}` | {with} | {without} | {ratio} | {page} | {earlier} |");
     }
 }

@@ -1,7 +1,7 @@
 //! Compares this build with an earlier one, which `ZETA_BFT_PREVIOUS` names.
 
 use crate::driver::Trial;
-use crate::lab::{Lab, Unavailable};
+use crate::lab::Unavailable;
 use crate::local::Committee;
 use crate::stage::{Stage, binary};
 use crate::table::{Table, median};
@@ -18,7 +18,7 @@ pub fn measure(table: &mut Table) -> Result<(), Unavailable> {
         .map_err(|_| Unavailable::Unsupported("ZETA_BFT_PREVIOUS names no earlier build".to_owned()))?;
     idle_cost(&earlier, table)?;
 
-    let stages = [stage_of(binary())?, stage_of(earlier)?];
+    let stages = [Stage::of_build(binary())?, Stage::of_build(earlier)?];
     let result = repair_times(stages, table);
     for stage in stages {
         stage.lab.close();
@@ -34,12 +34,6 @@ fn idle_cost(earlier: &str, table: &mut Table) -> Result<(), Unavailable> {
     table.ratio("Idle CPU, 3 members", "%", new.cpu, (BASELINE, old.cpu), None);
     table.ratio("Idle memory (Pss), 3 members", "MiB", new.memory, (BASELINE, old.memory), None);
     Ok(())
-}
-
-fn stage_of(binary: String) -> Result<&'static Stage, Unavailable> {
-    let mut stage = Stage::set(Lab::open()?)?;
-    stage.binary = binary;
-    Ok(Box::leak(Box::new(stage)))
 }
 
 fn repair_times([new, old]: [&'static Stage; 2], table: &mut Table) -> Result<(), Unavailable> {

@@ -3,7 +3,7 @@
 
 use super::lab::{Lab, Layer, Machine, Release, Unavailable, run};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -46,6 +46,12 @@ pub struct Stage {
 }
 
 impl Stage {
+    /// Like [`Stage::set`], for another build of zeta-bft. The stage lives as long as the process.
+    #[allow(dead_code, reason = "for the benchmarks")]
+    pub fn of_build(binary: String) -> Result<&'static Self, Unavailable> {
+        Ok(Box::leak(Box::new(Self { binary, ..Self::set(Lab::open()?)? })))
+    }
+
     /// Like [`Stage::on`], for the release that `ZETA_BFT_DEBIAN` selects, by default Debian 12.
     #[allow(dead_code, reason = "for the benchmarks")]
     pub fn set(lab: Lab) -> Result<Self, Unavailable> {
@@ -92,10 +98,15 @@ impl Stage {
         self.lab.machine(&self.name(), &[above, &[installed, &self.debian]].concat())
     }
 
+    /// A program that was built inside another checkout is packaged with that checkout's units.
     fn build(&self) -> Result<PathBuf, Unavailable> {
-        let build = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/debian/build");
         let binary = &self.binary;
-        let done = run(Duration::from_secs(120), &[build, "--fast", "--binary", binary, "--output", &self.lab.place()]);
+        let checkouts = Path::new(binary).ancestors().chain([Path::new(env!("CARGO_MANIFEST_DIR"))]);
+        let mut scripts = checkouts.map(|checkout| checkout.join("deploy/debian/build"));
+        let build = scripts.find(|script| script.exists()).expect("this checkout has the script").display().to_string();
+
+        let done =
+            run(Duration::from_secs(120), &[&build, "--fast", "--binary", binary, "--output", &self.lab.place()]);
         if !done.ok() {
             return Err(Unavailable::Broken(done.to_string()));
         }

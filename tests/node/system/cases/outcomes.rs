@@ -37,7 +37,7 @@ fn every_fault_ends_repaired_or_paged_and_no_repair_does_harm(stage: &'static St
 
     let length = Duration::from_secs(60 * minutes);
     let mut steps = VecDeque::from(plan::draw(seed, length));
-    let mut runner = Runner::boot(stage, Supervisor::ZetaBft { mode: &mode })?;
+    let mut runner = Runner::boot(stage, Supervisor::ZetaBft { config: &format!("mode = '{mode}'") })?;
     if length.as_secs() >= plan::LONG_RUN {
         runner.await_k3s_copy()?;
     }

@@ -46,7 +46,8 @@ verify = '30s'
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Supervisor<'a> {
     ZetaBft {
-        mode: &'a str,
+        /// Top-level keys of `node.toml`.
+        config: &'a str,
     },
     /// zeta-bft does not run, and each persona's unit runs its CLI from a shell loop.
     SystemdAlone,
@@ -75,7 +76,7 @@ pub fn boot(stage: &'static Stage, supervisor: Supervisor<'_>) -> Result<(Node, 
     }
 
     match supervisor {
-        Supervisor::ZetaBft { mode } => start_committee(&node, mode, &webhook)?,
+        Supervisor::ZetaBft { config } => start_committee(&node, config, &webhook)?,
         Supervisor::SystemdAlone => {
             for persona in SUBJECTS.iter().filter(|subject| subject.is_persona()) {
                 node.ask(&["systemctl", "start", persona.unit]);
@@ -210,8 +211,8 @@ pub fn listen_in(node: &Node) -> Result<Webhook, Unavailable> {
     Ok(thread.join().expect("the receiver starts")?)
 }
 
-fn start_committee(node: &Node, mode: &str, webhook: &Webhook) -> Result<(), Unavailable> {
-    let config = format!("mode = '{mode}'\npage.webhook = '{}'\n", webhook.url("/"));
+fn start_committee(node: &Node, config: &str, webhook: &Webhook) -> Result<(), Unavailable> {
+    let config = format!("{config}\npage.webhook = '{}'\n", webhook.url("/"));
     fs::write(node.file("/etc/zeta-bft/conf.d/60-node.toml"), config)?;
     // This lets the agents run the runbooks' checks.
     node.ask(&["zeta-bft", "init", "--refresh"]);
