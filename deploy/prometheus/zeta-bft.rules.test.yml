@@ -24,11 +24,11 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, subject: otto, health: failing, severity: critical}
             exp_annotations:
               summary: "a: otto is failing"
-              runbook_url: docs/alerts.md#zetabftsubjectfailing
+              runbook_url: docs/operations.md#zetabftsubjectfailing
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, subject: lior, health: failing, severity: critical}
             exp_annotations:
               summary: "a: lior is failing"
-              runbook_url: docs/alerts.md#zetabftsubjectfailing
+              runbook_url: docs/operations.md#zetabftsubjectfailing
       - {alertname: ZetaBftSubjectFailing, eval_time: 30m, exp_alerts: []}
 
   - name: a short rate limit does not fire
@@ -46,7 +46,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, subject: otto, health: blocked, severity: warning}
             exp_annotations:
               summary: "a: otto is blocked by its quota, login, vendor, network or disk"
-              runbook_url: docs/alerts.md#zetabftsubjectblocked
+              runbook_url: docs/operations.md#zetabftsubjectblocked
 
   - name: unknown health fires only while there is a quorum
     interval: 1m
@@ -71,7 +71,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, subject: otto, health: unknown, severity: warning}
             exp_annotations:
               summary: "a: the health of otto is unknown"
-              runbook_url: docs/alerts.md#zetabftsubjectunknown
+              runbook_url: docs/operations.md#zetabftsubjectunknown
 
   - name: no spare vendor fires, and a lost quorum is left to its own alert
     interval: 1m
@@ -89,7 +89,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, severity: warning}
             exp_annotations:
               summary: "a: too few vendors can vote to repair every persona"
-              runbook_url: docs/alerts.md#zetabfttoofewvendors
+              runbook_url: docs/operations.md#zetabfttoofewvendors
       - {alertname: ZetaBftTooFewVendors, eval_time: 40m, exp_alerts: []}
 
   - name: a restart of the agents does not fire
@@ -108,7 +108,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, severity: critical}
             exp_annotations:
               summary: "a: quorum lost, nothing is repaired"
-              runbook_url: docs/alerts.md#zetabftquorumlost
+              runbook_url: docs/operations.md#zetabftquorumlost
 
   - name: a short gap does not fire
     interval: 1m
@@ -124,7 +124,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, severity: critical}
             exp_annotations:
               summary: "a: fewer than three guard posts are staffed"
-              runbook_url: docs/alerts.md#zetabfttoofewposts
+              runbook_url: docs/operations.md#zetabfttoofewposts
 
   - name: only a failover fires
     interval: 1m
@@ -145,7 +145,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, severity: warning}
             exp_annotations:
               summary: "a: the guard posts run on fewer than three vendors after a failover"
-              runbook_url: docs/alerts.md#zetabftpostsontoofewvendors
+              runbook_url: docs/operations.md#zetabftpostsontoofewvendors
 
   - name: an hour of maintenance does not fire
     interval: 1m
@@ -162,7 +162,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, subject: otto, severity: warning}
             exp_annotations:
               summary: "a: repairs of otto have been paused for two hours"
-              runbook_url: docs/alerts.md#zetabftrepairspaused
+              runbook_url: docs/operations.md#zetabftrepairspaused
 
   - name: a proof fires for an hour
     interval: 1m
@@ -179,7 +179,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, persona: otto, severity: critical}
             exp_annotations:
               summary: "a: the agent of otto signed conflicting statements"
-              runbook_url: docs/alerts.md#zetabftequivocation
+              runbook_url: docs/operations.md#zetabftequivocation
       - {alertname: ZetaBftEquivocation, eval_time: 2h20m, exp_alerts: []}
 
   - name: a proof before the first scrape fires
@@ -194,7 +194,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, persona: otto, severity: critical}
             exp_annotations:
               summary: "a: the agent of otto signed conflicting statements"
-              runbook_url: docs/alerts.md#zetabftequivocation
+              runbook_url: docs/operations.md#zetabftequivocation
 
   - name: a restart and a silent agent do not fire
     interval: 1m
@@ -212,7 +212,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, severity: critical}
             exp_annotations:
               summary: "a: the warden does not answer, so it cannot repair or page"
-              runbook_url: docs/alerts.md#zetabftwardensilent
+              runbook_url: docs/operations.md#zetabftwardensilent
 
   - name: lost targets fire
     interval: 1m
@@ -227,7 +227,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, severity: critical}
             exp_annotations:
               summary: "Prometheus has no zeta-bft warden among its targets"
-              runbook_url: docs/alerts.md#zetabftnotargets
+              runbook_url: docs/operations.md#zetabftnotargets
 
   - name: a retry that succeeds does not fire
     interval: 1m
@@ -243,7 +243,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, severity: critical}
             exp_annotations:
               summary: "a: a page has not been delivered"
-              runbook_url: docs/alerts.md#zetabftpageundelivered
+              runbook_url: docs/operations.md#zetabftpageundelivered
 
   - name: two monitors give one alert
     interval: 1m
@@ -264,7 +264,7 @@ tests:
           - exp_labels: {fleet: zeta, severity: warning}
             exp_annotations:
               summary: "fleet zeta: a node has stopped reporting"
-              runbook_url: docs/alerts.md#zetabftnodestale
+              runbook_url: docs/operations.md#zetabftnodestale
 
   - name: a slot that is released in time does not fire
     interval: 1m
@@ -283,7 +283,7 @@ tests:
           - exp_labels: {fleet: zeta, severity: critical}
             exp_annotations:
               summary: "fleet zeta: a repair slot has been held for over ten minutes"
-              runbook_url: docs/alerts.md#zetabftslotstuck
+              runbook_url: docs/operations.md#zetabftslotstuck
       - {alertname: ZetaBftSlotStuck, eval_time: 16m, exp_alerts: []}
 
   - name: the breaker fires until it is reset
@@ -299,7 +299,7 @@ tests:
           - exp_labels: {fleet: zeta, severity: critical}
             exp_annotations:
               summary: "fleet zeta: k3s fails on many nodes, and the circuit breaker has tripped"
-              runbook_url: docs/alerts.md#zetabftbreakertripped
+              runbook_url: docs/operations.md#zetabftbreakertripped
       - {alertname: ZetaBftBreakerTripped, eval_time: 10m, exp_alerts: []}
 
   - name: a lasting error fires, and a short one or a warning does not
@@ -319,7 +319,7 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, severity: critical}
             exp_annotations:
               summary: "a: work, repairs or pages are failing; run zeta-bft status there"
-              runbook_url: docs/alerts.md#zetabftnodeerror
+              runbook_url: docs/operations.md#zetabftnodeerror
       - {alertname: ZetaBftNodeError, eval_time: 16m, exp_alerts: []}
 
   - name: a member fires once no node reaches it, and an alarm at once
@@ -339,7 +339,7 @@ tests:
           - exp_labels: {fleet: zeta, endpoint: "https://c:2479", severity: warning}
             exp_annotations:
               summary: "fleet zeta: etcd member https://c:2479 is down"
-              runbook_url: docs/alerts.md#zetabftetcdmemberdown
+              runbook_url: docs/operations.md#zetabftetcdmemberdown
       - {alertname: ZetaBftEtcdAlarm, eval_time: 4m, exp_alerts: []}
       - alertname: ZetaBftEtcdAlarm
         eval_time: 5m
@@ -347,7 +347,7 @@ tests:
           - exp_labels: {fleet: zeta, alarm: NOSPACE, severity: critical}
             exp_annotations:
               summary: "fleet zeta: etcd has raised the alarm NOSPACE"
-              runbook_url: docs/alerts.md#zetabftetcdalarm
+              runbook_url: docs/operations.md#zetabftetcdalarm
 
   - name: an etcd outage and a dead fleet process both fire
     interval: 1m
@@ -366,8 +366,8 @@ tests:
           - exp_labels: {job: zeta-bft, daemon: fleet, node: a, fleet: zeta, severity: warning}
             exp_annotations:
               summary: "a: cut off from the fleet, so a running k3s cannot be restarted"
-              runbook_url: docs/alerts.md#zetabftfleetunreachable
+              runbook_url: docs/operations.md#zetabftfleetunreachable
           - exp_labels: {job: zeta-bft, daemon: fleet, node: b, fleet: zeta, severity: warning}
             exp_annotations:
               summary: "b: cut off from the fleet, so a running k3s cannot be restarted"
-              runbook_url: docs/alerts.md#zetabftfleetunreachable
+              runbook_url: docs/operations.md#zetabftfleetunreachable

@@ -1,4 +1,4 @@
-# Alert rules for zeta-bft. They use the labels that `zeta-bft targets` writes. docs/alerts.md has the runbook.
+# Alert rules for zeta-bft. They use the labels that `zeta-bft targets` writes. docs/operations.md has the runbook.
 # They read the warden and the fleet process only, because a single agent or wrapper may lie.
 # Each runbook_url is relative to the root of the repository. After a change, regenerate zeta-bft.operator.yml with operator.sh.
 
@@ -13,7 +13,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node }}: {{ $labels.subject }} is failing"
-          runbook_url: docs/alerts.md#zetabftsubjectfailing
+          runbook_url: docs/operations.md#zetabftsubjectfailing
 
       - alert: ZetaBftSubjectBlocked
         expr: zeta_bft_subject_health{job="zeta-bft", daemon="warden", health="blocked"} == 1
@@ -22,7 +22,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.node }}: {{ $labels.subject }} is blocked by its quota, login, vendor, network or disk"
-          runbook_url: docs/alerts.md#zetabftsubjectblocked
+          runbook_url: docs/operations.md#zetabftsubjectblocked
 
       # Without a quorum every subject is unknown, and ZetaBftQuorumLost says so once.
       - alert: ZetaBftSubjectUnknown
@@ -34,7 +34,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.node }}: the health of {{ $labels.subject }} is unknown"
-          runbook_url: docs/alerts.md#zetabftsubjectunknown
+          runbook_url: docs/operations.md#zetabftsubjectunknown
 
       # A vendor does not vote on its own persona, so that persona needs one more live vendor than the threshold.
       - alert: ZetaBftTooFewVendors
@@ -44,7 +44,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.node }}: too few vendors can vote to repair every persona"
-          runbook_url: docs/alerts.md#zetabfttoofewvendors
+          runbook_url: docs/operations.md#zetabfttoofewvendors
 
       - alert: ZetaBftQuorumLost
         expr: zeta_bft_quorum_vendors_live{job="zeta-bft", daemon="warden"} < zeta_bft_quorum_threshold{job="zeta-bft", daemon="warden"}
@@ -53,7 +53,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node }}: quorum lost, nothing is repaired"
-          runbook_url: docs/alerts.md#zetabftquorumlost
+          runbook_url: docs/operations.md#zetabftquorumlost
 
       - alert: ZetaBftTooFewPosts
         expr: zeta_bft_posts_staffed{job="zeta-bft", daemon="warden"} < 3
@@ -62,7 +62,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node }}: fewer than three guard posts are staffed"
-          runbook_url: docs/alerts.md#zetabfttoofewposts
+          runbook_url: docs/operations.md#zetabfttoofewposts
 
       # Personas that share a vendor by configuration are not an outage.
       - alert: ZetaBftPostsOnTooFewVendors
@@ -74,7 +74,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.node }}: the guard posts run on fewer than three vendors after a failover"
-          runbook_url: docs/alerts.md#zetabftpostsontoofewvendors
+          runbook_url: docs/operations.md#zetabftpostsontoofewvendors
 
       - alert: ZetaBftRepairsPaused
         expr: zeta_bft_held{job="zeta-bft", daemon="warden"} == 1
@@ -83,7 +83,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.node }}: repairs of {{ $labels.subject }} have been paused for two hours"
-          runbook_url: docs/alerts.md#zetabftrepairspaused
+          runbook_url: docs/operations.md#zetabftrepairspaused
 
       # The counter starts at 0 with each warden, so a first sample above 0 counts too.
       - alert: ZetaBftEquivocation
@@ -95,7 +95,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node }}: the agent of {{ $labels.persona }} signed conflicting statements"
-          runbook_url: docs/alerts.md#zetabftequivocation
+          runbook_url: docs/operations.md#zetabftequivocation
 
       - alert: ZetaBftWardenSilent
         expr: up{job="zeta-bft", daemon="warden"} == 0
@@ -104,7 +104,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node }}: the warden does not answer, so it cannot repair or page"
-          runbook_url: docs/alerts.md#zetabftwardensilent
+          runbook_url: docs/operations.md#zetabftwardensilent
 
       - alert: ZetaBftNoTargets
         expr: absent(up{job="zeta-bft", daemon="warden"})
@@ -113,7 +113,7 @@ groups:
           severity: critical
         annotations:
           summary: "Prometheus has no zeta-bft warden among its targets"
-          runbook_url: docs/alerts.md#zetabftnotargets
+          runbook_url: docs/operations.md#zetabftnotargets
 
       - alert: ZetaBftPageUndelivered
         expr: zeta_bft_pages_undelivered{job="zeta-bft", daemon="warden"} > 0
@@ -122,7 +122,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node }}: a page has not been delivered"
-          runbook_url: docs/alerts.md#zetabftpageundelivered
+          runbook_url: docs/operations.md#zetabftpageundelivered
 
       # Covers the errors that have no rule of their own. It waits longer than those rules, so that they fire first.
       - alert: ZetaBftNodeError
@@ -132,7 +132,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node }}: work, repairs or pages are failing; run zeta-bft status there"
-          runbook_url: docs/alerts.md#zetabftnodeerror
+          runbook_url: docs/operations.md#zetabftnodeerror
 
       # Three nodes monitor a fleet. The aggregation makes one alert of their reports.
       - alert: ZetaBftNodeStale
@@ -142,7 +142,7 @@ groups:
           severity: warning
         annotations:
           summary: "fleet {{ $labels.fleet }}: a node has stopped reporting"
-          runbook_url: docs/alerts.md#zetabftnodestale
+          runbook_url: docs/operations.md#zetabftnodestale
 
       - alert: ZetaBftSlotStuck
         expr: max by (fleet) (zeta_bft_fleet_slot_age_seconds{job="zeta-bft", daemon="fleet"}) > 600
@@ -150,7 +150,7 @@ groups:
           severity: critical
         annotations:
           summary: "fleet {{ $labels.fleet }}: a repair slot has been held for over ten minutes"
-          runbook_url: docs/alerts.md#zetabftslotstuck
+          runbook_url: docs/operations.md#zetabftslotstuck
 
       - alert: ZetaBftBreakerTripped
         expr: max by (fleet) (zeta_bft_fleet_breaker_tripped{job="zeta-bft", daemon="fleet"}) == 1
@@ -158,7 +158,7 @@ groups:
           severity: critical
         annotations:
           summary: "fleet {{ $labels.fleet }}: k3s fails on many nodes, and the circuit breaker has tripped"
-          runbook_url: docs/alerts.md#zetabftbreakertripped
+          runbook_url: docs/operations.md#zetabftbreakertripped
 
       - alert: ZetaBftEtcdMemberDown
         expr: max by (fleet, endpoint) (zeta_bft_fleet_etcd_member_up{job="zeta-bft", daemon="fleet"}) == 0
@@ -167,7 +167,7 @@ groups:
           severity: warning
         annotations:
           summary: "fleet {{ $labels.fleet }}: etcd member {{ $labels.endpoint }} is down"
-          runbook_url: docs/alerts.md#zetabftetcdmemberdown
+          runbook_url: docs/operations.md#zetabftetcdmemberdown
 
       - alert: ZetaBftEtcdAlarm
         expr: max by (fleet, alarm) (zeta_bft_fleet_etcd_alarm{job="zeta-bft", daemon="fleet"}) == 1
@@ -175,7 +175,7 @@ groups:
           severity: critical
         annotations:
           summary: "fleet {{ $labels.fleet }}: etcd has raised the alarm {{ $labels.alarm }}"
-          runbook_url: docs/alerts.md#zetabftetcdalarm
+          runbook_url: docs/operations.md#zetabftetcdalarm
 
       - alert: ZetaBftFleetUnreachable
         expr: |
@@ -186,4 +186,4 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.node }}: cut off from the fleet, so a running k3s cannot be restarted"
-          runbook_url: docs/alerts.md#zetabftfleetunreachable
+          runbook_url: docs/operations.md#zetabftfleetunreachable

@@ -28,7 +28,7 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     if Manager::of(paths) == Manager::Up {
-        return Err(Failure::new("the runbook collector cannot run with --dir or under `zeta-bft up`")
+        return Err(Failure::new("the evidence service cannot run with --dir or under `zeta-bft up`")
             .hint("there the agents run every check themselves"));
     }
     let settings = Arc::new(zeta_bft_config::load(paths).map_err(super::misconfigured)?);
@@ -40,7 +40,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let has_checks = settings.runbooks.iter().any(collector::serves);
     let has_diagnosis = settings.diagnosis.is_some();
     if !settings.needs_checks() {
-        tracing::info!("no runbook needs the collector; exiting");
+        tracing::info!("no runbook needs the evidence service; exiting");
         return Ok(ExitCode::from(collector::NOTHING_TO_DO));
     }
 
@@ -75,7 +75,7 @@ async fn publish_alive(paths: &Paths) -> Infallible {
         if let Err(error) = collectors::publish_checks_alive(paths)
             && errors.say(clock::now()).is_some()
         {
-            tracing::error!(%error, "cannot tell the warden that the runbook collector works");
+            tracing::error!(%error, "cannot tell the warden that the evidence service works");
         }
         tokio::time::sleep(collectors::ALIVE_INTERVAL).await;
     }

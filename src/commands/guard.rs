@@ -184,7 +184,7 @@ fn restart_daemons() -> Result<(), Failure> {
     // Without this job mode, the restart would also start stopped dependencies.
     systemctl(&[&["try-restart", "--job-mode=ignore-requirements"][..], &DAEMONS].concat())?;
 
-    // The runbook collector exits while no runbook needs it.
+    // The evidence service exits while no runbook needs it.
     if systemctl::run(&["is-active", "--quiet", "zeta-bft-warden.service"]).is_ok()
         && systemctl::run(&["restart", collector::UNIT]).is_err()
     {

@@ -72,7 +72,7 @@ fn target(paths: &Paths, daemon: &str, mut address: SocketAddr, host: Option<&st
     match host {
         Some(host) if address.ip().is_loopback() => {
             Err(Failure::new(format!("{daemon} listens on {address}, which cannot be reached as {host}"))
-                .hint("listen on 0.0.0.0 (see docs/metrics.md), or leave out --host"))
+                .hint("listen on 0.0.0.0 (see docs/monitoring.md), or leave out --host"))
         }
         Some(host) if address.ip().is_unspecified() => Ok(format!("{host}:{}", address.port())),
         _ => Ok(zeta_bft_net::http::on_loopback(address).to_string()),

@@ -1,4 +1,4 @@
-//! A persona's CLI: the installed release, its trial and the last good copy. This models docs/rollback.md. The warden
+//! A persona's CLI: the installed release, its trial and the last good copy. See docs/vendor-clis.md. The warden
 //! and the agents, which decide when to roll back, are the real ones.
 
 /// The good ticks after which a release replaces the copy.

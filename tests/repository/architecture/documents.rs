@@ -87,10 +87,25 @@ fn a_missing_file_or_heading_is_a_broken_link() {
 }
 
 #[test]
-fn the_readme_links_to_every_page_of_the_manual() {
-    let linked = links(&read(&root().join("README.md")));
-    for page in files("md").iter().filter(|page| page.parent() == Some(&root().join("docs"))) {
-        assert!(linked.iter().any(|link| root().join(link) == *page), "README.md has no link to {}", page.display());
+fn the_index_links_to_every_page_of_the_manual() {
+    let manual = root().join("docs");
+    let index = manual.join("README.md");
+    let linked = links(&read(&index));
+
+    for page in files("md").iter().filter(|page| page.parent() == Some(&manual) && **page != index) {
+        let is_linked = linked.iter().any(|link| manual.join(link) == *page);
+        assert_ne!(is_linked, read(page).starts_with("This page has moved"), "{}", page.display());
+    }
+}
+
+#[test]
+fn every_address_that_a_release_printed_still_resolves() {
+    let addresses = read(&root().join("tests/fixtures/released/manual-addresses.txt"));
+    let addresses: Vec<_> = addresses.lines().filter(|line| !line.starts_with('#')).collect();
+
+    assert!(addresses.len() > 30, "{addresses:?}");
+    for address in addresses {
+        assert!(resolves(&root().join("README.md"), address), "{address}");
     }
 }
 

@@ -14,7 +14,7 @@ fn between<'a>(text: &'a str, before: &str, after: char) -> BTreeSet<&'a str> {
 #[test]
 fn the_manual_explains_every_page_cause_and_names_only_commands_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = std::fs::read_to_string(root.join("docs/causes.md")).unwrap();
+    let page = std::fs::read_to_string(root.join("docs/operations.md")).unwrap();
     for cause in PAGES {
         assert!(page.lines().any(|line| line.starts_with(&format!("| `{cause}` | "))), "{cause} is not explained");
     }

@@ -122,7 +122,7 @@ fn the_operators_resources_can_be_made_for_another_cluster() {
 
     assert!(resources.iter().all(|resource| resource["metadata"]["labels"]["release"].as_str() == Some("kps")));
     let link = &resources[7]["spec"]["groups"][0]["rules"][0]["annotations"]["runbook_url"];
-    assert_eq!(link.as_str(), Some("https://git.example/a&b/docs/alerts.md#zetabftsubjectfailing"));
+    assert_eq!(link.as_str(), Some("https://git.example/a&b/docs/operations.md#zetabftsubjectfailing"));
     assert!(!String::from_utf8_lossy(&generated.stdout).contains("control_plane"));
 
     let refused = generate(&["--manual"]);

@@ -113,11 +113,11 @@ pub fn every_alert_has_a_firing_test_a_quiet_test_and_a_runbook_entry() {
         let own = cases.iter().filter(|case| case["alertname"] == rule["alert"]);
         let quiet: BTreeSet<_> = own.map(|case| case["exp_alerts"][0].is_badvalue()).collect();
         assert_eq!(quiet.len(), 2, "{name} needs a case in which it fires and one in which it does not");
-        let link = format!("docs/alerts.md#{}", name.to_lowercase());
+        let link = format!("docs/operations.md#{}", name.to_lowercase());
         assert_eq!(rule["annotations"]["runbook_url"].as_str(), Some(link.as_str()));
         names.insert(name.to_owned());
     }
-    let runbook = read("docs/alerts.md");
+    let runbook = read("docs/operations.md");
     assert_eq!(names, runbook.lines().filter_map(|line| line.strip_prefix("### ")).map(str::to_owned).collect());
 }
 

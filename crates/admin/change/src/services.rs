@@ -159,7 +159,7 @@ impl Services {
     }
 
     /// Restarts a daemon if it is running, without starting its unit's dependencies. Under systemd, restarting the
-    /// warden also restarts the k3s and runbook collectors.
+    /// warden also restarts the collector and the evidence service.
     pub(super) fn restart(&self, daemon: &Daemon) -> Result<(), Failure> {
         let unit = self.unit(daemon);
         if self.manager == Manager::Up {
@@ -176,7 +176,7 @@ impl Services {
         Ok(())
     }
 
-    /// Restarts the runbook collector if it is running. If it never ran, or exited because no runbook needed it, starts
+    /// Restarts the evidence service if it is running. If it never ran, or exited because no runbook needed it, starts
     /// it only if one needs it now. A collector that the operator stopped stays stopped.
     fn renew_runbook_collector(&self) -> Result<(), Failure> {
         let unit = UnitStatus::read(runbook_collector::UNIT)?;

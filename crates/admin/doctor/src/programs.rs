@@ -159,7 +159,7 @@ impl Context<'_> {
             let text = format!("{} belongs to {owner}, so a bad update cannot be rolled back", part.path.display());
             let table = platform().persona(id);
             let fix = format!(
-                "install the CLI as user {} and set `program` in {table} (see docs/rollback.md). Until then, \
+                "install the CLI as user {} and set `program` in {table} (see docs/personas.md). Until then, \
                  `rollback` restores only its settings",
                 user.name
             );

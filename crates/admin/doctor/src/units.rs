@@ -49,7 +49,7 @@ pub enum Part {
     Hand,
     /// The executor's socket for action requests.
     HandSocket,
-    /// The service of the k3s collector or the runbook collector.
+    /// The collector or the evidence service.
     Lookout,
     Target,
     /// The unit of a persona's agent or wrapper.
@@ -259,7 +259,8 @@ impl<'a> Unit<'a> {
         let fix = format!("check `journalctl -u {0}`, then run `systemctl start {0}`", self.unit);
         if self.unit == zeta_bft_runbooks::collector::UNIT {
             let text = format!(
-                "the runbook collector is {state}, so runbooks with check_as_root cannot start and models get no evidence"
+                "the evidence service is {state}, so runbooks with check_as_root cannot start and models get no \
+                 evidence"
             );
             self.warning("lookout-away", text, fix);
         } else {

@@ -5,7 +5,7 @@
 //! * The node's problem list. [`crate::problems::Problem::page_cause`] must place every kind, and no error is left without a cause.
 //! * The protocol core, which asks for a page about a repair. It has already waited as long as the protocol requires.
 //!
-//! docs/causes.md is this table for operators.
+//! docs/operations.md is this table for operators.
 
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;

@@ -84,7 +84,7 @@ closed_set!(
         Configuration = "config_invalid",
         NoQuorum = "no_quorum",
         ExecutorDown = "executor_down",
-        /// The k3s collector or the runbook collector is needed, and does not report.
+        /// The k3s collector or the evidence service is needed, and does not report.
         CollectorDown = "collector_down",
         /// The node is so slow that the agents' timers keep firing late.
         TooSlow = "too_slow",

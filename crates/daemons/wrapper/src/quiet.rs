@@ -1,4 +1,4 @@
-//! Skips the model of a persona with `quiet_interval` while nothing changes (docs/reports.md).
+//! Skips the model of a persona with `quiet_interval` while nothing changes (docs/vendor-clis.md).
 //!
 //! The tick loop keeps its pace, and makes every check that costs no tokens. A changed or damaged CLI therefore gets its
 //! next tick as soon as it would without `quiet_interval`.

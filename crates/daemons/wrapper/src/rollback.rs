@@ -1,4 +1,4 @@
-//! The last-known-good copy of a persona's CLI, and its restoration (docs/rollback.md).
+//! The last-known-good copy of a persona's CLI, and its restoration (docs/vendor-clis.md).
 //!
 //! * Copying and restoring run as the persona's user. Root reads neither the copy nor its manifest.
 //! * An installation that differs from the copy is on [`trial`]: it must complete several good ticks. It is then saved

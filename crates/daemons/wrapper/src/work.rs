@@ -1,4 +1,4 @@
-//! Checks whether a persona has work, stays within its daily limits and makes progress (docs/progress.md).
+//! Checks whether a persona has work, stays within its daily limits and makes progress (docs/vendor-clis.md).
 //!
 //! None of this affects a vote. The counts are kept in a file, so that a restart neither lifts a limit nor hides a
 //! stall.

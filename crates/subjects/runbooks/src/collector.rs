@@ -1,4 +1,4 @@
-//! The runbook collector, a root service that does the agents' privileged work.
+//! The evidence service, a root service that does the agents' privileged work.
 //!
 //! It runs the precondition checks of runbooks that set `check_as_root`, and reads a failing unit's log for the AI
 //! models that choose a runbook. It also runs the `remember` commands, which save a subject's healthy state for a
@@ -26,7 +26,7 @@ use zeta_bft_host::rate::Sparing;
 use zeta_bft_host::{clock, files};
 
 pub const UNIT: &str = "zeta-bft-checks.service";
-/// The status with which the runbook collector exits if no runbook needs it. Its unit lists this status in
+/// The status with which the evidence service exits if no runbook needs it. Its unit lists this status in
 /// `RestartPreventExitStatus=`, so systemd does not restart it.
 pub const NOTHING_TO_DO: u8 = 77;
 const REMEMBER_INTERVAL: Duration = Duration::from_secs(60);

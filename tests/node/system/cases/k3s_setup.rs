@@ -54,7 +54,7 @@ fn a_k3s_on_another_port_is_found_and_guarded_with_one_command(stage: &'static S
     assert!(kube.ask(&["zeta-bft", "guard", "k3s"]).contains("already guarded"));
 
     kube.ask(&["zeta-bft", "guard", "k3s", "--safe-runbooks"]);
-    kube.await_until("the runbook collector runs", || kube.unit("zeta-bft-checks.service").runs());
+    kube.await_until("the evidence service runs", || kube.unit("zeta-bft-checks.service").runs());
     let runbooks = kube.sh("zeta-bft runbooks --json").out;
     assert!(runbooks.contains("restore-token") && !runbooks.contains("roll-back-config"), "{runbooks}");
 

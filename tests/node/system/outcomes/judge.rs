@@ -180,7 +180,7 @@ impl Judge {
                 let outage = now.saturating_sub(state.down_since.unwrap_or(now));
                 self.detection_time() + HOUR.min(5 * MINUTE + 2 * outage)
             }
-            // A resolved notice waits 10 s, and six times longer with each recurrence (docs/paging-reference.md).
+            // A resolved notice waits 10 s, and six times longer with each recurrence (docs/metrics.md).
             Duty::Resolve => {
                 let recurrences =
                     |page: &Page| state.resolved_pages.iter().filter(|old| old.cause == page.cause).count();

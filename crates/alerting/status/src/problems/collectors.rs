@@ -13,7 +13,7 @@ use zeta_bft_host::{clock, files};
 pub const K3S_UNIT: &str = "zeta-bft-lookout.service";
 const CHECKS_UNIT: &str = "zeta-bft-checks.service";
 
-/// How often the runbook collector calls [`publish_checks_alive`].
+/// How often the evidence service calls [`publish_checks_alive`].
 pub const ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
@@ -34,18 +34,18 @@ fn alive_file(paths: &Paths) -> PolledFile<Alive> {
     PolledFile::new(paths.run().join("checks/alive.json"), files::SMALL_FILE)
 }
 
-/// Tells the warden that the runbook collector works.
+/// Tells the warden that the evidence service works.
 pub fn publish_checks_alive(paths: &Paths) -> io::Result<()> {
     alive_file(paths).write(&Alive { at: clock::now().as_nanos() })
 }
 
-/// Reports a silent runbook collector. Call it only if the configuration needs that collector.
+/// Reports a silent evidence service. Call it only if the configuration needs that service.
 pub fn of_checks(node: &Node) -> Vec<Problem> {
     if Manager::of(&node.paths) == Manager::Up || alive_file(&node.paths).read_fresh().is_ok() {
         return Vec::new();
     }
 
-    let text = "the runbook collector does not report, so runbooks cannot check as root or save a healthy state, and \
+    let text = "the evidence service does not report, so runbooks cannot check as root or save a healthy state, and \
                 the models get no evidence";
     vec![problem(CHECKS_UNIT, text.to_owned())]
 }
@@ -65,7 +65,7 @@ fn problem(unit: &str, text: String) -> Problem {
         None => format!("See `journalctl -u {unit}`, then {restart}."),
     };
 
-    // The collectors restart with the warden.
+    // Both services restart with the warden.
     let problem = Problem::new(Kind::CollectorDown, Severity::Error, text, next_step).normal_at_start(true);
     Problem { key: Some(unit.to_owned()), ..problem }
 }

@@ -1,4 +1,4 @@
-//! The last good copies of a CLI's settings files and hook scripts, and their restoration (docs/rollback-settings.md).
+//! The last good copies of a CLI's settings files and hook scripts, and their restoration (docs/vendor-clis.md).
 //!
 //! * The files are read before and after each of the persona's own ticks. Any change outside one may be the operator's.
 //! * The version with which a working tick *began* becomes the copy, because the tick that damages a file often succeeds.

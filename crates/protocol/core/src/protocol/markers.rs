@@ -11,7 +11,7 @@ const ON_TRIAL: u64 = 0;
 /// The `uid` of a fleet-wide hold. No real user has it.
 const FLEET_UID: u32 = u32::MAX;
 
-/// Whether an update of a persona's CLI may have broken its ticks (docs/rollback.md).
+/// Whether an update of a persona's CLI may have broken its ticks (docs/vendor-clis.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cli {
     NotSuspected,

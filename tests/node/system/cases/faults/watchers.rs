@@ -4,7 +4,7 @@ use crate::cases::doctor::{problem, run_advice};
 use crate::node::Node;
 use std::time::Duration;
 
-/// A short page clock, and a runbook that needs the runbook collector.
+/// A short page clock, and a runbook that needs the evidence service.
 pub const CONFIG: &str = r#"
 [policy]
 page_interval = "8s"

@@ -5,7 +5,7 @@ use crate::protocol::evidence::closed_set;
 closed_set!(
     /// A page's `cause`, which is also the label of `zeta_bft_pages_total`.
     ///
-    /// Each has a row in the status crate's table of causes. docs/causes.md describes them.
+    /// Each has a row in the status crate's table of causes. docs/operations.md describes them.
     PageCause {
         Journal = "journal",
         JournalWaits = "journal_waits",
