@@ -4,7 +4,7 @@
 //! once. The shipped sources are not changed.
 //!
 //! The tests here only check that the list still matches the sources. `cargo bench --profile dev --bench mutants` runs
-//! the test suites against every mutant, which is slow; `docs/measurements.md` has the results.
+//! the test suites against every mutant, which is slow; see `benches/README.md`.
 
 mod list;
 mod weave;

@@ -213,7 +213,7 @@ fn a_duplicate_repair_attempt_is_detected_at_any_window_position() {
 }
 
 #[test]
-#[ignore = "slow; leaves target/audit-100k for docs/measurements.md"]
+#[ignore = "slow; leaves target/audit-100k for benches/README.md"]
 fn history_has_all_of_100_000_receipts() {
     let roster = Envelope::seal(roster().statement(), &key("operator"), &Proto);
     let mut bench = Bench::with_roster(Roster::open(&roster, &Proto).unwrap());

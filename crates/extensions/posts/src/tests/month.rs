@@ -1,5 +1,5 @@
 //! Simulates a month of vendor outages, with and without failover, and measures how long the guard posts have a working
-//! persona. The method is in docs/measurements.md.
+//! persona. The method is in benches/README.md.
 //!
 //! `cargo test --lib simulated_month -- --ignored --nocapture` prints the figures.
 
