@@ -104,14 +104,19 @@ async fn the_whole_tree_of_a_dead_unit_is_gone_before_the_next_run_starts() {
     assert!(last.into_iter().all(|pid| !is_alive(pid)), "drain leaves nothing behind");
 }
 
+/// The process calls `exec` all the time, during which its environment cannot be read.
 async fn a_units_background_process_survives_the_repair_of_another_unit() {
     let stage = Stage::set();
     let pids = stage.file("pids");
-    let script = format!("setsid -f sh -c 'echo $$ >> {pids}; exec sleep 1000'; exec sleep 1000");
+    let again = stage.file("again");
+    std::fs::write(&again, "exec sh $0").unwrap();
+    let script = format!("setsid -f sh -c 'echo $$ >> {pids}; exec sh {again}'; exec sleep 1000");
     let lior = stage.run("lior", &script, Restart::OnWord);
     let background = pids_appear(&pids, 1).await[0];
     let otto = stage.run("otto", "exec sleep 1000", Restart::OnWord);
-    stage.act(&otto, "BROKEN", ActionOrder::Restart).await.unwrap();
+    for _ in 0..30 {
+        stage.act(&otto, "BROKEN", ActionOrder::Restart).await.unwrap();
+    }
     assert!(is_alive(background) && stage.state(&lior).is_running());
     stage.act(&lior, "BROKEN", ActionOrder::Stop).await.unwrap();
     assert!(!is_alive(background));

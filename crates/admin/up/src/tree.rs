@@ -2,7 +2,6 @@
 
 use procfs_core::FromRead as _;
 use procfs_core::process::Stat;
-use std::io::Read as _;
 use zeta_bft_backend::children::listed_children;
 use zeta_bft_core::protocol::types::InvocationId;
 
@@ -50,14 +49,35 @@ pub(crate) fn leads_a_group(pid: u32) -> bool {
     stat(pid).is_some_and(|stat| stat.pgrp.cast_unsigned() == pid)
 }
 
-/// The unit invocation that a process came from, according to its environment. A process can forge this.
-pub(crate) fn invocation_of(pid: u32) -> Option<InvocationId> {
-    let mut environ = Vec::new();
-    std::fs::File::open(format!("/proc/{pid}/environ")).ok()?.take(1 << 20).read_to_end(&mut environ).ok()?;
+/// Where a process came from, according to its environment. A process can forge this.
+pub(crate) enum Origin {
+    Invocation(InvocationId),
+    Unknown,
+    /// The process is in the middle of an `exec` or an exit, when its environment reads as empty or cut short.
+    AskAgain,
+}
+
+pub(crate) fn origin_of(pid: u32) -> Origin {
+    let Ok(environ) = std::fs::read(format!("/proc/{pid}/environ")) else { return Origin::Unknown };
+
+    match invocation_in(&environ) {
+        Some(invocation) => Origin::Invocation(invocation),
+        None if environment_size(pid) == u64::try_from(environ.len()).ok() => Origin::Unknown,
+        None => Origin::AskAgain,
+    }
+}
+
+fn invocation_in(environ: &[u8]) -> Option<InvocationId> {
     let value = environ
         .split(|byte| *byte == 0)
         .find_map(|line| line.strip_prefix(INVOCATION_ENV.as_bytes())?.strip_prefix(b"="))?;
     InvocationId::from_slice(&data_encoding::HEXLOWER.decode(value).ok()?)
+}
+
+/// `None` during an `exec`, which sets `startcode` only after it has set up the environment.
+fn environment_size(pid: u32) -> Option<u64> {
+    let stat = stat(pid).filter(|stat| stat.startcode != 0)?;
+    stat.env_end?.checked_sub(stat.env_start?)
 }
 
 fn stat(pid: u32) -> Option<Stat> {

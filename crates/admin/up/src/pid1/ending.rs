@@ -1,7 +1,7 @@
 //! Stops or kills one unit or all of them, including their descendants.
 
 use super::{Change, Claim, Pid1, Pid1Error, STOP_LIMIT, SWEEP_LIMIT, Unit, UnitName, kernel_pid};
-use crate::tree;
+use crate::tree::{self, Origin};
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -122,7 +122,7 @@ impl Pid1 {
         }
     }
 
-    /// Kills every child that belongs to no running unit or command, and returns their pids.
+    /// Kills every child that belongs to no running unit or command. Returns their pids, and those that need another look.
     fn kill_strays(&self) -> Result<Vec<u32>, Pid1Error> {
         let table = self.table();
         let running = table.units.values().filter(|unit| unit.state.main_pid.is_some() && !table.stopping);
@@ -133,17 +133,27 @@ impl Pid1 {
                 || table.commands.contains_key(pid)
                 || table.units.values().any(|unit| unit.state.main_pid == Some(*pid))
         };
-        let mut strays = tree::children_except(std::process::id(), is_known)
+        let orphans = tree::children_except(std::process::id(), is_known)
             .map_err(Pid1Error::kernel("cannot list processes in /proc"))?;
-        strays.retain(|pid| tree::invocation_of(*pid).is_none_or(|run| !living.contains(&run)));
-        for pid in &strays {
-            let Some(target) = kernel_pid(*pid) else { continue };
-            // These children are not reaped yet, so their pids and process group IDs cannot have been reused.
-            if tree::leads_a_group(*pid) {
-                let _ = rustix::process::kill_process_group(target, Signal::KILL);
+
+        let mut strays = Vec::new();
+        for pid in orphans {
+            match tree::origin_of(pid) {
+                Origin::Invocation(run) if living.contains(&run) => continue,
+                Origin::Invocation(_) | Origin::Unknown => kill_stray(pid),
+                Origin::AskAgain => {}
             }
-            let _ = rustix::process::kill_process(target, Signal::KILL);
+            strays.push(pid);
         }
         Ok(strays)
     }
+}
+
+/// The child is not reaped yet, so its pid and process group ID cannot have been reused.
+fn kill_stray(pid: u32) {
+    let Some(target) = kernel_pid(pid) else { return };
+    if tree::leads_a_group(pid) {
+        let _ = rustix::process::kill_process_group(target, Signal::KILL);
+    }
+    let _ = rustix::process::kill_process(target, Signal::KILL);
 }
