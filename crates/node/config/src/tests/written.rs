@@ -33,6 +33,7 @@ fn the_configurations_written_by_up_and_init_are_valid() {
     assert_eq!(ports, [(9465, 9475), (9466, 9476), (9467, 9477)]);
 
     let quiet_interval = zeta_bft_settings::duration::parse(QUIET_INTERVAL).ok();
+    assert_eq!(quiet_interval, Some(std::time::Duration::from_hours(1)));
     for persona in settings.personas.values() {
         assert!(persona.command.last().unwrap().ends_with(REPORT_PROMPT), "`member add` writes the same prompt");
         assert_eq!(persona.work.reporting, Reporting { brief: true, quiet_interval });
