@@ -91,6 +91,8 @@ struct Unit {
     /// The phase that the last signal showed, or the first read of this connection, and when it began. A later read can
     /// be ahead of it.
     signalled: Option<(Phase, u64)>,
+    /// Whether a signal has shown a change of it. Signals that were queued before its first read lack its changes.
+    has_signals: bool,
     job: Option<Job>,
     /// The latest ending, which may be that of an earlier run.
     ending: Option<Ending>,
@@ -211,6 +213,7 @@ impl Graph {
         let changed_before = unit.facts.last_change_at();
         let had_elapsed = unit.facts.has_elapsed();
         unit.facts.apply_signal(changed);
+        unit.has_signals = true;
         if !is_complete {
             return false;
         }

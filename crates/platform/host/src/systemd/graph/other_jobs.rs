@@ -32,9 +32,9 @@ impl OtherJobs {
 }
 
 impl Graph {
-    /// Applies a `JobNew` D-Bus signal.
+    /// Applies a `JobNew` D-Bus signal. For a unit that is followed, another signal has already shown the job.
     pub(in crate::systemd) fn job_began(&mut self, name: &str, id: u32) {
-        if self.units.contains_key(name) || !name.ends_with(".service") {
+        if self.units.get(name).is_some_and(|unit| unit.has_signals) || !name.ends_with(".service") {
             return;
         }
 

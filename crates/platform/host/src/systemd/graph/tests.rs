@@ -270,6 +270,19 @@ fn a_service_whose_job_overlapped_a_stop_is_suspected_of_causing_it() {
 }
 
 #[test]
+fn a_rival_that_was_first_read_after_its_job_is_still_suspected() {
+    let mut systemd = Systemd::with("Wants");
+    systemd.graph.set("rival.service", Facts::default());
+
+    for unit in ["rival.service", DB] {
+        systemd.jobs += 1;
+        systemd.graph.job_began(unit, systemd.jobs);
+    }
+    systemd.stop(APP);
+    assert_eq!(systemd.graph.suspects(APP), ["rival.service"]);
+}
+
+#[test]
 fn a_stop_beside_a_vanished_transient_unit_is_paged_and_not_undone() {
     let mut gone = Facts::default();
     gone.set("LoadState", &"not-found".into());
