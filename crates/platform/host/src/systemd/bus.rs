@@ -169,6 +169,8 @@ pub enum Lost {
     OwnerChanged,
     #[error("timed out connecting to D-Bus")]
     Late,
+    #[error("systemd sent more signals than could be kept")]
+    Overrun,
     #[error("systemd does not list {0}")]
     NoUnit(String),
     #[error("shutting down")]

@@ -10,6 +10,7 @@
 //! * Every unit's state is unknown while D-Bus or systemd is unreachable, and while systemd reloads.
 
 mod ask;
+mod inbox;
 mod related;
 mod signals;
 
@@ -22,6 +23,7 @@ use super::watched::{Wanted, Watched};
 use crate::clock;
 use crate::systemd::{AllDetails, BackendEvent};
 pub use ask::{Ask, Job, Order};
+use inbox::{Inbox, QUEUE};
 use related::Subscriptions;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -29,14 +31,10 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio_stream::StreamExt as _;
 use zbus::{Connection, MessageStream};
 use zeta_bft_policy::evidence::UnitState;
 use zeta_bft_policy::steps::UNIT_PATTERNS;
 use zeta_bft_policy::types::{BootId, SubjectName, Timestamp};
-
-/// Capacity of the queue of incoming D-Bus signals.
-const QUEUE: usize = 4096;
 
 /// The polling interval for units whose state can change without a D-Bus signal.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -63,7 +61,7 @@ pub(super) struct Observer {
     connection: Connection,
     manager: ManagerProxy<'static>,
     events: mpsc::Sender<BackendEvent>,
-    stream: MessageStream,
+    inbox: Inbox,
     /// systemd's unique bus name.
     owner: String,
     boot: BootId,
@@ -119,7 +117,7 @@ impl Observer {
             manager: bus::manager(&connection).await?,
             events,
             connection: connection.clone(),
-            stream,
+            inbox: Inbox::new(stream),
         };
 
         // Subscribe before reading, so that no change is missed in between.
@@ -129,9 +127,10 @@ impl Observer {
         manager.subscribe().await?;
 
         for wanted in wanted {
-            let path = manager.load_unit(&wanted.unit).await?.to_string();
-            let named = Wanted { unit: bus::own_name(&connection, &path).await?, ..wanted.clone() };
-            observer.subscriptions.follow(&path, &named.unit).await?;
+            let path = observer.inbox.setting_aside(manager.load_unit(&wanted.unit)).await??.to_string();
+            let unit = observer.inbox.setting_aside(bus::own_name(&connection, &path)).await??;
+            let named = Wanted { unit, ..wanted.clone() };
+            observer.follow(&path, &named.unit).await?;
 
             let initial = Memory { stopped: wanted.stopped, ..Memory::default() };
             let memory = memories.units.get(&wanted.subject).copied().unwrap_or(initial);
@@ -140,7 +139,7 @@ impl Observer {
 
             for rung in &wanted.rungs {
                 let path = bus::object_of(rung);
-                observer.subscriptions.follow(&path, rung).await?;
+                observer.follow(&path, rung).await?;
                 observer.rungs.insert(path, (wanted.subject.clone(), false));
             }
         }
@@ -168,9 +167,8 @@ impl Observer {
                 Some(ask) = asks.recv() => self.answer(ask).await?,
                 path = after(settles) => self.form(&path),
                 () = wait(next_poll) => self.poll_units().await?,
-                message = self.stream.next() => {
-                    let message = message.ok_or(Lost::Closed)??;
-                    if self.take(&message)? {
+                message = self.inbox.next() => {
+                    if self.take(&message?)? {
                         // One read covers all the reloads that are queued. A read for each would let the queue fill up.
                         self.take_queued().await?;
                         self.fetch_all().await?;
@@ -195,8 +193,8 @@ impl Observer {
     /// Waits for the reply to a D-Bus call. Meanwhile applies D-Bus signals, including all that arrived before the
     /// reply.
     ///
-    /// A flood of signals cannot delay the reply forever: the reply is polled first, and once it has arrived, at most
-    /// `QUEUE` more signals are applied.
+    /// A flood of signals cannot delay the reply forever: the reply is polled first, and once it has arrived, only
+    /// a full inbox of further signals is applied.
     async fn attend<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Lost> {
         tokio::pin!(work);
         let mut again = false;
@@ -204,8 +202,8 @@ impl Observer {
             tokio::select! {
                 biased;
                 done = &mut work => break done,
-                message = self.stream.next() => {
-                    again |= self.take(&message.ok_or(Lost::Closed)??)?;
+                message = self.inbox.next() => {
+                    again |= self.take(&message?)?;
                     self.send_events().await?;
                 }
             }
@@ -219,17 +217,17 @@ impl Observer {
         Ok(done)
     }
 
-    /// Applies the D-Bus signals that have already arrived, at most `QUEUE` of them. Returns true if all units must be
-    /// read again.
+    /// Applies the D-Bus signals that have already arrived, but no more than the inbox holds. Returns true if all
+    /// units must be read again.
     async fn take_queued(&mut self) -> Result<bool, Lost> {
         let mut again = false;
-        for _ in 0..QUEUE {
+        for _ in 0..2 * QUEUE {
             let message = tokio::select! {
                 biased;
-                message = self.stream.next() => message,
+                message = self.inbox.next() => message,
                 () = std::future::ready(()) => break,
             };
-            again |= self.take(&message.ok_or(Lost::Closed)??)?;
+            again |= self.take(&message?)?;
         }
         Ok(again)
     }
@@ -256,16 +254,15 @@ impl Observer {
         let paths: Vec<_> = self.units.keys().cloned().collect();
         for path in &paths {
             let connection = self.connection.clone();
-            // Await the reply directly instead of through `attend`. That method handles D-Bus signals while it waits,
-            // and a signal can trigger another `fetch_all`, which could recurse forever.
-            let facts = bus::properties(connection, path.to_owned()).await?;
+            // Not `attend`: a signal that it applies can trigger another `fetch_all`, which could recurse forever.
+            let facts = self.inbox.setting_aside(bus::properties(connection, path.to_owned())).await??;
             self.store(path, facts);
         }
         self.fetch_related().await?;
         self.graph.guess_endings(clocks());
 
         if !self.rungs.is_empty() {
-            let busy = bus::busy_units(&self.manager, &UNIT_PATTERNS).await?;
+            let busy = self.inbox.setting_aside(bus::busy_units(&self.manager, &UNIT_PATTERNS)).await??;
             self.rungs.iter_mut().for_each(|(path, (_, runs))| *runs = busy.contains(path));
         }
         self.form_all();

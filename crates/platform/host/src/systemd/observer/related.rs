@@ -17,7 +17,7 @@ impl Subscriptions {
         Self { bus, names: BTreeMap::new() }
     }
 
-    pub(super) async fn follow(&mut self, path: &str, unit: &str) -> Result<(), Lost> {
+    async fn follow(&mut self, path: &str, unit: &str) -> Result<(), Lost> {
         let followed = self.names.len();
         if self.names.insert(path.to_owned(), unit.to_owned()).is_some() || followed > bus::MAX_FOLLOWED {
             return Ok(());
@@ -34,6 +34,10 @@ impl Subscriptions {
 }
 
 impl Observer {
+    pub(super) async fn follow(&mut self, path: &str, unit: &str) -> Result<(), Lost> {
+        self.inbox.setting_aside(self.subscriptions.follow(path, unit)).await?
+    }
+
     /// Reads the related units, and then those that their dependencies lead to.
     pub(super) async fn fetch_related(&mut self) -> Result<(), Lost> {
         let mut read = BTreeSet::new();
@@ -54,8 +58,8 @@ impl Observer {
 
     async fn fetch_related_unit(&mut self, unit: &str) -> Result<(), Lost> {
         let path = bus::object_of(unit);
-        self.subscriptions.follow(&path, unit).await?;
-        match bus::properties(self.connection.clone(), path).await {
+        self.follow(&path, unit).await?;
+        match self.inbox.setting_aside(bus::properties(self.connection.clone(), path)).await? {
             Ok(facts) => self.graph.set(unit, facts),
             // One odd dependency must not blind the observer to every subject.
             Err(Lost::Call(error)) => tracing::debug!(unit, %error, "cannot read a related unit"),
