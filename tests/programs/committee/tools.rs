@@ -38,26 +38,6 @@ fn a_persona_whose_calls_all_fail_is_blocked_and_paged_with_the_call_but_never_r
 }
 
 #[test]
-fn a_search_without_a_match_is_work_unless_the_shell_fails_in_a_start_up_file() {
-    let node = start(|config| config.with(SOON));
-    fs::write(node.file("searches"), "").unwrap();
-    await_ticks(&node, 4);
-    assert!(!node.log().contains("tick failed"));
-
-    for file in [".profile", ".bashrc"] {
-        fs::write(node.file(file), "exit 1").unwrap();
-        await_health(&node, "blocked");
-        await_explained(&node, "every shell command fails: Bash `grep -q due tasks` exits with 1");
-        await_explained(&node, file);
-        node.wait_until(PATIENCE, "a page", || read(&node, "pages").contains("grep -q due tasks"));
-
-        fs::remove_file(node.file(file)).unwrap();
-        await_health(&node, "ok");
-    }
-    assert!(steps(&node).is_empty());
-}
-
-#[test]
 fn a_brief_outage_of_the_tools_does_not_page() {
     let node = start(|config| config);
     fs::write(node.file("outage"), "").unwrap();

@@ -1,15 +1,13 @@
-//! Checks that the CLI still starts, with its version probe, and that the model's shell does. A tick that needs such a
-//! check is reported as still running until the check ends.
+//! Runs the version probe, which checks that the CLI still starts. When a tick fails for no known reason and the probe
+//! runs after it, the tick is reported as still running until the probe ends.
 
 use super::process::{Limits, Runner};
 use std::time::Duration;
-use zeta_bft_harness::{Capture, Ended, Probe};
+use zeta_bft_harness::{Capture, Probe};
 
 /// The time limit for the CLI's version probe. The probe normally takes 0.1 to 4 s, but gemini's took 18 s on a machine
 /// overloaded eightfold.
 pub(super) const LIMIT: Duration = Duration::from_secs(60);
-/// Starts a shell as the CLIs do: as a login shell that also reads `.bashrc`.
-const SHELL_CHECK: [&str; 3] = ["bash", "-lc", "if [ -f ~/.bashrc ]; then . ~/.bashrc; fi; true"];
 
 pub(super) struct Probed {
     pub result: Probe,
@@ -34,11 +32,4 @@ pub(super) async fn run_unlogged(runner: &Runner<'_>, argv: &[String], limit: Du
     let result = Probe::read(run.outcome());
     let error_line = run.error_line().filter(|_| result == Probe::Fails);
     Some(Probed { result, output: run.capture.stdout().lines().join("\n"), duration: run.duration, error_line })
-}
-
-/// Whether a shell fails in its start-up files, before it runs any command. `None` if the wrapper is stopped first.
-pub(super) async fn shell_fails(runner: &Runner<'_>) -> Option<bool> {
-    let limits = Limits { total: LIMIT, after_success: None };
-    let run = runner.run(&SHELL_CHECK.map(str::to_owned), limits, Capture::default(), None).await?;
-    Some(matches!(run.ended, Ended::Exited(status) if status != 0))
 }

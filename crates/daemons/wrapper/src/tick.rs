@@ -250,13 +250,8 @@ impl TickLoop {
         if report.reading.fault.is_some() {
             report.error_line.get_or_insert_with(|| describe_silent_failure(run.ended, total));
         }
-
-        let (shell, call) = match run.capture.doubtful_answer() {
-            Some(answer) if probe::shell_fails(&runner).await? => (ShellState::Dead, Some(answer)),
-            _ => (run.capture.shell_state(), run.capture.failed_call()),
-        };
-        let failed_call = call.map(|call| failed_call::describe(call, runner.env));
-        Some(Finished { shell, failed_call, ..Finished::of(number, &run, report) })
+        let failed_call = run.capture.failed_call().map(|call| failed_call::describe(call, runner.env));
+        Some(Finished { failed_call, ..Finished::of(number, &run, report) })
     }
 
     pub fn publish(&self, end: TickEnd, report: &Report) {

@@ -146,9 +146,7 @@ impl ToolWatch {
 fn describe(tick: Observed<'_>) -> String {
     match tick.failed_call {
         Some(call) if tick.tools.all.all_failed() => format!("every tool call fails: {call}"),
-        Some(call) if tick.tools.shell.all_failed() || tick.shell == ShellState::Dead => {
-            format!("every shell command fails: {call}")
-        }
+        Some(call) if tick.tools.shell.all_failed() => format!("every shell command fails: {call}"),
         _ => "the CLI no longer offers the model its shell tool".to_owned(),
     }
 }

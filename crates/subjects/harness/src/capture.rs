@@ -107,12 +107,6 @@ impl Capture {
         self.work.tool_counter().failure.as_ref()
     }
 
-    /// A test or search that answered "no", if no shell command succeeded. A shell that exits in its start-up file
-    /// gives the same answer.
-    pub fn doubtful_answer(&self) -> Option<&FailedCall> {
-        self.work.tool_counter().doubtful_answer()
-    }
-
     pub fn shell_state(&self) -> ShellState {
         self.work.tool_counter().shell_state()
     }

@@ -119,7 +119,9 @@ impl Pending {
     fn is_negative_answer(&self, end: ToolEnd, output: &str) -> bool {
         match (self.kind, end) {
             (ToolKind::Shell, ToolEnd::Exited(status)) => {
-                !CANNOT_RUN.contains(&status) && shell_command::only_checks(&self.argument)
+                let command = &self.argument;
+                let may_have_run = shell_command::has_run(command, output) || shell_command::may_fail_silently(command);
+                !CANNOT_RUN.contains(&status) && may_have_run && shell_command::only_checks(command)
             }
             (ToolKind::Other, ToolEnd::Failed) => {
                 let output = output.to_ascii_lowercase();
@@ -127,11 +129,6 @@ impl Pending {
             }
             _ => false,
         }
-    }
-
-    fn into_failure(self, end: ToolEnd, output: &str) -> FailedCall {
-        let exit_status = if let ToolEnd::Exited(status) = end { Some(status) } else { None };
-        FailedCall { tool: self.tool, argument: self.argument, exit_status, output: output.into() }
     }
 }
 
@@ -141,9 +138,6 @@ pub(super) struct ToolCounter {
     pub counts: ToolUse,
     pub failure: Option<FailedCall>,
     pub lacks_shell: bool,
-    /// The last shell command that answered "no".
-    negative_answer: Option<FailedCall>,
-    has_good_command: bool,
     refused_commands: u32,
     dead_commands: u32,
     pending: VecDeque<Pending>,
@@ -170,32 +164,31 @@ impl ToolCounter {
         let call = self.pending.remove(at)?;
         let kind = call.kind;
 
-        if end == ToolEnd::Succeeded {
-            self.has_good_command |= kind == ToolKind::Shell;
-        } else if !call.is_negative_answer(end, output) && kind != ToolKind::Inconclusive {
-            self.fail(call.into_failure(end, output), kind);
-        } else if kind == ToolKind::Shell {
-            self.negative_answer = Some(call.into_failure(end, output));
+        if call.is_negative_answer(end, output) {
+            // A shell that exits in its start-up file gives the same "no".
+            if kind == ToolKind::Shell && !shell_command::has_run(&call.argument, output) {
+                self.count(kind, |calls| calls.total = calls.total.saturating_sub(1));
+            }
+        } else if end != ToolEnd::Succeeded && kind != ToolKind::Inconclusive {
+            self.fail(call, end, output);
         }
         Some(kind)
     }
 
-    fn fail(&mut self, call: FailedCall, kind: ToolKind) {
-        self.count(kind, |calls| calls.failed = calls.failed.saturating_add(1));
+    fn fail(&mut self, call: Pending, end: ToolEnd, output: &str) {
+        self.count(call.kind, |calls| calls.failed = calls.failed.saturating_add(1));
+        let exit_status = if let ToolEnd::Exited(status) = end { Some(status) } else { None };
 
-        if kind == ToolKind::Shell {
-            let has_run = shell_command::has_run(&call.output);
-            let is_dead = call.exit_status.is_some_and(|status| CANNOT_RUN.contains(&status) || !has_run);
+        if call.kind == ToolKind::Shell {
+            let has_run = shell_command::has_run(&call.argument, output);
+            let is_dead = exit_status.is_some_and(|status| CANNOT_RUN.contains(&status) || !has_run);
             self.dead_commands = self.dead_commands.saturating_add(is_dead.into());
-            self.refused_commands = self.refused_commands.saturating_add(call.exit_status.is_none().into());
+            self.refused_commands = self.refused_commands.saturating_add(exit_status.is_none().into());
         } else if self.counts.shell.failed > 0 {
             return;
         }
-        self.failure = Some(call);
-    }
-
-    pub(super) fn doubtful_answer(&self) -> Option<&FailedCall> {
-        self.negative_answer.as_ref().filter(|_| !self.has_good_command)
+        self.failure =
+            Some(FailedCall { tool: call.tool, argument: call.argument, exit_status, output: output.into() });
     }
 
     pub(super) fn shell_state(&self) -> ShellState {

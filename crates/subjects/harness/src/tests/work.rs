@@ -570,7 +570,7 @@ fn a_failing_test_or_a_search_without_a_match_is_no_failed_call() {
     for cli in [Claude, Qwen, Codex, Gemini] {
         for (command, status, output, total, failed, shell) in [
             ("cargo test", 101, "1 failed", 1, 0, ShellState::Usable),
-            ("grep x file", 1, "", 1, 0, ShellState::Usable),
+            ("grep x file", 1, "", 0, 0, ShellState::Usable),
             ("cargo test", 127, "bash: cargo: command not found", 1, 1, ShellState::Dead),
             ("sh work.sh", 1, "", 1, 1, ShellState::Dead),
         ] {
@@ -592,19 +592,25 @@ fn a_failing_test_or_a_search_without_a_match_is_no_failed_call() {
 #[test]
 fn a_message_from_a_shells_start_up_file_is_not_the_commands_answer() {
     const START_UP: &str = "/home/vera/.profile: line 1: /home/vera/.venv/bin/activate: No such file or directory";
-    let warning_and_error = format!("{START_UP}\nfatal: not a git repository");
+    let warning_and_answer = format!("{START_UP}\nls: cannot access 'a': No such file or directory");
 
     for cli in [Claude, Qwen, Codex] {
-        for (command, output, is_doubtful, shell) in [
-            ("ls && cat work.sh", START_UP, true, ShellState::Usable),
-            ("cargo test", "", true, ShellState::Usable),
-            ("ls", "no environment", true, ShellState::Usable),
-            ("sh work.sh", START_UP, false, ShellState::Dead),
-            ("sh work.sh", warning_and_error.as_str(), false, ShellState::Usable),
+        for (command, output, total, failed, shell) in [
+            ("ls && cat work.sh", START_UP, 1, 1, ShellState::Dead),
+            ("cargo test", START_UP, 1, 1, ShellState::Dead),
+            ("cargo test 2>&1 | tail", "", 1, 1, ShellState::Dead),
+            ("cargo test >log 2>&1", "", 0, 0, ShellState::Usable),
+            ("cat tasks | grep due", START_UP, 0, 0, ShellState::Usable),
+            ("test -s queue", "", 0, 0, ShellState::Usable),
+            ("cd app && ls", "bash: line 1: cd: app: No such file or directory", 1, 0, ShellState::Usable),
+            ("sh work.sh", START_UP, 1, 1, ShellState::Dead),
+            ("ls", "no environment", 1, 1, ShellState::Dead),
+            ("ls a", warning_and_answer.as_str(), 1, 0, ShellState::Usable),
+            ("cat .profile", "cat: /home/vera/.profile: No such file or directory", 1, 0, ShellState::Usable),
         ] {
             let capture = failed_command(cli, command, 1, output);
-            let found = (capture.doubtful_answer().is_some(), capture.shell_state());
-            assert_eq!(found, (is_doubtful, shell), "{cli:?} {command}");
+            let found = (capture.tool_use().all, capture.shell_state());
+            assert_eq!(found, (Calls { total, failed }, shell), "{cli:?} {command}");
         }
     }
 }
