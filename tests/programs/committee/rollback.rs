@@ -12,7 +12,7 @@ pub const LADDER: &str =
 /// The start of the shell script that fakes each CLI release. It logs each tick. It fails with an API error if a file
 /// named `quota`, `refuse` or `retired-VERSION` exists. Like claude, it updates itself to `latest` unless
 /// `DISABLE_AUTOUPDATER` is set. It rejects a damaged `cli.json`, and runs the script `next` once. Its shell fails while
-/// `outage` exists or `cli.json` has a bad PATH. While `searches` exists, its only call is a search without a match.
+/// `outage` exists or `cli.json` has a bad PATH.
 const PRELUDE: &str = r#"
 result() { echo '{"type":"result","subtype":"success","session_id":"s",'"$1}"; }
 refuse() { result '"is_error":true,"num_turns":1,"result":"API Error: '"$1"'"'; exit 1; }
@@ -38,11 +38,6 @@ if [ -s CLAUDE.md ]; then refuse '400 prompt is too long'; fi
 if [ -e outage ] || grep -qs PATH cli.json; then
   echo '{"type":"assistant","session_id":"s","message":{"content":[{"type":"tool_use","name":"Bash","input":{"command":"git pull"}}]}}'
   echo '{"type":"user","message":{"content":[{"type":"tool_result","is_error":true,"content":"Exit code 128\\nfatal: https://o:hunter2@git is down"}]}}'
-  answer; exit
-fi
-if [ -e searches ]; then
-  echo '{"type":"assistant","session_id":"s","message":{"content":[{"type":"tool_use","name":"Bash","input":{"command":"grep -q due tasks"}}]}}'
-  echo '{"type":"user","message":{"content":[{"type":"tool_result","is_error":true,"content":"Exit code 1"}]}}'
   answer; exit
 fi
 if [ -e next ]; then mv next last; sh last; fi
@@ -194,12 +189,26 @@ fn api_errors_not_caused_by_an_update_trigger_no_rollback() {
 }
 
 #[test]
+fn an_update_is_not_rolled_back_for_a_failure_that_began_before_it() {
+    for fault in ["refuse", "outage"] {
+        let node = start(|config| config);
+        fs::write(node.file(fault), "").unwrap();
+        node.wait_until(PATIENCE, "a failed tick", || node.log().contains("tick failed"));
+
+        publish(node.path(), "claude", "1.1.0", GOOD);
+        await_ticks(&node, 6);
+        fs::remove_file(node.file(fault)).unwrap();
+        node.wait_until(PATIENCE, "a second copy", || node.log().matches("saved a last-known-good copy").count() == 2);
+        assert!(!steps(&node).contains(&2), "{fault}: {:?}", node.history());
+    }
+}
+
+#[test]
 fn a_cli_rollback_is_undone_if_the_vendor_has_retired_the_old_version() {
     let node = start(|config| config);
-    for flag in ["retired-1.0.0", "refuse"] {
-        fs::write(node.file(flag), "").unwrap();
-    }
-    publish(node.path(), "claude", "1.1.0", GOOD);
+    // The vendor begins to refuse both versions with the update's first tick.
+    let body = format!("if [ ! -e retired-1.0.0 ]; then touch retired-1.0.0 refuse; {REFUSED}; fi; {GOOD}");
+    publish(node.path(), "claude", "1.1.0", &body);
     await_rollback(&node, "1.1.0");
     await_explained(&node, "the update was not the cause, or the vendor has retired 1.0.0. 1.1.0 is installed");
     await_ticks(&node, 4);

@@ -122,7 +122,7 @@ impl TickLoop {
             Evidence::Good if tools_fail => Evidence::Unrelated,
             evidence => evidence,
         };
-        let blames_update = self.keeper.after_tick(evidence);
+        let blames_update = self.keeper.after_tick(evidence, finished.report.error_line.as_deref());
 
         // A hook's failure looks like a denied tool, whose error line would advise wider permissions.
         let misleads = |damage| damage == Damage::Hook && !tools_fail;
@@ -173,7 +173,7 @@ impl TickLoop {
         let error_line = format!("the wrapper was ended during each of the last {runs} runs of the updated CLI");
         let mut finished =
             Finished::without_run(number, Report::new(reading::broken(Reason::TickFailed), Some(error_line)));
-        if self.keeper.after_tick(Evidence::Suspect(Reason::TickFailed)) {
+        if self.keeper.after_tick(Evidence::Suspect(Reason::TickFailed), finished.report.error_line.as_deref()) {
             finished.ask_for_rollback(Reason::TickFailed);
         }
 

@@ -191,8 +191,11 @@ impl Keeper {
 
     /// Records a tick's result. Once an updated CLI has had enough good ticks, starts saving it as the copy to roll
     /// back to. Returns whether the tick failed because of an update.
-    pub(crate) fn after_tick(&mut self, evidence: Evidence) -> bool {
+    pub(crate) fn after_tick(&mut self, evidence: Evidence, error_line: Option<&str>) -> bool {
         let Some(scan) = self.before.take() else { return false };
+        let is_earlier = self.trial.repeats_earlier_failure(evidence, error_line);
+        let evidence = if is_earlier { Evidence::Unrelated } else { evidence };
+
         let blames_update = self.trial.count(evidence);
         let record = self.trial.record.clone();
         let save = evidence == Evidence::Good && !self.trial.is_on_trial();

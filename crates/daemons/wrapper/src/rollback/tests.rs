@@ -196,7 +196,7 @@ impl<'a> Wrapper<'a> {
     /// Simulates a tick with this result. Returns whether the update is blamed for a failure.
     async fn tick(&mut self, evidence: Evidence) -> bool {
         self.begin().await;
-        let blamed = self.1.after_tick(evidence);
+        let blamed = self.1.after_tick(evidence, None);
         self.1.idle().await;
         blamed
     }
@@ -205,7 +205,7 @@ impl<'a> Wrapper<'a> {
     async fn tick_with(&mut self, tools: ToolUse) -> bool {
         self.begin().await;
         let evidence = self.1.weigh_tools(Evidence::Good, tools);
-        let blamed = self.1.after_tick(evidence);
+        let blamed = self.1.after_tick(evidence, None);
         self.1.idle().await;
         blamed
     }
@@ -247,7 +247,7 @@ async fn a_cli_version_installed_during_a_tick_is_not_saved_as_known_good() {
     wrapper.tick(Evidence::Good).await;
     wrapper.begin().await;
     home.write("bin/cli", "3.0");
-    wrapper.1.after_tick(Evidence::Good);
+    wrapper.1.after_tick(Evidence::Good, None);
     wrapper.1.idle().await;
     assert!(wrapper.tick(REFUSED).await);
     assert!(wrapper.roll_back().ends_with("1.0 replaces 3.0"));
@@ -486,7 +486,7 @@ async fn a_stalled_save_of_the_cli_does_not_block_later_ticks() {
     let locked = store::Store::lock(&home.target.store).unwrap();
     for _ in 0..3 {
         keeper.before_tick(false).await;
-        keeper.after_tick(Evidence::Good);
+        keeper.after_tick(Evidence::Good, None);
     }
     assert!(matches!(store::Manifest::read(&home.target.store), Err(Error::NoCopy(_))));
     drop(locked);

@@ -17,6 +17,11 @@ impl Worked {
         self.shell |= tick.shell.any_worked();
     }
 
+    /// The tools that the tick called, and of which no call worked.
+    pub(super) const fn failed_in(tick: ToolUse) -> Self {
+        Self { any: tick.all.all_failed(), shell: tick.shell.all_failed() }
+    }
+
     /// The tools that have worked here, but not in `other`.
     pub(super) const fn without(self, other: Self) -> Self {
         Self { any: self.any && !other.any, shell: self.shell && !other.shell }

@@ -4,6 +4,7 @@
 //! * A suspect failure is one that a bad CLI release can cause. During a trial it counts as BROKEN and asks for a
 //!   rollback.
 //! * A tick that reports success is suspect too if its tools all failed, and have only ever worked with other releases.
+//! * A failure that began before the update does not count against it.
 //! * If the restored version also has suspect failures before any good tick, the update was probably not the cause.
 //!   While that rollback is remembered, the same update is blamed again only if the updated CLI cannot even start.
 
@@ -51,6 +52,8 @@ pub(super) struct Trial {
     is_failing: bool,
     /// The tools that have worked with the installed release.
     tools_worked: Worked,
+    /// How the last tick before the update failed, with its error line.
+    earlier_failure: Option<(Reason, String)>,
 }
 
 impl Trial {
@@ -101,6 +104,12 @@ impl Trial {
         self.tools_worked.add(tools);
         self.record.tools_worked.add(tools);
         let unproven = self.record.tools_worked.without(self.tools_worked);
+
+        // Tools that already fail are not expected of the next release.
+        let is_judged = self.is_on_trial() || self.record.rollback.as_ref().is_some_and(|rollback| !rollback.helped);
+        let suspected = if is_judged { unproven } else { Worked::default() };
+        self.record.tools_worked = self.record.tools_worked.without(Worked::failed_in(tools).without(suspected));
+
         if evidence != Evidence::Good || unproven.is_empty() {
             return evidence;
         }
@@ -122,6 +131,22 @@ impl Trial {
             // A model that has given up on its tools does not show that they work.
             Evidence::Unrelated
         }
+    }
+
+    /// Whether a tick on trial failed just as the last one before the update did. Call this for every tick.
+    pub(super) fn repeats_earlier_failure(&mut self, evidence: Evidence, error_line: Option<&str>) -> bool {
+        match evidence {
+            Evidence::Suspect(reason) => {
+                let failure = error_line.map(|line| (reason, line.to_owned()));
+                if self.is_on_trial() {
+                    return failure.is_some() && failure == self.earlier_failure;
+                }
+                self.earlier_failure = failure;
+            }
+            Evidence::Good => self.earlier_failure = None,
+            Evidence::Unrelated => {}
+        }
+        false
     }
 
     /// Counts a tick's result. Returns whether the tick failed because of the update.
