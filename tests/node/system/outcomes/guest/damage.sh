@@ -87,10 +87,10 @@ await_network() {
 
 # Makes the pending edits, and ends the tick if anything is damaged.
 meet_damage() {
+    await_network
     for edit in "$home"/edit-*; do
         [ ! -s "$edit" ] || { sh "$edit" && rm "$edit"; }
     done
-    await_network
 
     if grep -qsv '}$' "$home/.claude.json"; then
         reject "Configuration error in $home/.claude.json: JSON Parse error: Unterminated string"
