@@ -13,8 +13,7 @@ fn package(output: &Path) -> Output {
 }
 
 /// Paths in the source tree. The manual may link to them although the package does not ship them.
-const SOURCES: [&str; 8] =
-    ["src/", "crates/", "tests/", "benches/", "fuzz/", "proto/", "deploy/node.toml", "options.nix"];
+const SOURCES: [&str; 7] = ["src/", "crates/", "tests/", "benches/", "fuzz/", "proto/", "options.nix"];
 
 /// Asserts that the manual's relative links and the units' `Documentation=` lead to shipped files.
 fn assert_links_resolve(unpacked: &Path) {
