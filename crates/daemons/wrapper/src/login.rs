@@ -1,8 +1,10 @@
-//! Notices that a quiet persona was logged out. That only starts a tick, because a key in the environment may work.
+//! Notices that a quiet persona was logged out, or that a blocked one was logged in. Either only starts a tick, which
+//! decides: a key in the environment may work, and a stored login may have expired.
 
-use crate::probe;
 use crate::process::{Limits, Runner};
 use crate::tick::{Job, TickLoop};
+use crate::{probe, repair, until};
+use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Reason, TickEnd};
 use zeta_bft_harness::Capture;
 use zeta_bft_harness::login::{self, Login};
@@ -29,6 +31,31 @@ impl TickLoop {
             self.quiet.demand_tick(job.persona);
         }
         Some(was_logged_out)
+    }
+
+    /// Spends the back-off `wait` on asking a logged-out CLI for its login, once per `tick_interval`. Returns what is
+    /// left to wait, which is nothing once it is logged in. `None` if the job is stopped first.
+    pub(super) async fn await_login(&mut self, job: &Job<'_>, mut wait: Duration) -> Option<Duration> {
+        let interval = self.config.settings.tick_interval;
+        let working_dir = self.config.settings.working_dir.clone();
+        let runner = job.runner(working_dir.as_deref(), repair::NONE);
+        if wait > interval {
+            self.ask_for_login(job, &runner).await?;
+        }
+
+        while wait > interval && self.login == Some(Login::Absent) {
+            tokio::select! {
+                () = tokio::time::sleep(interval) => wait -= interval,
+                () = until(job.stopped.clone()) => return None,
+            }
+            self.ask_for_login(job, &runner).await?;
+
+            if self.login == Some(Login::Present) {
+                tracing::info!(persona = %job.persona, "the CLI is logged in again; running a tick");
+                return Some(Duration::ZERO);
+            }
+        }
+        Some(wait)
     }
 
     /// Forgets the login after a tick that casts doubt on it. Damaged settings can also garble the CLI's answer.

@@ -20,7 +20,7 @@ const LONG_LIMIT: Duration = Duration::from_secs(2);
 /// How often a broken persona asks whether it has been repaired.
 const POLL: Duration = Duration::from_secs(1);
 /// The value of `ZETA_BFT_REPAIR` when no other subject is under repair, or the warden does not answer.
-const NONE: &str = "none";
+pub(super) const NONE: &str = "none";
 
 /// Asks the warden which subject is under repair. `own` is the caller's subject, which is never reported.
 pub(crate) async fn subject_under_repair(paths: &Paths, own: &str) -> String {

@@ -16,7 +16,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::watch;
-use zeta_bft_core::protocol::evidence::{FaultClass, TickEnd};
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::login::Login;
 use zeta_bft_harness::pace::Need;
@@ -136,7 +136,7 @@ pub(super) struct TickLoop {
     pub confirmation: Confirmation,
     /// Identifies the CLI's program in the last tick that worked.
     pub good_program: Option<String>,
-    /// What the CLI last said about its login. Only a quiet persona asks.
+    /// What the CLI last said about its login. Only a persona that is quiet or logged out asks.
     pub login: Option<Login>,
     /// Stays empty with guard posts, which keep their own record.
     pub recent: RecentTicks,
@@ -192,6 +192,9 @@ impl TickLoop {
             if wait > interval {
                 tracing::info!(%persona, seconds = wait.as_secs(), "persona is blocked; delaying the next tick");
             }
+            let wait = if reading.reason == Reason::Auth { self.await_login(&job, wait).await } else { Some(wait) };
+            let Some(wait) = wait else { return };
+
             let wait = wait.saturating_mul(self.work.slow_down());
             let wait = finished.and_then(|finished| finished.confirm_in).map_or(wait, |sooner| sooner.min(wait));
 
