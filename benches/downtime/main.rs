@@ -92,8 +92,11 @@ fn measure(stage: &'static Stage, previous: Option<&'static Stage>, window: Dura
     Ok(rows)
 }
 
+/// The faults that the arguments name, or else all that are measured.
 fn faults() -> impl Iterator<Item = &'static Fault> {
-    FAULTS.iter().chain(SLOW_FAULTS.iter().filter(|fault| MEASURED_SLOW_FAULTS.contains(&fault.name)))
+    let wanted: Vec<_> = std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
+    let all = FAULTS.iter().chain(SLOW_FAULTS.iter().filter(|fault| MEASURED_SLOW_FAULTS.contains(&fault.name)));
+    all.filter(move |fault| wanted.is_empty() || wanted.iter().any(|name| name == fault.name))
 }
 
 /// Gives each measured subject the fault with this number, among those that apply to it.
