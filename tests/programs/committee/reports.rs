@@ -111,12 +111,12 @@ fn a_logout_starts_a_tick_which_decides_and_status_says_when_the_model_last_ran(
 fn a_new_login_ends_the_back_off() {
     let folder = TestDir::new();
     publish(folder.path(), "claude", "1.0.0", GOOD);
-    fs::write(folder.file("logged-out"), "").unwrap();
     let dir = folder.path().display();
     let otto =
         format!("harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '100ms'\n");
     let node = folder.up(&Config::default().persona("otto", otto), &[]);
 
+    fs::write(node.file("logged-out"), "").unwrap();
     // The next wait is 6.4 s, less the jitter.
     node.wait_until(PATIENCE, "seven failed ticks", || node.log().matches("tick failed").count() >= 7);
     let checks = lines_in(&node.file("login-checks"));
