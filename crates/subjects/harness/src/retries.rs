@@ -8,7 +8,9 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 
 const LIMIT: Duration = Duration::from_mins(5);
-/// Replaces [`LIMIT`] for a tick that cannot connect at all with changed settings, which may have a wrong address.
+/// Replaces [`LIMIT`] for a tick that has never connected, and so has no work to lose.
+const LIMIT_UNCONNECTED: Duration = Duration::from_mins(2);
+/// Replaces that if the settings have changed, because they may have a wrong address.
 const LIMIT_AFTER_CHANGE: Duration = Duration::from_secs(10);
 
 /// The retries since the model last made progress.
@@ -70,7 +72,11 @@ impl RetryWatch {
         // Silence after a retry is usually the model writing a long answer, so it takes another retry to stop the tick.
         let has_retried = std::mem::replace(&mut self.count, retries.count) != retries.count;
         let never_connected = retries.progress == 0 && retries.is_network_error;
-        let limit = if self.settings_have_changed && never_connected { LIMIT_AFTER_CHANGE } else { LIMIT };
+        let limit = match (never_connected, self.settings_have_changed) {
+            (true, true) => LIMIT_AFTER_CHANGE,
+            (true, false) => LIMIT_UNCONNECTED,
+            (false, _) => LIMIT,
+        };
         (has_retried || retries.is_waiting) && lasted >= limit
     }
 }

@@ -26,13 +26,14 @@ fn every_5_s(line: &'static str) -> impl Fn(u64) -> Option<&'static str> {
 }
 
 #[test]
-fn a_cli_that_only_retries_is_stopped_after_five_minutes() {
-    assert_eq!(stopped_at(Codex, false, every_5_s(WAITING)), Some(300));
-    assert_eq!(stopped_at(Codex, false, |second| (second == 7).then_some(WAITING)), Some(307));
-    assert_eq!(stopped_at(Claude, false, every_5_s(NO_CONNECTION)), Some(300));
+fn a_cli_that_only_retries_is_stopped_after_five_minutes_or_after_two_if_it_never_connected() {
+    assert_eq!(stopped_at(Claude, false, every_5_s(OVERLOADED)), Some(300));
+    assert_eq!(stopped_at(Codex, false, every_5_s(WAITING)), Some(120));
+    assert_eq!(stopped_at(Codex, false, |second| (second == 7).then_some(WAITING)), Some(127));
+    assert_eq!(stopped_at(Claude, false, every_5_s(NO_CONNECTION)), Some(120));
 
     let notice = "Attempt 2 failed. Retrying with backoff... fetch failed\n";
-    assert_eq!(stopped_at(Gemini, false, |at| Some(if at == 0 { r#"{"type":"init"}"# } else { notice })), Some(301));
+    assert_eq!(stopped_at(Gemini, false, |at| Some(if at == 0 { r#"{"type":"init"}"# } else { notice })), Some(121));
 }
 
 #[test]
@@ -47,5 +48,6 @@ fn changed_settings_shorten_the_limit_only_for_a_tick_that_never_connected() {
 #[test]
 fn retries_between_answers_or_before_a_long_answer_stop_nothing() {
     assert_eq!(stopped_at(Claude, false, |at| Some(if at % 200 == 0 { ANSWER } else { OVERLOADED })), None);
-    assert_eq!(stopped_at(Claude, false, |at| (at < 200).then_some(NO_CONNECTION)), None);
+    assert_eq!(stopped_at(Claude, false, |at| (at < 100).then_some(NO_CONNECTION)), None);
+    assert_eq!(stopped_at(Claude, false, |at| (at < 200).then_some(OVERLOADED)), None);
 }

@@ -74,12 +74,12 @@ answer_without_work() {
     replay ok
 }
 
-# codex never gives up. Its tick counts as failed once it has waited for 5 minutes.
+# codex never gives up. Its tick counts as failed once it has waited for 2 minutes.
 await_network() {
     waited=0
     while [ -e no-network ]; do
         echo '{"type":"error","message":"Reconnecting... waiting for network (Connection failed: error sending request)"}'
-        [ "$waited" != 295 ] || record fails no network
+        [ "$waited" != 115 ] || record fails no network
         sleep 5
         waited=$((waited + 5))
     done
