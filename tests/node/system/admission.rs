@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// The most tests that run at once.
-pub const MAX_RUNNING: usize = 8;
+pub const MAX_RUNNING: usize = 12;
 /// This many tests run however busy the host is.
 const MIN_RUNNING: usize = 3;
 /// The share of all CPU time that must be spare.
 const MIN_SPARE: f64 = 0.2;
 /// Long enough for the boot of the previous test's node to show.
-const SAMPLE: Duration = Duration::from_secs(2);
+const SAMPLE: Duration = Duration::from_millis(1500);
 
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
