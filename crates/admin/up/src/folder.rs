@@ -39,7 +39,7 @@ pub struct Folder {
     pub settings: Settings,
     pub first_run: bool,
     pub vendor_clis: bool,
-    _lock: File,
+    _lock: Lock,
 }
 
 /// The file in `conf.d` that holds this run's `--config` or `--vendor-clis` settings. Each run rewrites or removes it.
@@ -109,11 +109,21 @@ impl Folder {
     }
 }
 
-fn lock(path: &Path) -> Result<File, UpError> {
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    /// Closing the file is not enough: a child process that has not yet called `exec` shares it.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
+fn lock(path: &Path) -> Result<Lock, UpError> {
     let mut open = OpenOptions::new();
     let file = open.write(true).create(true).truncate(false).mode(0o600).open(path).map_err(UpError::io(path))?;
     match file.try_lock() {
-        Ok(()) => Ok(file),
+        Ok(()) => Ok(Lock(file)),
         Err(TryLockError::WouldBlock) => Err(UpError::InUse { lock: path.to_owned() }),
         Err(TryLockError::Error(error)) => Err(UpError::io(path)(error)),
     }
