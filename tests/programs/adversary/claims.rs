@@ -65,12 +65,13 @@ async fn votes_for_both_sides_of_a_dispute_cause_a_page_and_no_repair() {
     until("otto and vera are in dispute", async || stage.pages("mutual_accusation") == 1).await;
     stage.accuse(&["otto", "vera"], "BROKEN", false).await;
     for subject in ["otto", "vera"] {
+        until("lior's vote has arrived", async || {
+            let view = stage.view().await.unwrap();
+            let mut votes = view.subjects.iter().filter(|it| it.name == subject).flat_map(|it| &it.votes);
+            votes.any(|vote| vote.persona == "lior")
+        })
+        .await;
         until("it is frozen", async || stage.state(subject).await == "frozen").await;
-    }
-    let view = stage.view().await.unwrap();
-    for subject in view.subjects.iter().filter(|subject| ["otto", "vera"].contains(&subject.name.as_str())) {
-        let voters: Vec<_> = subject.votes.iter().map(|vote| vote.persona.as_str()).collect();
-        assert!(voters.contains(&"lior"), "{}: {voters:?}", subject.name);
     }
     all_along(6, "nothing moves", async || stage.runs().await == runs).await;
     assert_eq!((stage.intents(), stage.pages("mutual_accusation")), (0, 1));
