@@ -30,6 +30,8 @@ pub(super) struct Record {
     pub tools_worked: Worked,
     /// The id of the last update in whose trial those tools failed.
     pub tools_failed: Option<String>,
+    /// A checksum of how the last tick before the update failed. The error line itself may hold a secret.
+    pub earlier_failure: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

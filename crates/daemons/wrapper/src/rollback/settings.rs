@@ -31,6 +31,7 @@ mod tests;
 mod trial;
 mod watched;
 
+pub(super) use content::checksum;
 pub(crate) use document::Format;
 pub(crate) use keeper::SettingsKeeper;
 pub use restore::restore_settings;

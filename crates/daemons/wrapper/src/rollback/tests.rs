@@ -201,6 +201,14 @@ impl<'a> Wrapper<'a> {
         blamed
     }
 
+    /// Simulates a tick that fails with this error line.
+    async fn fail_with(&mut self, error_line: &str) -> bool {
+        self.begin().await;
+        let blamed = self.1.after_tick(Evidence::Suspect(Reason::TickFailed), Some(error_line));
+        self.1.idle().await;
+        blamed
+    }
+
     /// Simulates a tick that reports success after these tool calls.
     async fn tick_with(&mut self, tools: ToolUse) -> bool {
         self.begin().await;
@@ -217,6 +225,18 @@ impl<'a> Wrapper<'a> {
     async fn holds_updates(&self) -> bool {
         self.1.update_hold().await.is_some()
     }
+}
+
+#[tokio::test]
+async fn a_failure_from_before_an_update_is_remembered_after_a_restart() {
+    let home = Home::npm();
+    let mut wrapper = Wrapper::updated(&home, "1.0").await;
+    wrapper.fail_with("API Error: 404 no such model").await;
+    home.write("bin/cli", "2.0");
+
+    let mut restarted = Wrapper::start(&home);
+    assert!(!restarted.fail_with("API Error: 404 no such model").await);
+    assert!(restarted.fail_with("SyntaxError: unexpected end of input").await);
 }
 
 #[tokio::test]

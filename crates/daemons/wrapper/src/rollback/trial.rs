@@ -9,6 +9,7 @@
 //!   While that rollback is remembered, the same update is blamed again only if the updated CLI cannot even start.
 
 use super::record::Record;
+use super::settings::checksum;
 use super::tools::Worked;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::{Ended, Reading, ToolUse};
@@ -52,8 +53,6 @@ pub(super) struct Trial {
     is_failing: bool,
     /// The tools that have worked with the installed release.
     tools_worked: Worked,
-    /// How the last tick before the update failed, with its error line.
-    earlier_failure: Option<(Reason, String)>,
 }
 
 impl Trial {
@@ -137,13 +136,13 @@ impl Trial {
     pub(super) fn repeats_earlier_failure(&mut self, evidence: Evidence, error_line: Option<&str>) -> bool {
         match evidence {
             Evidence::Suspect(reason) => {
-                let failure = error_line.map(|line| (reason, line.to_owned()));
+                let failure = error_line.map(|line| checksum(format!("{reason}: {line}").as_bytes()));
                 if self.is_on_trial() {
-                    return failure.is_some() && failure == self.earlier_failure;
+                    return failure.is_some() && failure == self.record.earlier_failure;
                 }
-                self.earlier_failure = failure;
+                self.record.earlier_failure = failure;
             }
-            Evidence::Good => self.earlier_failure = None,
+            Evidence::Good => self.record.earlier_failure = None,
             Evidence::Unrelated => {}
         }
         false

@@ -21,6 +21,6 @@ pub(super) fn read_settings(path: &Path) -> Option<Vec<u8>> {
     }
 }
 
-pub(super) fn checksum(content: &[u8]) -> String {
+pub(in crate::rollback) fn checksum(content: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(&Sha256::digest(content))
 }
