@@ -27,7 +27,7 @@ fn assert_links_resolve(unpacked: &Path) {
                 folders.push(path);
                 continue;
             }
-            if path.is_symlink() || path.extension().is_none_or(|kind| kind != "md") {
+            if path.extension().is_none_or(|kind| kind != "md") {
                 continue;
             }
 
