@@ -21,7 +21,7 @@ use zeta_bft_report as report;
 use zeta_bft_status::opinion::{self, Opinion};
 use zeta_bft_untrusted as untrusted;
 
-/// The diagnosis text for a k3s that never ran, because `command`, one of its unit's `ExecStartPre=` commands, failed.
+/// The explanation for a k3s that never ran, because `command`, one of its unit's `ExecStartPre=` commands, failed.
 fn failed_start(command: &str) -> String {
     let advice = if command.contains("is-enabled") && command.contains("nm-cloud-setup") {
         "The unit refuses to start k3s while nm-cloud-setup is enabled. Run `systemctl disable nm-cloud-setup.service \
@@ -47,7 +47,7 @@ enum Program {
     ///
     /// The log may be bare lines, journalctl's short formats or its JSON, oldest line first. It may also be k3s's containerd.log.
     ///
-    /// Exit code: 0 with a diagnosis, 1 if the log cannot be read or --ask gets no valid answer.
+    /// Exit code: 0 with a result, 1 if the log cannot be read or --ask gets no valid answer.
     K3s(K3sArgs),
     Score(score::Args),
 }
