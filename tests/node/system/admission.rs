@@ -1,8 +1,10 @@
 //! Starts another test only while the host has CPU time to spare.
 //!
 //! Some nodes keep a core busy, and others mostly wait. A fixed number of tests at once would either leave the cores idle
-//! or make probes time out.
+//! or make probes time out. A sample of the load says nothing about a test's later phases, so there is also at most one
+//! busy test for each core.
 
+use std::num::NonZero;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -17,24 +19,52 @@ const MIN_SPARE: f64 = 0.2;
 const SAMPLE: Duration = Duration::from_millis(1500);
 
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
+static RUNNING_BUSY: AtomicUsize = AtomicUsize::new(0);
+
+/// How much CPU time a test needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Demand {
+    /// It keeps a core busy for long periods. Its first seconds do not show that.
+    Busy,
+    MostlyWaits,
+}
 
 /// A test counts as running until this is dropped.
-pub struct Running(());
+pub struct Running(Demand);
 
 /// Waits until the next test may start.
-pub fn wait_for_turn() -> Running {
+pub fn wait_for_turn(demand: Demand) -> Running {
     static QUEUE: Mutex<()> = Mutex::new(());
-    let _first = QUEUE.lock().expect("the lock is not poisoned");
 
+    if demand == Demand::Busy {
+        reserve_core();
+    }
+
+    let _first = QUEUE.lock().expect("the lock is not poisoned");
     while RUNNING.load(Ordering::SeqCst) >= MIN_RUNNING && sample_spare_cpu() < MIN_SPARE {}
     RUNNING.fetch_add(1, Ordering::SeqCst);
-    Running(())
+    Running(demand)
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
         RUNNING.fetch_sub(1, Ordering::SeqCst);
+        if self.0 == Demand::Busy {
+            RUNNING_BUSY.fetch_sub(1, Ordering::SeqCst);
+        }
     }
+}
+
+/// Waits until there are fewer busy tests than cores.
+fn reserve_core() {
+    static QUEUE: Mutex<()> = Mutex::new(());
+    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+
+    let _first = QUEUE.lock().expect("the lock is not poisoned");
+    while RUNNING_BUSY.load(Ordering::SeqCst) >= cores {
+        std::thread::sleep(SAMPLE);
+    }
+    RUNNING_BUSY.fetch_add(1, Ordering::SeqCst);
 }
 
 fn sample_spare_cpu() -> f64 {

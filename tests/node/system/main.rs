@@ -57,9 +57,10 @@ fn main() -> ExitCode {
 
 fn trials(selected: Option<Release>) -> Vec<Trial> {
     let trial = |release, prefix: &str, (name, test)| {
+        let demand = cases::demand_of(name);
         let name = format!("{prefix}{name}");
         Trial::ignorable_test(name.clone(), move || {
-            let _running = admission::wait_for_turn();
+            let _running = admission::wait_for_turn(demand);
             let started = zeta_bft::clock::now();
             let result = run(release, test);
             println!("{name} took {} s", zeta_bft::clock::now().saturating_since(started).as_secs());

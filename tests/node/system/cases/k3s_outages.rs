@@ -13,7 +13,7 @@ super::tests! {
     each_k3s_outage_is_paged_with_its_own_cause_and_pods_survive_every_repair,
 }
 
-const LIMIT: Duration = Duration::from_mins(20);
+const LIMIT: Duration = Duration::from_mins(30);
 
 fn each_k3s_outage_is_paged_with_its_own_cause_and_pods_survive_every_repair(
     stage: &'static Stage,

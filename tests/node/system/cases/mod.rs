@@ -40,6 +40,7 @@ mod vendor_clis;
 mod vendor_presets;
 
 use super::TestFn;
+use super::admission::Demand;
 
 type Test = (&'static str, TestFn);
 
@@ -75,17 +76,8 @@ pub fn light() -> impl Iterator<Item = Test> {
 
 /// The CPU-heavy tests: those that run real CLIs, an API server or many units, or that flood a daemon.
 pub fn heavy() -> impl Iterator<Item = Test> {
-    let areas = [
-        k3s_outages::TESTS,
-        bad_releases::TESTS,
-        fleet::TESTS,
-        vendor_clis::TESTS,
-        vendor_presets::TESTS,
-        self_damage::TESTS,
-        runbook_models::TESTS,
-        diagnosis::TESTS,
-        posts::TESTS,
-        limits::TESTS,
+    let longest = [k3s_outages::TESTS, bad_releases::TESTS];
+    let others = [
         k3s_worker::TESTS,
         k3s_pods::TESTS,
         k3s::TESTS,
@@ -98,7 +90,23 @@ pub fn heavy() -> impl Iterator<Item = Test> {
         if self_damage::runs_all() { self_damage::no_work::TESTS } else { &[] },
         if self_damage::runs_all() { bad_releases::recovery_time::TESTS } else { &[] },
     ];
-    areas.into_iter().flatten().copied()
+    longest.into_iter().chain(BUSY).chain(others).flatten().copied()
+}
+
+/// The tests in which real CLIs run without a pause, or that have several nodes or dozens of subjects.
+const BUSY: [&[Test]; 8] = [
+    fleet::TESTS,
+    vendor_clis::TESTS,
+    vendor_presets::TESTS,
+    self_damage::TESTS,
+    runbook_models::TESTS,
+    diagnosis::TESTS,
+    limits::TESTS,
+    posts::TESTS,
+];
+
+pub fn demand_of(test: &str) -> Demand {
+    if BUSY.into_iter().flatten().any(|(name, _)| *name == test) { Demand::Busy } else { Demand::MostlyWaits }
 }
 
 /// The tests that cannot run on systemd 252: the imitation of NixOS, and those of unit settings that were added in 254.

@@ -33,13 +33,13 @@ fn node(stage: &'static Stage) -> Result<Node, Unavailable> {
                       command = [\"/bin/sh\", \"-c\", \"echo $* | systemd-cat -t paged\", \"page\"]\n"
         .to_owned();
     for (persona, cli, arguments) in CLIS {
-        // Give lior a longer tick limit, because a successful gemini tick takes 4 s, or 20 s on a busy machine.
-        let limit = if persona == "lior" { "45s" } else { "20s" };
+        // Without a network, codex retries until its limit. The others must not reach theirs, even on a busy host.
+        let limit = if cli == "codex" { "20s" } else { "2m" };
         let archive = format!("{ARCHIVES}/{cli}.tgz");
         let _ = write!(
             config,
             "[personas.{persona}]\ncommand = [\"{cli}\", {arguments}, \"say ok\"]\n\
-             tick_interval = \"3s\"\ntick_limit = \"{limit}\"\n\
+             tick_interval = \"3s\"\ntick_limit = \"{limit}\"\nblocked_retry_max = \"10s\"\n\
              [[personas.{persona}.ladder]]\naction = \"restart\"\n\
              [[personas.{persona}.ladder]]\naction = \"run\"\nlimit = \"2m\"\n\
              argv = [\"/bin/tar\", \"-xzf\", \"{archive}\", \"-C\", \"/\"]\n\

@@ -20,8 +20,9 @@ report_failure() {
     exit 1
 } >&2
 
+# The time is not under test. On a busy host, k3s takes 40 s to start, and some waits span several of its runs.
 await() {
-    local deadline=$((SECONDS + 120))
+    local deadline=$((SECONDS + 300))
     until "$@" &>/dev/null; do
         ((SECONDS < deadline)) || { echo "timed out: $*" >&2; return 1; }
         sleep 0.5
