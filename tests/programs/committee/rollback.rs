@@ -193,7 +193,8 @@ fn an_update_is_not_rolled_back_for_a_failure_that_began_before_it() {
     for fault in ["refuse", "outage"] {
         let node = start(|config| config);
         fs::write(node.file(fault), "").unwrap();
-        node.wait_until(PATIENCE, "a failed tick", || node.log().contains("tick failed"));
+        // Only a tick that is over shows that the failure came first.
+        node.wait_until(PATIENCE, "two failed ticks", || node.log().matches("tick failed").count() >= 2);
 
         publish(node.path(), "claude", "1.1.0", GOOD);
         await_ticks(&node, 6);

@@ -74,6 +74,13 @@ impl Record {
         files::replace(&path, &serde_json::to_vec_pretty(&record).at(&path)?, 0o600).at(&path)
     }
 
+    /// Whether some failure would not count against the next update now, although it would have with `before`.
+    pub fn excuses_more_than(&self, before: &Self) -> bool {
+        let has_new_failure = self.earlier_failure.is_some() && self.earlier_failure != before.earlier_failure;
+        let lost_tools = before.tools_worked.without(self.tools_worked);
+        has_new_failure || !lost_tools.is_empty()
+    }
+
     pub fn release(&self, id: &str) -> Option<&Release> {
         self.releases.iter().find(|release| release.id == id)
     }

@@ -240,6 +240,18 @@ async fn a_failure_from_before_an_update_is_remembered_after_a_restart() {
 }
 
 #[tokio::test]
+async fn a_failure_in_the_tick_during_which_the_cli_changed_does_not_excuse_the_update() {
+    let home = Home::npm();
+    let mut wrapper = Wrapper::updated(&home, "1.0").await;
+    wrapper.begin().await;
+    home.write("bin/cli", "2.0.1");
+    wrapper.1.after_tick(Evidence::Suspect(Reason::TickFailed), Some("Cannot find module"));
+    wrapper.1.idle().await;
+
+    assert!(wrapper.fail_with("Cannot find module").await);
+}
+
+#[tokio::test]
 async fn a_cli_update_replaces_the_saved_copy_after_three_good_ticks_unless_it_may_have_caused_a_failure() {
     use Evidence::{Good, Unrelated};
     for (ticks, expected) in [
@@ -383,6 +395,20 @@ async fn a_rollback_step_replaces_only_the_failed_version_and_an_operator_restor
 const SHELL_WORKS: ToolUse = ToolUse { all: Calls { total: 1, failed: 0 }, shell: Calls { total: 1, failed: 0 } };
 const ONLY_READING_WORKS: ToolUse =
     ToolUse { all: Calls { total: 2, failed: 1 }, shell: Calls { total: 1, failed: 1 } };
+
+#[tokio::test]
+async fn tools_that_fail_in_the_tick_during_which_the_cli_changed_are_still_expected_of_the_update() {
+    let home = Home::npm();
+    let mut wrapper = Wrapper::updated(&home, "1.0").await;
+    wrapper.tick_with(SHELL_WORKS).await;
+    wrapper.begin().await;
+    home.write("bin/cli", "2.0.1");
+    let evidence = wrapper.1.weigh_tools(Evidence::Good, ONLY_READING_WORKS);
+    wrapper.1.after_tick(evidence, None);
+    wrapper.1.idle().await;
+
+    assert!(wrapper.tick_with(ONLY_READING_WORKS).await);
+}
 
 /// Saves version 1.0 after a tick with these tool calls, installs 2.0, and restarts the wrapper.
 async fn updated_after(home: &Home, tools: ToolUse) -> Wrapper<'_> {

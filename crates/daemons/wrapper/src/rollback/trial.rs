@@ -4,7 +4,8 @@
 //! * A suspect failure is one that a bad CLI release can cause. During a trial it counts as BROKEN and asks for a
 //!   rollback.
 //! * A tick that reports success is suspect too if its tools all failed, and have only ever worked with other releases.
-//! * A failure that began before the update does not count against it.
+//! * A failure that began before the update does not count against it. The tick during which the CLI changed does not
+//!   show that.
 //! * If the restored version also has suspect failures before any good tick, the update was probably not the cause.
 //!   While that rollback is remembered, the same update is blamed again only if the updated CLI cannot even start.
 

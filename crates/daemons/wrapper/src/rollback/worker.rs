@@ -106,6 +106,12 @@ impl Worker {
     /// Writes the rollback record after a tick. If `save` is true, first saves the CLI that ran the tick as the
     /// last-known-good copy.
     pub fn finish(&mut self, scan: Scan, mut record: Record, save: bool) {
+        // An update during the tick may have caused the tick's failure, and so must not be excused by it.
+        if record.excuses_more_than(&scan.record) && self.has_changed_since(&scan) {
+            record.earlier_failure.clone_from(&scan.record.earlier_failure);
+            record.tools_worked = scan.record.tools_worked;
+        }
+
         let is_new = scan.saved.as_ref() != Some(&scan.installed.id);
         let saved = if save { scan.fingerprint.and_then(|ticked| self.save(ticked)) } else { Ok(false) };
         if is_new && matches!(saved, Ok(true)) {
@@ -115,6 +121,11 @@ impl Worker {
         if save || recorded.is_err() {
             self.report(saved.and(recorded));
         }
+    }
+
+    fn has_changed_since(&self, scan: &Scan) -> bool {
+        let now = Installation::scan(&self.target).map(|found| found.fingerprint());
+        now.ok().as_ref() != scan.fingerprint.as_ref().ok()
     }
 
     fn write(&self, before: &Record, record: Record) -> Result<(), RollbackError> {
