@@ -47,6 +47,25 @@ fn a_brief_outage_of_the_tools_does_not_page() {
 }
 
 #[test]
+fn a_tick_whose_calls_all_fail_does_not_end_an_earlier_fault() {
+    let node = start(|config| config);
+    fs::write(node.file("refuse"), "").unwrap();
+    await_health(&node, "blocked");
+    let good_ticks = || node.log().matches("tick succeeded persona=otto").count();
+    let before = good_ticks();
+
+    fs::write(node.file("outage"), "").unwrap();
+    fs::remove_file(node.file("refuse")).unwrap();
+    node.wait_until(PATIENCE, "the failed call", || node.log().contains(FAILED_CALL));
+    await_ticks(&node, 3);
+    assert_eq!(good_ticks(), before);
+
+    fs::remove_file(node.file("outage")).unwrap();
+    await_health(&node, "ok");
+    assert!(steps(&node).is_empty());
+}
+
+#[test]
 fn the_personas_own_edit_is_taken_back_although_no_error_names_the_file() {
     let node = start(|config| config);
     for (number, settings) in [(1, r#"{"env":{"PATH":"/a"}}"#), (2, r#"{"env":{"BASE_URL":"http://nowhere"}}"#)] {

@@ -67,7 +67,7 @@ impl TickLoop {
             Explanation::Nothing if tools_fail && tools_suspect_change => {
                 finished.reclassify(reading::broken(Reason::TickFailed));
             }
-            Explanation::Nothing => {}
+            Explanation::Nothing => self.block_unproven_recovery(job.persona, verdict, finished),
         }
 
         let is_broken = finished.end.fault == Some(FaultClass::Broken);

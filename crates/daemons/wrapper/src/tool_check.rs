@@ -33,8 +33,24 @@ impl TickLoop {
         let failure = self.tools.of(persona).lasting_failure().filter(|_| finished.end.fault.is_none());
         let Some(failure) = failure else { return false };
 
-        finished.report.error_line = Some(failure.to_owned());
-        finished.reclassify(reading::environment(Reason::TickFailed));
+        block(finished, failure);
         true
     }
+
+    /// Keeps a tick whose tools failed from ending the fault of the tick before it. It does not show that the persona
+    /// works again.
+    pub(super) fn block_unproven_recovery(&mut self, persona: &PersonaId, verdict: Verdict, finished: &mut Finished) {
+        let claims_recovery = finished.end.fault.is_none() && self.progress.last_tick_failed();
+        if claims_recovery
+            && verdict == Verdict::Fail
+            && let Some(failure) = self.tools.of(persona).failure()
+        {
+            block(finished, failure);
+        }
+    }
+}
+
+fn block(finished: &mut Finished, failure: &str) {
+    finished.report.error_line = Some(failure.to_owned());
+    finished.reclassify(reading::environment(Reason::TickFailed));
 }

@@ -128,6 +128,10 @@ impl ToolWatch {
         self.failure.as_deref().filter(|_| self.history.failed_ticks >= FAILED_TICKS)
     }
 
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+
     pub fn is_failing(&self) -> bool {
         self.failure.is_some()
     }
