@@ -14,6 +14,8 @@
 mod etcd;
 #[path = "../../tests/support/node.rs"]
 mod node;
+#[path = "../../tests/support/ports.rs"]
+mod ports;
 #[path = "../../tests/support/prerequisites.rs"]
 mod prerequisites;
 

@@ -2,8 +2,8 @@
 //! that no service is set up.
 
 use crate::node::{Process, wait_until};
+use crate::ports::free_ports;
 use crate::prerequisites::Unavailable;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::OnceLock;
@@ -47,14 +47,6 @@ pub fn command(program: &str) -> Command {
     let mut command = Command::new(programs().expect("etcd is there").join(program));
     command.env_clear();
     command
-}
-
-/// Returns the first of two adjacent free ports. They are below the ephemeral range, so the kernel does not assign them
-/// to another socket while etcd restarts.
-pub fn free_ports() -> u16 {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let candidates = std::iter::repeat_with(|| 20_000 + 2 * (getrandom::u32().unwrap() % 6000) as u16);
-    candidates.take(1000).find(|port| is_free(*port) && is_free(port + 1)).expect("a free port")
 }
 
 /// A single-member etcd without TLS.

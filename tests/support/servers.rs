@@ -2,9 +2,10 @@
 //! that no service is set up.
 
 use crate::node::{Process, wait_until};
+use crate::ports::free_ports;
 use crate::prerequisites::Unavailable;
 use serde_json::json;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -80,7 +81,7 @@ impl Server {
     pub fn start(command: &mut Command, config: &serde_json::Value, listen: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("config.yml"), config.to_string()).unwrap();
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let address = format!("127.0.0.1:{}", free_ports());
         let process =
             Process::spawn(command.current_dir(&directory).args([listen, &address]), &directory.path().join("log"));
         wait_until("the server listens", || TcpStream::connect(&address).is_ok());

@@ -1,8 +1,9 @@
 //! A test fleet from `fleet init`: three k3s servers with stub wardens. Up to three of them run an etcd member, each on
 //! its own loopback address.
 
-use crate::etcd::{command, free_ports};
+use crate::etcd::command;
 use crate::node::{Node, PROGRAM, Process, Ran, wait_until};
+use crate::ports::free_ports;
 use crate::warden::K3sNode;
 use std::collections::BTreeMap;
 use std::path::Path;

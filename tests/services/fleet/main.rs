@@ -9,6 +9,8 @@ mod etcd;
 #[path = "../../support/node.rs"]
 mod node;
 mod older;
+#[path = "../../support/ports.rs"]
+mod ports;
 #[allow(dead_code, reason = "etcd is unpacked, not installed")]
 #[path = "../../support/prerequisites.rs"]
 mod prerequisites;

@@ -1,8 +1,9 @@
 //! `fleet init`, `join` and `authorize`, with three etcd members on loopback addresses and mutual TLS.
 
 use crate::cluster::member;
-use crate::etcd::{command, free_ports};
+use crate::etcd::command;
 use crate::node::{Node, wait_until};
+use crate::ports::free_ports;
 use std::os::unix::fs::PermissionsExt as _;
 
 pub fn init_makes_a_three_member_etcd_in_which_a_node_writes_only_its_own_status() {

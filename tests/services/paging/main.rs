@@ -9,6 +9,8 @@ mod incidents;
 #[allow(dead_code, reason = "these nodes are in no fleet")]
 #[path = "../../support/node.rs"]
 mod node;
+#[path = "../../support/ports.rs"]
+mod ports;
 #[allow(dead_code, reason = "the servers are unpacked, not installed")]
 #[path = "../../support/prerequisites.rs"]
 mod prerequisites;

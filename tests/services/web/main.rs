@@ -11,6 +11,8 @@ mod etcd;
 #[path = "../../support/node.rs"]
 mod node;
 mod page;
+#[path = "../../support/ports.rs"]
+mod ports;
 #[path = "../../support/prerequisites.rs"]
 mod prerequisites;
 mod prometheus;

@@ -1,7 +1,8 @@
 //! Tests `zeta-bft targets`, `deploy/prometheus` and `deploy/grafana` against Debian's Prometheus.
 
-use crate::etcd::{Etcd, free_ports};
+use crate::etcd::Etcd;
 use crate::node::{Node, Process, wait_until};
+use crate::ports::free_ports;
 use crate::prerequisites::Unavailable;
 use crate::servers::Server;
 use crate::stage::{full_committee, http};
