@@ -14,6 +14,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::{Digest, PersonaId};
 use zeta_bft_host::files;
+use zeta_bft_host::lock::Lock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_policy::steps::UNIT_PATTERNS;
 use zeta_bft_setup::activation::adoption_drop_in;
@@ -46,15 +47,15 @@ pub struct Changer<'a> {
     paths: &'a Paths,
     /// Prints a progress message.
     say: &'a dyn Fn(&str),
-    _lock: File,
+    _lock: Lock,
 }
 
 impl<'a> Changer<'a> {
     pub fn lock(paths: &'a Paths, say: &'a dyn Fn(&str)) -> Result<Self, AdoptError> {
         fs::create_dir_all(paths.run()).map_err(AdoptError::io(paths.run()))?;
         let path = paths.run().join("adopt.lock");
-        let lock = File::options().create(true).append(true).mode(0o600).open(&path).map_err(AdoptError::io(&path))?;
-        lock.try_lock().map_err(|_| AdoptError::Locked)?;
+        let file = File::options().create(true).append(true).mode(0o600).open(&path).map_err(AdoptError::io(&path))?;
+        let lock = Lock::try_take(file).map_err(|_| AdoptError::Locked)?;
         // Refuse while a repair step runs, because restarting the executor would leave the repair half done.
         let steps = ["list-units", "--no-legend", "--state=activating"];
         let steps = [&steps[..], &UNIT_PATTERNS].concat();

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use zeta_bft_config::roster;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::files;
+use zeta_bft_host::lock::Lock;
 use zeta_bft_host::paths::Paths;
 
 const MAX_RECORD: u64 = 64 * 1024 * 1024;
@@ -69,15 +70,15 @@ pub(super) fn previous_warden_key(paths: &Paths) -> PathBuf {
     paths.keys().join("warden.pem.previous")
 }
 
-/// Takes the lock that allows only one change at a time, until the returned file is dropped. The lock is on the keys
+/// Takes the lock that allows only one change at a time, until the result is dropped. The lock is on the keys
 /// directory, because other users cannot open it and so cannot block a change.
-pub fn lock(paths: &Paths) -> Result<File, Failure> {
+pub fn lock(paths: &Paths) -> Result<Lock, Failure> {
     let path = paths.keys();
     let flags = rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC;
     let opened = rustix::fs::open(&path, flags, rustix::fs::Mode::empty());
     let directory = File::from(opened.map_err(|error| cannot("open", &path)(error.into()))?);
-    match directory.try_lock() {
-        Ok(()) => Ok(directory),
+    match Lock::try_take(directory) {
+        Ok(lock) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(refusal(
             "another zeta-bft command is changing this node",
             "wait for it to finish, or stop it with Ctrl-C; then run this command again",

@@ -7,13 +7,14 @@
 //!   them in node.toml. One-run settings go in `conf.d`, and the next run without the flag removes them.
 
 use super::UpError;
-use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
+use std::fs::{DirBuilder, OpenOptions, Permissions, TryLockError};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files::is_installed;
+use zeta_bft_host::lock::Lock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
 use zeta_bft_journal::JournalError;
@@ -109,21 +110,11 @@ impl Folder {
     }
 }
 
-#[derive(Debug)]
-struct Lock(File);
-
-impl Drop for Lock {
-    /// Closing the file is not enough: a child process that has not yet called `exec` shares it.
-    fn drop(&mut self) {
-        let _ = self.0.unlock();
-    }
-}
-
 fn lock(path: &Path) -> Result<Lock, UpError> {
     let mut open = OpenOptions::new();
     let file = open.write(true).create(true).truncate(false).mode(0o600).open(path).map_err(UpError::io(path))?;
-    match file.try_lock() {
-        Ok(()) => Ok(Lock(file)),
+    match Lock::try_take(file) {
+        Ok(lock) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(UpError::InUse { lock: path.to_owned() }),
         Err(TryLockError::Error(error)) => Err(UpError::io(path)(error)),
     }

@@ -14,6 +14,7 @@ pub mod plan;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
+use zeta_bft_host::lock::Lock;
 use zeta_bft_net::keys::KeyFileError;
 
 #[derive(Debug, thiserror::Error)]
@@ -36,16 +37,16 @@ fn read(path: &Path) -> Result<String, SetupError> {
     files::read_text(path, files::SMALL_FILE).map_err(at(path))
 }
 
-/// Locks the fleet directory against other commands until the returned file is dropped, if its file system supports
+/// Locks the fleet directory against other commands until the result is dropped, if its file system supports
 /// locks. Fails if another command holds the lock.
-pub fn lock(directory: &Path) -> Result<std::fs::File, SetupError> {
+pub fn lock(directory: &Path) -> Result<Option<Lock>, SetupError> {
     let home = plan::authority(directory);
     let file = std::fs::File::open(&home)
         .map_err(|error| at(&home)(format!("{error}; name the directory of `zeta-bft fleet init`")))?;
-    match file.try_lock() {
+    match Lock::try_take(file) {
         Err(std::fs::TryLockError::WouldBlock) => Err(at(directory)("another command is changing this fleet")),
         // Continue without the lock after any other error, because some network file systems cannot lock a directory.
-        _ => Ok(file),
+        taken => Ok(taken.ok()),
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod backoff;
 pub mod clock;
 pub mod files;
+pub mod lock;
 pub mod rate;
 
 #[cfg(feature = "node")]

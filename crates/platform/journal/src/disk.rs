@@ -6,6 +6,7 @@ use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
+use zeta_bft_host::lock::Lock;
 
 /// A journal file, and a temporary file that can replace the journal. The `*_beside` methods act on the temporary file.
 pub trait Disk {
@@ -37,7 +38,7 @@ pub struct FileDisk {
     path: PathBuf,
     file: Option<File>,
     temp_file: Option<File>,
-    _lock: File,
+    _lock: Lock,
 }
 
 impl FileDisk {
@@ -45,9 +46,9 @@ impl FileDisk {
     pub(super) fn lock(path: &Path) -> Result<Self, JournalError> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
-        let lock = files::open_plain_for(&mut options, &with_suffix(path, ".lock")).map_err(super::io("lock"))?;
-        match lock.try_lock() {
-            Ok(()) => Ok(Self { path: path.to_owned(), file: None, temp_file: None, _lock: lock }),
+        let file = files::open_plain_for(&mut options, &with_suffix(path, ".lock")).map_err(super::io("lock"))?;
+        match Lock::try_take(file) {
+            Ok(lock) => Ok(Self { path: path.to_owned(), file: None, temp_file: None, _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(JournalError::InUse { path: path.to_owned() }),
             Err(TryLockError::Error(source)) => Err(JournalError::Io { doing: "lock", source }),
         }

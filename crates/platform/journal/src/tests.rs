@@ -394,3 +394,20 @@ fn symlinks_in_the_journal_directory_are_not_followed() {
     assert!(matches!(Journal::open(&path), Err(JournalError::Io { doing: "lock", .. })));
     assert_eq!(std::fs::read(&precious).unwrap(), b"untouched");
 }
+
+/// Until a child calls `exec`, it shares every open file of its parent.
+#[test]
+fn a_closed_journal_can_be_opened_at_once_while_another_thread_starts_processes() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("warden.journal");
+    drop(Journal::create(&path, SALT).unwrap());
+
+    let spawner = std::thread::spawn(|| {
+        for _ in 0..200 {
+            std::process::Command::new("true").status().unwrap();
+        }
+    });
+    while !spawner.is_finished() {
+        FileDisk::lock(&path).unwrap();
+    }
+}

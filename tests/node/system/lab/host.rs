@@ -7,6 +7,7 @@ use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+use zeta_bft_host::lock::Lock;
 
 /// The required programs and their Debian packages.
 const PROGRAMS: [(&str, &str); 7] = [
@@ -143,8 +144,8 @@ fn clear_dead_runs(runs: &Path, cgroups: &Path) -> Result<(), Unavailable> {
         let Some(id) = folder.file_name().and_then(|name| name.to_str()) else { continue };
         // Skip a directory without a lock file: its test run is just starting.
         let Ok(lock) = File::open(folder.join("lock")) else { continue };
-        match lock.try_lock() {
-            Ok(()) => clear(&folder, &cgroups.join(format!("{NAME}-{id}")), id),
+        match Lock::try_take(lock) {
+            Ok(_held) => clear(&folder, &cgroups.join(format!("{NAME}-{id}")), id),
             Err(TryLockError::WouldBlock) => {}
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }

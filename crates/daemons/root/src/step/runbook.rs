@@ -17,6 +17,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use zeta_bft_host::clock;
+use zeta_bft_host::lock::Lock;
 use zeta_bft_host::ownership::{Node, Writer, weaknesses};
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::trusted_command::trusted_part;
@@ -56,7 +57,7 @@ impl<'a> Task<'a> {
 
     /// Takes the runbook lock and builds the command to run. Unless this is an undo, also validates the undo command
     /// and runs the runbook's precondition check.
-    async fn prepare(&self, paths: &Paths) -> Result<(File, Command), Box<dyn Error>> {
+    async fn prepare(&self, paths: &Paths) -> Result<(Lock, Command), Box<dyn Error>> {
         let Runbook { check, check_limit, run: step, undo, limit, .. } = self.runbook;
         if self.undo {
             return Ok((lock(paths, *limit + *check_limit).await?, self.command(undo, paths).await?));
@@ -107,18 +108,18 @@ fn file_tool_user(node: &Node, argv: &[String]) -> Option<(u32, u32)> {
     })
 }
 
-async fn lock(paths: &Paths, wait: Duration) -> Result<File, Box<dyn Error>> {
+async fn lock(paths: &Paths, wait: Duration) -> Result<Lock, Box<dyn Error>> {
     let path = paths.rung_output("runbook.lock");
     let deadline = clock::deadline(wait);
     let opened = File::options().create(true).append(true).mode(0o600).open(&path);
     let file = opened.map_err(|error| format!("cannot open {}: {error}", path.display()))?;
     loop {
-        match file.try_lock() {
+        match Lock::try_take(file.try_clone()?) {
             Err(TryLockError::WouldBlock) if clock::is_past(deadline) => {
                 return Err("another runbook is running".into());
             }
             Err(TryLockError::WouldBlock) => tokio::time::sleep(Duration::from_millis(50)).await,
-            locked => return Ok(locked.map(|()| file)?),
+            locked => return Ok(locked?),
         }
     }
 }

@@ -1,0 +1,26 @@
+//! An exclusive file lock that ends when it is dropped.
+
+use std::fs::{File, TryLockError};
+
+/// A flock(2) lock on a file or directory.
+#[derive(Debug)]
+pub struct Lock(File);
+
+impl Lock {
+    /// Locks `file` without waiting.
+    ///
+    /// # Errors
+    /// `WouldBlock` if the lock is taken.
+    #[expect(clippy::disallowed_methods, reason = "`drop` unlocks the file")]
+    pub fn try_take(file: File) -> Result<Self, TryLockError> {
+        file.try_lock()?;
+        Ok(Self(file))
+    }
+}
+
+impl Drop for Lock {
+    /// Closing the file is not enough: a child process that has not yet called `exec` shares it.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
