@@ -260,7 +260,7 @@ impl<C: StatementCodec> Warden<C> {
         match &self.subjects[name].state {
             State::Acting(acting) if acting.phase == Phase::Rereading => self.abort(name, Refusal::TooLate, "too_late"),
             _ if self.subjects[name].unit.is_none() => {
-                self.close(name, Outcome::Unconfirmed, "no result within act_timeout, and the unit's state is unknown");
+                self.close(name, Outcome::Unconfirmed, "no result, and the unit's state is still unknown");
             }
             _ if self.subjects[name].is_in_job() => {
                 self.close(name, Outcome::Unconfirmed, "systemd has not finished the job");

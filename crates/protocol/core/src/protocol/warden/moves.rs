@@ -46,7 +46,7 @@ pub(super) enum Move {
     /// Pages the operator, because the current repair step is `page`.
     Page,
     OutOfBudget(BudgetSpent),
-    /// The action's deadline has come, but systemd is still carrying it out.
+    /// The action's deadline has come, but systemd may still be carrying it out.
     AwaitJob,
     /// The action has missed its deadline.
     TimeOut,
@@ -272,7 +272,10 @@ impl<C: StatementCodec> Warden<C> {
             Phase::Intending | Phase::Closing { .. } => false,
         };
         let may_wait = acting.phase == Phase::Executing && self.now < acting.certified_at + MAX_JOB;
-        due.then(|| if may_wait && subject.is_in_job() { Move::AwaitJob } else { Move::TimeOut })
+
+        // No unit can be read while systemd reloads, so the job may still be running then.
+        let may_be_in_job = subject.is_in_job() || subject.unit.is_none();
+        due.then_some(if may_wait && may_be_in_job { Move::AwaitJob } else { Move::TimeOut })
     }
 
     /// Judges a repair during its recovery time.

@@ -404,6 +404,28 @@ fn a_restart_does_not_count_as_failed_while_its_job_is_pending() {
     assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Ok));
 }
 
+/// systemd answers no question while it reloads its units, which takes seconds on a busy node.
+#[test]
+fn a_restart_is_still_awaited_if_its_deadline_passes_while_the_unit_cannot_be_read() {
+    let mut bench = restart_reported_before_it_is_seen();
+    bench.step(WardenInput::UnitChanged { subject: subject("otto"), state: None });
+    bench.pass(bench.warden.policy.timing.act_timeout * 2);
+
+    bench.set("otto", |unit| (unit.activity, unit.job_pending) = (Activity::Active, false));
+    bench.tick(MS);
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Ok));
+}
+
+#[test]
+fn a_restart_is_unconfirmed_if_the_unit_cannot_be_read_for_an_hour() {
+    let mut bench = restart_reported_before_it_is_seen();
+    bench.step(WardenInput::UnitChanged { subject: subject("otto"), state: None });
+    for _ in 0..61 {
+        bench.tick(60 * S);
+    }
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Unconfirmed));
+}
+
 #[test]
 fn a_repair_fails_with_the_exit_status_if_the_new_process_exits_at_once() {
     let mut bench = restart_reported_before_it_is_seen();
