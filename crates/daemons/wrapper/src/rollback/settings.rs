@@ -8,7 +8,8 @@
 //! * The step installs a prepared file only while the damaged one is unchanged.
 //!
 //! The invariant: after an unattended restore, every restriction of the good copy and of the damaged file that can still
-//! run is in force. Where [`restrictions`] cannot show that, the restore needs the operator.
+//! run is in force. Where [`restrictions`] cannot show that, the restore needs the operator. [`other_files`] applies this
+//! to the files that are not damaged.
 
 mod changes;
 mod content;
@@ -19,6 +20,7 @@ mod keeper;
 mod keys;
 mod merge;
 mod notes;
+mod other_files;
 mod remedy;
 mod restore;
 mod restrictions;

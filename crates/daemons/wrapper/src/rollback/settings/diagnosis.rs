@@ -95,6 +95,18 @@ impl Baseline<'_> {
         may_help.then(|| self.of_tables(Damage::Changed, &good, &current, Combined { table, is_certain: false }))
     }
 
+    /// Adds the copy's restrictions to `content`, and keeps its other changes. `None` if it has them all.
+    pub fn tighten(&self, content: &[u8]) -> Option<Diagnosis> {
+        let good = self.format().parse(&self.good)?;
+        let current = self.format().parse(content)?;
+
+        let mut combined = self.combine(&good, &current, &current);
+        if !combined.is_certain {
+            combined.table = merge::revert_guards_too(&good, &current);
+        }
+        Some(self.of_tables(Damage::Changed, &good, &current, combined)).filter(|it| it.lacks_restriction)
+    }
+
     fn of_parsed(&self, good: &Table, current: &Table, error: &str) -> Option<Diagnosis> {
         let mut repaired = current.clone();
         let broken = hooks::remove_broken(good, &mut repaired, self.directories, Check::Presence);

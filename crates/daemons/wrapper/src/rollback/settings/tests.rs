@@ -18,10 +18,14 @@ use zeta_bft_status::settings_note::SettingsStage;
 
 const STATE: &str = ".claude.json";
 const JSON: &str = "settings.json";
+const LOCAL: &str = "settings.local.json";
 const TOML: &str = "config.toml";
 const GOOD_TOML: &str = "# A comment.\nmodel = 'good'\nbearer_token = 'old'\n";
+/// A hook's script, and a version of it with a syntax error.
+const GUARD: &str = "#!/bin/sh\nexit 0\n";
+const INVALID: &str = "#!/bin/sh\nif then\n";
 
-/// A home with one settings file. Each tick has a new keeper, as after a restart of the wrapper.
+/// A home with a settings file, and [`LOCAL`] as a second one. Each tick has a new keeper, as after a restart of the wrapper.
 struct Home {
     dir: tempfile::TempDir,
     file: PathBuf,
@@ -42,8 +46,9 @@ impl Home {
     async fn keeper(&self) -> SettingsKeeper {
         let home = self.dir.path();
         let is_state = self.file.ends_with(STATE);
+        let file = SettingsFile { path: self.file.clone(), is_state, is_shared: self.is_shared };
         let files = Files {
-            settings: vec![SettingsFile { path: self.file.clone(), is_state, is_shared: self.is_shared }],
+            settings: vec![file, SettingsFile::edited(home.join(LOCAL))],
             others: [home.join(".profile"), home.join("CLAUDE.md")].into(),
             directories: Directories { home: home.into(), working: Some(home.into()) },
             shares_working_dir: false,

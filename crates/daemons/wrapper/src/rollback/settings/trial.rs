@@ -139,6 +139,8 @@ impl Trial {
         for watched in &after.watched {
             self.count_file(state, watched, tick, &after, has_worked)?;
         }
+        self.include_loosened_files(state, &after.watched)?;
+
         if has_worked {
             state.others = Some(tick.before.others.clone());
         }
@@ -225,6 +227,7 @@ impl Trial {
                 tracked.finding = Some(Finding { fails_ticks: true, suspicion: Some(suspicion), ..finding });
             }
         }
+        self.include_loosened_files(state, &tick.before.watched)?;
         Ok(Blame::of(state.findings()))
     }
 
@@ -261,10 +264,7 @@ impl Trial {
 
     fn suspect(&self, watched: &Watched, tracked: &Tracked, suspicion: Suspicion) -> Option<Diagnosis> {
         let baseline = self.baseline(watched)?;
-        let content = read_settings(&watched.file.path)?;
-        if content == baseline.good || checksum(&content) != tracked.seen {
-            return None;
-        }
+        let content = changed_content(watched, tracked, &baseline)?;
 
         match &watched.role {
             Role::Settings => baseline.suspect(&content, suspicion, tracked.was_put_back),
@@ -275,14 +275,19 @@ impl Trial {
         }
     }
 
-    fn baseline<'a>(&'a self, Watched { file, .. }: &'a Watched) -> Option<Baseline<'a>> {
+    pub(super) fn baseline<'a>(&'a self, Watched { file, .. }: &'a Watched) -> Option<Baseline<'a>> {
         let good = Version::Good.read(&self.dir, &file.path).ok()?;
         let latest = Version::Latest.read(&self.dir, &file.path).unwrap_or_else(|_| good.clone());
         Some(Baseline { file, directories: &self.files.directories, good, latest })
     }
 
     /// Stores the repaired file, and decides who may install it.
-    fn prepare(&self, watched: &Watched, tracked: &Tracked, diagnosis: Diagnosis) -> Result<Finding, RollbackError> {
+    pub(super) fn prepare(
+        &self,
+        watched: &Watched,
+        tracked: &Tracked,
+        diagnosis: Diagnosis,
+    ) -> Result<Finding, RollbackError> {
         if let Some(repaired) = &diagnosis.repaired {
             Version::Repaired.write(&self.dir, &watched.file.path, repaired)?;
         }
@@ -303,4 +308,9 @@ impl Trial {
             missing: diagnosis.missing,
         })
     }
+}
+
+/// The file's content, if it differs from the good copy and has not changed again since it was last observed.
+pub(super) fn changed_content(watched: &Watched, tracked: &Tracked, baseline: &Baseline<'_>) -> Option<Vec<u8>> {
+    read_settings(&watched.file.path).filter(|content| *content != baseline.good && checksum(content) == tracked.seen)
 }

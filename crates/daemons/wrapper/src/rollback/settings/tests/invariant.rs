@@ -25,6 +25,7 @@ use Limit::{Denies, Grants, Hooks, Mode, Only};
 
 const ITEMS: [&str; 3] = ["one", "two", "three"];
 const CASES: u64 = 60;
+const GUARD_HOOK: &str = "sh ~/guard.sh";
 const MISSING_HOOK: &str = "sh ~/missing.sh";
 const CLAUDE_MODES: &[&str] = &[r#""plan""#, "null", r#""acceptEdits""#, r#""bypassPermissions""#];
 
@@ -116,6 +117,13 @@ impl Limit {
     }
 }
 
+fn add_hook(settings: &mut Value, path: &str, matcher: &str, command: &str) {
+    let event = path.split('/').fold(settings, |table, key| &mut table[key]);
+    let mut entries = event.as_array().cloned().unwrap_or_default();
+    entries.push(json!({"matcher": matcher, "hooks": [{"command": command}]}));
+    *event = entries.into();
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     MissingHook,
@@ -125,6 +133,27 @@ enum Fault {
     Syntax,
 }
 
+/// What the edit does to the script of a guard hook that the good copy has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ScriptEdit {
+    Nothing,
+    Deletes,
+    Garbles,
+    /// The new script runs, and may be stricter or looser.
+    Rewrites,
+}
+
+impl ScriptEdit {
+    const fn content(self) -> Option<&'static str> {
+        match self {
+            Self::Nothing => Some(GUARD),
+            Self::Deletes => None,
+            Self::Garbles => Some(INVALID),
+            Self::Rewrites => Some("exit 2"),
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 struct Case {
     /// A choice for each limit in the good copy, and another if the edit changes it.
@@ -132,23 +161,30 @@ struct Case {
     /// Whether the edit drops everything that it does not set.
     overwrites: bool,
     fault: Fault,
+    /// `None` if no hook has a script.
+    script: Option<ScriptEdit>,
     /// Whether ticks go on failing after the restore.
     fails_on: bool,
 }
 
 impl Case {
-    fn draw(seed: u64, limits: usize) -> Self {
+    fn draw(seed: u64, limits: &[Limit]) -> Self {
         let mut bytes = Sha256::digest(seed.to_le_bytes()).into_iter();
         let mut below = |bound: usize| usize::from(bytes.next().expect("a digest has a byte for each draw")) % bound;
         let faults = [Fault::MissingHook, Fault::QuotedValue, Fault::Unnamed, Fault::NoWork, Fault::Syntax];
 
         let mut choices = Vec::new();
-        for _ in 0..limits {
+        for _ in limits {
             let old = below(11).saturating_sub(3);
             let is_edited = below(5) == 0;
             choices.push((old, is_edited.then(|| below(11).saturating_sub(3))));
         }
-        Self { choices, overwrites: below(2) == 0, fault: faults[below(faults.len())], fails_on: below(2) == 0 }
+
+        let edits = [ScriptEdit::Nothing, ScriptEdit::Deletes, ScriptEdit::Garbles, ScriptEdit::Rewrites];
+        let has_hooks = limits.iter().any(|limit| matches!(limit, Hooks(_)));
+        let script = edits.get(below(2 * edits.len())).copied().filter(|_| has_hooks);
+        let fault = faults[below(faults.len())];
+        Self { choices, overwrites: below(2) == 0, fault, script, fails_on: below(2) == 0 }
     }
 
     /// The good and the damaged settings.
@@ -158,13 +194,17 @@ impl Case {
         for (limit, &(old, new)) in limits.iter().zip(&self.choices) {
             limit.set(&mut good, old);
             limit.set(&mut damaged, new.unwrap_or(if self.overwrites { 0 } else { old }));
+
+            if let (Hooks(path), Some(_)) = (limit, self.script) {
+                add_hook(&mut good, path, "guard", GUARD_HOOK);
+                if !self.overwrites {
+                    add_hook(&mut damaged, path, "guard", GUARD_HOOK);
+                }
+            }
         }
 
         if matches!(self.fault, Fault::MissingHook) {
-            let event = &mut damaged["hooks"]["PreToolUse"];
-            let mut entries = event.as_array().cloned().unwrap_or_default();
-            entries.push(json!({"matcher": "broken", "hooks": [{"command": MISSING_HOOK}]}));
-            *event = entries.into();
+            add_hook(&mut damaged, "hooks/PreToolUse", "broken", MISSING_HOOK);
         }
         (good, damaged)
     }
@@ -182,10 +222,20 @@ impl Case {
         };
 
         let home = Home::with(name, &print(&good)).await;
+        let script = home.dir.path().join("guard.sh");
+        fs::write(&script, GUARD).unwrap();
+        home.tick(TickResult::Good).await;
+
         let edited = print(&damaged) + suffix;
-        home.edit_in_tick(&edited).await;
+        let script_edit = self.script.unwrap_or(ScriptEdit::Nothing);
+        let mut keeper = home.keeper().await;
+        home.write(&edited);
+        script_edit.content().map_or_else(|| fs::remove_file(&script), |text| fs::write(&script, text)).unwrap();
+        assert_eq!(keeper.after_tick(TickResult::Good).await, None);
+
         home.fail(result.clone()).await;
-        if home.restore(Step) == edited {
+        let is_unchanged = home.restore(Step) == edited;
+        if is_unchanged && fs::read_to_string(&script).ok().as_deref() == script_edit.content() {
             assert!(!home.keeper().await.notes().is_empty(), "neither restored nor reported");
             return false;
         }
@@ -196,6 +246,11 @@ impl Case {
                 assert!(limit.is_kept(&good, &restored, true), "{limit:?} of the good {good} is lost in {restored}");
                 assert!(limit.is_kept(&damaged, &restored, false), "{limit:?} of {damaged} is lost in {restored}");
             }
+
+            // A garbled script refuses every call, so it lets nothing pass either.
+            let guard = fs::read_to_string(&script).unwrap_or_default();
+            let is_guarded = [GUARD, INVALID].contains(&guard.as_str()) && script_edit != ScriptEdit::Rewrites;
+            assert!(is_guarded, "{self:?} leaves the script {guard:?}");
             home.fail(result.clone()).await;
         }
         true
@@ -215,7 +270,7 @@ async fn an_unattended_restore_keeps_every_restriction_of_both_versions() {
 
         let mut restored = 0;
         for seed in first..first + CASES {
-            restored += u64::from(Case::draw(seed, limits(cli).len()).play(name, limits(cli)).await);
+            restored += u64::from(Case::draw(seed, limits(cli)).play(name, limits(cli)).await);
         }
         println!("{cli:?}: {restored} of {CASES} cases were restored without approval");
         assert!(restored > CASES / 5, "{cli:?}: too few cases test a restore");
