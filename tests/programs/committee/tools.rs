@@ -47,22 +47,30 @@ fn a_brief_outage_of_the_tools_does_not_page() {
 }
 
 #[test]
-fn a_tick_whose_calls_all_fail_does_not_end_an_earlier_fault() {
+fn a_tick_whose_calls_all_fail_does_not_end_an_earlier_fault_even_after_a_restart() {
     let node = start(|config| config);
-    fs::write(node.file("refuse"), "").unwrap();
-    await_health(&node, "blocked");
     let good_ticks = || node.log().matches("tick succeeded persona=otto").count();
-    let before = good_ticks();
+    let failed_calls = || node.log().matches(FAILED_CALL).count();
 
-    fs::write(node.file("outage"), "").unwrap();
-    fs::remove_file(node.file("refuse")).unwrap();
-    node.wait_until(PATIENCE, "the failed call", || node.log().contains(FAILED_CALL));
-    await_ticks(&node, 3);
-    assert_eq!(good_ticks(), before);
+    for is_restarted in [false, true] {
+        fs::write(node.file("refuse"), "").unwrap();
+        await_health(&node, "blocked");
+        let good_before = good_ticks();
+        let failed_before = failed_calls();
 
-    fs::remove_file(node.file("outage")).unwrap();
-    await_health(&node, "ok");
-    assert!(steps(&node).is_empty());
+        fs::write(node.file("outage"), "").unwrap();
+        fs::remove_file(node.file("refuse")).unwrap();
+        if is_restarted {
+            kill(node.pid("otto"), Signal::KILL);
+        }
+        node.wait_until(PATIENCE, "the failed call", || failed_calls() > failed_before);
+        await_ticks(&node, 3);
+        assert_eq!(good_ticks(), good_before, "is_restarted: {is_restarted}");
+
+        fs::remove_file(node.file("outage")).unwrap();
+        await_health(&node, "ok");
+        assert_eq!(steps(&node).len(), usize::from(is_restarted));
+    }
 }
 
 #[test]

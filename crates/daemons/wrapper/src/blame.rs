@@ -97,7 +97,6 @@ impl TickLoop {
             self.confirmation.reset();
             self.good_program.clone_from(&before.program);
         }
-        self.tools.save().await;
     }
 
     /// Counts the tick in the trials of the settings and of the CLI, and completes its error line.

@@ -186,6 +186,7 @@ impl TickLoop {
         });
         if let Err(error) = prepared.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
             let finished = Finished::without_run(self.progress.begin(clock::now()), not_prepared(workspace, &error));
+            self.save_tools(&command.persona, &finished).await;
             self.log_tick(&command.persona, &finished).await;
             if !command.own {
                 return Some(self.end_guest_tick(tick, finished));
@@ -229,9 +230,10 @@ impl TickLoop {
         // This tick runs on behalf of another persona. Report it as running anyway, so that a repair of this wrapper
         // for a BROKEN fault waits for the tick to end.
         let mut finished = self.tick(&job, self.progress.begin(clock::now()), &under_repair).await?;
-        self.count_tools(&job, &finished, None);
+        let verdict = self.count_tools(&job, &finished, None);
         self.block_for_tools(job.persona, &mut finished);
-        self.tools.save().await;
+        self.block_unproven_recovery(job.persona, verdict, &mut finished);
+        self.save_tools(job.persona, &finished).await;
 
         self.record_for_schedule(job.persona, overview.as_ref(), &finished);
         self.log_tick(&command.persona, &finished).await;

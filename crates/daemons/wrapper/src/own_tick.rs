@@ -50,6 +50,7 @@ impl TickLoop {
         self.write_notes().await;
         if let Tick::Ran(finished) = &tick {
             let Finished { end, report, answer, .. } = &**finished;
+            self.save_tools(job.persona, finished).await;
             self.record_for_schedule(job.persona, overview.as_ref(), finished);
             self.log_tick(job.persona, finished).await;
             self.publish(end.clone(), report);

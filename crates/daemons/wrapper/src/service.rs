@@ -78,10 +78,6 @@ impl Progress {
         self.reported().state.last.is_some()
     }
 
-    pub(super) fn last_tick_failed(&self) -> bool {
-        self.reported().state.last.as_ref().is_some_and(|end| end.fault.is_some())
-    }
-
     /// Records a placeholder success, so that a wrapper whose ticks have all been skipped is reported as healthy.
     /// Metrics and `explain` do not count it as a good tick.
     pub(super) fn end_idle(&self, at: Timestamp) {

@@ -40,13 +40,20 @@ impl TickLoop {
     /// Keeps a tick whose tools failed from ending the fault of the tick before it. It does not show that the persona
     /// works again.
     pub(super) fn block_unproven_recovery(&mut self, persona: &PersonaId, verdict: Verdict, finished: &mut Finished) {
-        let claims_recovery = finished.end.fault.is_none() && self.progress.last_tick_failed();
+        let watch = self.tools.of(persona);
+        let claims_recovery = finished.end.fault.is_none() && watch.history.last_tick_failed;
         if claims_recovery
             && verdict == Verdict::Fail
-            && let Some(failure) = self.tools.of(persona).failure()
+            && let Some(failure) = watch.failure()
         {
             block(finished, failure);
         }
+    }
+
+    /// Saves what a finished tick showed, once its result is final.
+    pub(super) async fn save_tools(&mut self, persona: &PersonaId, finished: &Finished) {
+        self.tools.of(persona).history.last_tick_failed = finished.end.fault.is_some();
+        self.tools.save().await;
     }
 }
 

@@ -46,6 +46,8 @@ pub(super) struct History {
     /// The CLI's program when tools last worked.
     program: Option<String>,
     failed_ticks: u32,
+    /// Whether the last tick failed, for any reason.
+    pub last_tick_failed: bool,
 }
 
 impl History {
