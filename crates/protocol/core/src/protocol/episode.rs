@@ -11,7 +11,7 @@
 //! | Challenged | the subject's answer, losing the votes, or the challenge's deadline |
 //! | Certified | the repair's start receipt (INTENT), losing the votes, or `act_timeout` + cool-down |
 //! | AwaitingApproval | the operator, the fault clearing, or `approval` |
-//! | Acting | the new process, or `act_timeout`; while systemd's job runs, its end or an hour |
+//! | Acting | the new process, or `act_timeout`; while systemd's job may be running, its end or an hour |
 //! | Settling | a crash, an early quorum of verdicts (BROKEN only), or the class's `settle` |
 //! | Unconfirmed | a crash, q verdicts, or `unconfirmed_max` |
 //! | Reconciling | systemd's job ending or, for a start job, `act_timeout` (other repairs never wait longer than that) |

@@ -26,9 +26,10 @@ use crate::protocol::types::{Digest, Incarnation, SubjectName};
 use std::time::Duration;
 
 impl Subject {
-    /// Whether systemd is still stopping or starting the unit. A k3s that hangs in its start is left to its ladder.
-    pub(super) fn is_in_job(&self) -> bool {
-        self.policy.kind != SubjectKind::K3s && self.unit.is_some_and(|unit| unit.job_pending && !unit.is_running())
+    /// Whether systemd may still be stopping or starting the unit. No unit can be read while systemd reloads. A k3s that
+    /// hangs in its start is left to its ladder.
+    pub(super) fn may_be_in_job(&self) -> bool {
+        self.policy.kind != SubjectKind::K3s && self.unit.is_none_or(|unit| unit.job_pending && !unit.is_running())
     }
 }
 
@@ -260,9 +261,9 @@ impl<C: StatementCodec> Warden<C> {
         match &self.subjects[name].state {
             State::Acting(acting) if acting.phase == Phase::Rereading => self.abort(name, Refusal::TooLate, "too_late"),
             _ if self.subjects[name].unit.is_none() => {
-                self.close(name, Outcome::Unconfirmed, "no result, and the unit's state is still unknown");
+                self.close(name, Outcome::Unconfirmed, "no result in time, and the unit's state is unknown");
             }
-            _ if self.subjects[name].is_in_job() => {
+            _ if self.subjects[name].may_be_in_job() => {
                 self.close(name, Outcome::Unconfirmed, "systemd has not finished the job");
             }
             _ => self.close(name, Outcome::Failed, "no new process within act_timeout"),

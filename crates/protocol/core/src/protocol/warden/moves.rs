@@ -272,10 +272,7 @@ impl<C: StatementCodec> Warden<C> {
             Phase::Intending | Phase::Closing { .. } => false,
         };
         let may_wait = acting.phase == Phase::Executing && self.now < acting.certified_at + MAX_JOB;
-
-        // No unit can be read while systemd reloads, so the job may still be running then.
-        let may_be_in_job = subject.is_in_job() || subject.unit.is_none();
-        due.then_some(if may_wait && may_be_in_job { Move::AwaitJob } else { Move::TimeOut })
+        due.then(|| if may_wait && subject.may_be_in_job() { Move::AwaitJob } else { Move::TimeOut })
     }
 
     /// Judges a repair during its recovery time.
