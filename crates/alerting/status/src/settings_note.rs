@@ -39,6 +39,8 @@ pub enum SettingsStage {
     IsShared,
     /// A restore needs approval, because it may remove a restriction.
     MayLoosen,
+    /// A restore needs approval, because another file has lost a restriction that votes cannot bring back.
+    OtherFileLoosened,
     /// The file does not parse, so a restore would lose its new rule. Only an edit can repair it.
     HasMistypedRule,
     AwaitsEdit {
@@ -92,6 +94,11 @@ impl fmt::Display for SettingsNote {
             SettingsStage::MayLoosen => write!(
                 f,
                 "{files} {damage}; a restore may remove a deny rule, a hook or another limit, so it needs your approval"
+            ),
+            SettingsStage::OtherFileLoosened => write!(
+                f,
+                "{files} {damage}; another of the persona's files may have lost a deny rule, a hook or another limit, \
+                 so a restore needs your approval"
             ),
             SettingsStage::AwaitsEdit { copy } => write!(
                 f,

@@ -60,9 +60,10 @@ pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> P
             let next_step = format!("To restore the settings yourself, run {command}.");
             problem(Kind::BadUpdate, Severity::Warning, "settings", &next_step)
         }
-        SettingsStage::AwaitsApproval | SettingsStage::IsShared | SettingsStage::MayLoosen => {
-            problem(Kind::SettingsDamaged, Severity::Warning, "damaged", &approve)
-        }
+        SettingsStage::AwaitsApproval
+        | SettingsStage::IsShared
+        | SettingsStage::MayLoosen
+        | SettingsStage::OtherFileLoosened => problem(Kind::SettingsDamaged, Severity::Warning, "damaged", &approve),
         SettingsStage::PutBack => problem(Kind::SettingsDamaged, Severity::Warning, "put_back", &approve),
         SettingsStage::AwaitsEdit { .. } | SettingsStage::HasMistypedRule => {
             problem(Kind::SettingsDamaged, Severity::Warning, "damaged", "Correct the settings file.")

@@ -100,10 +100,7 @@ impl Baseline<'_> {
         let good = self.format().parse(&self.good)?;
         let current = self.format().parse(content)?;
 
-        let mut combined = self.combine(&good, &current, &current);
-        if !combined.is_certain {
-            combined.table = merge::revert_guards_too(&good, &current);
-        }
+        let combined = self.combine(&good, &current, &current);
         Some(self.of_tables(Damage::Changed, &good, &current, combined)).filter(|it| it.lacks_restriction)
     }
 

@@ -7,20 +7,20 @@ use zeta_bft_status::settings_note::{SettingsNote, SettingsStage};
 /// Describes the damaged files that are easiest to repair. Any others follow once these are repaired.
 pub(super) fn of_damage(state: &State, store: &Path) -> Option<SettingsNote> {
     let remedy = state.findings().map(|finding| finding.remedy).min()?;
-    let files = state.files.iter().filter(|(_, it)| it.finding.as_ref().is_some_and(|it| it.remedy == remedy));
-    let (path, first) = files.clone().next()?;
-    let finding = first.finding.as_ref()?;
+    let files: Vec<_> = state.damaged_files().into_iter().filter(|(.., finding)| finding.remedy == remedy).collect();
+    let &(path, first, finding) = files.first()?;
 
     let stage = match (remedy, finding.caution) {
         (Remedy::Votes, _) => SettingsStage::AwaitsVotes,
         (Remedy::Approval, Some(Caution::MayLoosen)) => SettingsStage::MayLoosen,
         (Remedy::Approval, Some(Caution::Shared)) => SettingsStage::IsShared,
+        (Remedy::Approval, Some(Caution::OtherFileLoosened)) => SettingsStage::OtherFileLoosened,
         (Remedy::Approval, None) if first.was_put_back => SettingsStage::PutBack,
         (Remedy::Approval, None) => SettingsStage::AwaitsApproval,
         (Remedy::Edit, _) if finding.may_drop_denial => SettingsStage::HasMistypedRule,
         (Remedy::Edit, _) => SettingsStage::AwaitsEdit { copy: list([&Version::Good.path(store, path)]) },
     };
-    Some(SettingsNote { files: list(files.map(|(path, _)| path)), damage: finding.damage, stage })
+    Some(SettingsNote { files: list(files.iter().map(|(path, ..)| *path)), damage: finding.damage, stage })
 }
 
 pub(super) fn of_restore(store: &Path, Restore { slot, files, .. }: &Restore) -> Option<SettingsNote> {

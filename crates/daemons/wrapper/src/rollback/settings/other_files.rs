@@ -9,21 +9,21 @@ use crate::rollback::error::RollbackError;
 use zeta_bft_status::settings_note::Damage;
 
 impl Trial {
-    /// Makes an unattended restore bring back every restriction that the persona's own ticks removed. If one of those
-    /// files needs the operator, so does the whole restore.
+    /// Makes an unattended restore bring back the restrictions that other files have lost. If one of those files needs
+    /// the operator, so does the whole restore. Call this whenever the findings or the files may have changed.
     pub(super) fn include_loosened_files(&self, state: &mut State, files: &[Watched]) -> Result<(), RollbackError> {
+        state.files.values_mut().for_each(undo_inclusion);
         let unattended = state.findings().find(|finding| finding.remedy == Remedy::Votes);
         let Some(suspicion) = unattended.map(|finding| finding.suspicion) else { return Ok(()) };
+
         let mut needs_operator = false;
-
         for watched in files.iter().filter(|it| !it.file.is_state) {
-            let tracked = state.files.get_mut(&watched.file.path).filter(|it| !it.was_edited_outside);
-            let Some(tracked) = tracked else { continue };
-
+            let Some(tracked) = state.files.get_mut(&watched.file.path) else { continue };
             if tracked.finding.is_none()
                 && let Some(diagnosis) = self.loosening(watched, tracked)
             {
-                tracked.finding = Some(Finding { suspicion, ..self.prepare(watched, tracked, diagnosis)? });
+                let finding = self.prepare(watched, tracked, diagnosis)?;
+                tracked.finding = Some(Finding { suspicion, is_only_loosened: true, ..finding });
             }
             needs_operator |= tracked.finding.as_ref().is_some_and(stays_loosened);
         }
@@ -32,7 +32,7 @@ impl Trial {
             let findings = state.files.values_mut().filter_map(|tracked| tracked.finding.as_mut());
             for finding in findings.filter(|finding| finding.remedy == Remedy::Votes) {
                 finding.remedy = Remedy::Approval;
-                finding.caution = Some(Caution::MayLoosen);
+                finding.caution = Some(Caution::OtherFileLoosened);
             }
         }
         Ok(())
@@ -45,9 +45,17 @@ impl Trial {
 
         match &watched.role {
             Role::Settings => baseline.tighten(&content),
-            Role::Script(script) => Some(script.suspect(&baseline.good, &content)).filter(|it| it.may_loosen),
+            Role::Script(script) => Some(script.suspect(&baseline.good, &content)),
             Role::UnusedScript => None,
         }
+    }
+}
+
+fn undo_inclusion(tracked: &mut Tracked) {
+    tracked.finding.take_if(|finding| finding.is_only_loosened);
+    if let Some(finding) = tracked.finding.as_mut().filter(|it| it.caution == Some(Caution::OtherFileLoosened)) {
+        finding.remedy = Remedy::Votes;
+        finding.caution = None;
     }
 }
 

@@ -28,8 +28,16 @@ pub fn restore_settings(target: &Target, requester: Requester) -> Result<Option<
             return Ok(None);
         }
 
-        let damaged: Vec<_> = state.files.iter().filter_map(|(path, it)| Damaged::read(path, it, allowed)).collect();
-        if damaged.is_empty() {
+        let mut damaged = Vec::new();
+        let mut misses_restriction = false;
+        for (path, tracked, finding) in state.damaged_files().into_iter().filter(|(.., it)| it.remedy <= allowed) {
+            match Damaged::read(path, tracked, finding) {
+                Some(file) => damaged.push(file),
+                None => misses_restriction |= finding.is_only_loosened,
+            }
+        }
+
+        if misses_restriction || damaged.iter().all(|file| file.finding.is_only_loosened) {
             return Ok(Some("the settings have changed again since the last tick; nothing was changed".into()));
         }
         restore_all(&dir, state, &damaged, requester).map(Some)
@@ -44,11 +52,10 @@ struct Damaged {
 
 impl Damaged {
     /// `None` unless the damage is still as the last tick found it. The operator may be fixing it right now.
-    fn read(path: &Path, tracked: &Tracked, allowed: Remedy) -> Option<Self> {
-        let finding = tracked.finding.clone().filter(|finding| finding.remedy <= allowed)?;
+    fn read(path: &Path, tracked: &Tracked, finding: &Finding) -> Option<Self> {
         let content = read_settings(path)?;
         let is_unchanged = checksum(&content) == tracked.seen && !finding.missing.iter().any(Script::can_start);
-        is_unchanged.then(|| Self { path: path.to_owned(), content, finding })
+        is_unchanged.then(|| Self { path: path.to_owned(), content, finding: finding.clone() })
     }
 }
 

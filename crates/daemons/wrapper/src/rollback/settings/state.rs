@@ -56,6 +56,9 @@ pub(super) struct Finding {
     /// Whether putting the damaged file back might drop a restriction.
     #[serde(default)]
     pub lacks_restriction: bool,
+    /// Whether the file only lacks a restriction, which the restore of a damaged file must bring back.
+    #[serde(default)]
+    pub is_only_loosened: bool,
     pub missing: Vec<Script>,
 }
 
@@ -64,6 +67,7 @@ pub(super) struct Finding {
 pub(super) enum Caution {
     MayLoosen,
     Shared,
+    OtherFileLoosened,
 }
 
 /// What began after a change that shows no damage.
@@ -108,6 +112,14 @@ pub(super) struct Restored {
 }
 
 impl State {
+    /// The files that have a finding. Those that are only loosened come last, because the first one names the damage.
+    pub fn damaged_files(&self) -> Vec<(&PathBuf, &Tracked, &Finding)> {
+        let mut files: Vec<_> =
+            self.files.iter().filter_map(|(path, it)| Some((path, it, it.finding.as_ref()?))).collect();
+        files.sort_by_key(|(.., finding)| finding.is_only_loosened);
+        files
+    }
+
     /// Runs `change` under the store's lock. The state is saved even if `change` fails, since it may have changed files.
     pub fn update<T>(
         dir: &Path,

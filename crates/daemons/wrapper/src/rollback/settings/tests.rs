@@ -1,6 +1,7 @@
 //! Tests the settings' trial and restore on constructed files.
 
 mod invariant;
+mod other_files;
 mod suspects;
 
 use super::hooks::Directories;

@@ -113,6 +113,7 @@ impl Trial {
             let was_edited_outside = period == Period::BetweenTicks || known.is_none_or(|it| it.was_edited_outside);
             state.files.insert(path.clone(), Tracked { seen, was_edited_outside, ..Tracked::default() });
         }
+        self.include_loosened_files(state, &watched)?;
 
         let others = changes::stamps(&self.files.others);
         let restore = state.restore.as_ref().map(|last| last.slot);
@@ -218,7 +219,8 @@ impl Trial {
             let Some(tracked) = state.files.get_mut(&watched.file.path) else { continue };
             // Settings with which the model has answered cannot be why it does not.
             let is_cleared = tracked.has_answered && !tools_fail;
-            if is_cleared || tracked.was_edited_outside || tracked.finding.is_some() {
+            let is_damaged = tracked.finding.as_ref().is_some_and(|finding| !finding.is_only_loosened);
+            if is_cleared || tracked.was_edited_outside || is_damaged {
                 continue;
             }
 
@@ -305,6 +307,7 @@ impl Trial {
             fails_ticks: false,
             may_drop_denial: diagnosis.may_drop_denial,
             lacks_restriction: diagnosis.lacks_restriction,
+            is_only_loosened: false,
             missing: diagnosis.missing,
         })
     }

@@ -114,11 +114,12 @@ impl Files {
         self.scripts_in(file, Version::Good.read(store, &file.path).ok()).iter().any(|script| {
             let path = script.file.path();
             let Ok(good) = Version::Good.read(store, path) else { return false };
-            if !path.exists() {
+            let Some(content) = read_settings(path) else { return true };
+            if !path.exists() || (content != good && script.has_syntax_error(&content)) {
                 // A script that is still in use is restored too.
                 return current.iter().all(|used| used.file.path() != path);
             }
-            read_settings(path).is_none_or(|content| content != good && !script.has_syntax_error(&content))
+            content != good
         })
     }
 

@@ -182,7 +182,7 @@ impl Case {
 
         let edits = [ScriptEdit::Nothing, ScriptEdit::Deletes, ScriptEdit::Garbles, ScriptEdit::Rewrites];
         let has_hooks = limits.iter().any(|limit| matches!(limit, Hooks(_)));
-        let script = edits.get(below(2 * edits.len())).copied().filter(|_| has_hooks);
+        let script = edits.get(below(3 * edits.len())).copied().filter(|_| has_hooks);
         let fault = faults[below(faults.len())];
         Self { choices, overwrites: below(2) == 0, fault, script, fails_on: below(2) == 0 }
     }
@@ -247,9 +247,8 @@ impl Case {
                 assert!(limit.is_kept(&damaged, &restored, false), "{limit:?} of {damaged} is lost in {restored}");
             }
 
-            // A garbled script refuses every call, so it lets nothing pass either.
             let guard = fs::read_to_string(&script).unwrap_or_default();
-            let is_guarded = [GUARD, INVALID].contains(&guard.as_str()) && script_edit != ScriptEdit::Rewrites;
+            let is_guarded = guard == GUARD && script_edit != ScriptEdit::Rewrites;
             assert!(is_guarded, "{self:?} leaves the script {guard:?}");
             home.fail(result.clone()).await;
         }

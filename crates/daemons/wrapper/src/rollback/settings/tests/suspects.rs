@@ -14,7 +14,7 @@ fn shell_calls(total: u32, failed: u32) -> ToolUse {
 
 impl Home {
     /// A tick in which a shell command works, and does `edit`.
-    async fn work(&self, edit: impl FnOnce()) {
+    pub(super) async fn work(&self, edit: impl FnOnce()) {
         let mut keeper = self.keeper().await;
         edit();
         keeper.note_tools(shell_calls(1, 0));
@@ -220,43 +220,6 @@ async fn a_restore_needs_approval_if_the_copys_guard_would_not_be_in_force() {
         assert_eq!(home.fail(TickResult::NoWork).await, Some(blame), "{content:?}");
         assert_eq!(home.restore_json() == damaged, blame == Blame::NeedsOperator, "{content:?}");
     }
-}
-
-#[tokio::test]
-async fn a_restore_also_brings_back_a_rule_that_the_persona_removed_from_another_file() {
-    let denial = json!({"deny": ["Read(/srv/**)"]});
-    let loosened = json!({"model": "new"});
-
-    for (is_shared, blame) in [(false, Blame::Restorable), (true, Blame::NeedsOperator)] {
-        let home = Home { is_shared, ..Home::with(JSON, &json!({"permissions": denial}).to_string()).await };
-        let local = home.dir.path().join(LOCAL);
-        let is_hook_there = || fs::read_to_string(&local).unwrap().contains("missing.sh");
-        home.work(|| {
-            home.write(&loosened.to_string());
-            fs::write(&local, hooks(&["sh ~/missing.sh"]).to_string()).unwrap();
-        })
-        .await;
-        assert_eq!(home.fail(TickResult::NoWork).await, Some(blame));
-
-        if is_shared {
-            assert_eq!(home.restore_json(), loosened);
-            assert!(is_hook_there());
-            home.restore(Operator);
-        }
-        assert_eq!(home.restore_json(), json!({"model": "new", "permissions": denial}));
-        assert!(!is_hook_there());
-    }
-}
-
-#[tokio::test]
-async fn a_restore_leaves_a_rule_out_that_the_operator_removed_from_another_file() {
-    let home = Home::with(JSON, r#"{"permissions": {"deny": ["Bash"]}}"#).await;
-    let local = home.dir.path().join(LOCAL);
-    home.work(|| fs::write(&local, hooks(&["sh ~/missing.sh"]).to_string()).unwrap()).await;
-    home.write("{}");
-
-    assert_eq!(home.fail(TickResult::NoWork).await, Some(Blame::Restorable));
-    assert_eq!(home.restore(Step), "{}");
 }
 
 #[tokio::test]
