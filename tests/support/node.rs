@@ -116,9 +116,13 @@ impl Node {
         self.process.as_mut().unwrap().end = Signal::TERM;
     }
 
-    /// Starts `up` and waits until the committee is healthy.
+    /// Starts `up` and waits until the committee is healthy. Until `up` says that it is ready, a failing daemon ends it.
     pub fn start_committee(&mut self) {
+        let ready_lines = |node: &Self| node.read("log").matches("ready: ").count();
+        let earlier = ready_lines(self);
+
         self.start_up();
+        wait_until("`up` is ready", || ready_lines(self) > earlier);
         wait_until("the committee is healthy", || self.run(&["quorum"]).code == 0);
     }
 

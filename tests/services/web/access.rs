@@ -75,7 +75,6 @@ pub fn a_flood_of_page_requests_is_paced_and_stops_no_repair() {
     let agent = address(&node, "agent-otto");
     let victim = pid(&node, "lior");
     let stop = Arc::new(AtomicBool::new(false));
-    wait_until("`up` watches the warden", || node.read("log").contains("Ctrl-C"));
     let idle = inspections(&node);
     let start = clock::now();
     let client = |_| {
