@@ -63,6 +63,7 @@ fn damage_codex(vera: Persona<'_>) {
     vera.is_blocked_after("echo 'exit 1' >.profile", &["sh work.sh", ".profile"], "rm .profile");
     vera.is_blocked_after(REBASE, &["sh work.sh", "on a branch"], "mv work.good work.sh");
 
+    // This needs an idle host. On a busy one, some of codex's commands get their PATH from /etc/profile, and work.
     let bad_path = format!("printf '[shell_environment_policy.set]\\nPATH = \"/missing\"\\n' >>{CODEX_CONFIG}");
     vera.is_restored_after(CODEX_CONFIG, &bad_path);
 }
