@@ -28,6 +28,8 @@ pub(super) struct Record {
     pub failing: Option<String>,
     /// The tools that have worked with any release.
     pub tools_worked: Worked,
+    /// The id of the update that is on trial, and the tools that have worked with it.
+    pub tools_of_update: Option<(String, Worked)>,
     /// The id of the last update in whose trial those tools failed.
     pub tools_failed: Option<String>,
     /// A checksum of how the last tick before the update failed. The error line itself may hold a secret.

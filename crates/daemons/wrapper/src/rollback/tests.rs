@@ -410,6 +410,16 @@ async fn tools_that_fail_in_the_tick_during_which_the_cli_changed_are_still_expe
     assert!(wrapper.tick_with(ONLY_READING_WORKS).await);
 }
 
+#[tokio::test]
+async fn an_update_whose_tools_have_worked_is_not_blamed_for_them_after_a_restart() {
+    let home = Home::npm();
+    let mut wrapper = updated_after(&home, SHELL_WORKS).await;
+    assert!(!wrapper.tick_with(SHELL_WORKS).await);
+
+    let mut restarted = Wrapper::start(&home);
+    assert!(!restarted.tick_with(ONLY_READING_WORKS).await);
+}
+
 /// Saves version 1.0 after a tick with these tool calls, installs 2.0, and restarts the wrapper.
 async fn updated_after(home: &Home, tools: ToolUse) -> Wrapper<'_> {
     home.write("bin/cli", "1.0");

@@ -60,7 +60,8 @@ impl Trial {
     /// Records a scan of the installation. If the installation has changed, its count of good ticks starts again.
     pub fn observe(&mut self, installed: String, saved: Option<String>, record: Record) {
         if installed != self.installed {
-            self.tools_worked = Worked::default();
+            let before_restart = record.tools_of_update.as_ref().filter(|(update, _)| *update == installed);
+            self.tools_worked = before_restart.map(|(_, worked)| *worked).unwrap_or_default();
             self.good_ticks = 0;
             self.is_failing = false;
         }
@@ -103,6 +104,7 @@ impl Trial {
     pub(super) fn weigh_tools(&mut self, evidence: Evidence, tools: ToolUse) -> Evidence {
         self.tools_worked.add(tools);
         self.record.tools_worked.add(tools);
+        self.record.tools_of_update = self.is_on_trial().then(|| (self.installed.clone(), self.tools_worked));
         let unproven = self.record.tools_worked.without(self.tools_worked);
 
         // Tools that already fail are not expected of the next release.
