@@ -54,7 +54,11 @@ pub(crate) fn journal(data: &[u8]) {
     assert_eq!(found, read(present));
     let Some(Fatal { line, .. }) = found else { return };
     assert!(line.len() <= FATAL_MAX && is_plain(&line), "{line:?}");
-    assert!(is_fatal(&line) || line.contains("Shutdown request received: "), "{line:?}");
+
+    // The line is judged before it is masked, and a mask can cover part of its header.
+    let has_masked_header = line.split(']').next().is_some_and(|header| header.ends_with("[masked"));
+    assert!(is_fatal(&line) || has_masked_header || line.contains("Shutdown request received: "), "{line:?}");
+
     let short = signature(&line);
     assert!(short.chars().count() <= 200);
 }
