@@ -10,7 +10,8 @@
 //!
 //! The k3s tests also need `micromamba`, which fetches kube-apiserver once ([`kube`]).
 //!
-//! Each test gets its own nodes, with no internet access. [`admission`] decides how many tests run at once.
+//! Each test gets its own nodes, with no internet access. They start in order of importance. [`admission`] decides how
+//! many run at once, and skips those for which CI has no time left.
 
 mod admission;
 mod cases;
@@ -60,7 +61,10 @@ fn trials(selected: Option<Release>) -> Vec<Trial> {
         let demand = cases::demand_of(name);
         let name = format!("{prefix}{name}");
         Trial::ignorable_test(name.clone(), move || {
-            let _running = admission::wait_for_turn(demand);
+            let Some(_running) = admission::wait_for_turn(demand, admission::cutoff()) else {
+                return Ok(Completion::ignored_with(admission::TOO_LATE));
+            };
+
             let started = zeta_bft::clock::now();
             let result = run(release, test);
             println!("{name} took {} s", zeta_bft::clock::now().saturating_since(started).as_secs());
@@ -69,14 +73,19 @@ fn trials(selected: Option<Release>) -> Vec<Trial> {
     };
     let on_12 = |case| trial(Release::Debian12, "", case);
     let on_13 = |case| trial(Release::Debian13, "debian13::", case);
-    match selected {
+    let mut trials: Vec<_> = match selected {
         Some(Release::Debian12) => cases::all().map(on_12).collect(),
         Some(Release::Debian13) => cases::all().chain(cases::since_systemd_254()).map(on_13).collect(),
         None => {
-            let heavy = cases::since_systemd_254().map(on_13).chain(cases::heavy().map(on_12));
-            heavy.chain(cases::systemd_facing().map(on_13)).chain(cases::light().map(on_12)).collect()
+            let essential = cases::essential().map(on_12);
+            let optional = cases::since_systemd_254().map(on_13).chain(cases::optional().map(on_12));
+            let repeats = cases::systemd_facing().map(on_13);
+            essential.chain(optional).chain(repeats).collect()
         }
-    }
+    };
+
+    trials.insert(0, Trial::test("no_test_starts_after_the_cutoff", admission::no_test_starts_after_the_cutoff));
+    trials
 }
 
 fn run(release: Release, test: TestFn) -> Result<Completion, Failed> {

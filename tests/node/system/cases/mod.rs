@@ -44,53 +44,65 @@ use super::admission::Demand;
 
 type Test = (&'static str, TestFn);
 
-/// All tests except those in `since_systemd_254`. Long tests come first, so that the parallel test threads finish at
-/// about the same time.
+/// All tests except those in `since_systemd_254`, in order of importance.
 pub fn all() -> impl Iterator<Item = Test> {
-    heavy().chain(light())
+    essential().chain(optional())
 }
 
-/// The test of shapes has the tightest deadlines. It runs among short tests, which soon make way when it needs the CPU.
-pub fn light() -> impl Iterator<Item = Test> {
-    let areas = [
+/// The tests of what every node relies on, in order of importance.
+///
+/// The first ones have the tightest deadlines. They run among short tests, which soon make way when they need the CPU.
+pub fn essential() -> impl Iterator<Item = Test> {
+    let outcomes_and_safety = [
         shapes::TESTS,
         outcomes::TESTS,
-        crashes::TESTS,
-        runbooks::TESTS,
-        changes::TESTS,
         operator::TESTS,
-        probes::TESTS,
-        logs::TESTS,
+        crashes::TESTS,
         faults::TESTS,
-        install::TESTS,
-        adopt::TESTS,
-        released::TESTS,
-        doctor::TESTS,
-        steps::TESTS,
+        probes::TESTS,
         isolation::TESTS,
-        machines::TESTS,
-        if evidence_recorder::is_requested() { evidence_recorder::TESTS } else { &[] },
+        install::TESTS,
+        released::TESTS,
+        changes::TESTS,
+        steps::TESTS,
+        k3s_outages::TESTS,
+        executor::TESTS,
+        k3s_faults::TESTS,
+        k3s_credential::TESTS,
+        collector::TESTS,
     ];
-    areas.into_iter().flatten().copied()
-}
-
-/// The CPU-heavy tests: those that run real CLIs, an API server or many units, or that flood a daemon.
-pub fn heavy() -> impl Iterator<Item = Test> {
-    let longest = [k3s_outages::TESTS, bad_releases::TESTS];
     let others = [
+        bad_releases::TESTS,
+        vendor_clis::TESTS,
+        self_damage::TESTS,
         k3s_worker::TESTS,
         k3s_pods::TESTS,
         k3s::TESTS,
-        collector::TESTS,
-        k3s_faults::TESTS,
-        k3s_runbooks::TESTS,
         k3s_setup::TESTS,
-        k3s_credential::TESTS,
-        executor::TESTS,
+        runbooks::TESTS,
+        adopt::TESTS,
+        limits::TESTS,
+        doctor::TESTS,
+        logs::TESTS,
+        machines::TESTS,
+    ];
+    outcomes_and_safety.into_iter().chain(others).flatten().copied()
+}
+
+/// The tests of optional features. The busy ones come first, so that other tests can run beside them.
+pub fn optional() -> impl Iterator<Item = Test> {
+    let areas = [
+        fleet::TESTS,
+        vendor_presets::TESTS,
+        k3s_runbooks::TESTS,
+        runbook_models::TESTS,
+        diagnosis::TESTS,
+        posts::TESTS,
         if self_damage::runs_all() { self_damage::no_work::TESTS } else { &[] },
         if self_damage::runs_all() { bad_releases::recovery_time::TESTS } else { &[] },
+        if evidence_recorder::is_requested() { evidence_recorder::TESTS } else { &[] },
     ];
-    longest.into_iter().chain(BUSY).chain(others).flatten().copied()
+    areas.into_iter().flatten().copied()
 }
 
 /// The tests in which real CLIs run without a pause, or that have several nodes or dozens of subjects.
