@@ -148,13 +148,13 @@ impl Run {
         let context = UnitContext {
             cause: rng.chance(40).then_some(cause),
             is_job: rng.chance(15),
-            is_forgotten: false,
             would_start: Vec::from_iter(rng.chance(15).then(|| DownUnit {
                 unit: db(),
                 subject: None,
                 is_stopped: true,
             })),
             would_stop: Vec::from_iter(rng.chance(5).then(db)),
+            ..UnitContext::default()
         };
         self.set_unit(unit, context);
     }

@@ -6,7 +6,7 @@
 mod context;
 mod unit;
 
-pub use context::{DownCause, DownUnit, UnitContext};
+pub use context::{DownCause, DownUnit, Part, UnitContext};
 pub use unit::{
     AUTO_RESTART_LEFT, AUTO_RESTART_SHORT, Activity, Enablement, ExitZero, LastExit, UnitReading, UnitState,
     classify_unit, is_intended, is_starting, read_unit,
@@ -163,7 +163,7 @@ closed_set!(
         CertificateEnds = "certificate_ends",
         /// The fault recurred after a repair.
         CameBack = "came_back",
-        /// The fault may be caused by the host's clock or network.
+        /// The fault may be caused by the host's load, clock or network.
         HostInDoubt = "host_in_doubt",
         /// The cause is unknown or has no automatic repair, so the operator is paged.
         WantsHuman = "wants_human",

@@ -3,8 +3,8 @@
 //! * A run is one start of the unit, identified by the boot ID and `InvocationID`. A unit that never ran has no
 //!   invocation ID.
 //! * A unit looks stopped on request if it left `active` *before* its main process exited. In a crash the order is
-//!   reversed. After a kill by systemd's watchdog or the OOM killer, the unit also leaves `active` first, but that
-//!   counts as a crash. [`super::graph`] corrects the result, if D-Bus signals or other units show more.
+//!   reversed. After a kill by systemd's watchdog, `RuntimeMaxSec=` or the OOM killer, the unit also leaves `active`
+//!   first, but that counts as a crash. [`super::graph`] corrects the result, if D-Bus signals or other units show more.
 //! * A stop that timed out leaves the unit failed with result `timeout`. It still counts as a stop.
 //! * An inactive unit with a failure result also counts as stopped: the stop came while it waited for its automatic
 //!   restart.
@@ -12,7 +12,8 @@
 //!   of them.
 //! * A unit with `Restart=` can be `failed` briefly before its automatic restart, so `failed` is trusted only after
 //!   [`SETTLES`]. Newer systemd versions call that moment `failed-before-auto-restart`.
-//! * Any exit that systemd counts as success (status 0, SIGTERM, `SuccessExitStatus=`) is read as exit status 0.
+//! * Any exit that systemd counts as success (status 0, SIGTERM, `SuccessExitStatus=`) is read as exit status 0. That
+//!   holds even if `ExecStop=` then fails, as it often does when it finds nothing to stop.
 //!
 //! Since systemd 254:
 //! * If a dependency blocks an automatic restart, the unit stays in `auto-restart-queued` without a job. That counts as
@@ -57,6 +58,8 @@ pub(super) struct Facts {
     job: u32,
     condition_result: bool,
     condition_at: u64,
+    assert_result: bool,
+    assert_at: u64,
     state_changed_at: u64,
     inactive_exit_at: u64,
     active_enter_at: u64,
@@ -77,13 +80,32 @@ pub(super) struct Facts {
     remain_after_exit: bool,
     pub(super) stops_when_unneeded: bool,
     start_limit: Option<u64>,
-    /// The exit statuses and the signals in `RestartPreventExitStatus=`.
-    prevent_restart: [Vec<i32>; 2],
+    runtime_limit: Option<u64>,
+    /// `RestartPreventExitStatus=`.
+    prevent_restart: Exits,
+    /// `SuccessExitStatus=`.
+    successes: Exits,
     /// The ID of the unit's pending job, if the job is known to be a start job.
     start_job: Option<u32>,
     /// Whether the unit's `SubState` or job changed after the last full read. If so, properties for which systemd sends
     /// no D-Bus signal may be stale.
     changed_since_read: bool,
+}
+
+/// A list of the ways in which a process can end.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Exits {
+    statuses: Vec<i32>,
+    signals: Vec<i32>,
+}
+
+impl Exits {
+    fn set(&mut self, value: &Variant<'_>) {
+        if let Variant::Structure(lists) = value {
+            self.statuses = signed_list(lists.fields().first());
+            self.signals = signed_list(lists.fields().get(1));
+        }
+    }
 }
 
 /// The few unit properties that are read to detect a missed D-Bus signal.
@@ -178,11 +200,9 @@ impl Facts {
             "RemainAfterExit" => self.remain_after_exit = matches!(value, Variant::Bool(true)),
             "StopWhenUnneeded" => self.stops_when_unneeded = matches!(value, Variant::Bool(true)),
             "TimeoutStartUSec" => self.start_limit = some_number(value).filter(|limit| *limit != u64::MAX),
-            "RestartPreventExitStatus" => {
-                if let Variant::Structure(lists) = value {
-                    self.prevent_restart = [0, 1].map(|index| signed_list(lists.fields().get(index)));
-                }
-            }
+            "RuntimeMaxUSec" => self.runtime_limit = some_number(value),
+            "RestartPreventExitStatus" => self.prevent_restart.set(value),
+            "SuccessExitStatus" => self.successes.set(value),
             "LoadState" => text(&mut self.load_state, value),
             "ActiveState" => text(&mut self.active_state, value),
             "SubState" => text(&mut self.sub_state, value),
@@ -212,6 +232,8 @@ impl Facts {
                 }
             }
             "ConditionTimestampMonotonic" => number(&mut self.condition_at, value),
+            "AssertResult" => self.assert_result = matches!(value, Variant::Bool(true)),
+            "AssertTimestampMonotonic" => number(&mut self.assert_at, value),
             "StateChangeTimestampMonotonic" => number(&mut self.state_changed_at, value),
             "InactiveExitTimestampMonotonic" => number(&mut self.inactive_exit_at, value),
             "ActiveEnterTimestampMonotonic" => number(&mut self.active_enter_at, value),
@@ -318,6 +340,7 @@ impl Facts {
             // `maintenance` (`systemctl clean`) is treated like stopping.
             ("deactivating" | "maintenance", _) => Activity::Deactivating,
             ("inactive", _) => Activity::Inactive,
+            ("failed", _) if self.only_cleanup_failed() => Activity::Inactive,
             ("failed", _) => Activity::Failed,
             _ => return None,
         })
@@ -326,9 +349,9 @@ impl Facts {
     pub(super) fn last_exit(&self) -> LastExit {
         match self.result.as_str() {
             "start-limit-hit" => LastExit::StartLimit,
-            _ if self.condition_failed() => LastExit::Dependency,
+            _ if self.check_failed() => LastExit::Dependency,
             "success" if self.main_code == 0 => LastExit::None,
-            "success" => LastExit::Code(0),
+            _ if self.exited_cleanly() => LastExit::Code(0),
             _ if self.main_code == CLD_EXITED => LastExit::Code(self.main_status),
             _ if self.main_code != 0 => LastExit::Signal(self.main_status),
             // The start failed before a process existed, for example for lack of memory or a missing user or program.
@@ -351,7 +374,7 @@ impl Facts {
         if self.active_state == "inactive" && bad && self.result != "exec-condition" {
             return true;
         }
-        let by_systemd = matches!(self.result.as_str(), "watchdog" | "oom-kill");
+        let by_systemd = matches!(self.result.as_str(), "watchdog" | "oom-kill") || self.ran_out_of_time();
         let was_active = self.active_exit_at > self.run_began_at();
         let ended = self.main_exit_at > self.run_began_at();
         self.is_down() && !by_systemd && was_active && ended && self.active_exit_at < self.main_exit_at

@@ -2,7 +2,7 @@
 //!
 //! systemd does not say why it stopped a unit, so the reason is worked out from the order of its D-Bus signals:
 //!
-//! * A unit that leaves `active` without a job has ended by itself, whatever it reported.
+//! * A unit that leaves `active` without a job, or during a reload, has ended by itself, whatever it reported.
 //! * A job was caused by another unit if that unit can stop this one, and had a job with a lower ID at the same time.
 //!   systemd numbers the requested job first. A job is also caused by a unit in `BindsTo=` that has gone down.
 //! * A unit with `StopWhenUnneeded=` is stopped because of the units that need it, unless one of them still runs.
@@ -76,10 +76,19 @@ struct Job {
     /// The unit's last start attempt when the job appeared. `None` for a start that was already under way.
     run: Option<u64>,
     found_unit_down: bool,
+    /// The unit began to reload during this job. No signal has a job's type.
+    is_reload: bool,
     /// The highest job ID of any unit when this job ended.
     ended_at: Option<u32>,
     /// Who caused the job, as seen when the unit began to stop.
     cause: Option<(String, Event)>,
+}
+
+impl Job {
+    /// Whether the job may stop its running unit.
+    fn may_stop(&self) -> bool {
+        !self.found_unit_down && !self.is_reload
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -144,18 +153,16 @@ impl Graph {
         known.ending = known.ending.take().or_else(|| saved.cloned());
     }
 
-    /// The units that can stop or start a subject, or that a subject's start affects, as far as their dependencies are
+    /// The units that can stop or start a subject, or that a subject's repair affects, as far as their dependencies are
     /// known. Reading them may show more.
     pub(super) fn related(&self) -> BTreeSet<String> {
         let subjects: Vec<_> = self.units.iter().filter(|(_, unit)| unit.subject.is_some()).collect();
         let names = || subjects.iter().map(|(name, _)| name.as_str());
-        let started = self.reach(names(), |facts| facts.links.pulled_in().collect());
-        let stopping = self.reach(started.iter().copied(), |facts| facts.links.stopped_with().collect());
-
-        let conflicts = started.iter().filter_map(|name| self.facts(name)).flat_map(|facts| &facts.links.conflicts);
         let starters = subjects.iter().flat_map(|(name, unit)| unit.facts.possible_starters(name));
+        let dependants = self.reach(names(), |facts| facts.links.dependants().collect());
 
-        let all = stopping.iter().map(|name| (*name).to_owned()).chain(conflicts.cloned()).chain(starters);
+        // A dependant can lead to most of the system, so those units come last.
+        let all = self.around_start(names()).chain(starters).chain(self.around_start(dependants.into_iter()));
         let mut related = BTreeSet::new();
         for name in all.filter(|name| self.units.get(name).is_none_or(|unit| unit.subject.is_none())) {
             if related.len() < MAX_RELATED {
@@ -163,6 +170,20 @@ impl Graph {
             }
         }
         related
+    }
+
+    /// The units that a start of `units` starts or stops, and those that can stop them.
+    fn around_start<'a>(&'a self, units: impl Iterator<Item = &'a str>) -> impl Iterator<Item = String> {
+        let started = self.reach(units, |facts| facts.links.pulled_in().collect());
+        let stopping = self.reach(started.iter().copied(), |facts| facts.links.stopped_with().collect());
+        let conflicts =
+            started.into_iter().filter_map(|name| self.facts(name)).flat_map(|facts| &facts.links.conflicts);
+        stopping.into_iter().map(str::to_owned).chain(conflicts.cloned())
+    }
+
+    /// Whether systemd has loaded a related unit that has not been read yet.
+    pub(super) fn has_unread_units(&self) -> bool {
+        self.related().iter().any(|name| !self.units.contains_key(name))
     }
 
     /// The units in `from`, and all that `next` leads to from them.
@@ -212,6 +233,7 @@ impl Graph {
         let job_before = unit.facts.job();
         let changed_before = unit.facts.last_change_at();
         let had_elapsed = unit.facts.has_elapsed();
+        let was_reloading = unit.facts.is_reloading();
         unit.facts.apply_signal(changed);
         unit.has_signals = true;
         if !is_complete {
@@ -233,13 +255,20 @@ impl Graph {
         let ended_by_itself = unit.current_ending().is_some_and(|it| it.origin == name && it.event == Event::Ended);
         let before = unit.phase;
         let has_elapsed = unit.facts.has_elapsed();
+        let begins_reload = unit.facts.is_reloading() && !was_reloading;
         self.track_job(name, false);
+
+        let mut is_reload = false;
+        if let Some(known) = self.units.get_mut(name).and_then(|unit| unit.job.as_mut()) {
+            known.is_reload |= begins_reload && known.id == job;
+            is_reload = known.is_reload;
+        }
 
         let own = |event| Some((name.to_owned(), event));
         let cause = match (before, phase) {
             (_, Phase::Up | Phase::Starting) => None,
             (Phase::Up | Phase::Starting, _) if has_failed => own(Event::Failed),
-            (Phase::Up, _) if has_job => Some(self.note_cause_of_job(name)),
+            (Phase::Up, _) if has_job && !is_reload => Some(self.note_cause_of_job(name)),
             (Phase::Up | Phase::Starting, _) => own(Event::Ended),
             _ if has_failed && ended_by_itself => own(Event::Failed),
             _ => None,
@@ -266,7 +295,8 @@ impl Graph {
             _ if id == 0 => {}
             job => {
                 let run = (!is_running_start).then(|| unit.facts.last_attempt_at());
-                *job = Some(Job { id, run, found_unit_down: unit.phase == Phase::Down, ended_at: None, cause: None });
+                let found_unit_down = unit.phase == Phase::Down;
+                *job = Some(Job { id, run, found_unit_down, is_reload: false, ended_at: None, cause: None });
             }
         }
     }
@@ -277,12 +307,15 @@ impl Graph {
         let unit = self.units.get_mut(name)?;
         let job = unit.job.as_mut().filter(|job| job.id == id);
         let is_same_run = job.as_ref().is_some_and(|job| job.run == Some(unit.facts.last_attempt_at()));
+        let is_reload = job.as_ref().is_some_and(|job| job.is_reload);
+        let found_unit_up = job.as_ref().is_some_and(|job| !job.found_unit_down);
         if let Some(job) = job {
+            job.is_reload |= result == "invalid";
             job.ended_at = job.ended_at.or(Some(self.newest_job));
         }
 
         match (result, unit.facts.phase()) {
-            ("done", Phase::Down) if is_same_run => {
+            ("done", Phase::Down) if is_same_run && !is_reload => {
                 let cause = self.note_cause_of_job(name);
                 let end = if cause.1 == Event::Stopped { JobEnd::Stopped } else { JobEnd::TakenDown };
                 self.end(name, Some(cause));
@@ -295,6 +328,16 @@ impl Graph {
             // A restart that systemd refuses after the stop, as at its start limit, may leave no trace of a new attempt.
             ("failed", Phase::Down) => {
                 self.end(name, Some((name.to_owned(), Event::Failed)));
+                Some(JobEnd::TakenDown)
+            }
+            ("assert", Phase::Down) => {
+                self.end(name, Some((name.to_owned(), Event::Ended)));
+                Some(JobEnd::TakenDown)
+            }
+            // A reload that was still queued when the unit went down.
+            ("invalid", Phase::Down | Phase::Stopping) if found_unit_up => {
+                let event = if unit.facts.has_failed(name) { Event::Failed } else { Event::Ended };
+                self.end(name, Some((name.to_owned(), event)));
                 Some(JobEnd::TakenDown)
             }
             ("dependency", Phase::Down | Phase::Waiting) => {
@@ -324,7 +367,7 @@ impl Graph {
     fn cause_of_job(&self, name: &str, depth: usize) -> (String, Event) {
         let by_other = || {
             let unit = self.units.get(name).filter(|_| depth < MAX_DEPTH)?;
-            let job = unit.job.as_ref().filter(|job| !job.found_unit_down)?;
+            let job = unit.job.as_ref().filter(|job| job.may_stop())?;
             let known = job.cause.clone().or_else(|| self.lost_binding(unit));
             known.or_else(|| self.earlier_job(unit, job, depth)).or_else(|| self.lost_need(name))
         };
@@ -358,8 +401,8 @@ impl Graph {
             return Some((rival.clone(), Event::Started));
         }
 
-        // A job that found its unit down is a start, which stops nothing but rivals.
-        let is_stop = |name: &&String| self.units[*name].job.as_ref().is_some_and(|theirs| !theirs.found_unit_down);
+        // A start stops nothing but rivals, and a reload nothing at all.
+        let is_stop = |name: &&String| self.units[*name].job.as_ref().is_some_and(Job::may_stop);
         let source = unit.facts.links.stopped_with().filter(came_first).find(is_stop)?;
         Some(self.cause_of_job(source, depth + 1))
     }

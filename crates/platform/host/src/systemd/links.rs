@@ -31,6 +31,10 @@ pub(super) struct Links {
     pub(super) triggers: Vec<String>,
     pub(super) triggered_by: Vec<String>,
     pub(super) wanted_by: Vec<String>,
+    /// The units that name this one in `Requires=`, `Requisite=` or `BindsTo=`.
+    pub(super) required_by: Vec<String>,
+    /// The units with `PartOf=` this one.
+    pub(super) consists_of: Vec<String>,
 }
 
 impl Links {
@@ -47,6 +51,8 @@ impl Links {
             "Triggers" => &mut self.triggers,
             "TriggeredBy" => &mut self.triggered_by,
             "WantedBy" => &mut self.wanted_by,
+            "RequiredBy" | "RequisiteOf" | "BoundBy" => &mut self.required_by,
+            "ConsistsOf" => &mut self.consists_of,
             _ => return,
         };
         let Variant::Array(units) = value else { return };
@@ -65,6 +71,11 @@ impl Links {
     /// The units that a start of this one starts too.
     pub(super) fn pulled_in(&self) -> impl Iterator<Item = &String> {
         self.wants.iter().chain(&self.requires).chain(&self.binds_to)
+    }
+
+    /// The units that a restart of this one restarts too, if they run.
+    pub(super) fn dependants(&self) -> impl Iterator<Item = &String> {
+        self.required_by.iter().chain(&self.consists_of)
     }
 
     /// The units without which this one cannot start.

@@ -1,4 +1,4 @@
-//! What a unit's own state does not show: why it is down, and what a start of it would do to other units.
+//! What a unit's own state does not show: why it is down, and what a repair of it would do to other units.
 
 use crate::types::SubjectName;
 
@@ -11,7 +11,11 @@ pub struct UnitContext {
     pub is_job: bool,
     /// Nothing starts the unit, so systemd may unload it once it is down. A stop of it then leaves no trace.
     pub is_forgotten: bool,
-    /// The units that are down, and that systemd would start together with this one.
+    /// The unit is active without a process, so it stays active whatever happens.
+    pub has_no_process: bool,
+    /// The units with `PartOf=` this one.
+    pub parts: Vec<Part>,
+    /// The units that are down, and that a repair of this one would start.
     pub would_start: Vec<DownUnit>,
     /// The running units that a start would stop, because of `Conflicts=`.
     pub would_stop: Vec<String>,
@@ -36,6 +40,13 @@ pub struct DownUnit {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Part {
+    pub unit: String,
+    pub is_subject: bool,
+    pub is_running: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum DownCause {
     /// It has not run since the node booted.
     NeverStarted,
@@ -47,7 +58,7 @@ pub enum DownCause {
     AnnouncedStop,
     /// Its exit status or signal is in `RestartPreventExitStatus=`.
     PreventsRestart,
-    /// A `Condition...=` or `ExecCondition=` refused its start.
+    /// A `Condition...=`, `Assert...=` or `ExecCondition=` refused its start.
     Condition,
     /// This unit failed, which stopped it or kept it from starting.
     FailureOf(String),

@@ -1,12 +1,14 @@
 //! What one unit's properties say about its past runs and its kind, for [`crate::systemd::graph`]. They apply to units of
 //! any type. Times are monotonic microseconds.
 
-use super::{CLD_EXITED, Clocks, Facts};
+use super::{CLD_EXITED, Clocks, Exits, Facts};
 use zeta_bft_policy::evidence::Enablement;
 use zeta_bft_policy::types::Timestamp;
 
 /// Two units that left `active` within this many microseconds are taken to have been stopped together.
 const NEAR: u64 = 1_000_000;
+/// SIGHUP, SIGINT, SIGPIPE and SIGTERM, with which a daemon may end without a failure: systemd.service(5).
+const CLEAN_SIGNALS: [i32; 4] = [1, 2, 13, 15];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::systemd) enum Phase {
@@ -71,16 +73,47 @@ impl Facts {
     /// Whether the last run failed. A device has no result: its absence is the failure.
     pub(in crate::systemd) fn has_failed(&self, name: &str) -> bool {
         let has_bad_result = !matches!(self.result.as_str(), "" | "success" | "exec-condition");
-        self.active_state == "failed" || has_bad_result || (name.ends_with(".device") && self.is_down())
+        let is_failed = (self.active_state == "failed" || has_bad_result) && !self.only_cleanup_failed();
+        is_failed || (name.ends_with(".device") && self.is_down())
+    }
+
+    /// Whether the main process of the active unit ended cleanly, and only `ExecStop=` or `ExecStopPost=` failed.
+    pub(super) fn only_cleanup_failed(&self) -> bool {
+        let is_clean = match self.exit_signal() {
+            Some(signal) => CLEAN_SIGNALS.contains(&signal),
+            None => self.main_code == CLD_EXITED && self.main_status == 0,
+        };
+        let ended_while_active = self.active_enter_at < self.main_exit_at && self.main_exit_at <= self.active_exit_at;
+
+        matches!(self.result.as_str(), "exit-code" | "signal" | "core-dump" | "timeout")
+            && ended_while_active
+            && (is_clean || self.exit_is_in(&self.successes))
+    }
+
+    pub(super) fn exited_cleanly(&self) -> bool {
+        self.result == "success" || self.only_cleanup_failed()
+    }
+
+    /// Whether systemd ended the last run because of `RuntimeMaxSec=`.
+    pub(super) fn ran_out_of_time(&self) -> bool {
+        let ran = self.active_exit_at.saturating_sub(self.active_enter_at);
+        self.result == "timeout" && self.runtime_limit.is_some_and(|limit| ran >= limit)
+    }
+
+    pub(in crate::systemd) fn is_reloading(&self) -> bool {
+        matches!(self.active_state.as_str(), "reloading" | "refreshing")
+    }
+
+    /// Whether the unit is active although its process has ended, or it never had one.
+    pub(in crate::systemd) fn remains_without_process(&self) -> bool {
+        self.phase() == Phase::Up && self.remain_after_exit && self.main_pid == 0
     }
 
     /// Whether the timestamps suggest that a stop job ended the last run.
     pub(in crate::systemd) fn looks_stopped(&self, name: &str) -> bool {
         let left_cleanly = self.active_exit_at >= self.last_attempt_at() && !self.has_failed(name);
         match name.rsplit('.').next() {
-            Some("service") => {
-                !self.condition_failed() && (self.was_stopped() || self.remain_after_exit && left_cleanly)
-            }
+            Some("service") => !self.check_failed() && (self.was_stopped() || self.remain_after_exit && left_cleanly),
             // These also go away without a job.
             Some("mount" | "swap" | "device" | "scope") => false,
             _ => left_cleanly,
@@ -96,8 +129,13 @@ impl Facts {
         self.result == "exec-condition" || (self.is_down() && self.condition_at != 0 && !self.condition_result)
     }
 
+    /// Whether a condition or an `Assert...=` refused the last start.
+    pub(in crate::systemd) fn check_failed(&self) -> bool {
+        self.condition_failed() || (self.is_down() && self.assert_at != 0 && !self.assert_result)
+    }
+
     pub(in crate::systemd) fn exited_with_zero(&self) -> bool {
-        self.result == "success" && self.main_code == CLD_EXITED && self.main_status == 0
+        self.exited_cleanly() && self.main_code == CLD_EXITED && self.main_status == 0
     }
 
     /// The signal that ended the main process.
@@ -107,8 +145,11 @@ impl Facts {
 
     /// Whether the last exit is in `RestartPreventExitStatus=`.
     pub(in crate::systemd) fn prevents_restart(&self) -> bool {
-        let [statuses, signals] = &self.prevent_restart;
-        let listed = if self.main_code == CLD_EXITED { statuses } else { signals };
+        self.exit_is_in(&self.prevent_restart)
+    }
+
+    fn exit_is_in(&self, exits: &Exits) -> bool {
+        let listed = if self.main_code == CLD_EXITED { &exits.statuses } else { &exits.signals };
         self.main_code != 0 && listed.contains(&self.main_status)
     }
 

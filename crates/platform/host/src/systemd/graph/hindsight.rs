@@ -1,6 +1,6 @@
 //! Corrects an ending by what shows only afterwards.
 
-use super::{Event, Graph, Unit};
+use super::{Event, Graph, Job, Unit};
 use crate::systemd::facts::Phase;
 
 impl Graph {
@@ -73,6 +73,6 @@ impl Unit {
     /// Whether a job has stopped the running unit, and no other unit is known to have caused that job.
     pub(super) fn has_unexplained_stop(&self, name: &str) -> bool {
         self.current_ending().is_some_and(|it| it.origin == name && it.event == Event::Stopped)
-            && self.job.as_ref().is_some_and(|job| !job.found_unit_down)
+            && self.job.as_ref().is_some_and(Job::may_stop)
     }
 }

@@ -10,9 +10,10 @@
 
 use super::{Ending, Event, Graph, MAX_DEPTH, Unit};
 use crate::systemd::facts::{Clocks, Phase};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_policy::evidence::{
-    Activity, DownCause, DownUnit, Enablement, ExitZero, LastExit, UnitContext, UnitState,
+    Activity, DownCause, DownUnit, Enablement, ExitZero, LastExit, Part, UnitContext, UnitState,
 };
 use zeta_bft_policy::types::Timestamp;
 
@@ -70,7 +71,7 @@ impl Graph {
             match self.ending(name) {
                 Some(ending) if ending.origin != name => self.judge_by_other_unit(unit, ending, clocks, &mut reading),
                 Some(Ending { event: Event::Stopped, .. }) => reading.state.stop_requested = true,
-                _ if is_stop_saved && !unit.facts.condition_failed() => {}
+                _ if is_stop_saved && !unit.facts.check_failed() => {}
                 ending => self.judge_own_end(name, unit, ending.is_some(), expected, &mut reading),
             }
         } else if unit.current_ending().is_some_and(|ending| ending.event != Event::Stopped) {
@@ -113,12 +114,12 @@ impl Graph {
     fn judge_own_end(&self, name: &str, unit: &Unit, is_known: bool, expected: Expectations, reading: &mut Reading) {
         let Reading { state, context, .. } = reading;
         let facts = unit.last_run();
-        if state.stop_requested && !is_known && !facts.condition_failed() {
+        if state.stop_requested && !is_known && !facts.check_failed() {
             return;
         }
 
         let cause = match state.last_exit {
-            LastExit::Dependency => facts.condition_failed().then_some(DownCause::Condition),
+            LastExit::Dependency => facts.check_failed().then_some(DownCause::Condition),
             _ if facts.prevents_restart() => Some(DownCause::PreventsRestart),
             _ if state.activity == Activity::Failed => state.stop_requested.then_some(DownCause::AnnouncedStop),
             _ if facts.last_attempt_at() == 0 && !is_known => Some(DownCause::NeverStarted),
@@ -186,7 +187,8 @@ impl Graph {
 
     fn context(&self, name: &str, unit: &Unit) -> UnitContext {
         // systemd also starts what a running dependency wants.
-        let reached = self.reach([name].into_iter(), |facts| facts.links.pulled_in().collect());
+        let reached =
+            self.reach(self.restarted_with(name, unit).into_iter(), |facts| facts.links.pulled_in().collect());
         let units = reached.into_iter().filter_map(|name| self.units.get_key_value(name));
         let started: Vec<_> = units.filter(|(_, unit)| unit.is_going_down() && unit.facts.can_start()).collect();
 
@@ -204,13 +206,27 @@ impl Graph {
         let rivals = started.iter().flat_map(|(_, unit)| &unit.facts.links.conflicts);
         let is_running = |rival: &&String| self.units.get(*rival).is_some_and(|it| !it.is_going_down());
 
+        let parts = unit.facts.links.consists_of.iter().filter_map(|part| self.units.get_key_value(part));
+        let parts: Vec<_> = parts.map(|(part, unit)| unit.as_part(part)).collect();
+        let is_group = name.ends_with(".target") && unit.phase == Phase::Up && !parts.is_empty();
+
         UnitContext {
             cause: None,
+            has_no_process: unit.facts.remains_without_process() || is_group,
+            parts,
             is_job: self.is_job(name, unit),
             is_forgotten: unit.facts.links.wanted_by.is_empty() && self.triggers(name, unit).next().is_none(),
             would_start: would_start.collect(),
             would_stop: rivals.filter(is_running).cloned().collect(),
         }
+    }
+
+    /// The unit, and the running units to which systemd passes its repair on. A unit that is down is started, and
+    /// systemd passes on only a restart.
+    fn restarted_with<'a>(&'a self, name: &'a str, unit: &Unit) -> BTreeSet<&'a str> {
+        let is_restarted =
+            |other: &&String| !unit.facts.is_down() && self.facts(other).is_some_and(|facts| !facts.is_down());
+        self.reach([name].into_iter(), |facts| facts.links.dependants().filter(is_restarted).collect())
     }
 
     /// The timers, sockets and path units that start this unit.
@@ -261,6 +277,10 @@ impl Graph {
 }
 
 impl Unit {
+    fn as_part(&self, name: &str) -> Part {
+        Part { unit: name.to_owned(), is_subject: self.subject.is_some(), is_running: !self.is_going_down() }
+    }
+
     fn is_going_down(&self) -> bool {
         matches!(self.phase, Phase::Stopping | Phase::Waiting | Phase::Down)
     }

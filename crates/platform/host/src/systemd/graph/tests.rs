@@ -378,3 +378,117 @@ fn a_unit_that_stops_when_it_is_unneeded_does_not_hold_back_the_repair_of_its_us
     systemd.stop(DB);
     assert_eq!(systemd.judge().context.side_effect(), None);
 }
+
+#[test]
+fn a_restart_spreads_to_running_dependants_and_a_start_does_not() {
+    const WEB: &str = "web.service";
+    for dependant in ["RequiredBy", "RequisiteOf", "BoundBy", "ConsistsOf"] {
+        // `web` depends on `app`, and wants `db`, which the operator stops.
+        let mut systemd = Systemd::with("Documentation");
+        systemd.signal(APP, vec![(dependant, vec![WEB].into())]);
+        assert!(systemd.graph.related().contains(WEB));
+        let mut web = Facts::default();
+        web.set("Wants", &vec![DB].into());
+        systemd.graph.set(WEB, web);
+        systemd.start(WEB);
+        systemd.stop(DB);
+        assert!(systemd.graph.related().contains(DB));
+        assert!(systemd.judge().context.side_effect().unwrap().contains("would start db.service"), "{dependant}");
+
+        systemd.exit(APP, 1);
+        assert_eq!(systemd.judge().context.side_effect(), None, "{dependant}: a unit that is down is only started");
+        systemd.start(APP);
+        systemd.stop(WEB);
+        assert_eq!(systemd.judge().context.side_effect(), None, "{dependant}: a stopped dependant stays stopped");
+    }
+}
+
+#[test]
+fn a_clean_exit_is_no_crash_although_the_stop_command_then_fails() {
+    let crashed = (UnitReading::Crashed(Reason::Exited), None);
+    for (code, status, expected) in [
+        (1, 0, (EXITED, Some(DownCause::CleanExit))),
+        (1, 143, (EXITED, Some(DownCause::CleanExit))),
+        (2, 15, (EXITED, Some(DownCause::Signal(15)))),
+        (1, 1, crashed),
+        (2, 9, (UnitReading::Crashed(Reason::Killed), None)),
+    ] {
+        let mut systemd = Systemd::with("Wants");
+        let successes = zbus::wire::Structure::from((vec![143], Vec::<i32>::new()));
+        let exit = vec![
+            ("SuccessExitStatus", successes.into()),
+            ("ExecMainCode", code.into()),
+            ("ExecMainStatus", status.into()),
+            ("ExecMainExitTimestampMonotonic", systemd.now.into()),
+        ];
+        systemd.signal(APP, exit);
+        systemd.leave_active(APP);
+        systemd.signal(APP, vec![("ActiveState", "failed".into()), ("Result", "exit-code".into())]);
+        assert_eq!(systemd.read(), expected, "{status}");
+        systemd.forget();
+        assert_eq!(systemd.read(), expected, "{status}");
+    }
+}
+
+#[test]
+fn a_reload_is_no_stop() {
+    for (has_begun, result) in [(true, "done"), (false, "invalid")] {
+        let mut systemd = Systemd::with("Wants");
+        let reload = systemd.queue(APP);
+        if has_begun {
+            systemd.signal(APP, vec![("ActiveState", "reloading".into())]);
+        }
+        systemd.leave_active(APP);
+        systemd.exit(APP, 0);
+        systemd.finish(APP, reload, result);
+        assert_eq!(systemd.read(), (EXITED, Some(DownCause::CleanExit)), "{result}");
+    }
+
+    let mut systemd = Systemd::with("Wants");
+    systemd.queue(APP);
+    systemd.signal(APP, vec![("ActiveState", "reloading".into())]);
+    systemd.stop(APP);
+    assert_eq!(systemd.read(), (STOPPED, None), "a stop replaced the reload");
+
+    let reload = systemd.queue(APP);
+    systemd.finish(APP, reload, "invalid");
+    assert_eq!(systemd.read(), (STOPPED, None), "logrotate tried to reload the stopped unit");
+}
+
+#[test]
+fn a_restart_whose_assertion_fails_is_no_stop() {
+    let mut systemd = Systemd::with("Wants");
+    let restart = systemd.queue(APP);
+    systemd.leave_active(APP);
+    systemd.exit(APP, 0);
+    let times = ["ConditionTimestampMonotonic", "AssertTimestampMonotonic"].map(|name| (name, systemd.now.into()));
+    let results = [("ConditionResult", true.into()), ("AssertResult", false.into())];
+    systemd.signal(APP, times.into_iter().chain(results).collect());
+    systemd.finish(APP, restart, "assert");
+    assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::Condition)));
+    systemd.forget();
+    assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::Condition)));
+
+    let stop = systemd.queue(APP);
+    systemd.finish(APP, stop, "done");
+    assert_eq!(systemd.read(), (STOPPED, None));
+}
+
+#[test]
+fn a_run_that_exceeds_its_time_limit_has_crashed() {
+    let mut systemd = Systemd::with("Wants");
+    systemd.signal(APP, vec![("RuntimeMaxUSec", 5_000_000_u64.into())]);
+    systemd.now += 5_000_000;
+    systemd.signal(APP, vec![("Result", "timeout".into())]);
+    systemd.leave_active(APP);
+    let end = vec![
+        ("ActiveState", "failed".into()),
+        ("ExecMainCode", 2.into()),
+        ("ExecMainStatus", 15.into()),
+        ("ExecMainExitTimestampMonotonic", systemd.now.into()),
+    ];
+    systemd.signal(APP, end);
+    assert_eq!(systemd.read(), (UnitReading::Crashed(Reason::Killed), None));
+    systemd.forget();
+    assert_eq!(systemd.read(), (UnitReading::Crashed(Reason::Killed), None));
+}

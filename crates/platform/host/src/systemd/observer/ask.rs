@@ -63,6 +63,7 @@ struct Allowed {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Job {
+    /// Restarts the unit, or starts it if it is down. A restart would spread to its dependants, and to all that they want.
     Restart,
     /// Clears systemd's start limit, then restarts the unit.
     ResetAndRestart,
@@ -162,6 +163,10 @@ impl Observer {
         let Some((path, unit)) = found.map(|(path, watched)| (path.clone(), watched.unit.clone())) else {
             return Ok(Err(BackendError::Refused(format!("{subject} is not a configured subject"))));
         };
+        if job != Job::Stop && self.units.get(&path).is_some_and(|watched| !watched.facts.is_down()) {
+            self.look_for_new_dependants(&path).await?;
+        }
+
         let began = clock::monotonic();
         let mut looked = self.confirmed(&path).await?;
         if looked.is_none() {
@@ -180,6 +185,12 @@ impl Observer {
         Ok(looked.map(|()| Allowed { path, unit, run, job, began }))
     }
 
+    /// systemd sends no D-Bus signal when it loads a unit that depends on this one.
+    async fn look_for_new_dependants(&mut self, path: &str) -> Result<(), Lost> {
+        self.read(path).await?;
+        if self.graph.has_unread_units() { self.fetch_all().await } else { Ok(()) }
+    }
+
     /// Queues the job straight after the final check.
     ///
     /// systemd has no compare-and-swap, so an operator's stop can complete between the check and our job. The D-Bus
@@ -194,7 +205,9 @@ impl Observer {
             return refusal(error);
         }
 
+        let is_down = self.units.get(&path).is_some_and(|watched| watched.facts.is_down());
         let queued = match job {
+            Job::Restart | Job::ResetAndRestart if is_down => self.attend(manager.start_unit(&unit, FAIL)).await?,
             Job::Restart | Job::ResetAndRestart => self.attend(manager.restart_unit(&unit, FAIL)).await?,
             Job::Stop => {
                 // If a start job is left over from a crash, use job mode `replace`, because mode `fail` would refuse
