@@ -53,6 +53,7 @@ fn listed(problem: &Problem, section: &mut Section) {
         Kind::Journal => ("repairs-paused", "warden"),
         Kind::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
         Kind::CollectorDown => ("collector-down", subject),
+        Kind::Unchecked => ("subject-unchecked", subject),
         _ => ("node-problem", subject),
     };
     section.push(level(problem), id, subject, text, Some(fix(problem)));

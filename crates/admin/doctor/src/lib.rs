@@ -21,6 +21,7 @@ pub mod mode;
 mod offline_key;
 mod permissions;
 pub mod port;
+mod probes;
 mod programs;
 pub mod rights;
 pub mod runtime;
@@ -213,6 +214,7 @@ async fn check_installed_node(
             (Some(settings), Ok(reported)) => {
                 let mut section = units::check(&wanted, reported, cast, accounts);
                 tcp::filters(settings, reported, &mut section);
+                probes::check(settings, &mut section).await;
                 section
             }
         },

@@ -33,6 +33,7 @@ mod overrides;
 mod pages;
 pub mod slowness;
 pub mod ticks;
+pub(crate) mod unchecked;
 pub mod warden;
 mod wire;
 pub mod wrappers;
@@ -108,6 +109,8 @@ closed_set!(
         K3sConfig = "k3s_config",
         /// A probe cannot run, or a persona's `when` or `progress` command fails.
         CheckFails = "check_fails",
+        /// The subject has neither a process nor a probe, so it counts as healthy whatever happens.
+        Unchecked = "unchecked",
         Agent = "agent",
         Stopped = "stopped",
         Unknown = "unknown",

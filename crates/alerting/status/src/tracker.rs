@@ -5,12 +5,13 @@ use super::Background;
 use super::attention::Attention;
 use super::outage_starts::OutageStarts;
 use super::overview::Overview;
-use super::problems::{Kind, Problem, Severity, committee, slowness};
+use super::problems::{Kind, Problem, Severity, committee, slowness, unchecked};
 use super::results::Results;
 use super::site::Site;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use zeta_bft_core::protocol::evidence::Part;
 use zeta_bft_core::protocol::ladder::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
@@ -38,6 +39,7 @@ struct State {
     explanations: BTreeMap<String, Explanation>,
     fleet: Vec<Problem>,
     warnings: Vec<Problem>,
+    unchecked: Vec<Problem>,
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
     first_seen_ms: BTreeMap<(Kind, Option<String>, Option<String>), u64>,
     outages: OutageStarts,
@@ -77,6 +79,11 @@ impl Tracker {
     /// Stores why subjects are down and get no repair.
     pub fn set_explanations<'a>(&self, explanations: impl Iterator<Item = (&'a SubjectName, Explanation)>) {
         self.state().explanations = explanations.map(|(name, explanation)| (name.to_string(), explanation)).collect();
+    }
+
+    /// Stores the subjects that have neither a process nor a probe, each with the units that are part of it.
+    pub fn set_unchecked<'a>(&self, subjects: impl Iterator<Item = (&'a SubjectName, &'a [Part])>) {
+        self.state().unchecked = subjects.filter_map(|(name, parts)| unchecked::problem(name, parts)).collect();
     }
 
     /// Stores the fleet layer's current faults, each as an alert and its text. A fault with no alert means that the
@@ -129,6 +136,7 @@ impl Tracker {
         let mut problems = committee::problems(&view, facts, at, &state.site);
         problems.iter_mut().for_each(|problem| state.explain(problem));
         problems.extend(state.surveyed.iter().flatten().chain(&state.fleet).chain(&state.warnings).cloned());
+        problems.extend(state.unchecked.iter().cloned());
         for subject in &view.subjects {
             let spent = spent_budget(subject, at).or_else(|| state.daily_limits.get(&subject.name).copied());
             problems.extend(spent.and_then(|spent| committee::of_budget(&view, subject, spent)));

@@ -131,7 +131,7 @@ pub const fn cause(reason: Reason) -> &'static str {
         Reason::Datastore => "the datastore is damaged",
         Reason::CertificateEnds => "a certificate expires soon",
         Reason::CameBack => "the fault returned after a repair",
-        Reason::HostInDoubt => "the host's clock or network is suspect",
+        Reason::HostInDoubt => "the host's load, clock or network is suspect",
         Reason::WantsHuman => "a check has found a problem",
     }
 }

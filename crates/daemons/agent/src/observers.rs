@@ -119,13 +119,14 @@ impl Observers {
     fn watch_probes(&mut self, settings: &Settings, agent: &Gossip, tasks: &mut JoinSet<()>) {
         for (subject, probe) in settings.probes.clone() {
             let challenges = self.register(&subject);
-            let unit = &settings.policy.subjects[&subject].unit;
+            let policy = &settings.policy.subjects[&subject];
             let prober = Prober {
-                first_pass: FirstPass::new(&settings.paths, &agent.me, &subject, unit, &probe),
+                first_pass: FirstPass::new(&settings.paths, &agent.me, &subject, &policy.unit, &probe),
                 subject,
                 probe,
                 timing: settings.policy.timing.broken_k3s,
                 root_owned: Manager::of(&settings.paths) == Manager::Systemd,
+                has_written_ladder: policy.written.ladder,
                 results: self.probe_results.clone(),
             };
             tasks.spawn(prober.watch(agent.sender.clone(), agent.units.clone(), challenges));

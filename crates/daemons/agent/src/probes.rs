@@ -2,6 +2,7 @@
 //!
 //! * A unit is probed only while it runs and the operator has not disabled it or frozen it (`systemctl freeze`).
 //! * A probe that times out while the agent itself was stalled or suspended says nothing about the service.
+//!   Neither does one that times out while the service is starved of CPU or disk.
 //! * When the warden challenges a vote, one more probe starts at once, with a time limit that fits the challenge.
 
 mod exec;
@@ -24,6 +25,7 @@ use std::time::Duration;
 use streak::{Status, Streak};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
+use zeta_bft_backend::starvation::Starvation;
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_config::probe::{Probe, Target};
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, ServiceReading, UnitReading, classify_unit};
@@ -92,6 +94,7 @@ pub(super) struct Prober {
     /// Whether to refuse an exec probe's program if a user other than root can modify it. False under `zeta-bft up`
     /// (`--dir`), which needs no root.
     pub(super) root_owned: bool,
+    pub(super) has_written_ladder: bool,
     pub(super) results: ProbeResults,
     pub(super) first_pass: FirstPass,
 }
@@ -101,6 +104,7 @@ pub(super) struct Prober {
 struct Run {
     id: Incarnation,
     active_since: Timestamp,
+    main_pid: Option<u32>,
     /// Whether systemd is reloading the unit or is about to stop it.
     has_job: bool,
 }
@@ -109,7 +113,8 @@ impl Prober {
     /// Probes until the event loop exits. A challenge triggers an immediate probe if the service is already considered
     /// broken.
     pub(super) async fn watch(self, sender: EventSender, mut units: KnownUnits, mut challenges: mpsc::Receiver<Nonce>) {
-        let mut streak = Streak::new(self.first_pass.is_saved().await);
+        let mut streak = Streak::new(self.first_pass.is_saved().await, self.has_written_ladder);
+        let mut starvation = Starvation::default();
         let mut suspend = SuspendWatch::begin();
         let mut due = Timestamp::ZERO;
         let mut resumed_at = Timestamp::ZERO;
@@ -139,7 +144,7 @@ impl Prober {
                     // Answer the warden's challenge with an extra probe only if the regular probes have already found
                     // the service broken. The extra probe has a shorter timeout, so it could fail for a service that is
                     // merely slow.
-                    if streak.is_broken(&self.probe) {
+                    if streak.has_reached_threshold(&self.probe) {
                         due = Timestamp::ZERO;
                         challenge = Some(nonce);
                     }
@@ -148,6 +153,7 @@ impl Prober {
                 probed = probing => probed,
             };
 
+            let outcome = weigh(outcome, run, &mut starvation).await;
             let now = clock::now();
             if suspend.resumed() {
                 resumed_at = now;
@@ -158,7 +164,7 @@ impl Prober {
             }
             let status = streak.record(&outcome, excused, &self.probe);
 
-            if let Outcome::Failed(error) = &outcome {
+            if let Outcome::Failed(_, error) = &outcome {
                 last_failure = Some((now, error.clone()));
             }
             self.show(now, status, &outcome, last_failure.as_ref());
@@ -180,7 +186,12 @@ impl Prober {
         // `ExitZero` only affects how an exit is classified. Any value will do, since this only asks whether the unit
         // is running.
         let runs = classify_unit(&unit, ExitZero::Operator, clock::now()) == UnitReading::Running;
-        runs.then_some(Run { id: unit.incarnation, active_since: unit.active_since?, has_job: unit.job_pending })
+        runs.then_some(Run {
+            id: unit.incarnation,
+            active_since: unit.active_since?,
+            main_pid: unit.main_pid,
+            has_job: unit.job_pending,
+        })
     }
 
     async fn run_changed(&self, units: &mut KnownUnits, from: Option<Run>) {
@@ -194,7 +205,7 @@ impl Prober {
         self.probe.interval.min(match status {
             Status::Starting => STARTUP_INTERVAL,
             // Probe a broken service more often, because this agent's vote expires unless a new result renews it.
-            Status::Broken => self.timing.vote_ttl / 3,
+            Status::Broken | Status::Unavailable | Status::Unclear => self.timing.vote_ttl / 3,
             _ => Duration::MAX,
         })
     }
@@ -207,7 +218,7 @@ impl Prober {
             Target::Exec { argv } => exec::run(argv, self.root_owned, limit).await,
         };
         match outcome {
-            Outcome::Failed(_) if clock::now() > began + limit + STALL => {
+            Outcome::Failed(..) if clock::now() > began + limit + STALL => {
                 Outcome::Unable("the agent was stalled during the probe".into())
             }
             outcome => outcome,
@@ -226,7 +237,7 @@ impl Prober {
                     zeta_bft_settings::duration::span(now.saturating_since(*at))
                 )
             }
-            (Outcome::Failed(error) | Outcome::Unable(error), _) => format!("{target}: {error}"),
+            (Outcome::Failed(_, error) | Outcome::Unable(error), _) => format!("{target}: {error}"),
         };
         let view = LookView {
             row: status.name().to_owned(),
@@ -243,6 +254,17 @@ impl Prober {
                 Status::Passing | Status::Starting => info!(%subject, probe = view.seen, "{}", view.says),
                 _ => warn!(%subject, probe = view.seen, "{}", view.says),
             }
+        }
+    }
+}
+
+/// Checks a failure against the state of the service's processes. A service that passes costs no read of `/proc`.
+async fn weigh(outcome: Outcome, run: Run, starvation: &mut Starvation) -> Outcome {
+    match (&outcome, run.main_pid) {
+        (Outcome::Failed(..), Some(main_pid)) => outcome.given(starvation.observe(main_pid).await),
+        _ => {
+            *starvation = Starvation::default();
+            outcome
         }
     }
 }

@@ -548,6 +548,7 @@ impl<B: Backend> Engine<B> {
         let Parts { committee, tracker, receipts, durable, .. } = &self.parts;
         tracker.set_spent_budgets(self.core.spent_budgets());
         tracker.set_explanations(self.core.explanations());
+        tracker.set_unchecked(self.core.unchecked_subjects());
         tracker.set_fleet_faults(self.core.fleet_faults(now));
 
         let background = committee.background(now);

@@ -214,7 +214,7 @@ impl Report {
         }
         // `add_agreed_finding` replaces the error line with what the agents observed. Skip that for an ordinary service
         // that crashes, because its own error line is more useful.
-        let crashes = subject.kind == "unit" && !matches!(found.reason, Some(Reason::ProbeFailed | Reason::WantsHuman));
+        let crashes = subject.kind == "unit" && !found.reason.is_some_and(is_from_probe);
         // Passing probes do not explain a crash loop either.
         let crashes = crashes || (is_looping && findings::is_k3s_well(view, &report.looks));
         if is_k3s_finding(found) && !crashes || findings::is_datastore_damaged(view, &report.looks) {
@@ -380,6 +380,11 @@ fn of_earlier_run(crash: Crash, subject: &SubjectView) -> Option<Crash> {
         return None;
     }
     Some(if subject.kind == "k3s" { Crash { port_holder: crash.port_holder, ..Crash::default() } } else { crash })
+}
+
+/// Whether the agents give this reason for a service whose probe fails.
+const fn is_from_probe(reason: Reason) -> bool {
+    matches!(reason, Reason::ProbeFailed | Reason::WantsHuman | Reason::CannotSee | Reason::HostInDoubt)
 }
 
 /// Whether the subject is unhealthy or needs the operator, so that the matching k3s rule's advice should be shown.

@@ -19,10 +19,10 @@ pub struct Listener {
 }
 
 pub struct Process {
-    pub(crate) pid: u32,
+    pub pid: u32,
     /// Untrusted text.
-    pub(crate) name: String,
-    pub(crate) unit: Option<String>,
+    pub name: String,
+    pub unit: Option<String>,
 }
 
 impl fmt::Display for Process {

@@ -1,21 +1,25 @@
-//! Reads the scheduler statistics of a process's main thread from `/proc`.
-//!
-//! Only the main thread matters: every daemon is single-threaded and answers the warden's liveness challenges there.
+//! Reads a thread's scheduler statistics from `/proc`.
 
 use procfs_core::FromRead as _;
 use procfs_core::process::{Schedstat, Stat};
+use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
 
-/// Reads the scheduler statistics of process `pid`. Returns `None` if its `/proc` files are unreadable or its state is
-/// unknown.
+/// Reads the main thread of process `pid`, in which our daemons answer the warden's challenges. Returns `None` if its
+/// `/proc` files are unreadable or its state is unknown.
 pub fn read(pid: u32) -> Option<CpuReading> {
+    read_thread(Path::new(&format!("/proc/{pid}"))).map(|(_, reading)| reading)
+}
+
+/// Reads the thread whose files are in `directory`. Also returns the letter of its state, as in proc_pid_stat(5).
+pub(crate) fn read_thread(directory: &Path) -> Option<(char, CpuReading)> {
     // Read the state before the times. If the thread is found asleep, `waited` then already includes its last wait for
     // a CPU.
-    let standing = standing(&Stat::from_file(format!("/proc/{pid}/stat")).ok()?)?;
-    let times = Schedstat::from_file(format!("/proc/{pid}/schedstat")).ok()?;
+    let stat = Stat::from_file(directory.join("stat")).ok()?;
+    let times = Schedstat::from_file(directory.join("schedstat")).ok()?;
     let [ran, waited] = [times.sum_exec_runtime, times.run_delay].map(Duration::from_nanos);
-    Some(CpuReading { standing, ran, waited })
+    Some((stat.state, CpuReading { standing: standing(&stat)?, ran, waited }))
 }
 
 fn standing(stat: &Stat) -> Option<Standing> {

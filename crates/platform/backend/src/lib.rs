@@ -8,6 +8,7 @@ mod compat;
 pub mod cpu;
 pub mod page;
 pub mod process;
+pub mod starvation;
 pub mod suspend;
 pub mod systemd;
 pub mod watchdog;

@@ -28,6 +28,7 @@ impl Detected {
                 | Self::ContainerdSilent
                 | Self::ContainerdNotAnswering
                 | Self::PauseImageMissing
+                | Self::Starved
                 | Self::CutOff
                 | Self::LinkLost
                 | Self::LinkRestorable
@@ -90,6 +91,7 @@ impl Detected {
             Self::PauseImageMissing => {
                 sample.missing_pause_image().map(|image| format!("containerd does not have {image}"))
             }
+            Self::Starved => sample.starved.map(|kept| format!("a probe timed out, and k3s {}", kept.text())),
             Self::CutOff => {
                 sample.cut_off.filter(|cut_off| cut_off.lasted >= grace).map(|cut_off| match cut_off.server {
                     Some(server) => {

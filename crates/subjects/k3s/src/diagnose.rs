@@ -201,6 +201,7 @@ impl Replay<'_> {
             runtime: None,
             cut_off: (state == State::CutOff).then_some(CutOff { server: None, lasted: self.config.grace }),
             lost_link: None,
+            starved: None,
             etcd: None,
         }
     }

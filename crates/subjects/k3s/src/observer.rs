@@ -334,6 +334,7 @@ impl Observer {
             runtime: details.runtime.filter(|_| logged_by == run.map(|run| run.invocation)),
             cut_off: None,
             lost_link,
+            starved: None,
             etcd: details.etcd,
         };
         self.needs_others |= sample.node_ready == Some(false) || sample.missing_pause_image().is_some();

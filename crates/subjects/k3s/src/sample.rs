@@ -1,16 +1,18 @@
 //! The probe results and host facts that an agent collects about k3s at one moment.
 
-use crate::containerd::{Failure, Fault, Runtime};
+use crate::containerd::{Failure, Fault, Runtime, State};
 use crate::etcd_files::Survey;
 use crate::fatal::Fatal;
 use crate::flannel::LostLink;
 use crate::log::RunLog;
 use crate::node::Condition;
 use crate::pressure::Level;
+use crate::words::Port;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+use zeta_bft_core::protocol::cpu::Kept;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 
 /// Why the agent could not run a probe.
@@ -175,6 +177,8 @@ pub struct Sample {
     pub runtime: Option<Runtime>,
     pub cut_off: Option<CutOff>,
     pub lost_link: Option<LostLink>,
+    /// Why k3s could not run since the previous sample. Set only if both samples had a time-out.
+    pub starved: Option<Kept>,
     /// What etcd's files show, after k3s has exited because they are damaged.
     pub etcd: Option<Survey>,
 }
@@ -182,6 +186,11 @@ pub struct Sample {
 impl Sample {
     /// Maximum bytes of a response body that are kept.
     pub const SAID_MAX: usize = 2048;
+
+    pub(crate) fn has_time_out(&self) -> bool {
+        Port::probes(self).map(|(_, probe)| probe).chain(&self.api_query).any(|probe| *probe == Probe::TimedOut)
+            || self.runtime.as_ref().is_some_and(|runtime| runtime.state == State::TimedOut)
+    }
 
     pub(crate) fn containerd_failure(&self) -> Option<&Failure> {
         self.runtime.as_ref()?.failure.as_ref()

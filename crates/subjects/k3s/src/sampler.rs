@@ -30,7 +30,9 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
+use zeta_bft_backend::starvation::{Processes, Starvation};
 use zeta_bft_backend::suspend::SuspendWatch;
+use zeta_bft_core::protocol::cpu::Kept;
 use zeta_bft_core::protocol::evidence::{Activity, ExitZero, FaultClass, LastExit, ServiceReading, UnitState};
 use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::PageCause;
@@ -72,6 +74,7 @@ pub struct Sampler {
     adviser: Adviser,
     credential: Monitor,
     trial: RestartTrial,
+    starvation: Starvation,
     record: Option<Record>,
     /// Tells the pod watcher where and how to connect.
     target: watch::Sender<Option<Target>>,
@@ -117,6 +120,7 @@ impl Sampler {
             adviser: Adviser::new(config),
             credential: Monitor::new(config),
             trial: RestartTrial::new(restart, config),
+            starvation: Starvation::default(),
             record,
             target: watch::Sender::new(None),
             unit: None,
@@ -197,6 +201,7 @@ impl Sampler {
             }
         };
 
+        sample.starved = self.starved(&sample).await;
         self.note_unit(agent);
         // Clearing `run` marks the sample as unusable. If the machine was suspended, part of the sample may be stale.
         // If the collector's report lags, the sample may lack k3s's fatal log line, which decides whether a restart can
@@ -215,6 +220,19 @@ impl Sampler {
         self.target.send_replace(Some(self.observer.target()));
         agent.measure(&sample);
         Some(self.last.insert(sample).run.is_some())
+    }
+
+    /// Why k3s had no chance to answer, if a probe timed out. Other samples cost no read of `/proc`.
+    async fn starved(&mut self, sample: &Sample) -> Option<Kept> {
+        let Some(main_pid) = self.unit.and_then(|unit| unit.main_pid).filter(|_| sample.has_time_out()) else {
+            self.starvation = Starvation::default();
+            return None;
+        };
+
+        match self.starvation.observe(main_pid).await {
+            Processes::Kept(kept) => Some(kept),
+            Processes::Running | Processes::Stopped => None,
+        }
     }
 
     fn publish_warnings(&self, board: &Board, sample: &Sample) {

@@ -173,6 +173,8 @@ pub(crate) enum Detected {
     ContainerdNotAnswering,
     /// containerd does not have the pause image, and the kubelet has logged that it could not be pulled.
     PauseImageMissing,
+    /// A probe of k3s or containerd timed out while k3s was waiting for a CPU, the disk or a debugger.
+    Starved,
     /// A k3s worker has been cut off from its servers for the whole grace period.
     CutOff,
     /// A link that flannel created in this run has been missing for the whole grace period.

@@ -32,7 +32,7 @@ impl Problem {
             // Only the rollback of a configuration pages, because it takes back the operator's own edit.
             Kind::RolledBack => self.cause,
             // The operator's own doing.
-            Kind::Hold | Kind::Unapplied | Kind::OldVersion => None,
+            Kind::Hold | Kind::Unapplied | Kind::OldVersion | Kind::Unchecked => None,
             // The protocol core's clock pages these, unless the operator's intent is shown.
             Kind::Stopped | Kind::Unknown => None,
             // The protocol core pages if one of these gets in the way of a repair.
@@ -50,9 +50,9 @@ impl Attention {
     /// The attention that a problem needs, unless its source knows better.
     pub const fn usual(kind: Kind, severity: Severity) -> Self {
         match (kind, severity) {
-            (Kind::Hold | Kind::Stopped, _) => Self::IfUnintended,
+            (Kind::Hold | Kind::Stopped, _) | (Kind::Unchecked, Severity::Notice) => Self::IfUnintended,
             (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::Idle, _) => Self::NotNeeded,
-            (Kind::OldVersion | Kind::Unapplied, _) => Self::Needed,
+            (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked, _) => Self::Needed,
             (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes, _) => Self::IfItLasts,
             (Kind::Budget | Kind::BadUpdate, _) | (Kind::Post, Severity::Warning) => Self::IfItLasts,
             (_, Severity::Notice) => Self::IfItLasts,

@@ -1,7 +1,8 @@
 //! Exec probes. The command runs as the agent's user and inside the agent's sandbox.
 
-use super::outcome::Outcome;
+use super::outcome::{Failure, Outcome};
 use std::time::Duration;
+use zeta_bft_host::clock;
 use zeta_bft_runbooks::command::{self, Error};
 
 const SANDBOX_HINT: &str = "If the sandbox forbids a program, add it to ExecPaths= of zeta-bft-agent@.service";
@@ -9,9 +10,12 @@ const SANDBOX_HINT: &str = "If the sandbox forbids a program, add it to ExecPath
 /// Runs the probe command. The probe passes on exit status 0. If `root_owned` is set, refuses a program that a user
 /// other than root can replace.
 pub(super) async fn run(argv: &[String], root_owned: bool, limit: Duration) -> Outcome {
+    let began = clock::now();
     match command::run(argv, root_owned.then_some(argv), limit).await {
         Ok(exit) if exit.code == 0 => Outcome::Passed,
-        Ok(exit) => Outcome::Failed(exit.to_string()),
+        // A command such as `pg_isready` has a time limit of its own.
+        Ok(exit) if clock::now() > began + limit / 2 => Outcome::Failed(Failure::TimedOut, exit.to_string()),
+        Ok(exit) => Outcome::Failed(Failure::Unclear, exit.to_string()),
         Err(Error::TimedOut(_)) => Outcome::timed_out(limit),
         Err(Error::NotExecuted(why)) => Outcome::Unable(format!("{why}. {SANDBOX_HINT}")),
         Err(Error::Other(why)) => Outcome::Unable(why),

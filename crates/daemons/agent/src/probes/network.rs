@@ -1,6 +1,6 @@
 //! HTTP and TCP probes. Each uses a new connection and reads a bounded amount.
 
-use super::outcome::Outcome;
+use super::outcome::{Failure, Outcome};
 use hyper::header::{CONNECTION, HOST, USER_AGENT};
 use hyper::{Request, StatusCode};
 use std::io::{self, ErrorKind};
@@ -28,8 +28,11 @@ pub(super) async fn http(address: SocketAddr, host: &str, path: &str, limit: Dur
             Ok(status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS)) => {
                 Outcome::Unable(format!("the service rejects the probe with status {status}"))
             }
-            Ok(status) => Outcome::Failed(format!("status {status}")),
-            Err(error) => Outcome::Failed(format!("no valid HTTP response: {error}")),
+            Ok(status @ (StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT)) => {
+                Outcome::Failed(Failure::Unavailable, format!("status {status}"))
+            }
+            Ok(status) => Outcome::Failed(Failure::Broken, format!("status {status}")),
+            Err(error) => Outcome::Failed(Failure::Broken, format!("no valid HTTP response: {error}")),
         })
     })
     .await
@@ -37,19 +40,26 @@ pub(super) async fn http(address: SocketAddr, host: &str, path: &str, limit: Dur
 
 /// Runs a TCP probe, which passes once connected. If `expect` is set, the reply must also contain that text.
 pub(super) async fn tcp(address: SocketAddr, send: &str, expect: &str, limit: Duration) -> Outcome {
-    within(limit, async {
+    let mut reply = Vec::new();
+    let outcome = within(limit, async {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(send.as_bytes()).await?;
         let mut stream = stream.take(MAX_REPLY);
-        let mut reply = Vec::new();
         while !String::from_utf8_lossy(&reply).contains(expect) {
             if stream.read_buf(&mut reply).await? == 0 {
-                return Ok(Outcome::Failed(format!("expected {expect:?}, got {:?}", String::from_utf8_lossy(&reply))));
+                return Ok(Outcome::Failed(Failure::Broken, "the connection was closed without a reply".into()));
             }
         }
         Ok(Outcome::Passed)
     })
-    .await
+    .await;
+
+    // The expected text may follow other text, so a reply is wrong only once the exchange has ended, however it did.
+    if outcome == Outcome::Passed || reply.is_empty() {
+        return outcome;
+    }
+    let reply = String::from_utf8_lossy(&reply);
+    Outcome::Failed(Failure::Unavailable, format!("expected {expect:?}, got {:?}", reply.trim_end()))
 }
 
 async fn within(limit: Duration, exchange: impl Future<Output = io::Result<Outcome>>) -> Outcome {
@@ -63,9 +73,10 @@ async fn within(limit: Duration, exchange: impl Future<Output = io::Result<Outco
 /// `Unable`, because they come from the agent's own sandbox or lack of resources.
 pub(super) fn of_error(error: &io::Error) -> Outcome {
     match error.kind() {
-        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::TimedOut => {
-            Outcome::Failed(error.to_string())
+        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
+            Outcome::Failed(Failure::Broken, error.to_string())
         }
+        ErrorKind::TimedOut => Outcome::Failed(Failure::TimedOut, error.to_string()),
         _ => Outcome::Unable(error.to_string()),
     }
 }

@@ -2,8 +2,11 @@
 //!
 //! A service counts as broken only if this agent has seen its probe pass at least once, even before a reboot. Otherwise
 //! a wrong port or a command blocked by the sandbox would look like a fault, and a healthy service could be restarted.
+//!
+//! The verdict's reason tells the warden whether a restart can help. It asks for one only after a whole series of
+//! failures that suggest so. One time-out among a busy service's answers does not.
 
-use super::outcome::Outcome;
+use super::outcome::{Failure, Outcome};
 use zeta_bft_config::probe::Probe;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
 
@@ -15,7 +18,14 @@ pub(super) enum Status {
     Starting,
     /// The probe has failed this many times in a row, which is still below the threshold.
     Failing(u32),
+    /// The failure threshold is reached, and a restart may help.
     Broken,
+    /// The failure threshold is reached, but the service is alive.
+    Unavailable,
+    /// The failure threshold is reached, and the service may be dead or only busy.
+    Unclear,
+    /// The failure threshold is reached, but the service had no chance to answer.
+    Starved,
     /// The failure threshold is reached, but the probe has never passed, so it may be misconfigured.
     NeverPassed,
     Unable,
@@ -24,12 +34,18 @@ pub(super) enum Status {
 #[derive(Debug)]
 pub(super) struct Streak {
     failures: u32,
+    /// How many of the latest failures in a row suggest a restart.
+    failures_for_restart: u32,
+    /// What the last failure that does not suggest a restart showed instead.
+    excuse: Option<Status>,
     has_passed: bool,
+    /// The operator wrote the subject's ladder, which then runs whatever the service answers.
+    has_written_ladder: bool,
 }
 
 impl Streak {
-    pub(super) fn new(has_passed: bool) -> Self {
-        Self { failures: 0, has_passed }
+    pub(super) fn new(has_passed: bool, has_written_ladder: bool) -> Self {
+        Self { failures: 0, failures_for_restart: 0, excuse: None, has_passed, has_written_ladder }
     }
 
     pub(super) fn has_passed(&self) -> bool {
@@ -38,41 +54,63 @@ impl Streak {
 
     /// Resets the failure count, because the unit was restarted, stopped, frozen or reloaded.
     pub(super) fn interrupt(&mut self) {
-        self.failures = 0;
+        *self = Self::new(self.has_passed, self.has_written_ladder);
     }
 
-    pub(super) fn is_broken(&self, probe: &Probe) -> bool {
+    pub(super) fn has_reached_threshold(&self, probe: &Probe) -> bool {
         self.has_passed && self.failures >= probe.failures
     }
 
     /// Records one outcome and returns the new status. `excused` means that failures are expected now, for example
     /// during the grace period after a start. An excused failure resets the failure count.
     pub(super) fn record(&mut self, outcome: &Outcome, excused: bool, probe: &Probe) -> Status {
-        let counts = matches!(outcome, Outcome::Failed(_)) && !excused;
-        self.failures = if counts { self.failures.saturating_add(1) } else { 0 };
-        self.has_passed |= *outcome == Outcome::Passed;
-        match outcome {
+        let status = match outcome {
             Outcome::Passed => Status::Passing,
             Outcome::Unable(_) => Status::Unable,
-            Outcome::Failed(_) if excused => Status::Starting,
-            Outcome::Failed(_) if self.failures < probe.failures => Status::Failing(self.failures),
-            Outcome::Failed(_) if self.has_passed => Status::Broken,
-            Outcome::Failed(_) => Status::NeverPassed,
+            Outcome::Failed(..) if excused => Status::Starting,
+            Outcome::Failed(failure, _) => return self.count(*failure, probe),
+        };
+
+        self.has_passed |= status == Status::Passing;
+        self.interrupt();
+        status
+    }
+
+    fn count(&mut self, failure: Failure, probe: &Probe) -> Status {
+        let excuse = match failure {
+            Failure::Starved => Some(Status::Starved),
+            Failure::Broken | Failure::TimedOut => None,
+            Failure::Unavailable | Failure::Unclear if self.has_written_ladder => None,
+            Failure::Unavailable => Some(Status::Unavailable),
+            Failure::Unclear => Some(Status::Unclear),
+        };
+        self.failures = self.failures.saturating_add(1);
+        self.failures_for_restart = if excuse.is_some() { 0 } else { self.failures_for_restart.saturating_add(1) };
+        self.excuse = excuse.or(self.excuse).filter(|_| self.failures_for_restart < probe.failures);
+
+        if self.failures < probe.failures {
+            Status::Failing(self.failures)
+        } else if self.has_passed {
+            self.excuse.unwrap_or(Status::Broken)
+        } else {
+            Status::NeverPassed
         }
     }
 }
 
 impl Status {
     pub(super) const fn verdict(self) -> (Verdict, Option<FaultClass>, Reason) {
-        let reason = match self {
-            Self::Passing => return (Verdict::Up, None, Reason::Running),
-            Self::Broken => return (Verdict::Down, Some(FaultClass::Broken), Reason::ProbeFailed),
-            Self::Starting => Reason::Grace,
-            Self::Failing(_) => Reason::ProbeFailed,
-            Self::NeverPassed => Reason::WantsHuman,
-            Self::Unable => Reason::CannotSee,
-        };
-        (Verdict::Unknown, Some(FaultClass::Unknown), reason)
+        match self {
+            Self::Passing => (Verdict::Up, None, Reason::Running),
+            Self::Broken => (Verdict::Down, Some(FaultClass::Broken), Reason::ProbeFailed),
+            Self::Unavailable => (Verdict::Down, Some(FaultClass::Broken), Reason::WantsHuman),
+            Self::Unclear => (Verdict::Down, Some(FaultClass::Broken), Reason::CannotSee),
+            Self::Starved => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::HostInDoubt),
+            Self::Starting => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::Grace),
+            Self::Failing(_) => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::ProbeFailed),
+            Self::NeverPassed => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::WantsHuman),
+            Self::Unable => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::CannotSee),
+        }
     }
 
     /// The value of the `row` field in `explain --json`.
@@ -81,7 +119,8 @@ impl Status {
             Self::Passing => "passing",
             Self::Starting => "starting",
             Self::Failing(_) => "failing",
-            Self::Broken => "broken",
+            Self::Broken | Self::Unavailable | Self::Unclear => "broken",
+            Self::Starved => "starved",
             Self::NeverPassed => "never-passed",
             Self::Unable => "cannot-run",
         }
@@ -97,6 +136,9 @@ impl Status {
             ),
             Self::Failing(count) => format!("The probe fails (failure {count} of {threshold} before a repair)."),
             Self::Broken => format!("The probe has reached its limit of consecutive failures ({threshold})."),
+            Self::Unavailable => "The service answers the probe with an error, so it is alive.".into(),
+            Self::Unclear => "The probe's command fails at once, as it may for a service that is only busy.".into(),
+            Self::Starved => "The probe times out, but the service has no chance to answer.".into(),
             Self::NeverPassed => "The probe has never passed, so it may be misconfigured and causes no restart. Check \
                                   the probe and the service."
                 .into(),

@@ -1,10 +1,13 @@
 //! Tests probes against real sockets and processes, and tests how their outcomes are counted.
 
+use super::outcome::Failure::{self, Broken, Starved, TimedOut, Unavailable, Unclear};
 use super::*;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket};
+use zeta_bft_backend::starvation::Processes;
+use zeta_bft_core::protocol::cpu::Kept;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_millis(100);
@@ -36,12 +39,15 @@ async fn an_http_probe_checks_the_status_code() {
     for code in [200, 204, 302] {
         assert_eq!(status(code).await, Outcome::Passed, "{code}");
     }
-    assert_eq!(status(503).await, Outcome::Failed("status 503 Service Unavailable".into()));
+    assert_eq!(status(503).await, Outcome::Failed(Unavailable, "status 503 Service Unavailable".into()));
+    for (code, expected) in [(502, Unavailable), (504, Unavailable), (404, Broken), (500, Broken), (505, Broken)] {
+        assert!(matches!(status(code).await, Outcome::Failed(failure, _) if failure == expected), "{code}");
+    }
     for code in [401, 403, 429] {
         assert!(matches!(status(code).await, Outcome::Unable(_)), "{code}");
     }
     for reply in ["", "SSH-2.0\r\n", &format!("HTTP/1.1 200 OK\r\nX: {}", "x".repeat(1 << 20))] {
-        assert!(matches!(get(reply).await, Outcome::Failed(_)));
+        assert!(matches!(get(reply).await, Outcome::Failed(Broken, _)));
     }
 }
 
@@ -49,8 +55,22 @@ async fn an_http_probe_checks_the_status_code() {
 async fn a_tcp_probe_compares_the_reply() {
     let ping = async |reply: &str| network::tcp(replying(reply).await, "PING\r\n", "PONG", PATIENCE).await;
     assert_eq!(ping("+PONG\r\n").await, Outcome::Passed);
-    assert_eq!(ping("-BUSY").await, Outcome::Failed("expected \"PONG\", got \"-BUSY\"".into()));
-    assert!(matches!(ping(&("x".repeat(5000) + "PONG")).await, Outcome::Failed(_)));
+    assert_eq!(ping("-BUSY").await, Outcome::Failed(Unavailable, "expected \"PONG\", got \"-BUSY\"".into()));
+    assert!(matches!(ping(&("x".repeat(5000) + "PONG")).await, Outcome::Failed(Unavailable, _)));
+    assert!(matches!(ping("").await, Outcome::Failed(Broken, _)));
+}
+
+#[tokio::test]
+async fn a_tcp_probe_reports_a_wrong_reply_on_a_connection_that_stays_open() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.write_all(b"-MISCONF\r\n").await.unwrap();
+        stream
+    };
+    let probe = network::tcp(listener.local_addr().unwrap(), "PING\r\n", "PONG", Duration::from_secs(3));
+    let (_open, outcome) = tokio::join!(server, probe);
+    assert_eq!(outcome, Outcome::Failed(Unavailable, "expected \"PONG\", got \"-MISCONF\"".into()));
 }
 
 #[tokio::test]
@@ -66,7 +86,7 @@ async fn a_server_that_never_accepts_fails_every_probe_that_waits_for_a_reply() 
 async fn a_closed_port_fails_the_probe_but_a_local_error_leaves_the_health_unknown() {
     let closed = TcpSocket::new_v4().unwrap();
     closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    assert!(matches!(network::tcp(closed.local_addr().unwrap(), "", "", PATIENCE).await, Outcome::Failed(_)));
+    assert!(matches!(network::tcp(closed.local_addr().unwrap(), "", "", PATIENCE).await, Outcome::Failed(..)));
     use rustix::io::Errno;
     for errno in [Errno::PERM, Errno::MFILE, Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL] {
         assert!(matches!(network::of_error(&errno.into()), Outcome::Unable(_)), "{errno}");
@@ -77,7 +97,7 @@ async fn a_closed_port_fails_the_probe_but_a_local_error_leaves_the_health_unkno
 async fn an_exec_probe_checks_the_exit_status_and_inherits_no_environment() {
     assert_eq!(sh("test -z \"$CARGO_MANIFEST_DIR$HOME\"", PATIENCE).await, Outcome::Passed);
     let failed = sh("echo first; echo no reply >&2; exit 2", PATIENCE).await;
-    assert_eq!(failed, Outcome::Failed("exit status 2: no reply".into()));
+    assert_eq!(failed, Outcome::Failed(Unclear, "exit status 2: no reply".into()));
     for script in ["/nonexistent", "/etc/passwd", "kill -KILL $$"] {
         assert!(matches!(sh(script, PATIENCE).await, Outcome::Unable(_)), "{script}");
     }
@@ -99,7 +119,7 @@ async fn an_exec_probe_does_not_run_a_program_that_other_users_can_replace() {
 #[tokio::test]
 async fn an_exec_probe_is_killed_at_its_limit_and_leaves_no_children() {
     assert_eq!(sh("sleep 1000", SHORT).await, Outcome::timed_out(SHORT));
-    let Outcome::Failed(text) = sh("sleep 1000 & echo $!; exit 1", PATIENCE).await else { panic!("it exits 1") };
+    let Outcome::Failed(_, text) = sh("sleep 1000 & echo $!; exit 1", PATIENCE).await else { panic!("it exits 1") };
     let stat = format!("/proc/{}/stat", text.rsplit(' ').next().unwrap());
     let deadline = clock::now() + PATIENCE;
     while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
@@ -108,44 +128,94 @@ async fn an_exec_probe_is_killed_at_its_limit_and_leaves_no_children() {
     }
 }
 
-/// The status after a series of events, one per character: `p` is a pass, `f` a failure, `g` a failure within the grace
-/// period, `u` a probe that cannot run, and `|` a restart.
-fn status_after(events: &str) -> Status {
+#[tokio::test]
+async fn a_command_that_waits_for_over_half_of_its_limit_counts_as_a_time_out() {
+    let outcome = sh("sleep 1.1; exit 2", Duration::from_secs(2)).await;
+    assert!(matches!(outcome, Outcome::Failed(TimedOut, _)), "{outcome:?}");
+}
+
+#[test]
+fn the_services_processes_decide_what_a_time_out_or_a_quick_failure_shows() {
+    let starved = Processes::Kept(Kept::Starved);
+    for (failure, processes, expected) in [
+        (TimedOut, starved, Starved),
+        (TimedOut, Processes::Stopped, TimedOut),
+        (Unclear, Processes::Stopped, Broken),
+        (Unclear, Processes::Running, Unclear),
+        (Unclear, starved, Unclear),
+        (Broken, starved, Broken),
+        (Unavailable, Processes::Stopped, Unavailable),
+    ] {
+        let outcome = Outcome::Failed(failure, String::new()).given(processes);
+        assert!(matches!(outcome, Outcome::Failed(found, _) if found == expected), "{failure:?} {processes:?}");
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    Pass,
+    Fail(Failure),
+    FailInGrace,
+    CannotRun,
+    Restart,
+}
+
+const HANG: Event = Event::Fail(TimedOut);
+
+fn status_after(events: &[Event], has_written_ladder: bool) -> Status {
     let target = Target::Exec { argv: vec!["/bin/true".into()] };
     let probe = Probe { target, interval: SHORT, timeout: SHORT, failures: 3, grace: SHORT };
-    let mut streak = Streak::new(false);
+    let mut streak = Streak::new(false, has_written_ladder);
     let mut status = Status::Starting;
-    for event in events.chars() {
+    for event in events {
         let outcome = match event {
-            'p' => Outcome::Passed,
-            'f' | 'g' => Outcome::Failed(String::new()),
-            'u' => Outcome::Unable(String::new()),
-            _ => {
+            Event::Pass => Outcome::Passed,
+            Event::Fail(failure) => Outcome::Failed(*failure, String::new()),
+            Event::FailInGrace => Outcome::Failed(Broken, String::new()),
+            Event::CannotRun => Outcome::Unable(String::new()),
+            Event::Restart => {
                 streak.interrupt();
                 continue;
             }
         };
-        status = streak.record(&outcome, event == 'g', &probe);
-        assert_eq!(streak.is_broken(&probe), status == Status::Broken);
+        status = streak.record(&outcome, matches!(event, Event::FailInGrace), &probe);
+        assert!(streak.has_reached_threshold(&probe) || status.verdict().1 != Some(FaultClass::Broken));
     }
     status
 }
 
 #[test]
 fn a_service_is_broken_only_if_its_probe_once_passed_and_now_fails_repeatedly() {
+    use Event::{CannotRun, FailInGrace, Pass, Restart};
     for (events, expected) in [
-        ("pfff", Status::Broken),
-        ("p|ggfff", Status::Broken),
-        ("pff", Status::Failing(2)),
-        ("pffpff", Status::Failing(2)),
-        ("pffuf", Status::Failing(1)),
-        ("pff|f", Status::Failing(1)),
-        ("pggggg", Status::Starting),
-        ("pggf", Status::Failing(1)),
-        ("puuuu", Status::Unable),
-        ("ffff", Status::NeverPassed),
-        ("pfffp", Status::Passing),
+        (&[Pass, HANG, HANG, HANG][..], Status::Broken),
+        (&[Pass, Restart, FailInGrace, FailInGrace, HANG, HANG, HANG], Status::Broken),
+        (&[Pass, HANG, HANG], Status::Failing(2)),
+        (&[Pass, HANG, HANG, Pass, HANG, HANG], Status::Failing(2)),
+        (&[Pass, HANG, HANG, CannotRun, HANG], Status::Failing(1)),
+        (&[Pass, HANG, HANG, Restart, HANG], Status::Failing(1)),
+        (&[Pass, FailInGrace, FailInGrace, FailInGrace, FailInGrace], Status::Starting),
+        (&[Pass, FailInGrace, FailInGrace, HANG], Status::Failing(1)),
+        (&[Pass, CannotRun, CannotRun, CannotRun], Status::Unable),
+        (&[HANG, HANG, HANG, HANG], Status::NeverPassed),
+        (&[Pass, HANG, HANG, HANG, Pass], Status::Passing),
     ] {
-        assert_eq!(status_after(events), expected, "{events}");
+        assert_eq!(status_after(events, false), expected, "{events:?}");
+    }
+}
+
+#[test]
+fn a_restart_needs_a_whole_series_of_failures_that_suggest_one() {
+    for (failure, expected, with_written_ladder) in [
+        (Unavailable, Status::Unavailable, Status::Broken),
+        (Unclear, Status::Unclear, Status::Broken),
+        (Starved, Status::Starved, Status::Starved),
+    ] {
+        let busy = Event::Fail(failure);
+        assert_eq!(status_after(&[Event::Pass, busy, busy, busy], false), expected);
+        assert_eq!(status_after(&[Event::Pass, busy, busy, busy], true), with_written_ladder);
+        assert_eq!(status_after(&[Event::Pass, HANG, HANG, HANG, busy], false), expected);
+        assert_eq!(status_after(&[Event::Pass, busy, HANG, HANG], false), expected);
+        assert_eq!(status_after(&[Event::Pass, busy, HANG, HANG, HANG], false), Status::Broken);
     }
 }

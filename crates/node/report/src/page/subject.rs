@@ -44,6 +44,7 @@ pub(super) fn update(
     let finding = findings::agreed(view, &report.looks, |one, other| one.says == other.says).cloned();
     let finding = finding.filter(|look| look.row != NO_ROW && (look.fault_class.is_some() || needs_attention));
     match &finding {
+        Some(_) if is_explained && subject.kind == "unit" => outage.why = with_evidence(outage.why, report, subject),
         _ if is_explained => {}
         Some(look) if subject.kind == "k3s" => outage.why = Some(findings::cause(look)),
         _ => outage.why = with_evidence(outage.why, report, subject),

@@ -88,13 +88,14 @@ pub struct DefaultLimits {
 pub struct WrittenKeys {
     pub exit0: bool,
     pub ladder: bool,
+    pub probe: bool,
     /// The `grace` of the subject's probe, or of k3s.
     pub grace: Option<Duration>,
 }
 
 impl WrittenKeys {
     /// For a policy that is built in code, where every value is deliberate.
-    pub const ALL: Self = Self { exit0: true, ladder: true, grace: Some(Duration::ZERO) };
+    pub const ALL: Self = Self { exit0: true, ladder: true, probe: true, grace: Some(Duration::ZERO) };
 }
 
 /// One subject, as configured.
@@ -142,7 +143,7 @@ impl SubjectPolicy {
     /// not passed yet.
     pub(crate) fn runs_without_pass(&self, word: &Attestation) -> bool {
         self.kind == SubjectKind::Unit
-            && matches!(word.reason, Reason::Grace | Reason::ProbeFailed | Reason::WantsHuman)
+            && matches!(word.reason, Reason::Grace | Reason::ProbeFailed | Reason::WantsHuman | Reason::HostInDoubt)
     }
 
     /// Whether HANG or BROKEN can apply in this unit state: the unit is running, or is a k3s that is still starting.

@@ -4,8 +4,9 @@
 use super::restraints::Restraint;
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{DownCause, LastExit, Reason, UnitContext, UnitReading, is_intended};
-use crate::protocol::types::SubjectName;
+use crate::protocol::evidence::{DownCause, LastExit, Part, Reason, UnitContext, UnitReading, is_intended};
+use crate::protocol::policy::SubjectKind;
+use crate::protocol::types::{SubjectName, Timestamp};
 
 /// Text for pages and for the problem list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +29,17 @@ impl<C: StatementCodec> Warden<C> {
         self.subjects.values().filter_map(|subject| Some((&subject.name, self.explanation(subject)?)))
     }
 
+    /// The subjects that stay active whatever happens, because they have neither a process nor a probe. Each comes with
+    /// the units that are part of it.
+    pub fn unchecked_subjects(&self) -> impl Iterator<Item = (&SubjectName, &[Part])> {
+        let unprobed =
+            self.subjects.values().filter(|it| it.policy.kind == SubjectKind::Unit && !it.policy.written.probe);
+        unprobed.filter_map(|subject| {
+            let context = self.context(&subject.name);
+            context.has_no_process.then_some((&subject.name, &context.parts[..]))
+        })
+    }
+
     pub(super) fn explanation(&self, subject: &Subject) -> Option<Explanation> {
         let unit = &subject.policy.unit;
         let context = self.context(&subject.name);
@@ -42,8 +54,16 @@ impl<C: StatementCodec> Warden<C> {
                     format!("See `journalctl -u {unit}`. If a run may take this long, set its TimeoutStartSec=.");
                 Some(Explanation::new("its job is still running, and has no time limit".to_owned(), next_step))
             }
+            UnitReading::Running if self.is_starved(subject) => Some(Explanation::new(
+                "the host is overloaded, so it cannot answer its probe in time. It is not restarted".to_owned(),
+                format!("Find the load with `top` and `/proc/pressure`, and check any CPU or I/O limit of {unit}."),
+            )),
             _ => Some(self.restrained(subject, self.active_restraint(subject)?)),
         }
+    }
+
+    fn is_starved(&self, subject: &Subject) -> bool {
+        subject.policy.kind == SubjectKind::Unit && self.quorum_reports(subject, |it| it.reason == Reason::HostInDoubt)
     }
 
     /// The restraint on a fault that a quorum reports. Agents that have restarted take an announced stop for a real one,
@@ -68,11 +88,11 @@ impl<C: StatementCodec> Warden<C> {
 
         match restraint {
             Restraint::NeedsStopped(other) => Explanation::new(
-                format!("it {fault}, and needs {other}, which the operator stopped. A restart would start that too"),
+                format!("it {fault}, and a restart would also start {other}, which the operator stopped"),
                 format!("When the work is done, run `systemctl start {other}`. The repair then follows."),
             ),
             Restraint::NeedsHeld(other) => Explanation::new(
-                format!("it {fault}, and needs {other}, which is down and held. A restart would start that too"),
+                format!("it {fault}, and a restart would also start {other}, which is down and held"),
                 format!("When the work is done, start {other} and release its hold. The repair then follows."),
             ),
             Restraint::WouldStop(other) => Explanation::new(
@@ -91,19 +111,32 @@ impl<C: StatementCodec> Warden<C> {
                 format!("its scheduled job {fault}, and is not run again before its next turn"),
                 fix_and_start,
             ),
+            Restraint::Unavailable => Explanation::new(
+                "it answers its probe with an error. It is alive, so it is not restarted".to_owned(),
+                format!(
+                    "Fix what the answer names (see `journalctl -u {unit}`). If a restart does help with this answer, \
+                     write a `ladder` for {}.",
+                    subject.name
+                ),
+            ),
             Restraint::SlowStart { until } => {
-                let minutes = until.saturating_since(self.now).as_secs().div_ceil(60);
-                Explanation {
-                    text: format!(
-                        "its probe has not passed since it started. It may still be starting, so it is restarted only \
-                         in {minutes} min"
-                    ),
-                    next_step: format!(
-                        "See `journalctl -u {unit}`. If you know how long a start takes, set the probe's `grace`."
-                    ),
-                    needs_person: false,
-                }
+                self.waiting(subject, "its probe has not passed since it started. It may still be starting", until)
             }
+            Restraint::Unclear { until } => {
+                self.waiting(subject, "its probe fails while it runs. It may be recovering", until)
+            }
+        }
+    }
+
+    fn waiting(&self, subject: &Subject, why: &str, until: Timestamp) -> Explanation {
+        let unit = &subject.policy.unit;
+        let minutes = until.saturating_since(self.now).as_secs().div_ceil(60);
+        Explanation {
+            text: format!("{why}, so it is restarted only in {minutes} min"),
+            next_step: format!(
+                "See `journalctl -u {unit}`. If you know how long a start takes, set the probe's `grace`."
+            ),
+            needs_person: false,
         }
     }
 }
@@ -129,8 +162,8 @@ fn left_down(subject: &Subject, context: &UnitContext, cause: &DownCause) -> Exp
             (format!("signal {signal} ended it, although its unit was not stopped"), start_or_stop)
         }
         DownCause::Condition => (
-            "a condition of its unit failed, so systemd did not start it".to_owned(),
-            format!("`systemctl status {unit}` names the condition. {start_or_stop}"),
+            "a condition or assertion of its unit failed, so systemd did not start it".to_owned(),
+            format!("`systemctl status {unit}` names it. {start_or_stop}"),
         ),
         DownCause::FailureOf(other) if context.is_job => (
             format!("its job did not run, because a unit that it requires failed: {other}"),

@@ -8,7 +8,6 @@
 //!   when a problem recurs: see [`super::causes`].
 
 use super::deadline::minutes;
-use super::restraints::Restraint;
 use super::{Page, PageCause, State, Subject, VOTABLE, Warden, WardenEffect};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Accused, Fruitless};
@@ -183,10 +182,10 @@ impl<C: StatementCodec> Warden<C> {
         })
     }
 
-    /// The faults whose repair would do harm. A slow start is left to the clock, because it may still end well.
+    /// The faults whose repair would do harm. A service that may be only busy is left to the clock.
     fn restrained_faults(&self) -> impl Iterator<Item = Problem> {
         self.subjects.values().filter(|subject| !self.is_excused(subject)).filter_map(|subject| {
-            let restraint = self.active_restraint(subject).filter(|it| !matches!(it, Restraint::SlowStart { .. }))?;
+            let restraint = self.active_restraint(subject).filter(|it| !it.may_pass())?;
             let name = &subject.name;
             let text =
                 format!("{name} is not working: {}. A person must act", self.restrained(subject, restraint).text);

@@ -5,9 +5,10 @@
 
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{DownCause, Reason, UnitContext, UnitReading};
+use crate::protocol::evidence::{Attestation, DownCause, FaultClass, Reason, UnitContext, UnitReading};
 use crate::protocol::policy::{SubjectKind, page_after};
 use crate::protocol::types::{Incarnation, SubjectName, Timestamp};
+use std::time::Duration;
 
 /// The wait for a slow start doubles at most this often.
 const MAX_DOUBLINGS: u32 = 8;
@@ -40,9 +41,26 @@ pub(super) enum Restraint<'a> {
     Job,
     /// This invocation has not passed its probe yet, and may just be slow.
     SlowStart { until: Timestamp },
+    /// The service answers its probe with an error, so it is alive.
+    Unavailable,
+    /// The probe's command fails at once while the service runs, which may just be recovering.
+    Unclear { until: Timestamp },
 }
 
 impl Restraint<'_> {
+    /// Whether the fault may well end by itself. Its page then waits for the subject's clock.
+    pub(super) const fn may_pass(self) -> bool {
+        matches!(self, Self::SlowStart { .. } | Self::Unavailable | Self::Unclear { .. })
+    }
+
+    /// When the restraint ends, if time alone ends it.
+    pub(super) const fn until(self) -> Option<Timestamp> {
+        match self {
+            Self::SlowStart { until } | Self::Unclear { until } => Some(until),
+            _ => None,
+        }
+    }
+
     /// Whether the harm is to another unit. That rules out runbooks too, because they end by starting the subject.
     pub(super) const fn protects_other_unit(self) -> bool {
         matches!(self, Self::NeedsStopped(_) | Self::NeedsHeld(_) | Self::WouldStop(_))
@@ -86,11 +104,46 @@ impl<C: StatementCodec> Warden<C> {
             Some(DownCause::PreventsRestart) => Some(Restraint::PreventsRestart),
             Some(DownCause::AnnouncedStop) => Some(Restraint::AnnouncedStop),
             _ if context.is_job && !subject.policy.written.ladder => Some(Restraint::Job),
-            _ => self
-                .end_of_slow_start(subject)
-                .filter(|end| self.now < *end)
-                .map(|until| Restraint::SlowStart { until }),
+            _ => self.restraint_by_probe(subject),
         }
+    }
+
+    /// Holds back the restart of a running service, unless a quorum's probes suggest that it would help. The reason of
+    /// a BROKEN verdict is `wants_human` if the service is alive, and `cannot_see` if the agent cannot tell.
+    fn restraint_by_probe(&self, subject: &Subject) -> Option<Restraint<'static>> {
+        if subject.policy.kind != SubjectKind::Unit {
+            return None;
+        }
+        let is_broken_except = |reasons: &[Reason]| {
+            self.quorum_reports(subject, |verdict: &Attestation| {
+                verdict.repairable_fault() == Some(FaultClass::Broken) && !reasons.contains(&verdict.reason)
+            })
+        };
+        let is_ahead = |end: &Timestamp| self.now < *end;
+
+        let slow_start = self.end_of_slow_start(subject).filter(is_ahead).map(|until| Restraint::SlowStart { until });
+        if !is_broken_except(&[]) || is_broken_except(&[Reason::WantsHuman, Reason::CannotSee]) {
+            slow_start
+        } else if is_broken_except(&[Reason::WantsHuman]) {
+            slow_start.or_else(|| self.end_of_doubt(subject).filter(is_ahead).map(|until| Restraint::Unclear { until }))
+        } else {
+            Some(Restraint::Unavailable)
+        }
+    }
+
+    /// How long the subject's start may take.
+    fn start_allowance(&self, subject: &Subject) -> Duration {
+        let doublings = self.circumstances[&subject.name].slow_restarts;
+        subject.policy.written.grace.unwrap_or(page_after(&self.policy.timing) * (2 << doublings))
+    }
+
+    /// When a service may be restarted although nothing shows that it is dead. `None` if it has no process that a restart
+    /// could interrupt, neither its own nor that of a unit that is part of it.
+    fn end_of_doubt(&self, subject: &Subject) -> Option<Timestamp> {
+        let has_running_part = self.context(&subject.name).parts.iter().any(|part| part.is_running);
+        let unit = subject.unit.filter(|unit| unit.main_pid.is_some() || has_running_part)?;
+        let failing_since = self.downtimes[&subject.name].since.unwrap_or(self.now);
+        Some(failing_since.max(unit.active_since?) + self.start_allowance(subject))
     }
 
     /// When the running invocation may be restarted. `None` if it has passed its probe, or is not waited for.
@@ -98,7 +151,7 @@ impl<C: StatementCodec> Warden<C> {
         let known = &self.circumstances[&subject.name];
         let unit =
             subject.unit.filter(|unit| subject.may_start_slowly() && known.proven_run != Some(unit.incarnation))?;
-        Some(unit.active_since? + page_after(&self.policy.timing) * (2 << known.slow_restarts))
+        Some(unit.active_since? + self.start_allowance(subject))
     }
 
     /// Whether a unit that was left alone has turned out to need a repair. It has if it only exited cleanly before its

@@ -122,7 +122,8 @@ impl<C: StatementCodec> Warden<C> {
             (Some(_), Some(due), _) => Outlook::SystemdRestarts(due),
             (Some(retries), None, Ok(())) => {
                 let cooled_down = self.now + subject.ledger.cool_down_left(self.accumulated());
-                Outlook::Retry(retries.due.max(cooled_down).max(self.end_of_slow_start(subject).unwrap_or_default()))
+                let unrestrained = self.restraint(subject).and_then(Restraint::until).unwrap_or_default();
+                Outlook::Retry(retries.due.max(cooled_down).max(unrestrained))
             }
             (Some(_), None, Err(spent)) => Outlook::NoBudget(spent),
             (None, ..) => self.refill_while_down(subject).map_or(Outlook::NeedsOperator, Outlook::Refill),
@@ -136,7 +137,7 @@ impl<C: StatementCodec> Warden<C> {
         self.policy.mode == Mode::Act
             && !retries.has_damaged_datastore
             && !self.context(&subject.name).is_job
-            && self.restraint(subject).is_none_or(|restraint| matches!(restraint, Restraint::SlowStart { .. }))
+            && self.restraint(subject).is_none_or(|restraint| restraint.until().is_some())
             && subject.retry_step().is_some()
             && (self.quorum_wants_retry(subject) || !has_other_fault)
     }

@@ -7,6 +7,7 @@ use super::bench::*;
 use crate::Certificate;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
+use zeta_bft_core::protocol::cpu::Kept;
 
 const SAMPLES: &str = include_str!("../../../../../../tests/fixtures/k3s/looks.toml");
 const LINES: &str = include_str!("../../../../../../tests/fixtures/k3s/fatal-lines.toml");
@@ -39,6 +40,8 @@ struct Recorded {
     clock: Option<String>,
     fatal: Option<String>,
     others: Option<(u32, u32)>,
+    #[serde(default)]
+    starved: bool,
     row: String,
     class: Option<String>,
     act: Option<String>,
@@ -111,6 +114,7 @@ impl Recorded {
         };
         sample.fatal = self.fatal.as_ref().and_then(|line| words(1, line));
         sample.others = self.others.unwrap_or_default();
+        sample.starved = self.starved.then_some(Kept::Starved);
         sample
     }
 }
@@ -257,6 +261,7 @@ fn a_veto_wins_over_an_operators_rule() {
 
     for word in [starts, runs] {
         assert_eq!(yielded(&Sample { clock_synchronised: Some(false), ..silent() }, word), "clock-unsynchronised");
+        assert_eq!(yielded(&Sample { starved: Some(Kept::Blocked), ..silent() }, word), "host-overloaded");
         assert_eq!(yielded(&Sample { others: (2, 1), ..silent() }, word), "others-fail-too");
         assert_eq!(yielded(&Sample { others: (100, 49), ..silent() }, word), "ours", "most other servers are healthy");
     }

@@ -3,7 +3,7 @@
 #   port        It answers probes there.
 #   delay       It needs that many seconds to start, or until the file is gone.
 #   no-backend  It answers 503, or fails its job, while the file exists.
-#   now         An order for the current run: `exit STATUS`, `stopping`, or `wedge` to answer 503 until it is restarted.
+#   now         An order for the current run: `exit STATUS`, `stopping`, or `wedge` to answer 500 until it is restarted.
 #   next-run    The same, for the next run.
 use strict;
 use Socket;
@@ -112,7 +112,7 @@ if ($mode eq 'fork' and my $child = fork) {
 notify 'READY=1';
 while (1) {
     obey 'now';
-    my $is_broken = $is_wedged || -e 'no-backend';
-    record $is_broken ? 'fails with 503' : 'works';
-    answer $listener, $is_broken ? '503 Service Unavailable' : '200 OK';
+    my $error = $is_wedged ? '500 Internal Server Error' : -e 'no-backend' ? '503 Service Unavailable' : '';
+    record $error ? "fails with $error" : 'works';
+    answer $listener, $error || '200 OK';
 }

@@ -2,7 +2,7 @@
 
 use super::bench::*;
 use super::*;
-use crate::protocol::evidence::{DownCause, DownUnit, Enablement, UnitContext};
+use crate::protocol::evidence::{DownCause, DownUnit, Enablement, Part, UnitContext};
 
 const MIN: Duration = Duration::from_secs(60);
 
@@ -38,6 +38,24 @@ fn report(bench: &mut Bench, class: FaultClass, time: Duration) {
     }
 }
 
+/// Lets `time` pass while each agent reports `web` as BROKEN for its reason and votes on that, until it is repaired.
+fn fail_probe(bench: &mut Bench, reasons: [Reason; 3], time: Duration) {
+    let until = bench.now + time;
+    let repairs = bench.acts.len();
+    while bench.now < until && bench.acts.len() == repairs {
+        bench.tick(S);
+        for (voter, reason) in ["otto", "lior", "vera"].into_iter().zip(reasons) {
+            let mut vote = bench.make_vote(voter, "web", FaultClass::Broken);
+            vote.attestation.reason = reason;
+            bench.submit_vote(voter, &vote);
+            bench.send_verdicts(voter, &[("web", Verdict::Down, Some(FaultClass::Broken), reason)]);
+            if bench.acts.len() > repairs {
+                return;
+            }
+        }
+    }
+}
+
 /// Lets `time` pass while the agents abstain on `web` for this reason.
 fn abstain(bench: &mut Bench, reason: Reason, time: Duration) {
     for _ in 0..time.as_secs() {
@@ -57,8 +75,8 @@ fn needs_db(is_stopped: bool) -> UnitContext {
 fn a_crash_whose_repair_would_do_harm_is_paged_and_is_repaired_once_the_harm_is_gone() {
     let with_cause = |cause| UnitContext { cause: Some(cause), ..UnitContext::default() };
     for (context, is_db_held, text) in [
-        (needs_db(true), false, "needs db.service, which the operator stopped"),
-        (needs_db(false), true, "needs db.service, which is down and held"),
+        (needs_db(true), false, "start db.service, which the operator stopped"),
+        (needs_db(false), true, "start db.service, which is down and held"),
         (UnitContext { would_stop: vec!["other.service".into()], ..UnitContext::default() }, false, "would stop other"),
         (UnitContext { is_job: true, ..UnitContext::default() }, false, "its scheduled job"),
         (with_cause(DownCause::PreventsRestart), false, "RestartPreventExitStatus="),
@@ -133,6 +151,56 @@ fn a_run_that_has_passed_its_probe_or_its_written_grace_is_restarted_at_once_eve
         report(&mut bench, FaultClass::Broken, 10 * S);
         assert_eq!(bench.acts.len(), 1, "{grace:?}");
     }
+}
+
+#[test]
+fn a_service_that_answers_with_an_error_is_paged_after_five_minutes_and_restarted_only_once_it_hangs() {
+    // One agent cannot turn the others' reports into a restart.
+    for first in [Reason::WantsHuman, Reason::ProbeFailed, Reason::CannotSee] {
+        let reasons = [first, Reason::WantsHuman, Reason::WantsHuman];
+        let mut bench = with_units(|_| {});
+        fail_probe(&mut bench, reasons, 299 * S);
+        assert!(bench.pages.is_empty(), "{first}: {:?}", bench.pages);
+        fail_probe(&mut bench, reasons, 6 * MIN);
+        assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]), "{first}");
+        assert!(bench.page_text.contains("It is alive, so it is not restarted"), "{}", bench.page_text);
+
+        // Nor can it hold back the restart of a service that the others find hung.
+        fail_probe(&mut bench, [Reason::WantsHuman, Reason::ProbeFailed, Reason::ProbeFailed], 10 * S);
+        assert_eq!(bench.acts.len(), 1, "{first}");
+    }
+}
+
+#[test]
+fn a_command_that_fails_at_once_gets_as_long_as_a_slow_start_if_the_service_has_a_process() {
+    let part = |is_running| vec![Part { unit: "db@main.service".into(), is_subject: false, is_running }];
+    for (grace, main_pid, parts, minutes) in [
+        (None, Some(7), vec![], 10),
+        (Some(2 * MIN), Some(7), vec![], 2),
+        (None, None, part(true), 10),
+        (None, None, part(false), 0),
+        (None, None, vec![], 0),
+    ] {
+        let mut bench = with_units(|written| written.grace = grace);
+        bench.set("web", |unit| unit.active_since = Some(Timestamp::ZERO));
+        set_context(&mut bench, UnitContext { parts, ..UnitContext::default() });
+        bench.set("web", |unit| unit.main_pid = main_pid);
+
+        let began = bench.now;
+        fail_probe(&mut bench, [Reason::CannotSee; 3], 15 * MIN);
+        assert_eq!((bench.acts.len(), bench.now.saturating_since(began).as_secs() / 60), (1, minutes), "{grace:?}");
+        assert_eq!(bench.pages, if minutes == 10 { &["still_down"][..] } else { &[] });
+    }
+}
+
+#[test]
+fn a_starved_service_is_paged_after_five_minutes_as_an_overloaded_host() {
+    let mut bench = with_units(|_| {});
+    abstain(&mut bench, Reason::HostInDoubt, 299 * S);
+    assert!(bench.pages.is_empty(), "{:?}", bench.pages);
+    abstain(&mut bench, Reason::HostInDoubt, 6 * MIN);
+    assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]));
+    assert!(bench.page_text.contains("the host is overloaded"), "{}", bench.page_text);
 }
 
 #[test]

@@ -1,0 +1,192 @@
+//! Tells whether a service that misses its probes had a chance to answer them.
+//!
+//! This is the wrappers' test ([`CpuReading::kept_since`]), applied to every thread of the main process and of its
+//! descendants, because any of them may be the one that answers.
+//!
+//! * A service with a stopped process is never starved: it would not answer on an idle host either.
+//! * A thread that is runnable or blocked at only one of two samples may just have woken up, so only its waits count.
+//! * A thread pool passes its work around, so it is also starved if its waits add up to the whole time.
+
+use crate::cpu;
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
+use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
+use std::time::Duration;
+use zeta_bft_core::protocol::cpu::{CpuReading, Kept, Standing};
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
+
+/// The most threads that a sample reads. Those nearest to the main process come first.
+const MAX_THREADS: usize = 1024;
+/// Two samples that are closer together say too little, so the earlier answer stands.
+const MIN_PERIOD: Duration = Duration::from_millis(500);
+
+/// What the kernel shows of a service that does not pass its probe.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Processes {
+    /// Nothing is known to keep the service from answering.
+    #[default]
+    Running,
+    /// The main process is gone, or a signal has stopped one of the processes.
+    Stopped,
+    Kept(Kept),
+}
+
+/// Compares each sample of a service with the one before. Start a new one whenever the service answers or restarts.
+#[derive(Debug, Default)]
+pub struct Starvation {
+    last: Option<(Sample, Processes)>,
+}
+
+#[derive(Debug)]
+struct Sample {
+    at: Timestamp,
+    main_pid: u32,
+    is_stopped: bool,
+    /// By the thread's directory in `/proc`.
+    threads: BTreeMap<PathBuf, CpuReading>,
+}
+
+impl Starvation {
+    /// Samples the service. The first call cannot find it starved.
+    pub async fn observe(&mut self, main_pid: u32) -> Processes {
+        // A read of `/proc` can wait for a lock of the very process that hangs.
+        let sample = tokio::task::spawn_blocking(move || Sample::read(main_pid)).await;
+        sample.map_or(Processes::Running, |sample| self.record(sample))
+    }
+
+    fn record(&mut self, sample: Sample) -> Processes {
+        let found = match self.last.as_ref().filter(|(last, _)| last.main_pid == sample.main_pid) {
+            _ if sample.is_stopped => Processes::Stopped,
+            None => Processes::Running,
+            Some((last, found)) if sample.at < last.at + MIN_PERIOD => return *found,
+            Some((last, _)) => sample.kept_since(last).map_or(Processes::Running, Processes::Kept),
+        };
+
+        self.last = Some((sample, found));
+        found
+    }
+}
+
+impl Sample {
+    fn read(main_pid: u32) -> Self {
+        let mut sample = Self { at: clock::now(), main_pid, is_stopped: is_gone(main_pid), threads: BTreeMap::new() };
+        let mut processes = VecDeque::from([main_pid]);
+
+        while let Some(pid) = processes.pop_front() {
+            let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+            for thread in threads.map(|entry| entry.path()).take(MAX_THREADS - sample.threads.len()) {
+                let Some((state, reading)) = cpu::read_thread(&thread) else { continue };
+                let children = std::fs::read_to_string(thread.join("children")).unwrap_or_default();
+
+                processes.extend(children.split_whitespace().filter_map(|child| child.parse::<u32>().ok()));
+                sample.is_stopped |= state == 'T';
+                sample.threads.insert(thread, reading);
+            }
+        }
+        sample
+    }
+
+    fn kept_since(&self, earlier: &Self) -> Option<Kept> {
+        let time = self.at.saturating_since(earlier.at);
+        let pairs = || self.threads.iter().filter_map(|(thread, now)| Some((*earlier.threads.get(thread)?, *now)));
+
+        let of_one_thread = pairs().find_map(|(before, now)| {
+            let standing = if before.standing == Standing::Still { Standing::Still } else { now.standing };
+            CpuReading { standing, ..now }.kept_since(before, time)
+        });
+        let waited: Duration = pairs().map(|(before, now)| now.waited.saturating_sub(before.waited)).sum();
+        of_one_thread.or((waited >= time).then_some(Kept::Starved))
+    }
+}
+
+/// Whether the process has exited. One that `hidepid=` hides from this user has not.
+fn is_gone(pid: u32) -> bool {
+    let is_zombie = Stat::from_file(format!("/proc/{pid}/stat")).is_ok_and(|it| it.state == 'Z' && it.num_threads == 1);
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
+    is_zombie || pid.is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Standing::{Blocked, Runnable, Still};
+    use rustix::process::{Signal, kill_process};
+    use std::io::{BufRead as _, BufReader};
+    use std::process::{Command, Stdio};
+
+    const STARVED: Processes = Processes::Kept(Kept::Starved);
+
+    /// A thread's standing at two samples that are 4 s apart, and the milliseconds that it ran and waited in between.
+    type Thread = (Standing, Standing, u64, u64);
+
+    fn sample(at_ms: u64, threads: impl Iterator<Item = (Standing, u64, u64)>) -> Sample {
+        let reading = |(standing, ran, waited)| CpuReading {
+            standing,
+            ran: Duration::from_millis(ran),
+            waited: Duration::from_millis(waited),
+        };
+        let threads = (0..).map(|number: u32| number.to_string().into()).zip(threads.map(reading)).collect();
+        Sample { at: Timestamp::ZERO + Duration::from_millis(at_ms), main_pid: 1, is_stopped: false, threads }
+    }
+
+    fn judge(threads: &[Thread], is_stopped: bool) -> (Starvation, Processes) {
+        let mut starvation = Starvation::default();
+        assert_eq!(starvation.record(sample(0, threads.iter().map(|it| (it.0, 0, 0)))), Processes::Running);
+        let later = sample(4000, threads.iter().map(|it| (it.1, it.2, it.3)));
+        let found = starvation.record(Sample { is_stopped, ..later });
+        (starvation, found)
+    }
+
+    #[test]
+    fn a_service_is_starved_if_any_of_its_threads_could_not_run() {
+        let idle = (Still, Still, 0, 0);
+        for (case, threads, expected) in [
+            ("a worker that never gets a CPU", vec![idle, (Runnable, Runnable, 0, 0)], STARVED),
+            ("a worker that waits half of the time", vec![idle, (Still, Still, 100, 2000)], STARVED),
+            ("a pool that passes its work around", vec![(Still, Still, 20, 500); 8], STARVED),
+            ("a slow disk", vec![idle, (Blocked, Blocked, 10, 0)], Processes::Kept(Kept::Blocked)),
+            ("a deadlock", vec![idle; 8], Processes::Running),
+            ("a deadlock with a timer, on a busy host", vec![idle, (Still, Runnable, 5, 400)], Processes::Running),
+            ("an endless loop", vec![(Runnable, Runnable, 3900, 100)], Processes::Running),
+        ] {
+            assert_eq!(judge(&threads, false).1, expected, "{case}");
+            assert_eq!(judge(&threads, true).1, Processes::Stopped, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_sample_just_after_another_keeps_its_answer() {
+        let (mut starvation, _) = judge(&[(Still, Still, 0, 3000)], false);
+        let unchanged = |at_ms| sample(at_ms, [(Still, 0, 3000)].into_iter());
+        assert_eq!(starvation.record(unchanged(4010)), STARVED);
+        assert_eq!(starvation.record(unchanged(8000)), Processes::Running);
+    }
+
+    #[test]
+    fn a_stopped_child_and_an_ended_main_process_count_as_stopped() {
+        let mut main =
+            Command::new("sh").args(["-c", "sleep 600 & echo $!; wait"]).stdout(Stdio::piped()).spawn().unwrap();
+        let child = BufReader::new(main.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let child = Pid::from_raw(child.parse().unwrap()).unwrap();
+        let main_pid = main.id();
+        let await_stop = || {
+            let deadline = clock::now() + Duration::from_secs(60);
+            while !Sample::read(main_pid).is_stopped {
+                assert!(clock::now() < deadline, "the stop was not seen");
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        };
+
+        assert!(!Sample::read(main_pid).is_stopped);
+        kill_process(child, Signal::STOP).unwrap();
+        await_stop();
+
+        kill_process(child, Signal::KILL).unwrap();
+        main.wait().unwrap();
+        await_stop();
+    }
+}
