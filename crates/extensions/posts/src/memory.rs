@@ -13,7 +13,7 @@ pub mod workspace;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_untrusted as untrusted;
-use zeta_bft_untrusted::mask::mask;
+use zeta_bft_untrusted::mask::mask_original;
 
 pub const MAX_FILES: usize = 64;
 pub const MAX_FILE_BYTES: usize = 64 * 1024;
@@ -125,7 +125,7 @@ fn clean(text: &str) -> Result<String, Refusal> {
     if text.contains("PRIVATE KEY-----") {
         return Err(Refusal::Sensitive);
     }
-    let masked = text.split('\n').map(mask).collect::<Vec<_>>().join("\n");
+    let masked = text.split('\n').map(mask_original).collect::<Vec<_>>().join("\n");
     if masked.len() > MAX_FILE_BYTES { Err(Refusal::TooLarge) } else { Ok(masked) }
 }
 

@@ -12,7 +12,7 @@ use regex::Regex;
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::sync::LazyLock;
-use zeta_bft_untrusted::mask::KeyBodies;
+use zeta_bft_untrusted::mask::Continuations;
 use zeta_bft_untrusted::printable;
 
 static ERROR: LazyLock<Regex> = LazyLock::new(|| {
@@ -85,11 +85,11 @@ impl Log {
     /// `entries` are oldest first. Those before `from_ms` predate the fault.
     pub(crate) fn new(entries: &[Entry], from_ms: Option<u64>) -> Self {
         let mut records: Vec<Record> = Vec::new();
-        let mut keys = KeyBodies::default();
+        let mut continuations = Continuations::default();
         for entry in entries {
             let lines = entry.message.lines().map(printable).filter(|line| !line.trim().is_empty());
             for (index, line) in lines.enumerate() {
-                let line = keys.mask(line.trim_end());
+                let line = continuations.mask(line.trim_end());
                 match records.last_mut().filter(|last| last.origin == entry.origin) {
                     // klog continues a probe's output on indented lines.
                     Some(last) if last.lines[0].ends_with(" output=<") && line.starts_with(' ') => {}

@@ -1,32 +1,44 @@
 //! Masks secrets in text before it is shown, paged or sent to a model.
 //!
-//! A secret is found by its prefix (`tokens`), by the name before it (`pairs`), by the text around it (`patterns`), or
-//! because its value is known (`known`). Each of these searches the original line, so none can hide a secret from another.
+//! A secret is found by its prefix (`tokens`), by the name before it (`pairs`), by the text around it (`patterns`), by an
+//! earlier line (`continuations`), or because its value is known (`known`). No such list is complete, so every long
+//! random-looking word is masked too (`random`), unless it is known to be harmless (`identifiers`). Each of these
+//! searches the original line, so none can hide a secret from another.
 //!
 //! When in doubt, text is masked: the system journal still has the whole line, while a leaked token exposes the cluster.
 //! Phrases that only mention a secret (`token CA hash does not match`) stay, because they identify the fault.
 
+mod continuations;
+mod identifiers;
 mod known;
 mod pairs;
 mod patterns;
-mod pem;
+mod random;
 mod shapes;
 #[cfg(test)]
 mod tests;
 mod tokens;
 
+pub use continuations::Continuations;
 pub use known::Secrets;
-pub use pem::KeyBodies;
 
 use std::borrow::Cow;
 use std::ops::Range;
 
 /// The replacement for a secret.
 pub const MASK: &str = "[masked]";
+/// How often a line is masked before it must have stopped changing.
+const MAX_PASSES: usize = 4;
 
 /// Masks everything in one line that looks like a token, password or key. Runs in linear time.
 pub fn mask(line: &str) -> Cow<'_, str> {
-    replace(line, find(line))
+    settle(line, find)
+}
+
+/// Like [`mask`], for a line that is kept nowhere else. Random-looking words stay unless the line mentions a secret.
+pub fn mask_original(line: &str) -> Cow<'_, str> {
+    let mentions_secret = line.split(|c: char| !c.is_ascii_alphanumeric()).any(crate::is_secret_name);
+    settle(line, if mentions_secret { find } else { find_marked })
 }
 
 /// Masks a text of several lines. A line without a secret stays exactly as it is.
@@ -34,12 +46,38 @@ pub fn mask_lines(text: &str) -> String {
     Secrets::default().mask_lines(text)
 }
 
-/// The secrets of a known form, as slices of `line`.
-fn find(line: &str) -> Vec<&str> {
-    let mut found = [tokens::find(line), pairs::find(line), patterns::find(line)].concat();
-    found.extend(pem::full_line(line));
+/// Masks only the secrets that span lines. Call this before choosing lines from `text`, and mask the chosen ones as usual.
+pub fn mask_continuations(text: &str) -> String {
+    let mut continuations = Continuations::default();
+    text.split('\n').map(|line| continuations.mask(line)).collect::<Vec<_>>().join("\n")
+}
 
-    // Text often passes through several processes, and each masks it.
+/// Masks `line` until that changes nothing. Text often passes through several processes, and each masks it.
+fn settle(line: &str, find: fn(&str) -> Vec<&str>) -> Cow<'_, str> {
+    let mut line = Cow::Borrowed(line);
+    for _ in 0..MAX_PASSES {
+        let masked = replace(&line, find(&line));
+        if masked == line {
+            return line;
+        }
+        line = Cow::Owned(masked.into_owned());
+    }
+    Cow::Borrowed(MASK)
+}
+
+/// The secrets, as slices of `line`.
+fn find(line: &str) -> Vec<&str> {
+    let marked = find_marked(line);
+    [random::find(line, &marked), marked].concat()
+}
+
+/// The secrets of a known form.
+fn find_marked(line: &str) -> Vec<&str> {
+    let mut found = [tokens::find(line), pairs::find(line), patterns::find(line)].concat();
+    // A line can quote several others.
+    let mut continuations = Continuations::default();
+    found.extend(line.split("\\n").filter_map(|quoted| continuations.find(quoted)));
+
     found.retain(|secret| !secret.is_empty() && !line[range_in(line, secret).start..].starts_with(MASK));
     found
 }

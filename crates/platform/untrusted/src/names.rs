@@ -2,7 +2,7 @@
 
 /// A word that ends like this means a secret wherever it is in a name: `PGPASSWORD`, `token_prod`.
 const SURE_ENDINGS: &str =
-    "token secret password passwd passphrase passcode pass pwd credential credentials creds cookie";
+    "token secret password passwd passphrase mnemonic passcode pass pwd credential credentials creds cookie";
 /// These also have harmless meanings, so they count only at the end of a name: `basic-auth`, but not `auth-proxy`.
 const AMBIGUOUS_ENDINGS: &str = "key keys tokens secrets passwords cookies auth authorization dsn salt webhook signature header headers sessionid sessid";
 /// Like [`AMBIGUOUS_ENDINGS`], but too short to be looked for inside a word.
@@ -77,7 +77,7 @@ fn is_ambiguous(word: &str) -> bool {
     has_ending(AMBIGUOUS_ENDINGS, word) || has(AMBIGUOUS_WORDS, word)
 }
 
-fn has(list: &str, word: &str) -> bool {
+pub(crate) fn has(list: &str, word: &str) -> bool {
     list.split(' ').any(|listed| listed == word)
 }
 
@@ -86,7 +86,7 @@ fn has_ending(list: &str, word: &str) -> bool {
 }
 
 /// The words of a name in snake, kebab or camel case, in lower case and without a trailing number.
-fn words(name: &str) -> Vec<String> {
+pub(crate) fn words(name: &str) -> Vec<String> {
     let mut spaced = String::new();
     let mut previous = ' ';
     for c in name.chars() {

@@ -1,6 +1,7 @@
 //! A bounded buffer that keeps the end of an untrusted byte stream.
 
 use std::collections::VecDeque;
+use zeta_bft_untrusted::mask::mask_continuations;
 use zeta_bft_untrusted::{after_cut, plain};
 
 /// The last [`Tail::KEPT`] bytes of a stream, and the stream's total length.
@@ -41,15 +42,28 @@ impl Tail {
         (unseen.saturating_sub(kept as u64), last)
     }
 
-    /// The kept bytes as text, without terminal escapes.
+    /// The kept bytes as text, without terminal escapes. Secrets that span lines are masked, because a line that is
+    /// chosen from the text no longer shows that it is one.
     pub(super) fn text(&self) -> String {
         let bytes: Vec<u8> = self.kept.iter().copied().collect();
         let text = String::from_utf8_lossy(&bytes);
-        plain(if self.total > Self::KEPT as u64 { after_cut(&text) } else { &text })
+        mask_continuations(&plain(if self.total > Self::KEPT as u64 { after_cut(&text) } else { &text }))
     }
 
     /// The non-empty lines, trimmed and without terminal escapes or control characters.
     pub fn lines(&self) -> Vec<String> {
         self.text().split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_line_of_a_tail_shows_the_rest_of_a_secret() {
+        let mut tail = Tail::new();
+        tail.push(b"- name: API_TOKEN\n  value: swordfish\n");
+        assert_eq!(tail.lines(), ["- name: API_TOKEN", "value: [masked]"]);
     }
 }

@@ -108,6 +108,7 @@ fn other(error: impl ToString) -> Error {
 
 /// Formats the last non-blank line of `output` as `: LINE`. Empty if there is no such line.
 fn last_line(output: &str) -> String {
+    let output = zeta_bft_untrusted::mask::mask_continuations(output);
     output.lines().rfind(|line| !line.trim().is_empty()).map(|line| format!(": {line}")).unwrap_or_default()
 }
 
@@ -144,6 +145,12 @@ fn spawn(argv: &[String], path: &str) -> io::Result<(Running, Output)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_last_line_of_the_output_is_masked_if_it_continues_a_secret() {
+        let exit = Exit { code: 1, output: "cannot parse:\npassword: |\n  swordfish\n".to_owned() };
+        assert_eq!(exit.to_string(), "exit status 1:   [masked]");
+    }
 
     #[test]
     fn a_check_finds_a_personas_nix_packages_but_nothing_that_the_persona_can_write() {

@@ -1,6 +1,6 @@
 //! Masks secrets whose values are known. A log can quote them in a form that nothing else would recognise.
 
-use super::{KeyBodies, find, replace, shapes};
+use super::{Continuations, find, mask, replace, shapes};
 use crate::{is_secret_name, printable};
 use std::collections::BTreeSet;
 
@@ -48,15 +48,15 @@ impl Secrets {
             found.extend(line.matches(secret.as_str()));
             found.extend(shortened(&line, secret));
         }
-        replace(&line, found).into_owned()
+        if found.is_empty() { line } else { mask(&replace(&line, found)).into_owned() }
     }
 
     /// Like [`Self::mask`] for each line of `text`. A line without a secret stays exactly as it is.
     pub fn mask_lines(&self, text: &str) -> String {
-        let mut keys = KeyBodies::default();
+        let mut continuations = Continuations::default();
         let mask_line = |line: &str| {
             let visible = printable(line);
-            let masked = self.mask(&keys.mask(&visible));
+            let masked = self.mask(&continuations.mask(&visible));
             if masked == visible { line.to_owned() } else { masked }
         };
         text.split('\n').map(mask_line).collect::<Vec<_>>().join("\n")

@@ -2,9 +2,15 @@
 
 use super::shapes::{self, MAX_EXAMINED};
 use super::{leading, range_in};
-use crate::names::SecretName;
+use crate::names::{SecretName, has};
 
 const QUOTES: [char; 2] = ['"', '\''];
+/// The most bytes between a name and the quotation that holds its value.
+const MAX_WRAPPER: usize = 64;
+/// The most words of a passphrase without quotation marks.
+const MAX_WORDS: usize = 24;
+/// Words that follow a passphrase in an error message.
+const VERDICTS: &str = "incorrect invalid wrong refused rejected denied failed expired not";
 
 /// What stands between a name and its value.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -19,8 +25,6 @@ enum Form {
     Colon,
     /// `name: value`, which a chain of errors also looks like.
     Label,
-    /// `name value` or `name is value`
-    Sentence,
 }
 
 /// A name and its value, with the text around them.
@@ -61,6 +65,8 @@ fn secret_after<'a>(line: &'a str, name: &'a str) -> Option<&'a str> {
     let kind = SecretName::parse(name)?;
 
     let quoted = quoted_value(rest).filter(|_| form != Form::Element);
+    let wrapped = || wrapped_value(rest).filter(|_| kind.ends_in_secret && form != Form::Element);
+    let quoted = quoted.or_else(wrapped);
     let value = quoted.or_else(|| bare_value(rest, form))?;
     let after = &line[range_in(line, value).end..];
     let pair = Pair {
@@ -73,10 +79,11 @@ fn secret_after<'a>(line: &'a str, name: &'a str) -> Option<&'a str> {
         after,
     };
 
-    if pair.is_yaml_password() {
-        return Some(rest.trim_end());
+    if value.len() > MAX_EXAMINED {
+        return Some(value);
     }
-    (value.len() > MAX_EXAMINED || (!shapes::is_harmless(value) && pair.is_secret(kind))).then_some(value)
+    let is_secret = !shapes::is_harmless(value) && pair.is_secret(kind);
+    is_secret.then(|| &line[range_in(line, value).start..][..value.len() + pair.further_words().len()])
 }
 
 /// Reads the separator at the start of `text`, and returns the text after it.
@@ -88,14 +95,17 @@ fn separator<'a>(before: &str, name: &str, text: &'a str) -> Option<(Form, &'a s
     if let Some(rest) = text.strip_prefix('>') {
         return before.ends_with('<').then_some((Form::Element, rest));
     }
-    if let Some(rest) = text.strip_prefix(',') {
-        let rest = rest.trim_start();
-        let value = value_field(rest).map(|value| (Form::Assignment, value));
-        return value.or((is_flag && rest.starts_with(['"', '\'', '\\'])).then_some((Form::Flag, rest)));
+    if let Some(value) = value_field(text.trim_start_matches([',', ' ', ':', '{'])) {
+        return Some((Form::Assignment, value));
     }
-    if let Some(rest) = ["=>", ":=", "=", "%3D"].iter().find_map(|sign| trimmed.strip_prefix(sign)) {
+    if let Some(rest) = text.strip_prefix(',').map(str::trim_start) {
+        // `["--password", "x"]` or `('password', 'x')`
+        let is_in_list = is_flag || before.trim_end_matches(['"', '\'', '\\']).ends_with('(');
+        return (is_in_list && rest.starts_with(['"', '\'', '\\'])).then_some((Form::Flag, rest));
+    }
+    if let Some(rest) = ["] =>", "=>", "->", ":=", "=", "%3D"].iter().find_map(|sign| trimmed.strip_prefix(sign)) {
         // `token= user=x` has an empty value.
-        let rest = if has_space { rest.trim_start() } else { rest };
+        let rest = if has_space || text.starts_with(']') { rest.trim_start() } else { rest };
         return (!rest.starts_with('=')).then_some((Form::Assignment, rest));
     }
     if let Some(rest) = trimmed.strip_prefix(':') {
@@ -106,21 +116,15 @@ fn separator<'a>(before: &str, name: &str, text: &'a str) -> Option<(Form, &'a s
     match trimmed.strip_prefix("provided: ") {
         _ if !has_space || trimmed.starts_with('-') => None,
         _ if is_flag => Some((Form::Flag, trimmed)),
-        Some(rest) => Some((Form::Label, rest)),
-        None => {
-            let rest = trimmed.strip_prefix("is ").unwrap_or(trimmed);
-            // Most words are followed by a short one, and need no closer look.
-            let is_long = rest.bytes().take(16).filter(|byte| *byte != b' ').count() == 16;
-            is_long.then_some((Form::Sentence, rest))
-        }
+        rest => rest.map(|rest| (Form::Label, rest)),
     }
 }
 
-/// The text after `"value":` or `Value:`.
-fn value_field(text: &str) -> Option<&str> {
+/// The text after `"value":`, `Value:` or `value=`.
+pub(super) fn value_field(text: &str) -> Option<&str> {
     let quoting = ['\\', '"', '\''];
     let rest = text.trim_start_matches(quoting).strip_prefix(['v', 'V'])?.strip_prefix("alue")?;
-    Some(rest.trim_start_matches(quoting).strip_prefix(':')?.trim_start())
+    Some(rest.trim_start_matches(quoting).strip_prefix([':', '='])?.trim_start())
 }
 
 /// The text within the quotation that starts `text`, or all the rest if it is never closed. The quotation marks are
@@ -140,6 +144,27 @@ fn quoted_value(text: &str) -> Option<&str> {
     Some(&body[..end.unwrap_or(body.len())])
 }
 
+/// The value within a wrapper, as in `Some("x")`, `b'x'` and `Secret { value: "x" }`. Of a pair such as
+/// `('user', 'x')`, both parts.
+fn wrapped_value(text: &str) -> Option<&str> {
+    let is_wrapper = |c: &u8| c.is_ascii_alphabetic() || b"_.:([{ =".contains(c);
+    let (wrapper, rest) = text.split_at(text.bytes().take(MAX_WRAPPER).take_while(is_wrapper).count());
+    let is_call = wrapper.contains('(') && wrapper.ends_with(['(', '[', '=']) && !wrapper.contains(' ');
+    let is_field = |field: &str| field.strip_suffix(": ").is_some_and(|name| !name.contains(' '));
+    let is_structure = wrapper.starts_with(char::is_uppercase)
+        && wrapper.split_once(" { ").is_some_and(|(kind, field)| !kind.contains(' ') && is_field(field));
+    let is_open = is_call || is_structure;
+    let is_error = wrapper.contains("Err") || wrapper.contains("NotFound");
+    let first = quoted_value(rest).filter(|_| (is_open && !is_error) || matches!(wrapper, "b" | "u" | "r"))?;
+
+    let after = text[range_in(text, first).end..].trim_start_matches(['"', '\'', '\\']);
+    if after.starts_with(':') {
+        return None;
+    }
+    let second = after.strip_prefix(',').filter(|_| is_open).and_then(|rest| quoted_value(rest.trim_start()));
+    Some(&text[range_in(text, first).start..range_in(text, second.unwrap_or(first)).end])
+}
+
 fn bare_value(text: &str, form: Form) -> Option<&str> {
     if form == Form::Element {
         let value = leading(text, |c| c != '<');
@@ -156,11 +181,16 @@ fn bare_value(text: &str, form: Form) -> Option<&str> {
     // A password can contain punctuation, so that ends a value only before a space or another pair.
     let ends_value = |(at, c): &(usize, char)| match c {
         ',' | ';' | '&' => form == Form::Colon || starts_next_field(&text[at + 1..]),
-        '\'' => !text[at + 1..].starts_with(char::is_alphanumeric),
-        _ => c.is_whitespace() || matches!(c, '"' | '`' | '\\'),
+        '\'' | '"' | '`' => text[..*at].ends_with('(') || !text[at + 1..].starts_with(char::is_alphanumeric),
+        '\\' => !text[at + 1..].starts_with(|c: char| c.is_alphanumeric() && !"nrtu".contains(c)),
+        _ => c.is_whitespace(),
     };
     let end = text.char_indices().find(ends_value).map_or(text.len(), |(at, _)| at);
     let value = &text[..end];
+    // `Some(` is a wrapper, whose value is on the next line or was no secret.
+    if end <= MAX_WRAPPER && value.ends_with('(') && value.chars().all(|c| c.is_alphabetic() || c == '(') {
+        return None;
+    }
     Some(if value.starts_with(['{', '(']) || end > MAX_EXAMINED {
         value
     } else {
@@ -182,12 +212,12 @@ impl Pair<'_> {
     fn is_secret(&self, kind: SecretName) -> bool {
         let is_in_path = self.before.ends_with(['/', '@']);
         match self.form {
-            Form::Colon | Form::Label | Form::Sentence if is_in_path => false,
-            Form::Sentence if self.is_name_quoted => false,
-            Form::Sentence => kind.is_sure && kind.ends_in_secret && self.is_random(),
+            Form::Colon | Form::Label if is_in_path => false,
             Form::Flag if self.is_name_quoted && !self.is_value_quoted => false,
-            Form::Colon if !self.is_value_quoted => kind.ends_in_secret && (kind.is_sure || self.is_random()),
+            Form::Colon if !self.is_value_quoted => kind.ends_in_secret && kind.is_sure,
             Form::Label if !self.is_value_quoted => self.is_labelled_secret(kind),
+            // In a chain of errors, as in `cannot refresh: oauth2: "invalid_grant"`, the name is a package's.
+            Form::Label if !kind.is_sure && self.before.ends_with(": ") => self.looks_generated(),
             // Kubernetes logs a Secret as `secret="NAMESPACE/NAME"`.
             _ if self.name == "secret" && self.value.contains('/') => !shapes::is_object_name(self.value),
             _ if kind.is_sure || self.before.ends_with(['?', '&']) => true,
@@ -200,9 +230,9 @@ impl Pair<'_> {
     /// Tells `token: VALUE` from `cannot read the token: permission denied`.
     fn is_labelled_secret(&self, kind: SecretName) -> bool {
         if !kind.ends_in_secret {
-            return self.is_random();
+            return false;
         }
-        if self.starts_line() && self.after.trim().is_empty() {
+        if self.is_yaml_password() || (self.starts_line() && self.after.trim().is_empty()) {
             return kind.is_sure || !(self.is_small_number() || shapes::is_object_name(self.value));
         }
         if !kind.is_sure {
@@ -239,11 +269,41 @@ impl Pair<'_> {
         words.windows(2).any(says_failed) && !words.contains(&"with")
     }
 
+    /// The rest of a value with spaces but no quotation marks: a passphrase, or the credentials after a scheme such as
+    /// `Basic`. It ends before the next setting, or before a verdict such as `is incorrect`.
+    fn further_words(&self) -> &str {
+        if self.is_yaml_password() {
+            return self.after.trim_end();
+        }
+
+        let is_scheme = has("basic bearer token", &self.value.to_ascii_lowercase());
+        let is_phrase =
+            self.value.chars().all(char::is_alphabetic) || self.name.to_ascii_lowercase().ends_with("phrase");
+        let most = if self.is_password() && is_phrase { MAX_WORDS } else { usize::from(is_scheme) };
+
+        let mut length = 0;
+        let mut rest = self.after;
+        for _ in 0..if self.is_value_quoted { 0 } else { most } {
+            let Some(text) = rest.strip_prefix(' ') else { break };
+            let word = leading(text, |c| !" \"\\,;()[]{}".contains(c));
+            let is_setting = word.starts_with('-') || word.trim_end_matches('=').contains('=');
+            if word.is_empty() || is_setting || has(VERDICTS, word.trim_end_matches([':', '.'])) {
+                break;
+            }
+
+            rest = &text[word.len()..];
+            if !has("is was does", word) {
+                length = self.after.len() - rest.len();
+            }
+        }
+        &self.after[..length]
+    }
+
     /// Whether the line is `password: some words`. In YAML, a value with spaces needs no quotation marks.
     fn is_yaml_password(&self) -> bool {
         let is_unquoted = self.form == Form::Label && !self.is_value_quoted && !self.is_name_quoted;
         let is_phrase = || self.after.starts_with(' ') && !self.value.ends_with(':') && !self.after.contains(": ");
-        is_unquoted && self.is_password() && self.starts_line() && !shapes::is_harmless(self.value) && is_phrase()
+        is_unquoted && self.is_password() && self.starts_line() && is_phrase()
     }
 
     fn starts_line(&self) -> bool {
@@ -253,7 +313,7 @@ impl Pair<'_> {
     /// A person chooses a password, so it can be an ordinary word or a small number.
     fn is_password(&self) -> bool {
         let name = self.name.to_ascii_lowercase();
-        ["password", "passwd", "passphrase"].iter().any(|ending| name.ends_with(ending))
+        ["password", "passwd", "passphrase", "mnemonic", "_pass", "_pwd"].iter().any(|ending| name.ends_with(ending))
     }
 
     /// A status code, a port, a count or an address.
@@ -263,9 +323,5 @@ impl Pair<'_> {
 
     fn looks_generated(&self) -> bool {
         shapes::looks_generated(self.value) && !shapes::is_object_name(self.value)
-    }
-
-    fn is_random(&self) -> bool {
-        self.value.len() >= 20 && self.looks_generated() && shapes::has_random_run(self.value)
     }
 }

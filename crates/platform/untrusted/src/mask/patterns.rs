@@ -2,15 +2,14 @@
 //!
 //! A pattern is compiled only once a line has one of its keywords, so most daemons never compile any.
 
-use super::shapes;
+use super::{leading, range_in, shapes};
 use regex::bytes::{Regex, RegexBuilder};
 use std::sync::OnceLock;
 
 /// Each entry has keywords in lower case, and a pattern whose groups are the secrets.
 const PATTERNS: &[(&[&str], &str)] = &[
-    // A private key, complete or truncated, and PEM in base64, as in a kubeconfig.
+    // A private key, complete or truncated.
     (&["private key"], r"-----BEGIN [A-Z0-9 ]*PRIVATE KEY(?: BLOCK)?-----(.*)"),
-    (&["ls0tls1crudjti"], r"(LS0tLS1CRUdJTi[A-Za-z0-9+/=]+)"),
     // A k3s token, `K10<CA hash>::<user>:<secret>`, or its tail without the hash.
     (&["k1"], r#"\b(K1[0-9][0-9A-Fa-f]{8,}(?:::[^\s"'`\\,;()<>]*)?)"#),
     (&["::server:", "::node:", "::agent:"], r#"(::(?:server|node|agent):[^\s"'`\\,;()<>:][^\s"'`\\,;()<>]*)"#),
@@ -19,16 +18,16 @@ const PATTERNS: &[(&[&str], &str)] = &[
     // A DSN of Go's MySQL driver, and `user:password@host` without a scheme.
     (&["@tcp(", "@unix("], r#"(?:\w+://)?([^\s"'`\\=]*:[^\s"'`\\]*)@(?:tcp|unix)\("#),
     (&["@"], r#"(?:^|[\s="'])[\w.-]+:([^\s/"']+)@[\w.-]+(?::\d{1,5})?(?:$|[\s/"',]|: )"#),
+    // Oracle's `user/password@host`.
+    (&["jdbc:oracle", "sqlplus "], r#"(?:jdbc:oracle:\w+:|sqlplus (?:-\w+ )*)\w+/([^\s@]+)@"#),
     // Go's URL parser reports a password with a reserved character as an invalid port, or in a URL that ends at a `#`.
     (&["invalid port", "invalid url", "net/url: "], r#"://([^"\\]+)\\*": (?:invalid (?:port|URL escape)|net/url: )"#),
-    (&["invalid port", "invalid url"], r#"\binvalid (?:port|URL escape) \\*"([^"\\]+)"#),
+    (&["invalid port", "invalid url"], r#"\binvalid (?:port|URL escape) \\*"([:%][^"\\]+)"#),
     // Webhooks of Slack, Discord, Teams, Zapier and Healthchecks, whose path is the secret.
     (
         &["hooks.slack.com", "/webhooks/", ".office.com/webhook", "hooks.zapier.com", "hc-ping.com"],
         r#"(?:hooks\.(?:slack|zapier)\.com|/api(?:/v\d+)?/webhooks|\.office\.com/webhook\w*|hc-ping\.com)\\?/((?:[^\s"'`\\<>]|\\/)*[\w=])"#,
     ),
-    // The key of an Azure function, or an OAuth code.
-    (&["?code=", "&code="], r"[?&]code=([\w%/+=.-]{16,})"),
     // A webhook of Mattermost, and a Telegram bot's URL.
     (&["/hooks/"], r"://[^\s/]+/hooks/([A-Za-z0-9]{17,})"),
     (&["/bot"], r"/bot\d{6,}:([\w-]+)"),
@@ -46,19 +45,8 @@ const PATTERNS: &[(&[&str], &str)] = &[
         &["session", ".sid"],
         r#"(?i)(?:session(?:[_-]?id)?|\.sid)(?:(?:=\\*["']?|\\*["']: ?\\*["'])([\w%+][\w%+/=.:|~$!@#*^?-]{4,}[\w=])|: ([a-z]*\d[\w%+/=-]{11,}))"#,
     ),
-    // Command lines.
-    (
-        &[" -u", "\"-u", "'-u", "-user", "curl "],
-        r#"[\s"'](?:-[a-zA-Z]*[uU] ?|--(?:proxy-)?user[ =]|(?:-u|--user)\\*["'], ?)(?:\\*"[^\s:"]*:([^"]+)|'[^\s:']*:([^']+)|(?:\d*[a-zA-Z_.@+-][\w.@+-]*)?:([^\s"']+))"#,
-    ),
-    (&["curl "], r#"\bcurl (?:.*? )?-b ?\\*(?:"([^"]+=[^"]*)|'([^']+=[^']*)|(\S+=\S+))"#),
-    (&["mysql", "mariadb"], r#"\b(?:mysql|mariadb).*?[ "',]-p('[^']+'|"[^",]+"|[^\s"']+)"#),
-    (
-        &["sshpass ", " login ", "mongo", "redis-cli ", "ipmitool ", "ldap"],
-        r#"\b(?:sshpass -p ?|(?:(?:docker|podman|nerdctl|buildah|skopeo|registry|az|oc) login|mongo(?:sh|dump|restore)?) (?:[^|;]*? )?-p ?|redis-cli (?:[^|;]*? )?-a |ldap[a-z]+ (?:[^|;]*? )?-w |ipmitool (?:[^|;]*? )?-P )('[^']+'|"[^"]+"|[^\s"']+)"#,
-    ),
-    (&["smb", "rpcclient "], r#"\b(?:smb\w+|rpcclient) (?:[^|;]*? )?(?:-U ?|--user[ =])["']?[^\s%]*%([^\s"']+)"#),
-    (&[" -t "], r#"\bk3s (?:server|agent) (?:[^|;]*? )?-t ([^\s"']+)"#),
+    // Redis quotes the line of its configuration that it rejects.
+    (&["requirepass ", "masterauth "], r#">>> '(?:requirepass|masterauth) (.*)'"#),
     // SQL and `.netrc`.
     (
         &["password ", "identified "],
@@ -83,39 +71,53 @@ const PATTERNS: &[(&[&str], &str)] = &[
     ),
     (
         &["cmd=[", "execcommand=", "with command [", "&container{", "setenv", "subpath "],
-        r"\b(?:cmd=|with command )(\[.*)|(?:\bexecCommand=|&Container\{|\bsetenv:? ?|\bsubPath )(.*)",
+        r"\b(?:cmd=|with command )(\[.*)|(?:\bexecCommand=|&Container\{|\bsubPath )(.*)|\bsetenv:? ?(.*=.*)",
     ),
     (&[" output="], r"(?i)probe.*? output=(.*)"),
 ];
 
-/// Tokens without a keyword. They are looked for only in a line with a run of this many letters and digits.
-const MIN_RUN: usize = 16;
-const UNMARKED: &str = concat!(
-    // A bootstrap token of Kubernetes.
-    r"\b([a-z0-9]{6}\.[a-z0-9]{16})\b",
-    // The secret that follows the id of an AWS key.
-    r"|\bA[KS]IA[A-Z0-9]{16}[\s:,]+([A-Za-z0-9+/]{40})",
-    // Telegram, Twilio, old tokens of Vault, Terraform Cloud.
-    r"|\d{8,12}:(AA[\w-]{30,})|\b(SK[0-9a-f]{32})\b|\b(s\.[A-Za-z0-9]{24})\b|\b(\w{14}\.atlasv1\.[\w=-]+)",
-    // Azure: a client secret, and a storage key.
-    r"|([\w~.-]{3}\dQ~[\w~.-]{31,34})|([A-Za-z0-9+/]{76}\+ASt[A-Za-z0-9+/]{6}==)",
-);
+/// Like [`PATTERNS`], for command lines. These also match a list of arguments, such as `['sshpass', '-p', 'x']`.
+const COMMANDS: &[(&[&str], &str)] = &[
+    (
+        &[" -u", "\"-u", "'-u", "-user", "curl "],
+        r#"[\s"'](?:-[a-zA-Z]*[uU] *|--(?:proxy-)?user(?: +|=))(?:\\*"[^\s:"]*:([^"]+)|'[^\s:']*:([^']+)|(?:\d*[a-zA-Z_.@+-][\w.@+-]*)?:([^\s"']+))"#,
+    ),
+    (&["curl "], r#"\bcurl (?:.*? )?-b *\\*(?:"([^"]+=[^"]*)|'([^']+=[^']*)|(\S+=\S+))"#),
+    (&["mysql", "mariadb"], r#"\b(?:mysql|mariadb).*? -p('[^']+'|"[^",]+"|[^\s"']+)"#),
+    (
+        &["sshpass ", " login ", "mongo", "redis-cli ", "ipmitool ", "ldap"],
+        r#"\b(?:sshpass +-p *|(?:(?:docker|podman|nerdctl|buildah|skopeo|registry|az|oc) +login|mongo(?:sh|dump|restore)?) (?:[^|;]*? )?-p *|redis-cli (?:[^|;]*? )?-a +|ldap[a-z]+ (?:[^|;]*? )?-w +|ipmitool (?:[^|;]*? )?-P +)('[^']+'|"[^"]+"|[^\s"']+)"#,
+    ),
+    (&["smb", "rpcclient "], r#"\b(?:smb\w+|rpcclient) (?:[^|;]*? )?(?:-U *|--user[ =]+)["']?[^\s%]*%([^\s"']+)"#),
+    (&[" -t "], r#"\bk3s +(?:server|agent) (?:[^|;]*? )?-t +([^\s"']+)"#),
+];
+const LIST_SEPARATORS: [&str; 6] = ["', '", "','", r#"", ""#, r#"",""#, r#"\", \""#, r#"\",\""#];
 
 static COMPILED: [OnceLock<Regex>; PATTERNS.len()] = [const { OnceLock::new() }; PATTERNS.len()];
-static COMPILED_UNMARKED: OnceLock<Regex> = OnceLock::new();
+static COMPILED_COMMANDS: [OnceLock<Regex>; COMMANDS.len()] = [const { OnceLock::new() }; COMMANDS.len()];
 
 pub(super) fn find(line: &str) -> Vec<&str> {
+    let mut found = matches(PATTERNS, &COMPILED, line);
+
+    // Spaces of the same length take the place of a list's punctuation, so that positions stay the same.
+    let command = LIST_SEPARATORS.iter().fold(line.to_owned(), |line, it| line.replace(it, &" ".repeat(it.len())));
+    let arguments = matches(COMMANDS, &COMPILED_COMMANDS, &command);
+    for range in arguments.into_iter().map(|argument| range_in(&command, argument)) {
+        // In a list, an argument can have spaces.
+        let is_listed = LIST_SEPARATORS.iter().any(|separator| line[..range.start].ends_with(separator));
+        let rest = if is_listed { leading(&line[range.end..], |c| !"\"'\\".contains(c)) } else { "" };
+        found.push(line[range.start..range.end + rest.len()].trim_end_matches('\\'));
+    }
+    found
+}
+
+fn matches<'a>(patterns: &[(&[&str], &str)], compiled: &[OnceLock<Regex>], line: &'a str) -> Vec<&'a str> {
     let lower_case = line.to_ascii_lowercase();
     let mut found = Vec::new();
-
-    for ((keywords, pattern), compiled) in PATTERNS.iter().zip(&COMPILED) {
+    for ((keywords, pattern), compiled) in patterns.iter().zip(compiled) {
         if keywords.iter().any(|keyword| lower_case.contains(keyword)) {
             found.extend(groups(compiled.get_or_init(|| compile(pattern)), line));
         }
-    }
-
-    if line.split(|c: char| !c.is_ascii_alphanumeric()).any(|run| run.len() >= MIN_RUN) {
-        found.extend(groups(COMPILED_UNMARKED.get_or_init(|| compile(UNMARKED)), line));
     }
     found
 }
@@ -149,7 +151,7 @@ mod tests {
 
     #[test]
     fn every_pattern_compiles_and_has_a_group_and_keywords_in_lower_case() {
-        for (keywords, pattern) in PATTERNS {
+        for (keywords, pattern) in PATTERNS.iter().chain(COMMANDS) {
             assert!(compile(pattern).captures_len() > 1, "{pattern}");
             assert!(keywords.iter().all(|keyword| !keyword.contains(char::is_uppercase)), "{pattern}");
         }

@@ -71,7 +71,7 @@ pub(super) fn looks_generated(value: &str) -> bool {
 }
 
 /// Whether `value` mixes letters and digits for 16 characters in a row. The parts of a pod's name are shorter.
-pub(super) fn has_random_run(value: &str) -> bool {
+fn has_random_run(value: &str) -> bool {
     value.split(|c: char| !c.is_ascii_alphanumeric()).any(|run| run.len() >= 16 && is_mixed(run))
 }
 

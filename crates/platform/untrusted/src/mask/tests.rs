@@ -114,6 +114,8 @@ fn the_tokens_of_common_services_are_masked_without_a_name() {
 #[test]
 fn a_secret_with_punctuation_or_spaces_is_masked_whole() {
     for (line, masked) in [
+        (r#"PASSWORD=a\b"c`d next"#, "PASSWORD=[masked] next"),
+        (r#"TOKEN=s3cret {"a"} PASS=word ("b")"#, r#"TOKEN=[masked] {"a"} PASS=[masked] ("b")"#),
         ("PASSWORD=a,b;c&d'e(f next", "PASSWORD=[masked] next"),
         (r#"password="s3cret \" words" x"#, r#"password="[masked]" x"#),
         (r#"msg="password=\"s3cret two\" x""#, r#"msg="password=\"[masked]\" x""#),
@@ -151,6 +153,76 @@ fn a_secret_with_punctuation_or_spaces_is_masked_whole() {
         ),
     ] {
         assert_eq!(mask(line), masked);
+    }
+}
+
+#[test]
+fn the_mask_covers_the_value_and_not_its_wrapper() {
+    for form in [
+        r#"Settings { user: "app", password: Some("§"), port: 1 }"#,
+        r#"msg="token: Secret(String(\"§\")) unused""#,
+        r#"api_key: Secret { value: "§" }"#,
+        "Login(password=SecretStr('§'), token=b'§', secret=u'§')",
+        "[('X-Api-Key', '§'), ('Accept', 'json')]",
+        "password -> § port=1 [password] => §",
+        r#"<add key="DbPassword" value="§"/> "token": {"value": "§"}"#,
+        ">>> 'requirepass §'",
+        "name: DB_PASSWORD value: §",
+        "['redis-cli', '-h', 'cache', '-a', '§', 'ping']",
+        r#"["docker","login","-p","§","registry"] [\"mysql\", \"-p§\"]"#,
+        "jdbc:oracle:thin:app/§@db:1521/orders",
+    ] {
+        assert_eq!(mask(&form.replace('§', "hunter2x")), form.replace('§', MASK));
+    }
+}
+
+#[test]
+fn a_value_of_several_words_is_masked_whole() {
+    for (form, secret) in [
+        ("GPG_PASSPHRASE=§ is incorrect", "my dog is called rex"),
+        ("RESTIC_PASSWORD=§ RESTIC_REPOSITORY=/srv", "blue whale 42 lamp"),
+        ("unlock --passphrase § --verbose", "blue whale lamp"),
+        ("bad mnemonic: §, try again", "blue whale lamp"),
+        ("API_TOKEN=§ was sent", "Basic c3dvcmRmaXNo"),
+        ("get(url, auth=('§'))", "admin', 'swordfish"),
+        ("['sshpass', '-p', '§', 'ssh']", "blue whale lamp"),
+    ] {
+        assert_eq!(mask(&form.replace('§', secret)), form.replace('§', MASK));
+    }
+}
+
+#[test]
+fn a_value_on_a_later_line_is_masked() {
+    for form in [
+        "env:\n- name: API_TOKEN\n  value: §\n- name: MODE\n  value: fast",
+        "app[7]:   - name: DB_PASSWORD\napp[7]:     value: §",
+        "- name: DB_PASSWORD\n  value: |\n    §\n- name: MODE",
+        "db:\n  password: >-\n    §\n    §\n  user: app",
+        "  \"password\":\n    §\n  \"user\": 1",
+        "    token: Some(\n        §\n    ),",
+        "secret:\n  secretName: tls\ncannot read the token:\n  permission denied\npassword:\n  §",
+    ] {
+        let text = form.replace('§', "swordfish");
+        assert_eq!(mask_lines(&text), form.replace('§', MASK));
+        assert_eq!(mask_continuations(&text), form.replace('§', MASK));
+        assert!(!mask(&format!("{text:?}")).contains("swordfish"), "{text:?}");
+    }
+}
+
+/// Sixteen times the input would take a quadratic search 256 times as long.
+#[test]
+fn a_long_repetition_is_masked_in_linear_time() {
+    for unit in
+        ["password=a ", "token:(", "Zq7x/", "a.", "!", "id 0a1b2c3d4e5f6a7b8c9d ", "\\n", "key' ", "Zq7xKp9wLm2v "]
+    {
+        let time = |repeats| {
+            let line = unit.repeat(repeats);
+            let start = zeta_bft_host::clock::now();
+            mask(&line);
+            zeta_bft_host::clock::now().saturating_since(start)
+        };
+        let is_linear = |_| time(16_000) < time(1000) * 64;
+        assert!((0..3).any(is_linear), "{unit}");
     }
 }
 
@@ -205,6 +277,9 @@ invalid bearer token, authorization failed: Bearer authentication is required
 Run `zeta-bft certify --ca-key FILE`. Set credential = { token = FILE }, or LoadCredential=key:/etc/zeta-bft/keys/otto.pem
 "Cannot sync" secret="kube-system/k3s-serving" env_key='XAI_API_KEY' zeta_bft::agent::peers
 docker run -u 1000:1000 kubeadm join --discovery-token-ca-cert-hash sha256:f08676bf
+cannot refresh the token: oauth2: "invalid_client" "The client was deleted"
+cannot read the secret: NotFound("db"); token: Err(Expired("at noon"))
+listen: invalid port "http2" in the address; setenv: invalid argument
 K3S_TOKEN: [not shown], kubelet-arg: token=[not shown]
 "#;
     for line in lines.lines() {
@@ -212,25 +287,36 @@ K3S_TOKEN: [not shown], kubelet-arg: token=[not shown]
     }
 }
 
+fn recorded_lines(path: &Path) -> Vec<String> {
+    if path.is_dir() {
+        return std::fs::read_dir(path).unwrap().flat_map(|entry| recorded_lines(&entry.unwrap().path())).collect();
+    }
+    let text = std::fs::read_to_string(path).unwrap();
+    text.lines().filter(|_| path.extension().is_none_or(|extension| extension != "md")).map(str::to_owned).collect()
+}
+
+fn fixture(directory: &str) -> Vec<String> {
+    recorded_lines(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/fixtures").join(directory))
+}
+
 /// These were recorded from real faults. Their only secret is a variable that was planted in the pods.
 #[test]
 fn recorded_logs_and_documents_lose_only_their_secret() {
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/fixtures");
-    let mut count = 0;
-    let mut changed = BTreeSet::new();
+    let lines = ["evidence", "k3s/containerd", "k3s/etcd", "k3s/pods"].map(fixture).concat();
+    let changed: BTreeSet<_> = lines.iter().flat_map(|line| find(line)).collect();
 
-    for directory in ["evidence", "k3s/containerd", "k3s/etcd", "k3s/pods"] {
-        let paths = std::fs::read_dir(fixtures.join(directory)).unwrap().map(|entry| entry.unwrap().path());
-        for path in paths.filter(|path| path.extension().is_some_and(|extension| extension != "md")) {
-            for line in std::fs::read_to_string(path).unwrap().lines() {
-                count += 1;
-                changed.extend(find(line).into_iter().map(str::to_owned));
-            }
-        }
+    assert!(lines.len() > 2000, "{}", lines.len());
+    assert_eq!(changed, BTreeSet::from(["spec-secret-value"]));
+}
+
+#[test]
+fn no_word_of_the_vendors_output_or_of_k3ss_errors_is_taken_for_a_secret_by_its_looks() {
+    let lines = ["vendor", "k3s"].map(fixture).concat();
+    assert!(lines.len() > 2000, "{}", lines.len());
+    for line in lines {
+        let marked = find_marked(&line);
+        assert_eq!(replace(&line, find(&line)), replace(&line, marked));
     }
-
-    assert!(count > 2000, "{count}");
-    assert_eq!(changed, BTreeSet::from(["spec-secret-value".to_owned()]));
 }
 
 /// Any characters, mixed with the words and the punctuation on which the masker branches.
@@ -276,7 +362,7 @@ proptest! {
     }
 
     #[test]
-    fn masking_a_line_twice_equals_masking_it_once(line in "\\PC{0,200}") {
+    fn masking_a_line_twice_equals_masking_it_once(line in prop_oneof!["\\PC{0,200}", "[ -~]{0,200}", noise()]) {
         let once = mask(&line).into_owned();
         prop_assert_eq!(&*mask(&once), once.as_str());
     }

@@ -53,7 +53,8 @@ pub(super) fn find(line: &str) -> Vec<&str> {
             Some('%') => 2,
             _ => 0,
         };
-        let token = token_at(rest).or_else(|| rest.get(escape..).filter(|_| escape > 0).and_then(token_at));
+        let token = token_at(rest).or_else(|| bootstrap_token_at(rest));
+        let token = token.or_else(|| rest.get(escape..).filter(|_| escape > 0).and_then(token_at));
         found.extend(token);
 
         let passed = token.unwrap_or_else(|| leading(rest, |c| c.is_ascii_alphanumeric()));
@@ -72,6 +73,14 @@ fn token_at(text: &str) -> Option<&str> {
     let body = if body.len() > MAX_EXAMINED { body } else { body.trim_end_matches('.') };
     let is_token = if distinct.is_some() { body.len() >= MIN_DISTINCT_BODY } else { is_random(body) };
     is_token.then(|| &text[..prefix.len() + body.len()])
+}
+
+/// Kubernetes's bootstrap token has no prefix, but a fixed shape: six characters, a dot and sixteen more.
+fn bootstrap_token_at(text: &str) -> Option<&str> {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let secret = text.get(6..)?.strip_prefix('.').filter(|_| text[..6].chars().all(is_allowed))?;
+    let secret = leading(secret, |c| c.is_ascii_alphanumeric());
+    (secret.len() == 16 && secret.chars().all(is_allowed)).then(|| &text[..7 + secret.len()])
 }
 
 /// Names are made of short words in lower case.

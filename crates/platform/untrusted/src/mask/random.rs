@@ -1,0 +1,196 @@
+//! Finds random-looking words. Such a word is a secret unless `identifiers` knows it to be harmless.
+//!
+//! A line is read as runs of letters and digits. Punctuation can be part of a secret, so the runs between two ordinary
+//! words are judged together, as a stretch, and masked together.
+
+#[cfg(test)]
+mod tests;
+
+use super::identifiers::{self, Place};
+use super::{leading, range_in};
+
+/// The fewest characters of a random word.
+const MIN_LENGTH: usize = 12;
+/// The least [`oddness`] of a random word.
+const MIN_ODDNESS: isize = 8;
+/// The punctuation of base64 and of most tokens.
+const TOKEN_MARKS: &str = "+/-_.~";
+/// The punctuation that tells a generated password from a list, an address or a formula.
+const PASSWORD_MARKS: [char; 9] = ['!', '#', '$', '%', '^', '&', '*', '?', '@'];
+/// The most punctuation in a row within a password. A regular expression has more.
+const MAX_MARKS: usize = 4;
+
+/// For each letter from `a` to `z`, the letters that often follow it: the 270 commonest pairs in this project's words.
+#[rustfmt::skip]
+const FOLLOWERS: [&str; 26] = [
+    "bcdfgiklmnprstuvwy", "aefijlorsu", "aehiklorstu", "aegilmorsuy", "abcdfgilmnpqrstuvwxy", "aeilorstuy", "aehinorsu",
+    "aeiortu", "abcdefglmnoprstvxz", "eo", "eisu", "adefiostuy", "abeiopsu", "abcdefgiklmoprstuvw",
+    "abcdfgiklmnprstuvwx", "aehilorstu", "u", "acdegiklmnopstuvy", "acehikloptuwy", "acdehiloprsuwy", "abcdegilmnoprst",
+    "aeio", "aehinors", "ceipt", "einops", "e",
+];
+
+/// A run of letters and digits, or a UUID.
+struct Run<'a> {
+    text: &'a str,
+    /// The text since the previous run.
+    gap: &'a str,
+    place: Place,
+}
+
+/// `marked` are the secrets that were found by their form.
+pub(super) fn find<'a>(line: &'a str, marked: &[&str]) -> Vec<&'a str> {
+    let runs = runs(line);
+    let mut found = Vec::new();
+
+    let is_of_etcd = identifiers::is_of_etcd(line);
+    let mut labelled = None;
+    for run in runs.iter().filter(|run| identifiers::is_long_number(run.text)) {
+        let shares_label = labelled.is_some_and(|first| identifiers::are_compared(line, first, run.text));
+        if shares_label || identifiers::is_labelled(line, run.text, run.place) {
+            labelled = Some(run.text);
+        } else if !identifiers::is_harmless_number(line, run.text, run.place, is_of_etcd) {
+            found.push(run.text);
+        }
+    }
+
+    for stretch in stretches(&runs, 3, joins_token).filter(|stretch| is_token(stretch)) {
+        let token = span(line, stretch, |c| "+=_".contains(c));
+        let is_name = !has_both_cases(token) && identifiers::is_in_name(line, token, stretch[0].place);
+        if !is_name && !identifiers::is_labelled(line, token, stretch[0].place) {
+            found.push(token);
+        }
+    }
+
+    // A secret's form says where it ends, so the `@host:port` after it is not more of a password.
+    let mut is_marked = vec![false; line.len()];
+    marked.iter().for_each(|secret| is_marked[range_in(line, secret)].fill(true));
+    let unmarked = runs.split(|run| is_marked[range_in(line, run.text).start]);
+    let passwords = unmarked.flat_map(|runs| stretches(runs, 4, joins_password)).filter(|stretch| is_password(stretch));
+    found.extend(passwords.map(|stretch| span(line, stretch, |c| PASSWORD_MARKS.contains(&c))));
+    found
+}
+
+fn runs(line: &str) -> Vec<Run<'_>> {
+    let mut runs: Vec<Run<'_>> = Vec::new();
+    let mut end = 0;
+    let mut at = 0;
+    while let Some(offset) = line[at..].find(|c: char| c.is_ascii_alphanumeric()) {
+        let (before, rest) = line.split_at(at + offset);
+        let rest = &rest[escape_length(before, rest)..];
+        let text = identifiers::uuid_at(rest).unwrap_or_else(|| leading(rest, |c| c.is_ascii_alphanumeric()));
+        let range = range_in(line, text);
+        at = range.end;
+
+        if !text.is_empty() {
+            let gap = &line[end..range.start];
+            let (previous, place) = runs.last().map_or(("", Place::Text), |last| (last.text, last.place));
+            runs.push(Run { text, gap, place: place.next(previous, gap, text) });
+            end = range.end;
+        }
+    }
+    runs
+}
+
+/// In `\nWORD`, `\x2dWORD`, `%20WORD` and `-pWORD`, how many bytes of `rest` are not part of the word.
+fn escape_length(before: &str, rest: &str) -> usize {
+    let has_digits = |range| rest.get(range).is_some_and(|code: &str| code.chars().all(|c| c.is_ascii_hexdigit()));
+    match (before.chars().next_back(), rest.as_bytes()[0]) {
+        (Some('\\'), b'x') if has_digits(1..3) => 3,
+        (Some('\\'), b'u') if has_digits(1..5) => 5,
+        (Some('\\'), b'n' | b'r' | b't') => 1,
+        (Some('%'), b'2'..=b'7') if has_digits(0..2) => 2,
+        (Some('-'), b'p') if before.ends_with(" -") => 1,
+        _ => 0,
+    }
+}
+
+/// The sequences of joined runs that lie between long numbers and ordinary words of at least `min_word` letters.
+fn stretches<'a>(
+    runs: &'a [Run<'a>],
+    min_word: usize,
+    joins: fn(&Run<'_>) -> bool,
+) -> impl Iterator<Item = &'a [Run<'a>]> {
+    let is_word = move |text: &str| {
+        let most = if text.len() < 6 { -2 } else { -4 };
+        text.len() >= min_word && (oddness(text) <= most || identifiers::is_label(text))
+    };
+    let between = runs.split(move |run| identifiers::is_number(run.text) || is_word(run.text));
+    between.flat_map(move |runs| runs.chunk_by(move |_, next| joins(next)))
+}
+
+fn joins_token(run: &Run<'_>) -> bool {
+    let separates_directories = run.gap == "/" && matches!(run.place, Place::File | Place::UrlPath);
+    let is_escaped = matches!(run.gap, "\\n" | "\\/" | "%2B" | "%2F");
+    is_escaped || (!separates_directories && run.gap.chars().all(|c| TOKEN_MARKS.contains(c)))
+}
+
+fn joins_password(run: &Run<'_>) -> bool {
+    run.gap.len() <= MAX_MARKS && run.gap.chars().all(|c| c.is_ascii_graphic() && c != '"')
+}
+
+/// Names, versions and dates consist of short runs too, but have one case, and no groups like those of a licence key.
+fn is_token(stretch: &[Run<'_>]) -> bool {
+    let texts = || stretch.iter().map(|run| run.text);
+    let has_long_run = texts().any(|text| text.len() >= MIN_LENGTH);
+    let is_grouped = stretch.len() >= 4 && texts().all(|text| text.len() == stretch[0].text.len() && text.len() >= 4);
+    let is_base64 = texts().any(has_inner_capital) && stretch[0].place != Place::File;
+    (has_long_run || is_grouped || is_base64) && is_odd(stretch)
+}
+
+fn is_password(stretch: &[Run<'_>]) -> bool {
+    stretch[1..].iter().any(|run| run.gap.contains(PASSWORD_MARKS)) && is_odd(stretch)
+}
+
+fn is_odd(stretch: &[Run<'_>]) -> bool {
+    let length = stretch.iter().map(|run| run.gap.len() + run.text.len()).sum::<usize>() - stretch[0].gap.len();
+    length >= MIN_LENGTH && stretch.iter().map(|run| oddness(run.text)).sum::<isize>() >= MIN_ODDNESS
+}
+
+/// How unlike a word or an identifier a run is. Each two neighbouring characters count for or against.
+fn oddness(run: &str) -> isize {
+    let is_mixed = has_inner_capital(run);
+    let mut oddness = 0;
+    let mut syllable = 0;
+    for (first, second) in run.bytes().zip(run.bytes().skip(1)) {
+        let is_seam = first.is_ascii_digit() != second.is_ascii_digit()
+            || (first.is_ascii_lowercase() && second.is_ascii_uppercase());
+        if !is_seam && (first == second || first.is_ascii_digit()) {
+            continue;
+        }
+
+        let is_common = !is_seam && often_follows(first, second);
+        syllable = if is_common && second.is_ascii_lowercase() { syllable + 1 } else { 0 };
+        oddness += match syllable {
+            _ if is_seam => 2,
+            _ if !is_common => 3,
+            _ if !is_mixed => -1,
+            // Common pairs occur by chance too, but in random text of both cases seldom several in a row.
+            0 | 1 => 0,
+            2 => -2,
+            _ => -4,
+        };
+    }
+    oddness
+}
+
+fn often_follows(first: u8, second: u8) -> bool {
+    let followers = FOLLOWERS.get(usize::from(first.to_ascii_lowercase().wrapping_sub(b'a')));
+    followers.is_some_and(|followers| followers.as_bytes().contains(&second.to_ascii_lowercase()))
+}
+
+fn has_both_cases(text: &str) -> bool {
+    text.contains(char::is_uppercase) && text.contains(char::is_lowercase)
+}
+
+fn has_inner_capital(run: &str) -> bool {
+    run.contains(char::is_lowercase) && run[1..].contains(char::is_uppercase)
+}
+
+/// The text of `stretch`, with the `marks` at its end, such as base64's padding.
+fn span<'a>(line: &'a str, stretch: &[Run<'_>], marks: impl Fn(char) -> bool) -> &'a str {
+    let start = range_in(line, stretch[0].text).start;
+    let end = range_in(line, stretch[stretch.len() - 1].text).end;
+    let marks = leading(&line[end..], marks).len();
+    let is_last = !line[end + marks..].starts_with(char::is_alphanumeric);
+    &line[start..if is_last { end + marks } else { end }]
+}
