@@ -7,6 +7,8 @@
 //! * A hung process is killed first, because a normal stop would use the whole stop timeout. The executor then waits
 //!   for systemd to notice the exit, to avoid restarting a unit that systemd also restarts. The executor restarts the
 //!   unit only if [`classify_unit`] now reports a crash.
+//! * A service that fails its probe is never killed, because it may hold unsaved data. Its processes get SIGCONT, so that
+//!   a stopped one can shut down. systemd sends that only after `ExecStop=`, and often only to the main process.
 //! * A unit is not restarted if that would start a unit that the operator stopped, or stop a running one.
 //! * A restart that outlasts [`JOB_LIMIT`] has not failed: the warden judges it when the job ends. k3s is the exception,
 //!   because its ladder has steps for a start that hangs.
@@ -250,6 +252,10 @@ impl Execution<'_> {
         }
         let killed = self.begun;
         let job = self.order(if reset { Job::ResetAndRestart } else { Job::Restart }).await?;
+        if self.request.class == FaultClass::Broken && self.subject.kind != Kind::K3s {
+            self.continue_processes().await;
+        }
+
         let what = || format!("restart of {unit}");
         let result = match self.subject.kind {
             Kind::K3s => self.done(job, JOB_LIMIT, what).await,
@@ -262,6 +268,13 @@ impl Execution<'_> {
             self.begun = killed || !now.is_ok_and(|state| state.incarnation == self.request.run);
         }
         result
+    }
+
+    /// A failure is ignored: the unit may have no process left, and systemd's stop timeout still applies.
+    async fn continue_processes(&self) {
+        if let Ok(manager) = manager(&self.live.connection).await {
+            let _ = manager.kill_unit(&self.subject.unit, "all", Signal::CONT.as_raw()).await;
+        }
     }
 
     /// Stops a k3s that is in a crash loop, copies its data and leaves it stopped: the operator must decide what
