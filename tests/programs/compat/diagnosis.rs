@@ -3,7 +3,8 @@
 
 use crate::FOURTH;
 use crate::node::{JOURNAL, Node, items, subject};
-use crate::state::{contains, new_history};
+use crate::state::new_history;
+use crate::whole::contains;
 use serde_json::{Value, json};
 use std::fs;
 use zeta_bft_core::protocol::types::PersonaId;

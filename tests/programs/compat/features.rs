@@ -2,7 +2,8 @@
 
 use crate::SECOND;
 use crate::node::{JOURNAL, Node, items};
-use crate::state::{contains, new_history};
+use crate::state::new_history;
+use crate::whole::contains;
 use serde_json::Value;
 use std::fs;
 

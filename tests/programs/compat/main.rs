@@ -14,11 +14,13 @@ mod node;
 mod node_list;
 mod observed;
 mod older_peers;
+mod outages;
 #[path = "../../support/process.rs"]
 mod process;
 mod runbooks;
 mod rust_api;
 mod state;
+mod whole;
 
 use std::path::{Path, PathBuf};
 
@@ -35,8 +37,9 @@ const FIRST: Release = Release("released");
 const SECOND: Release = Release("released-33b396c");
 const THIRD: Release = Release("released-229dd16");
 const FOURTH: Release = Release("released-c23d3bf6");
+const FIFTH: Release = Release("released-46003824");
 /// All releases, oldest first.
-const RELEASES: [Release; 4] = [FIRST, SECOND, THIRD, FOURTH];
+const RELEASES: [Release; 5] = [FIRST, SECOND, THIRD, FOURTH, FIFTH];
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {

@@ -1,7 +1,7 @@
 //! Runs the current binary on a private copy of the state that an earlier release wrote.
 
 use crate::process::kill;
-use crate::{FIRST, FOURTH, Release, SECOND, THIRD};
+use crate::{FIFTH, FIRST, FOURTH, Release, SECOND, THIRD};
 use rustix::process::Signal;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -73,6 +73,11 @@ impl Node {
             fs::write(node.path(&file), stored.to_string()).unwrap();
         }
         node
+    }
+
+    /// A copy of the fifth release's node. A restart has not helped lior, and the page about that is undelivered.
+    pub fn with_outage() -> Self {
+        Self { dir: unpack(FIFTH), up: None, _etcd: None }
     }
 
     pub fn read(&self, name: &str) -> String {

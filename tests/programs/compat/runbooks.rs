@@ -2,7 +2,8 @@
 
 use crate::THIRD;
 use crate::node::{JOURNAL, Node, subject};
-use crate::state::{contains, new_history};
+use crate::state::new_history;
+use crate::whole::contains;
 use std::fs;
 use zeta_bft_core::protocol::runbook::entry::Mark;
 use zeta_bft_host::paths::Paths;

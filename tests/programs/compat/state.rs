@@ -1,24 +1,12 @@
 //! Tests that state written by the first release opens without loss.
 
 use crate::node::{JOURNAL, Node, json_lines};
-use crate::{FIRST, FOURTH, Release, SECOND, THIRD};
+use crate::whole::contains;
+use crate::{FIFTH, FIRST, FOURTH, Release, SECOND, THIRD};
 use serde_json::Value;
 use std::fs;
 
 const VERIFY: &str = "verify state/warden/warden.journal history.jsonl state/agent-vera/last.receipt";
-
-/// Whether `today` equals `released`, apart from any extra object fields in `today`.
-pub fn contains(today: &Value, released: &Value) -> bool {
-    match (today, released) {
-        (Value::Object(today), Value::Object(released)) => {
-            released.iter().all(|(key, old)| today.get(key).is_some_and(|new| contains(new, old)))
-        }
-        (Value::Array(today), Value::Array(released)) => {
-            today.len() == released.len() && today.iter().zip(released).all(|(new, old)| contains(new, old))
-        }
-        _ => today == released,
-    }
-}
 
 /// Checks that the node's history begins with the entries that `release` recorded, and returns the entries after them.
 pub fn new_history(node: &Node, release: Release) -> Vec<Value> {
@@ -37,6 +25,7 @@ fn released_configurations_keep_their_policy_digests() {
         (SECOND, Node::with_features()),
         (THIRD, Node::with_open_runbook("running")),
         (FOURTH, Node::with_diagnosis()),
+        (FIFTH, Node::with_outage()),
     ];
     for (release, node) in nodes {
         let _ = fs::remove_file(node.path("etc/port-offsets.toml"));

@@ -3,6 +3,7 @@
 use crate::lab::Unavailable;
 use crate::node::{Node, PATIENCE, WATCH};
 use crate::stage::{self, Stage};
+use serde_json::Value;
 use zeta_bft_root::policy::Compiled;
 
 super::tests! {
@@ -10,11 +11,15 @@ super::tests! {
     k3s_runbooks_restore_the_copies_and_undo_the_steps_of_the_previous_release,
     a_cli_trial_and_the_last_valid_configuration_of_the_previous_release_are_used,
     kept_settings_k3s_files_and_a_stop_of_the_previous_release_are_used,
+    loosened_settings_and_failed_updates_of_the_previous_release_are_known,
+    endings_probes_and_pages_of_the_previous_release_are_known,
 }
 
 const RECORDING: &[u8] = include_bytes!("../../../fixtures/released-33b396c/adoption.tar.gz");
 const INSTALLED: &[u8] = include_bytes!("../../../fixtures/released-229dd16/installed.tar.gz");
 const KEPT: &[u8] = include_bytes!("../../../fixtures/released-c23d3bf6/kept.tar.gz");
+const PERSONAS: &[u8] = include_bytes!("../../../fixtures/released-46003824/personas.tar.gz");
+const OUTAGES: &[u8] = include_bytes!("../../../fixtures/released-46003824/outages.tar.gz");
 
 fn units_adopted_by_the_previous_release_still_run_and_can_be_restored(
     stage: &'static Stage,
@@ -175,4 +180,121 @@ fn kept_k3s_files_are_used(node: &Node) {
 
     runbook("run roll-back-k3s-previous", "k3s", "").expect_ok();
     assert!(read("/usr/local/bin/k3s").contains("v1.34.3"));
+}
+
+/// The content of a JSON file on the node; null if there is none.
+fn json(node: &Node, file: &str) -> Value {
+    serde_json::from_slice(&std::fs::read(node.file(file)).unwrap_or_default()).unwrap_or_default()
+}
+
+fn loosened_settings_and_failed_updates_of_the_previous_release_are_known(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let node = upgraded(stage, PERSONAS)?;
+    let stored = |file| json(&node, &format!("/var/lib/zeta/otto/.local/state/{file}"));
+    let prompt_digests = || {
+        let tools = stored("zeta-bft-work/otto.tools.json");
+        let settings = stored("zeta-bft-rollback/otto/settings/state.json");
+        [&tools["otto"]["task"], &settings["command"]].map(|digest| digest.as_str().unwrap().to_owned())
+    };
+    let released = prompt_digests();
+
+    // The personas start one by one, because the warden suspects the host if several fail at once.
+    node.sh("systemctl disable zeta-lior zeta-vera && systemctl start zeta-bft.target").expect_ok();
+    node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
+
+    // The restore of otto's damaged file also brings back the deny rule of another.
+    let settings = |file| json(&node, &format!("/var/lib/zeta/otto/{file}"));
+    node.ask(&["zeta-bft", "release", "otto", "--reason", "upgraded"]);
+    node.await_until("the settings are restored", || settings(".claude/settings.json")["hooks"].is_object());
+    node.await_state("otto", "healthy");
+    assert_eq!(settings("work/.claude/settings.local.json")["permissions"]["deny"][0], "Bash(rm:*)");
+
+    // With another digest, the wrapper would forget which tools have worked.
+    node.await_until("a tick works", || stored("zeta-bft-work/otto.tools.json")["otto"]["last_tick_failed"] == false);
+    assert_eq!(prompt_digests(), released);
+
+    an_update_that_ended_its_wrapper_is_rolled_back_without_another_run(&node);
+    only_a_new_failure_counts_against_an_update(&node);
+    node.verify();
+    Ok(())
+}
+
+fn an_update_that_ended_its_wrapper_is_rolled_back_without_another_run(node: &Node) {
+    node.sh("systemctl enable --now zeta-vera && zeta-bft release vera --reason upgraded").expect_ok();
+    node.await_until("the rollback", || node.sh("/var/lib/zeta/vera/bin/cli --version").out.trim() == "1.0.0");
+    node.await_state("vera", "healthy");
+    assert!(!node.file("/var/lib/zeta/vera/runs").exists());
+}
+
+fn only_a_new_failure_counts_against_an_update(node: &Node) {
+    let is_blamed =
+        || json(node, "/var/lib/zeta/lior/.local/state/zeta-bft-rollback/lior/trial.json")["failing"].is_string();
+
+    node.ask(&["systemctl", "enable", "--now", "zeta-lior"]);
+    node.await_until("lior's third tick", || node.sh("cat /var/lib/zeta/lior/runs").out.lines().count() >= 3);
+    assert!(!is_blamed());
+
+    node.sh("echo 'Error: unexpected state' >/var/lib/zeta/lior/error").expect_ok();
+    node.await_until("the update is blamed", is_blamed);
+}
+
+fn endings_probes_and_pages_of_the_previous_release_are_known(stage: &'static Stage) -> Result<(), Unavailable> {
+    let node = upgraded(stage, OUTAGES)?;
+    let stable_k3s = "/var/lib/zeta-bft/agent-otto/stable-k3s.json";
+    let [stable, spool, warden_down] =
+        [stable_k3s, "/var/lib/zeta-bft/warden/pages.json", "/var/lib/zeta-bft-page/warden-down.json"]
+            .map(|file| json(&node, file));
+
+    end_as_the_recorded_run(&node)?;
+    node.sh("set -e; sed -i 's|^ExecStart=.*|ExecStart=/bin/sleep infinity|' /etc/systemd/system/web.service
+        touch /etc/pager-up; systemctl enable --now web k3s-agent; systemctl start zeta-bft.target")
+        .expect_ok();
+    node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
+    node.ask(&["systemctl", "start", "--no-block", "zeta-bft-page@warden"]);
+
+    // Only the stored ending says that the operator has stopped this run.
+    let explain_worker = || serde_json::from_str::<Value>(&node.sh("zeta-bft explain worker --json").out);
+    node.await_until("worker is stopped", || explain_worker().is_ok_and(|report| report["health"] == "stopped"));
+
+    // web no longer listens. Only a probe that has passed before can cause a restart.
+    node.await_until("web is restarted", || node.intents("web") > 0);
+
+    // Without a record, the agent would save the first healthy run at once.
+    node.await_state("k3s", "healthy");
+    let today = &json(&node, "/run/zeta-bft/lookout/k3s.json.details")["details"]["fingerprint"];
+    for part in ["binary", "files", "key"] {
+        assert!(!today[part].is_null() && today[part] == stable["stable"][part], "released: {stable}\nnow: {today}");
+    }
+
+    let queued = [&spool, &warden_down].into_iter().flat_map(|saved| saved["queue"].as_array().unwrap());
+    for delivery in queued {
+        await_delivery(&node, "firing", &delivery["notice"]);
+    }
+    await_delivery(&node, "resolved", &warden_down["page"]);
+
+    assert_eq!(json(&node, stable_k3s), stable);
+    node.verify();
+    Ok(())
+}
+
+/// Ends `worker.service` without a stop job, and puts this boot and this run in place of the recorded ones.
+fn end_as_the_recorded_run(node: &Node) -> std::io::Result<()> {
+    node.sh("systemctl enable --now worker && systemctl kill worker").expect_ok();
+    node.await_until("it ended", || node.unit("worker.service").get("ActiveState") == "inactive");
+    let exited_at = node.ask(&["systemctl", "show", "--value", "--property=ExecMainExitTimestampMonotonic", "worker"]);
+
+    let file = "/var/lib/zeta-bft/warden/unit-endings.json";
+    let mut endings = json(node, file);
+    // The warden's sandbox mounts its own /proc, which has the host's boot id.
+    endings["boot"] = zeta_bft_host::clock::boot_id()?.to_string().into();
+    endings["subjects"]["worker"]["run"] = exited_at.parse::<u64>().unwrap().into();
+    std::fs::write(node.file(file), endings.to_string())
+}
+
+/// Waits until the page command has got a notice with the cause and the start of the stored `page`.
+fn await_delivery(node: &Node, status: &str, page: &Value) {
+    let started = jiff::Timestamp::from_millisecond(page["started_ms"].as_i64().unwrap()).unwrap();
+    let line = format!("{status} {} {}", page["topic"]["cause"].as_str().unwrap(), started.strftime("%FT%T"));
+    node.await_until(&line, || node.sh("cat /var/lib/zeta-bft-page/delivered").out.contains(&line));
 }

@@ -1,4 +1,5 @@
 mod incidents;
+pub(super) mod released;
 
 use super::alerts::{Alerts, Message};
 use super::heartbeat::{Heartbeat, Outcome};

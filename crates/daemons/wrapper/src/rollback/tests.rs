@@ -1,5 +1,7 @@
 //! Tests saving and restoring with fake CLI installations.
 
+pub(super) mod released;
+
 use super::error::RollbackError as Error;
 use super::installation::Installation;
 use super::target::{Cli, Target};

@@ -1,5 +1,7 @@
 use super::*;
 use crate::destination::Destination;
+use crate::pager::tests::released::recorded;
+use crate::pager::tests::released::whole::assert_whole;
 use zeta_bft_core::fixture::policy;
 
 const WORKS: Seen = Seen::Answers { since_crash: None };
@@ -85,4 +87,17 @@ fn an_undelivered_page_survives_a_stop_and_a_reboot_and_is_then_resolved() {
     bench.watch = load(&bench.dir);
     bench.is_reachable = true;
     assert_eq!(bench.see(90, &Seen::Stopped).see(2, &WORKS).sent, ["5 firing", "95 resolved"]);
+}
+
+#[test]
+fn a_released_open_page_is_read_whole() {
+    let released = recorded("warden-down");
+    let state: State = serde_json::from_str(&released).unwrap();
+    assert_whole(&state, &released);
+
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("warden-down.json"), &released).unwrap();
+    let loaded = load(&dir).state;
+    assert_eq!(loaded.page.unwrap().topic, topic());
+    assert!(!loaded.queue.is_empty() && loaded.queue == state.queue);
 }

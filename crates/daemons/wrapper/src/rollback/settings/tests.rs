@@ -2,6 +2,7 @@
 
 mod invariant;
 mod other_files;
+mod released;
 mod suspects;
 
 use super::hooks::Directories;

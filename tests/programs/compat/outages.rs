@@ -1,0 +1,88 @@
+//! Tests that what the fifth release stored about outages opens without loss.
+
+use crate::FIFTH;
+use crate::node::{JOURNAL, Node};
+use crate::state::new_history;
+use crate::whole::{assert_whole, contains, read_whole};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fs;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_host::systemd::Ending;
+use zeta_bft_k3s::changes::fingerprint::Fingerprint;
+use zeta_bft_k3s::discovery::Setup;
+use zeta_bft_paging::notice::Notice;
+use zeta_bft_status::problems::disk::growth::Growth;
+use zeta_bft_status::problems::warden::{Fault, LastError};
+
+fn json(text: &str) -> Value {
+    serde_json::from_str(text).unwrap()
+}
+
+/// The JSON text of one field of a recorded file.
+fn field(file: &str, name: &str) -> String {
+    json(&FIFTH.read(&format!("files/{file}.json")))[name].to_string()
+}
+
+#[test]
+fn an_upgraded_node_delivers_the_page_about_an_outage_and_keeps_its_history() {
+    let mut node = Node::with_outage();
+    let spool = json(&node.read("state/warden/pages.json"));
+    let notice: Notice = read_whole(&spool["queue"][0]["notice"].to_string());
+    let lior = |node: &Node| json(&node.read("state/posts/state.json"))["state"]["personas"]["lior"].clone();
+    let released = lior(&node);
+
+    fs::write(node.path("pager-up"), "").unwrap();
+    node.start_agents();
+    new_history(&node, FIFTH);
+    assert!(contains(&node.quorum(), &json(&FIFTH.read("quorum.json"))));
+
+    let started = jiff::Timestamp::from_millisecond(notice.started_ms.try_into().unwrap()).unwrap();
+    let start = format!("firing ladder_spent {}", started.strftime("%FT%T"));
+    let is_the_page = |page: &str| page.starts_with(&start) && page.contains(&notice.fields[0].text);
+    node.wait_for(&start, |_| node.read("pages").lines().any(is_the_page));
+
+    // The posts write their whole state for each tick.
+    let before = node.read("state/posts/state.json");
+    node.wait_for("the posts save their state", |_| node.read("state/posts/state.json") != before);
+    assert_eq!(lior(&node)["prompted_repair"].as_str().unwrap(), released["prompted_repair"]);
+
+    node.stop();
+    fs::write(node.path("history.jsonl"), FIFTH.read("history.jsonl")).unwrap();
+    node.stdout(&format!("verify {JOURNAL} history.jsonl state/agent-vera/last.receipt"));
+}
+
+#[test]
+fn the_endings_of_units_are_read_whole() {
+    let endings: BTreeMap<String, Ending> = read_whole(&field("unit-endings", "subjects"));
+    let read: Vec<_> = endings.values().map(|ending| format!("{} {:?}", ending.origin, ending.event)).collect();
+    assert_eq!(read, ["db.service Failed", "new.service Started", "quitter.service Ended", "worker.service Stopped"]);
+}
+
+#[test]
+fn the_last_stable_run_of_k3s_and_its_probe_settings_are_read_whole() {
+    let stable: Fingerprint = read_whole(&field("k3s-stable", "stable"));
+    assert!(stable.files.unwrap()["/etc/rancher/k3s/config.yaml"].content.is_some());
+
+    let setup: Setup = read_whole(&field("k3s-setup", "setup"));
+    assert_eq!(setup.kubelet.unwrap().to_string(), "127.0.0.1:10248");
+}
+
+#[test]
+fn the_wardens_last_error_is_read_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    let paths = Paths::below(dir.path());
+    let released = FIFTH.read("files/last-error.json");
+    fs::create_dir_all(paths.run().join("warden")).unwrap();
+    fs::write(paths.run().join("warden/last-error.json"), &released).unwrap();
+
+    let error = LastError::read(&paths).unwrap();
+    assert_whole(&error, &released);
+    assert_eq!(error.fault, Fault::Key);
+}
+
+#[test]
+fn the_growth_of_a_personas_files_is_read_whole() {
+    let growth: Growth = read_whole(&FIFTH.read("files/disk-growth.json"));
+    assert_eq!((growth.bytes, growth.mostly_in.as_str()), (32 << 20, "/var/tmp/dump"));
+}
