@@ -22,6 +22,7 @@ use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{HistoryEntry, QuorumRequest};
+use zeta_bft_status::overview::Overview;
 use zeta_bft_status::results::{Followed, Results};
 use zeta_bft_status::runbooks::record::{JsonEntry, LineParts, RunbookRecord, is_checkpoint};
 
@@ -144,13 +145,13 @@ async fn recent_actions(paths: &Paths, args: &Args) -> Result<Vec<HistoryEntry>,
     read_all(ask_warden(paths, args).await?).await.map_err(Silence::into_failure)
 }
 
-/// Asks the warden whether the latest steps helped.
-fn results(paths: &Paths, args: &Args) -> Result<Results, Failure> {
+/// Asks the warden which steps are running, and whether the latest ones helped.
+fn overview(paths: &Paths, args: &Args) -> Result<Overview, Failure> {
     if args.offline || args.json {
-        return Ok(Results::default());
+        return Ok(Overview { results: Results::load(paths), ..Overview::default() });
     }
     let overview = block_on(async { Ok(ask_overview(paths, QuorumRequest::default()).await) })?;
-    Ok(overview.map(|overview| overview.results).unwrap_or_default())
+    Ok(overview.unwrap_or_default())
 }
 
 fn list(
@@ -159,7 +160,7 @@ fn list(
     followed: &Followed,
     paths: &Paths,
 ) -> Result<ExitCode, Failure> {
-    let results = results(paths, args)?;
+    let Overview { view, results, .. } = overview(paths, args)?;
     let mut printed = false;
     let mut gaps = Vec::new();
     let mut code = ExitCode::SUCCESS;
@@ -206,6 +207,14 @@ fn list(
         if !print_to_reader(&line)? {
             break;
         }
+    }
+
+    for subject in view.subjects.iter().filter(|subject| args.subject().is_none_or(|wanted| wanted == subject.name)) {
+        let Some(step) = actions.running(subject) else { continue };
+        let class = subject.fault_class.as_deref().unwrap_or("a fault");
+        let line = format!("{step} of {} after {class}: still running (episode {})", subject.name, subject.episode);
+        printed = true;
+        print_to_reader(&(plain(&line) + "\n"))?;
     }
 
     if !printed && !args.json {

@@ -72,6 +72,9 @@ fn following_the_advice_resolves_each_kind_of_problem() {
     kill(node.pid("vera"), Signal::KILL);
     follow(&node, "failing", "approve");
     node.wait_until(PATIENCE, "the restart helped", || node.ask(&["history", "vera"]).contains(": ran and helped"));
+    node.wait_until(PATIENCE, "the result is saved", || node.ask(&["history", "--offline"]).contains("and helped"));
+    node.replace_warden();
+    assert!(node.ask(&["history", "vera"]).contains(": ran and helped"), "the new warden has the result");
 
     // Make lior's ticks fail until its repair steps are used up. Then kill lior and remove the cause, so that only the
     // advised `release` brings lior back.

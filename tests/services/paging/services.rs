@@ -26,7 +26,8 @@ pub fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
         let find = || {
             let response = http_get(&server.address, "/pages/json?poll=1");
             let mut all = response.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-            all.find(|found| found["title"] == title && found["message"].as_str().unwrap().contains(part))
+            let text = |found: &Value, key: &str| found[key].as_str().unwrap().to_owned();
+            all.find(|found| text(found, "title").starts_with(title) && text(found, "message").contains(part))
         };
         wait_until(&format!("ntfy has {title}: {part}"), || find().is_some());
         find().unwrap()
@@ -37,15 +38,16 @@ pub fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
     assert!(refused.contains("ntfy: failed") && refused.contains("HTTP 403 Forbidden; check the token"), "{refused}");
     write(&node, "etc/keys/page-ntfy-token", &token);
     assert_eq!(node.ask(&["test-page"]), "ntfy: delivered\ncommand: delivered\n");
-    message("a: test (node)", "no action is needed");
+    message("a: ", "no action is needed");
     crate::sizes::assert_cut_at(&node, "ntfy", 4095, |start| {
-        let page = message("a: test (node)", start);
+        let page = message("a: ", start);
         assert!(page["attachment"].is_null(), "{page}");
         page["message"].as_str().unwrap().to_owned()
     });
 
     write(&node, "error", "TypeError: **größe** is undefined");
-    let page = message("a: failing (otto)", "a: otto is failing");
+    let page = message("a: otto is failing", "a: otto is failing");
+    assert_eq!(page["title"], page["message"].as_str().unwrap().split(" | ").next().unwrap());
     assert!(page["message"].as_str().unwrap().contains("in observe mode"), "{page}");
     assert!(page["message"].as_str().unwrap().contains("**größe**"), "{page}");
     assert_eq!(
@@ -53,10 +55,10 @@ pub fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
         (&json!(4), &Value::Null, &Value::Null)
     );
     write(&node, "error", "");
-    assert_eq!(message("a: failing (otto)", "a: resolved: ")["tags"], json!(["white_check_mark"]));
+    assert_eq!(message("a: resolved: otto works again", "a: resolved: ")["tags"], json!(["white_check_mark"]));
 
     node.kill(&["wrap", "lior"]);
-    message("a: failing (lior)", ": killed by signal 9 | ");
+    message("a: lior is down", ": killed by signal 9 | ");
     assert!(!node.read("log").contains(&token));
 }
 

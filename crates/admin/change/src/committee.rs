@@ -166,6 +166,7 @@ impl Committee<'_> {
         };
 
         let mut announced = false;
+        let mut awaited = None;
         let ended = wait_until(self.options.wait, || {
             let subjects = match view(self.paths) {
                 None if may_be_late() && self.services.state(&Daemon::Warden)? != State::Stopped => return Ok(false),
@@ -173,8 +174,8 @@ impl Committee<'_> {
             };
             check_journal(&subjects)?;
 
-            let subject = subjects.into_iter().find(|subject| is_open(&subject.state)).map(|subject| subject.name);
-            let repair = subject.map(|name| format!("the repair of {name}"));
+            let subject = subjects.into_iter().find(|subject| is_open(&subject.state));
+            let repair = subject.map(|subject| format!("the repair of {}", subject.name));
             let repair = repair.or_else(|| self.services.runs_repair_step().then(|| "a repair step".to_owned()));
             if let Some(repair) = repair.as_ref().filter(|_| !std::mem::replace(&mut announced, true)) {
                 (self.say)(&format!(
@@ -183,15 +184,18 @@ impl Committee<'_> {
                 ));
             }
             announced &= repair.is_some();
-            Ok(repair.is_none())
+            awaited = repair;
+            Ok(awaited.is_none())
         })?;
 
         if ended || (self.options.force && !has_new_key) {
             return Ok(());
         }
+        let repair = awaited.as_deref().unwrap_or("a repair");
+        let or_force = if has_new_key { "" } else { ". To go on without waiting, add --force" };
         Err(refusal(
-            format!("a repair is still running after {}", humantime::format_duration(self.options.wait)),
-            "see `zeta-bft quorum`, then run the same command again",
+            format!("{repair} is still running after {}", humantime::format_duration(self.options.wait)),
+            format!("see what it waits for in `zeta-bft status`, then run the same command again{or_force}"),
         ))
     }
 

@@ -242,7 +242,7 @@ fn answers(daemon: &Daemon, paths: &Paths, start: &StartAdvice, section: &mut Se
         Role::Agent(_) => (Level::Error, "this agent cannot vote"),
         _ => (Level::Warning, "the persona is not running (ignore this if you stopped it)"),
     };
-    let command = start.command(&[&daemon.unit]);
+    let command = start.for_silent(&daemon.unit);
     let fix = format!("check `systemctl status {0}` and `journalctl -u {0}`, then run `{command}`", daemon.unit);
     let fault = Fault::of_node(paths).filter(|_| daemon.role == Role::Warden);
     let fix = fault.map_or(fix, |fault| fault.next_step(paths));

@@ -42,7 +42,7 @@ impl StartAdvice {
         if self.property(TARGET, "ActiveState") == "inactive" {
             return format!("{TARGET} is stopped: {}.", self.for_all());
         }
-        format!("See why with `systemctl status zeta-bft-warden`, then run `{}`.", self.command(&[WARDEN]))
+        format!("See why with `systemctl status zeta-bft-warden`, then run `{}`.", self.for_silent(WARDEN))
     }
 
     /// The fix if no daemon is running.
@@ -64,8 +64,15 @@ impl StartAdvice {
         format!("{everything}; to leave the personas stopped, run `{}`", self.command(&watchers))
     }
 
+    /// The command line for a daemon that does not listen. If it runs, its socket was deleted, and only a restart makes
+    /// a new one.
+    pub(super) fn for_silent(&self, unit: &str) -> String {
+        let runs = self.property(unit, "ActiveState") == "active";
+        if runs { format!("systemctl restart {unit}") } else { self.command(&[unit]) }
+    }
+
     /// The command line that starts `units`.
-    pub(super) fn command(&self, units: &[&str]) -> String {
+    fn command(&self, units: &[&str]) -> String {
         let mut steps: Vec<_> = units.iter().filter_map(|unit| self.preparation(unit)).collect();
         steps.push(format!("systemctl start {}", units.join(" ")));
         steps.join(" && ")
@@ -94,4 +101,18 @@ fn watchers(settings: &Settings) -> Vec<String> {
     units.extend(posts.map(|number| format!("zeta-guard-post-{number}.service")));
     units.extend(settings.fleet.as_ref().map(|_| "zeta-bft-fleet.service".to_owned()));
     units
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warden_that_runs_without_its_sockets_is_restarted_and_a_stopped_one_is_started() {
+        for (state, verb) in [("active", "restart"), ("inactive", "start")] {
+            let reported = units::parse(&format!("Id={WARDEN}\nActiveState={state}\n"));
+            let advice = StartAdvice { reported, ..StartAdvice::default() }.for_warden();
+            assert!(advice.ends_with(&format!("run `systemctl {verb} {WARDEN}`.")), "{advice}");
+        }
+    }
 }

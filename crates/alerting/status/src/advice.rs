@@ -28,7 +28,12 @@ pub(crate) fn release_command(hold: &HoldView) -> String {
 
 pub(crate) fn for_silent_agent(persona: &str, site: &Site) -> String {
     let subject = format!("{persona}/agent");
-    format!("If this lasts, see {}, then {}.", log(&subject, site), systemctl("restart", &subject, site))
+    format!(
+        "If this lasts, see {}. If that names the agent's key, restore it or run `zeta-bft rotate-key {persona}`. \
+         Otherwise {}.",
+        log(&subject, site),
+        systemctl("restart", &subject, site)
+    )
 }
 
 /// The next step for a persona that `obstacle` blocks. It has no path, because the persona could choose that.

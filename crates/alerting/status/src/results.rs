@@ -1,17 +1,31 @@
 //! Tracks whether each repair step helped. A step's receipt cannot say so, because it is signed as soon as the step has
-//! run.
+//! run. The warden saves the results in `repair-results.json`, which no repair rule reads.
 
 use crate::runbooks;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zeta_bft_core::protocol::statement::{Outcome, StateName};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_core::wire::v1::{ActionView, EpisodeResult, Finding, HistoryEntry, QuorumView};
+use zeta_bft_host::files;
+use zeta_bft_host::paths::Paths;
 
 /// The number of episodes whose result the warden remembers.
 const MAX_EPISODES: usize = 256;
 
-/// Whether the last step of each recent episode helped, as seen by the running warden.
+/// The content of `repair-results.json`.
+#[derive(Default, Serialize, Deserialize)]
+struct Saved {
+    /// Each episode, oldest first, and whether its last step helped.
+    helped: Vec<(String, bool)>,
+}
+
+fn file(paths: &Paths) -> std::path::PathBuf {
+    paths.journal().with_file_name("repair-results.json")
+}
+
+/// Whether the last step of each recent episode helped.
 #[derive(Clone, Debug, Default)]
 pub struct Results {
     episodes: VecDeque<(String, Finding)>,
@@ -23,28 +37,46 @@ pub struct Results {
 }
 
 impl Results {
-    pub fn on_event(&mut self, event: &WardenEvent) {
+    /// A missing or damaged file counts as empty.
+    pub fn load(paths: &Paths) -> Self {
+        let bytes = files::read_regular(&file(paths), files::SMALL_FILE).unwrap_or_default();
+        let saved: Saved = serde_json::from_slice(&bytes).unwrap_or_default();
+        let finding = |has_helped| if has_helped { Finding::Helped } else { Finding::DidNotHelp };
+        let episodes = saved.helped.into_iter().map(|(episode, has_helped)| (episode, finding(has_helped))).collect();
+        Self { episodes, ..Self::default() }
+    }
+
+    pub fn save(&self, paths: &Paths) -> std::io::Result<()> {
+        let judged = self.episodes.iter().filter(|(_, finding)| *finding != Finding::Pending);
+        let helped = judged.map(|(episode, finding)| (episode.clone(), *finding == Finding::Helped)).collect();
+        files::replace(&file(paths), &serde_json::to_vec(&Saved { helped })?, 0o600)
+    }
+
+    /// Returns whether the saved results are out of date now.
+    pub(crate) fn on_event(&mut self, event: &WardenEvent) -> bool {
         use StateName::{Settling, Unconfirmed};
-        let WardenEvent::StateChanged { subject, from, to, episode, reason } = event else { return };
+        let WardenEvent::StateChanged { subject, from, to, episode, reason } = event else { return false };
         let finding = match (*from, *to, *reason) {
             (_, Settling, _) => {
                 self.last_steps.insert(subject.clone(), episode.to_string());
                 Some(Finding::Pending)
             }
-            (Settling, Unconfirmed, _) => return,
+            (Settling, Unconfirmed, _) => return false,
             (Settling | Unconfirmed, _, "recovered") => Some(Finding::Helped),
             (Settling | Unconfirmed, _, "not_helped" | "crashed_while_settling" | "not_active") => {
                 Some(Finding::DidNotHelp)
             }
             (Settling | Unconfirmed, ..) => None,
-            _ => return,
+            _ => return false,
         };
-        let Some(episode) = self.last_steps.get(subject) else { return };
+        let Some(episode) = self.last_steps.get(subject) else { return false };
+        let replaces_result = self.episodes.iter().any(|(known, _)| known == episode);
         self.episodes.retain(|(known, _)| known != episode);
         self.episodes.extend(finding.map(|finding| (episode.clone(), finding)));
         if self.episodes.len() > MAX_EPISODES {
             self.episodes.pop_front();
         }
+        replaces_result || finding != Some(Finding::Pending)
     }
 
     pub(crate) fn encode(&self) -> Vec<EpisodeResult> {
@@ -57,7 +89,7 @@ impl Results {
         Self { episodes, newest_runbook_receipt, ..Self::default() }
     }
 
-    /// Restores results that were lost when the warden restarted. If a subject is held because it has no repair step
+    /// Adds results that were not saved. If a subject is held because it has no repair step
     /// left, its last step cannot have helped.
     pub(crate) fn with_spent_ladders(mut self, view: &QuorumView) -> Self {
         let spent = view.subjects.iter().filter(|subject| subject.held_by.as_deref() == Some("ladder"));

@@ -1,12 +1,13 @@
 //! Names repair steps in text. Receipts and JSON record a rollback as `run`; text shows `rollback`.
 
 use crate::history_fields::decode_receipt;
+use crate::runbooks::progress;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::policy::{Action, ActionKind, Policy, RungPolicy};
-use zeta_bft_core::protocol::statement::{Codec as _, EpisodeStatement};
+use zeta_bft_core::protocol::statement::{Codec as _, EpisodeStatement, StateName};
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_core::wire::Proto;
-use zeta_bft_core::wire::v1::{HistoryEntry, QuorumView};
+use zeta_bft_core::wire::v1::{HistoryEntry, QuorumView, SubjectView};
 use zeta_bft_policy::encoding::ROLLBACK_OUTPUT;
 
 /// The ladders that are configured now. The default has none, for a configuration that cannot be loaded.
@@ -56,6 +57,12 @@ impl StepNames {
                 last.action = action.name().to_owned();
             }
         }
+    }
+
+    /// The name of the ladder step that is running on `subject`, if one is.
+    pub fn running(&self, subject: &SubjectView) -> Option<&'static str> {
+        let is_running = subject.state == StateName::Acting.as_str() && !progress::is_under_way(subject);
+        self.configured(&subject.name, subject.rung).filter(|_| is_running).map(Action::name)
     }
 
     /// The action at this position of today's ladder. For a past repair, use [`Self::name`].

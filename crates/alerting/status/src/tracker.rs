@@ -44,6 +44,7 @@ struct State {
     first_seen_ms: BTreeMap<(Kind, Option<String>, Option<String>), u64>,
     outages: OutageStarts,
     results: Results,
+    have_results_changed: bool,
 }
 
 impl Tracker {
@@ -104,7 +105,18 @@ impl Tracker {
     }
 
     pub fn on_event(&self, event: &WardenEvent) {
-        self.state().results.on_event(event);
+        let mut state = self.state();
+        state.have_results_changed |= state.results.on_event(event);
+    }
+
+    pub fn resume_results(&self, results: Results) {
+        self.state().results = results;
+    }
+
+    /// The results of the recent repairs, if they have changed since the last call.
+    pub fn take_changed_results(&self) -> Option<Results> {
+        let mut state = self.state();
+        std::mem::take(&mut state.have_results_changed).then(|| state.results.clone())
     }
 
     /// The start of the subject's outage, in Unix milliseconds. If it had none, one begins at `since_ms`.

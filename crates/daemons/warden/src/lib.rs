@@ -31,6 +31,7 @@ mod open_journal;
 pub mod operator_socket;
 mod page_socket;
 mod paging;
+mod results;
 mod runbooks;
 pub mod settings;
 pub mod subscribers;
@@ -71,6 +72,7 @@ use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, Serve
 use zeta_bft_net::http::{self, Health, HttpError};
 use zeta_bft_paging::pager::{self, Pager};
 use zeta_bft_status::receipts::Receipts;
+use zeta_bft_status::results::Results;
 use zeta_bft_status::site::Site;
 
 /// After writing this many bytes, the warden restarts to compact its journal. This keeps the file well below the
@@ -133,6 +135,7 @@ pub async fn run<B: Backend>(
     let scrape = serve_metrics(&settings, &metrics, &health, stop.subscribe()).await?;
 
     let (mailbox, inbox) = Mailbox::open(Site::read(paths, Some(policy)));
+    mailbox.tracker.resume_results(Results::load(paths));
     let (pager, page_events) = Pager::new(Arc::clone(policy));
     let committee = Committee {
         roster: Arc::clone(&roster),
@@ -257,6 +260,7 @@ fn start_monitors(
     let tracker = &mailbox.tracker;
     monitors.spawn(survey::run(Arc::clone(settings), pager.clone(), tracker.clone(), metrics.clone(), own_parts));
     monitors.spawn(warnings::watch(Arc::clone(settings), Arc::clone(roster), pager.clone(), tracker.clone()));
+    monitors.spawn(results::keep_saved(settings.paths.clone(), mailbox.clone()));
     monitors.spawn(runbooks::publish(Arc::clone(settings), mailbox.clone()));
 }
 

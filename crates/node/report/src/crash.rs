@@ -3,16 +3,20 @@
 //! This needs the system journal and other users' processes, so only root gets all of it. A page asks the [`service`].
 
 mod port;
+mod quote;
 pub mod service;
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use zeta_bft_config::Settings;
-use zeta_bft_host::tools::{Limits, journalctl};
-use zeta_bft_untrusted as untrusted;
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_host::tools::{Limits, journalctl, systemctl};
 
 /// How many of a run's last log entries are searched for its error line.
 const LOG_ENTRIES: usize = 40;
+/// How far a run's own lines may lie outside systemd's entries about it. The default `RestartSec=` is twice that.
+const SLACK_US: u64 = 50_000;
+const SHOW_LIMIT: Duration = Duration::from_secs(1);
 const LIMITS: Limits = Limits { lines: usize::MAX, bytes: 256 * 1024, time: Duration::from_secs(10) };
 /// `SD_MESSAGE_UNIT_PROCESS_EXIT`, which systemd logs when a process of a unit fails.
 const PROCESS_EXIT: &str = "MESSAGE_ID=98e322203f7a4ed290d09fe03c09fe15";
@@ -50,7 +54,10 @@ impl Crash {
 /// `None` if the subject is not configured, or this user finds no such run.
 pub(crate) async fn read(settings: &Settings, run: &Run) -> Option<Crash> {
     let name = settings.policy.named(&run.subject).ok()?;
-    let unit = &settings.policy.subject(&name)?.unit;
+    let policy = settings.policy.subject(&name)?;
+    // The journal has only a unit's primary name, and the configuration may have an alias.
+    let shown = systemctl::show(&[&policy.unit], "Id", SHOW_LIMIT).await.unwrap_or_default();
+    let unit = shown.get("Id").unwrap_or(&policy.unit);
 
     let (failed, crash) = last_failure(unit, run.invocation.as_deref()).await.unzip();
     let invocation = run.invocation.clone().or(failed)?;
@@ -59,8 +66,8 @@ pub(crate) async fn read(settings: &Settings, run: &Run) -> Option<Crash> {
     let crash = crash.unwrap_or_default();
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
     Some(Crash {
-        error_line: error_line(&log, &crash),
-        port_holder: port::holder(unit, &log, &probe, run.invocation.is_some()).await,
+        error_line: error_line(&log, &crash, &policy.kind),
+        port_holder: port::holder(unit, &log.text, &probe, run.invocation.is_some()).await,
         ..crash
     })
 }
@@ -78,48 +85,74 @@ async fn last_failure(unit: &str, invocation: Option<&str>) -> Option<(String, C
 }
 
 fn parse_failure(entry: &[String]) -> Option<(String, Crash)> {
-    let field = |name: &str| entry.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-    let status = field("EXIT_STATUS")?.parse().ok()?;
-    let has_exited = field("EXIT_CODE")? == "exited";
+    let status = field(entry, "EXIT_STATUS")?.parse().ok()?;
+    let has_exited = field(entry, "EXIT_CODE")? == "exited";
 
     let crash = Crash {
         exit_code: has_exited.then_some(status),
         signal: (!has_exited).then_some(status),
-        at_ms: Some(field("__REALTIME_TIMESTAMP")?.parse::<u64>().ok()? / 1000),
+        at_ms: Some(time_us(entry)? / 1000),
         ..Crash::default()
     };
-    Some((field("INVOCATION_ID")?.to_owned(), crash))
+    Some((field(entry, "INVOCATION_ID")?.to_owned(), crash))
 }
 
-/// The last lines of one run. Matching the unit too keeps a caller from reading any other unit's log.
-async fn log(unit: &str, invocation: &str) -> String {
-    let arguments = [
-        "--output=cat".to_owned(),
-        format!("--lines={LOG_ENTRIES}"),
-        format!("_SYSTEMD_UNIT={unit}"),
-        format!("_SYSTEMD_INVOCATION_ID={invocation}"),
-    ];
-    journalctl::query(&arguments, LIMITS).await.unwrap_or_default().join("\n")
+/// A field of an entry in the journal's export format.
+fn field<'a>(entry: &'a [String], name: &str) -> Option<&'a str> {
+    entry.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// The last log line that mentions an error, or else the last line of a run that failed. Stack frames are skipped.
-fn error_line(log: &str, crash: &Crash) -> Option<String> {
-    // A killed process had no chance to log the cause.
-    if crash.signal == Some(SIGKILL) {
-        return None;
+fn time_us(entry: &[String]) -> Option<u64> {
+    field(entry, "__REALTIME_TIMESTAMP")?.parse().ok()
+}
+
+/// What was logged during one run.
+#[derive(Debug, Default)]
+struct Log {
+    /// The last lines of the unit's own processes.
+    text: String,
+    /// systemd's warnings about the run, without those that it logs for every failure.
+    warnings: Vec<String>,
+}
+
+/// Matching the unit too keeps a caller from reading any other unit's log.
+async fn log(unit: &str, invocation: &str) -> Log {
+    let options = ["--output=export", "--output-fields=MESSAGE,MESSAGE_ID,PRIORITY", "_PID=1"].map(str::to_owned);
+    let of_run = [format!("--lines={LOG_ENTRIES}"), format!("UNIT={unit}"), format!("INVOCATION_ID={invocation}")];
+    let exported = journalctl::query(&[&options[..], &of_run].concat(), LIMITS).await.unwrap_or_default();
+    let entries = || exported.split(String::is_empty);
+
+    let is_warning = |entry: &&[String]| field(entry, "PRIORITY") <= Some("4") && field(entry, "MESSAGE_ID").is_none();
+    let warnings =
+        entries().filter(is_warning).filter_map(|entry| field(entry, "MESSAGE")).map(str::to_owned).collect();
+
+    let mut text = own_lines(unit, &[format!("_SYSTEMD_INVOCATION_ID={invocation}")]).await;
+    // With `RestartMode=direct`, journald gives the lines of every run the first run's id.
+    let times = || entries().filter_map(time_us);
+    if let Some((began, ended)) = times().min().zip(times().max()).filter(|_| text.is_empty()) {
+        let at = |us: u64| format!("@{}.{:06}", us / 1_000_000, us % 1_000_000);
+        let span =
+            [format!("--since={}", at(began.saturating_sub(SLACK_US))), format!("--until={}", at(ended + SLACK_US))];
+        text = own_lines(unit, &span).await;
     }
+    Log { text, warnings }
+}
 
-    let is_go_frame =
-        |line: &str| line.ends_with(')') && line.split_once('(').is_some_and(|(name, _)| !name.contains(' '));
-    // Mask the whole log, because a line of a private key is recognised only beside the others.
-    let log = untrusted::mask::mask_lines(log);
-    let lines =
-        || log.lines().rev().filter(|line| line.starts_with(|c: char| !c.is_whitespace()) && !is_go_frame(line));
-    let names_error = |line: &&str| {
-        let line = line.to_ascii_lowercase();
-        ["error", "fatal", "panic", "exception", "failed"].iter().any(|word| line.contains(word))
-    };
-    lines().find(names_error).or_else(|| lines().next().filter(|_| crash.has_failed())).map(untrusted::line)
+async fn own_lines(unit: &str, filters: &[String]) -> String {
+    let options = ["--output=cat".to_owned(), format!("--lines={LOG_ENTRIES}"), format!("_SYSTEMD_UNIT={unit}")];
+    journalctl::query(&[&options[..], filters].concat(), LIMITS).await.unwrap_or_default().join("\n")
+}
+
+/// The run's own errors, or else systemd's reason, or else the last line of a run that failed.
+fn error_line(log: &Log, crash: &Crash, kind: &SubjectKind) -> Option<String> {
+    // A killed process had no chance to log the cause.
+    let text = if crash.signal == Some(SIGKILL) { "" } else { &log.text };
+    // k3s and our own daemons log errors that they survive, and end with the one that they do not.
+    let errors = if *kind == SubjectKind::Unit { quote::first_errors(text) } else { quote::last_error(text) };
+
+    errors
+        .or_else(|| quote::reason_of_systemd(&log.warnings))
+        .or_else(|| quote::last_line(text).filter(|_| crash.has_failed()))
 }
 
 #[cfg(test)]
@@ -132,6 +165,9 @@ mod tests {
 
     #[test]
     fn an_ordinary_line_is_quoted_only_for_a_run_that_failed() {
+        let error_line = |text: &str, crash: &Crash| {
+            super::error_line(&Log { text: text.to_owned(), ..Log::default() }, crash, &SubjectKind::Unit)
+        };
         let killed = |signal| Crash { signal: Some(signal), ..Crash::default() };
         for ended in [Crash::default(), exited(0), killed(SIGTERM)] {
             assert_eq!(error_line("starting\n", &ended), None, "{ended:?}");
@@ -140,16 +176,6 @@ mod tests {
 
         assert_eq!(error_line("starting\n", &killed(6)).as_deref(), Some("starting"));
         assert_eq!(error_line("fatal: no disk\n", &killed(SIGKILL)), None);
-    }
-
-    #[test]
-    fn the_error_line_search_skips_stack_frames_and_trailing_lines() {
-        let error_line = |log: &str| error_line(log, &exited(1));
-        let log = "starting\nError: Cannot find module 'x'\n    at onError (a.js:1)\n\nNode.js v22.1.0\n";
-        assert_eq!(error_line(log).as_deref(), Some("Error: Cannot find module 'x'"));
-        assert_eq!(error_line("starting\nport 80 is in use\n").as_deref(), Some("port 80 is in use"));
-        assert_eq!(error_line("panic: bad page\nlog.(*L).Panicf(0xc0, 1)\n").as_deref(), Some("panic: bad page"));
-        assert_eq!(error_line("\n"), None);
     }
 
     #[test]

@@ -17,6 +17,9 @@ const CLOCK_BEHIND: &str = "clock-behind";
 /// The k3s rule that matches when every probe passes.
 const WELL: &str = "well";
 
+/// The result of a probe that cannot run. It has a warning of its own.
+const CANNOT_RUN: &str = "cannot-run";
+
 /// Maximum sentences of advice that are shown.
 const MAX_SENTENCES: usize = 8;
 
@@ -39,6 +42,12 @@ pub(super) fn is_datastore_damaged(view: &QuorumView, looks: &[LookView]) -> boo
 /// Whether a quorum finds that every probe of k3s passes. It counts as crash-looping for some minutes more.
 pub(super) fn is_k3s_well(view: &QuorumView, looks: &[LookView]) -> bool {
     agreed(view, looks, |one, other| one.row == other.row).is_some_and(|look| look.row == WELL)
+}
+
+/// Whether a quorum's probes of a service run and fail, even if their failures do not count yet.
+pub(super) fn is_probe_failing(view: &QuorumView, looks: &[LookView]) -> bool {
+    let look = agreed(view, looks, |one, other| one.says == other.says);
+    look.is_some_and(|look| look.fault_class.is_some() && look.row != CANNOT_RUN)
 }
 
 /// One of the reports that are `alike` and come from a quorum. It is the one whose evidence most vendors share.

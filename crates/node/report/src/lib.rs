@@ -16,6 +16,7 @@ use crash::Crash;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason, TickState, closed_set};
+use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::changes::Changes;
@@ -153,7 +154,7 @@ impl Report {
             sources::is_frozen(paths, policy, subject, limit).await
         };
         let has_fault = is_k3s_finding(found) || found.first_tick == Some(health::FirstTick::Failed);
-        let has_steps = has_fault || paged_since_ms.is_some();
+        let has_steps = has_fault || paged_since_ms.is_some() || subject.state == StateName::Acting.as_str();
         let receipts = async { if has_steps { sources::receipts(paths, subject, limit).await } else { None } };
         let (overview, receipts, ticks, observations, exit, crash, is_frozen) = tokio::join!(
             client::within(limit, client::overview(paths)),
@@ -212,19 +213,22 @@ impl Report {
         if let Some(remedy) = for_obstacle.or(for_login) {
             report.next_step = progress::next_step(&site.runbooks, view, subject).or(Some(remedy));
         }
-        // `add_agreed_finding` replaces the error line with what the agents observed. Skip that for an ordinary service
-        // that crashes, because its own error line is more useful.
-        let crashes = subject.kind == "unit" && !found.reason.is_some_and(is_from_probe);
-        // Passing probes do not explain a crash loop either.
-        let crashes = crashes || (is_looping && findings::is_k3s_well(view, &report.looks));
-        if is_k3s_finding(found) && !crashes || findings::is_datastore_damaged(view, &report.looks) {
+        // `add_agreed_finding` replaces the error line with what the agents observed. Skip that in a crash loop, unless
+        // k3s's probes explain it, because the subject's own error line is more useful.
+        let has_finding = if subject.kind == "unit" {
+            !is_looping && findings::is_probe_failing(view, &report.looks)
+        } else {
+            is_k3s_finding(found) && !(is_looping && findings::is_k3s_well(view, &report.looks))
+        };
+        if has_finding || findings::is_datastore_damaged(view, &report.looks) {
             report.add_agreed_finding(view);
         }
 
         report.attention = report.next_step.as_ref().map(|_| Attention::of_subject(view, subject, found, &site));
         report.add_listed(found, &problems);
         let since_ms = paged_since_ms.or(report.since_ms).unwrap_or(u64::MAX);
-        report.tried = receipts.map(|receipts| tried::summary(&receipts, since_ms..u64::MAX, &site));
+        let running = site.steps.running(subject);
+        report.tried = receipts.map(|receipts| tried::summary(&receipts, since_ms..u64::MAX, running, &site));
         report
     }
 
@@ -380,11 +384,6 @@ fn of_earlier_run(crash: Crash, subject: &SubjectView) -> Option<Crash> {
         return None;
     }
     Some(if subject.kind == "k3s" { Crash { port_holder: crash.port_holder, ..Crash::default() } } else { crash })
-}
-
-/// Whether the agents give this reason for a service whose probe fails.
-const fn is_from_probe(reason: Reason) -> bool {
-    matches!(reason, Reason::ProbeFailed | Reason::WantsHuman | Reason::CannotSee | Reason::HostInDoubt)
 }
 
 /// Whether the subject is unhealthy or needs the operator, so that the matching k3s rule's advice should be shown.

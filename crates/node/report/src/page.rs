@@ -88,7 +88,7 @@ async fn of_ended(
         let subject = SubjectView { name, ..SubjectView::default() };
         let site = Site::read(paths, settings.map(|settings| &*settings.policy));
         let receipts = sources::receipts(paths, &subject, limit).await;
-        let tried = receipts.map(|receipts| tried::summary(&receipts, since_ms(notice)..over_ms, &site));
+        let tried = receipts.map(|receipts| tried::summary(&receipts, since_ms(notice)..over_ms, None, &site));
         fields.extend(tried.map(|tried| Field::new(Label::Tried.as_str(), tried)));
     }
 

@@ -8,8 +8,13 @@ use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
 use zeta_bft_status::site::Site;
 
 /// A list such as `restart (3 times), runbook clear-lock`. `receipts` are the subject's recent ones, oldest first, and
-/// `incident_ms` is when its incident began and ended.
-pub(super) fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &Site) -> String {
+/// `incident_ms` is when its incident began and ended. A step that is still `running` has no receipt yet.
+pub(super) fn summary(
+    receipts: &[HistoryEntry],
+    incident_ms: Range<u64>,
+    running: Option<&str>,
+    site: &Site,
+) -> String {
     let steps: Vec<_> = receipts.iter().filter(|entry| step_name(entry, site).is_some()).cloned().collect();
     let of_fault = receipts::of_incident(&steps, incident_ms).iter();
 
@@ -23,6 +28,7 @@ pub(super) fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: 
 
     let steps =
         counts.into_iter().map(|(name, count)| if count == 1 { name } else { format!("{name} ({count} times)") });
+    let steps = steps.chain(running.map(|name| format!("{name} (still running)")));
     steps.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| "nothing".to_owned())
 }
 
@@ -61,9 +67,10 @@ mod tests {
             ..HistoryEntry::default()
         });
 
-        let since = |ms| summary(&receipts, ms..u64::MAX, &Site::default());
+        let since = |ms| summary(&receipts, ms..u64::MAX, None, &Site::default());
         assert_eq!(since(5000), "restart (2 times), reset-failed");
         assert_eq!(since(8000), "nothing");
-        assert_eq!(summary(&receipts, 4000..6000, &Site::default()), "restart, reset-failed");
+        assert_eq!(summary(&receipts, 4000..6000, None, &Site::default()), "restart, reset-failed");
+        assert_eq!(summary(&receipts, 8000..9000, Some("restart"), &Site::default()), "restart (still running)");
     }
 }

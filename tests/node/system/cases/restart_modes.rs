@@ -12,7 +12,7 @@ super::tests! {
 
 /// A unit that crashes during start-up: once after `/run/crash` is created, or always while `/run/broken` exists.
 const DIRECT: &str = "[Service]\nType=notify\nNotifyAccess=all\nRestart=always\nRestartMode=direct\n\
-    ExecStart=/bin/sh -c 'rm /run/crash && exit 3; test -e /run/broken && exit 4; systemd-notify --ready; exec sleep infinity'\n";
+    ExecStart=/bin/sh -c 'rm /run/crash && exit 3; test -e /run/broken && echo error: it is broken && exit 4; systemd-notify --ready; exec sleep infinity'\n";
 
 fn a_repair_skips_a_long_restart_backoff(stage: &'static Stage) -> Result<(), Unavailable> {
     let unit = "[Service]\nExecStart=/bin/sleep infinity\nRestart=always\nRestartSec=100ms\nRestartSteps=1\n\
@@ -65,6 +65,8 @@ fn a_direct_mode_unit_that_hit_its_start_limit_is_repaired(stage: &'static Stage
     node.sh("zeta-bft hold worker --reason test; touch /run/broken").expect_ok();
     node.signal("worker.service", "KILL");
     node.await_until("the start limit", || node.unit("worker.service").get("SubState") == "failed");
+    let explained = || node.exec(&["zeta-bft", "explain", "worker"]).out;
+    node.await_until("the last run's error line", || explained().contains("\"error: it is broken\""));
     node.sh("rm /run/broken; zeta-bft release worker --reason test").expect_ok();
     node.await_until("the repair", || node.unit("worker.service").runs());
     assert_eq!(node.intents("worker"), 1);

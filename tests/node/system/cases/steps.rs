@@ -6,6 +6,7 @@ use crate::stage::Stage;
 
 super::tests! {
     a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed,
+    status_names_the_cause_of_a_failure_and_a_restart_that_hangs,
     a_sent_page_leaves_no_file_behind,
     a_page_whose_command_fails_is_sent_again,
     a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets,
@@ -23,6 +24,37 @@ const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
 /// Configures two repair steps: `first`, then a restart.
 fn ladder(first: &str) -> String {
     format!("[[subjects.worker.ladder]]\n{first}\n[[subjects.worker.ladder]]\naction = \"restart\"\n")
+}
+
+fn status_names_the_cause_of_a_failure_and_a_restart_that_hangs(stage: &'static Stage) -> Result<(), Unavailable> {
+    let typo = "[Install]\nAlias=mysql.service\nWantedBy=multi-user.target\n[Service]\nExecStart=/bin/sh -c 'test -e /run/typo || exec sleep infinity; \
+                echo ERROR unknown variable max_conections; echo ERROR Aborting; sleep 1; exit 7'\n";
+    let unset = "[Service]\nEnvironmentFile=/etc/debian_version\nExecStart=/bin/sleep infinity\n";
+    let stuck = "[Service]\nExecStart=/bin/sleep infinity\nExecStop=/bin/sleep infinity\nTimeoutStopSec=infinity\n";
+    let probe =
+        "[subjects.stuck.probe]\nexec = ['/usr/lib/probe', '!', '-e', '/run/wedged']\ninterval = '1s'\ngrace = '0s'";
+    let node = Node::with(stage, &Config::acting().service("unset", unset, "").service("stuck", stuck, probe))?;
+    std::fs::write(node.file("/etc/systemd/system/mariadb.service"), typo)?;
+    std::fs::write(
+        node.file("/etc/zeta-bft/conf.d/db.toml"),
+        "[subjects.db]\nkind = 'unit'\nunit = 'mysql.service'\n",
+    )?;
+    node.sh("cp /usr/bin/test /usr/lib/probe && systemctl enable --now mariadb.service && zeta-bft apply").expect_ok();
+    node.await_healthy();
+
+    node.sh("touch /run/typo /run/wedged; rm /etc/debian_version; systemctl kill -s KILL unset mariadb").expect_ok();
+    let output = |command: &str| node.exec(&["zeta-bft", command]).out;
+    for (command, text) in [
+        ("status", "ERROR unknown variable max_conections / ERROR Aborting"),
+        ("status", "Failed to load environment files: No such file or directory"),
+        ("status", "it failed its health checks, and zeta-bft's restart is still running"),
+        ("status", "restart (still running)"),
+        ("history", "restart of stuck after BROKEN: still running"),
+    ] {
+        node.await_until(text, || output(command).contains(text));
+    }
+    node.sh("systemctl kill -s KILL stuck").expect_ok();
+    Ok(())
 }
 
 fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(

@@ -21,6 +21,8 @@ const TEST_LIFE_MS: u64 = 5 * 60 * 1000;
 
 /// The longest ntfy message, in bytes. ntfy turns a longer one into an attachment.
 const NTFY_TEXT: usize = 4095;
+/// The longest ntfy title, in bytes. A phone shows far less.
+const NTFY_TITLE: usize = 250;
 /// The longest Slack message before escaping. Slack recommends at most 4,000 characters, and escaping cannot push that
 /// over its hard limit of 40,000.
 const SLACK_TEXT: usize = 4000;
@@ -69,7 +71,7 @@ pub(super) fn request(
                 None if notice.is_warning => ("default", "warning"),
                 None => ("high", "rotating_light"),
             };
-            headers.extend([("title", title(origin, notice)), ("priority", priority.into()), ("tags", tag.into())]);
+            headers.extend([("title", ntfy_title(notice)), ("priority", priority.into()), ("tags", tag.into())]);
             Body::Text(fit(notice, NTFY_TEXT, str::to_owned))
         }
         Destination::Slack => Body::Json(slack(notice)),
@@ -209,6 +211,13 @@ fn pagerduty(origin: Origin<'_>, notice: &Notice, routing_key: &str) -> Value {
         }
     }
     event
+}
+
+/// The headline, which is what a phone shows. It is an encoded word (RFC 2047), because a header is ASCII, and because
+/// ntfy would decode any such word that the headline quotes.
+fn ntfy_title(notice: &Notice) -> String {
+    let headline = notice.text.split(SEPARATOR).next().unwrap_or_default();
+    format!("=?UTF-8?B?{}?=", data_encoding::BASE64.encode(cut(headline, NTFY_TITLE).as_bytes()))
 }
 
 fn title(origin: Origin<'_>, notice: &Notice) -> String {

@@ -1,15 +1,15 @@
 //! Finds the process that holds the port of a crashed unit.
 
+use super::SHOW_LIMIT;
 use crate::listeners::{self, Listener};
 use std::net::IpAddr;
 use std::path::Path;
-use std::time::Duration;
 use zeta_bft_host::tools::systemctl;
 use zeta_bft_untrusted as untrusted;
 
-/// How programs report `EADDRINUSE`, in lower case.
-const CLASH_WORDS: [&str; 4] = [" in use", "eaddrinuse", "bind", "already allocated"];
-const SHOW_LIMIT: Duration = Duration::from_secs(1);
+/// How programs report `EADDRINUSE`, in lower case. The word "bind" alone is also in the names of options.
+const CLASH_WORDS: [&str; 7] =
+    [" in use", "eaddrinuse", "already allocated", "cannot bind", "not bind", "to bind", "bind failed"];
 
 /// Describes the holder of a port that the run's `log` complains of. If the complaint has no port, those of the unit's
 /// `probe` and command line are tried. While the unit `is_down`, any listener in its own control group is a leftover.

@@ -561,7 +561,7 @@ impl<C: StatementCodec> Warden<C> {
         ladder.get(attempt.rung.0 as usize).map(|rung| rung.action.clone())
     }
 
-    fn action_kind(&self, name: &SubjectName, attempt: Attempt) -> ActionKind {
+    pub(super) fn action_kind(&self, name: &SubjectName, attempt: Attempt) -> ActionKind {
         self.action_of(name, attempt).map_or(ActionKind::Page, |action| action.kind())
     }
 

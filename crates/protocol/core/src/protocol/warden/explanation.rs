@@ -2,9 +2,11 @@
 //! for the names of other units.
 
 use super::restraints::Restraint;
-use super::{Subject, Warden};
+use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{DownCause, LastExit, Part, Reason, UnitContext, UnitReading, is_intended};
+use crate::protocol::evidence::{
+    Activity, DownCause, FaultClass, LastExit, Part, Reason, UnitContext, UnitReading, is_intended,
+};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::types::{SubjectName, Timestamp};
 
@@ -43,6 +45,10 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn explanation(&self, subject: &Subject) -> Option<Explanation> {
         let unit = &subject.policy.unit;
         let context = self.context(&subject.name);
+        if let Some(explanation) = self.unfinished_repair(subject) {
+            return Some(explanation);
+        }
+
         match self.reading(subject)? {
             UnitReading::Operator(Reason::Exited | Reason::Dependency) => {
                 Some(left_down(subject, context, context.cause.as_ref()?))
@@ -60,6 +66,29 @@ impl<C: StatementCodec> Warden<C> {
             )),
             _ => Some(self.restrained(subject, self.active_restraint(subject)?)),
         }
+    }
+
+    /// Explains a repair whose systemd job has outlasted the time for a step.
+    fn unfinished_repair(&self, subject: &Subject) -> Option<Explanation> {
+        let State::Acting(acting) = &subject.state else { return None };
+        let phase = match subject.unit?.activity {
+            _ if self.now < acting.slot_until || !subject.may_be_in_job() => return None,
+            Activity::Deactivating => "has not stopped yet",
+            _ => "has not started yet",
+        };
+        let fault = match acting.class {
+            FaultClass::Crash => "crashed",
+            FaultClass::Hang => "hung",
+            _ => "failed its health checks",
+        };
+
+        let unit = &subject.policy.unit;
+        let step = self.action_kind(&subject.name, acting.attempt);
+        Some(Explanation {
+            text: format!("it {fault}, and zeta-bft's {step} is still running, because {unit} {phase}"),
+            next_step: format!("See what it waits for with `systemctl status {unit}` and `journalctl -u {unit}`."),
+            needs_person: false,
+        })
     }
 
     fn is_starved(&self, subject: &Subject) -> bool {
@@ -119,12 +148,8 @@ impl<C: StatementCodec> Warden<C> {
                     subject.name
                 ),
             ),
-            Restraint::SlowStart { until } => {
-                self.waiting(subject, "its probe has not passed since it started. It may still be starting", until)
-            }
-            Restraint::Unclear { until } => {
-                self.waiting(subject, "its probe fails while it runs. It may be recovering", until)
-            }
+            Restraint::SlowStart { until } => self.waiting(subject, "its probe has not passed since it started", until),
+            Restraint::Unclear { until } => self.waiting(subject, "its probe fails while its process runs", until),
         }
     }
 

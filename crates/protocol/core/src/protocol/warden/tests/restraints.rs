@@ -218,6 +218,8 @@ fn a_slow_restart_is_judged_when_its_job_ends() {
     report(&mut bench, FaultClass::Crash, 5 * S);
     abstain(&mut bench, Reason::Starting, 45 * S);
     assert_eq!(bench.state("web"), StateName::Acting);
+    let (_, explanation) = bench.warden.explanations().next().unwrap();
+    assert!(explanation.text.starts_with("it crashed, and zeta-bft's restart is still running"), "{explanation:?}");
 
     bench.set("web", |unit| (unit.activity, unit.job_pending) = (Activity::Active, false));
     bench.pass(6 * S);
