@@ -81,6 +81,8 @@ pub(super) struct Facts {
     pub(super) stops_when_unneeded: bool,
     start_limit: Option<u64>,
     runtime_limit: Option<u64>,
+    /// When an earlier `RuntimeMaxSec=` ended a run.
+    timed_out_at: Option<u64>,
     /// `RestartPreventExitStatus=`.
     prevent_restart: Exits,
     /// `SuccessExitStatus=`.

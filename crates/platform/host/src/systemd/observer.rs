@@ -240,8 +240,9 @@ impl Observer {
         self.form_all();
     }
 
-    fn store(&mut self, path: &str, facts: Facts) {
+    fn store(&mut self, path: &str, mut facts: Facts) {
         if let Some(watched) = self.units.get_mut(path) {
+            facts.remember_time_out(&watched.facts);
             self.graph.set(&watched.unit, facts.clone());
             watched.facts = facts;
         }

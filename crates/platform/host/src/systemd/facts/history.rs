@@ -97,7 +97,14 @@ impl Facts {
     /// Whether systemd ended the last run because of `RuntimeMaxSec=`.
     pub(super) fn ran_out_of_time(&self) -> bool {
         let ran = self.active_exit_at.saturating_sub(self.active_enter_at);
-        self.result == "timeout" && self.runtime_limit.is_some_and(|limit| ran >= limit)
+        let has_exceeded = self.runtime_limit.is_some_and(|limit| ran >= limit);
+        self.result == "timeout" && (has_exceeded || self.timed_out_at == Some(self.active_exit_at))
+    }
+
+    /// Remembers that the last run ran out of time, because the operator may have raised the limit since `earlier` was
+    /// read.
+    pub(in crate::systemd) fn remember_time_out(&mut self, earlier: &Self) {
+        self.timed_out_at = earlier.ran_out_of_time().then_some(earlier.active_exit_at);
     }
 
     pub(in crate::systemd) fn is_reloading(&self) -> bool {

@@ -491,4 +491,11 @@ fn a_run_that_exceeds_its_time_limit_has_crashed() {
     assert_eq!(systemd.read(), (UnitReading::Crashed(Reason::Killed), None));
     systemd.forget();
     assert_eq!(systemd.read(), (UnitReading::Crashed(Reason::Killed), None));
+
+    let earlier = &systemd.graph.units[APP].facts;
+    let mut raised = earlier.clone();
+    raised.set("RuntimeMaxUSec", &u64::MAX.into());
+    raised.remember_time_out(earlier);
+    systemd.graph.set(APP, raised);
+    assert_eq!(systemd.read(), (UnitReading::Crashed(Reason::Killed), None));
 }
