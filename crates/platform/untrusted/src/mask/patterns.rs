@@ -18,6 +18,14 @@ const PATTERNS: &[(&[&str], &str)] = &[
     // A DSN of Go's MySQL driver, and `user:password@host` without a scheme.
     (&["@tcp(", "@unix("], r#"(?:\w+://)?([^\s"'`\\=]*:[^\s"'`\\]*)@(?:tcp|unix)\("#),
     (&["@"], r#"(?:^|[\s="'])[\w.-]+:([^\s/"']+)@[\w.-]+(?::\d{1,5})?(?:$|[\s/"',]|: )"#),
+    // These also look random, but must be found in a post's memory too, where that is not enough: PEM in base64, an
+    // OAuth code, the secret after an AWS key's id, and tokens of Telegram, Twilio, Vault, Terraform Cloud and Azure.
+    (&["ls0tls1crudjti"], r"(LS0tLS1CRUdJTi[A-Za-z0-9+/=]+)"),
+    (&["?code=", "&code="], r"[?&]code=([\w%/+=.-]{16,})"),
+    (&["akia", "asia"], r"\bA[KS]IA[A-Z0-9]{16}[\s:,]+([A-Za-z0-9+/]{40})"),
+    (&[":aa", ".atlasv1."], r"\d{8,12}:(AA[\w-]{30,})|\b(\w{14}\.atlasv1\.[\w=-]+)"),
+    (&["sk", "s."], r"\b(SK[0-9a-f]{32})\b|\b(s\.[A-Za-z0-9]{24})\b"),
+    (&["q~", "+ast"], r"([\w~.-]{3}\dQ~[\w~.-]{31,34})|([A-Za-z0-9+/]{76}\+ASt[A-Za-z0-9+/]{6}==)"),
     // Oracle's `user/password@host`.
     (&["jdbc:oracle", "sqlplus "], r#"(?:jdbc:oracle:\w+:|sqlplus (?:-\w+ )*)\w+/([^\s@]+)@"#),
     // Go's URL parser reports a password with a reserved character as an invalid port, or in a URL that ends at a `#`.
