@@ -79,8 +79,13 @@ impl Stage {
 
     /// A booted machine with the package at [`PACKAGE`], not yet installed.
     pub fn with_package(&'static self) -> Result<Machine<'static>, Unavailable> {
+        self.with_package_under(&[])
+    }
+
+    /// Like [`Stage::with_package`], with the disk layers in `above` stacked on top.
+    pub fn with_package_under(&'static self, above: &[&Layer]) -> Result<Machine<'static>, Unavailable> {
         let package = self.package.get_or_init(|| self.build()).as_ref().map_err(Unavailable::clone)?;
-        let machine = self.lab.machine(&self.name(), &[&self.debian])?;
+        let machine = self.lab.machine(&self.name(), &[above, &[&self.debian]].concat())?;
         machine.boot()?;
         fs::copy(package, machine.file(PACKAGE))?;
         Ok(machine)

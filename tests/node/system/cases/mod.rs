@@ -29,6 +29,7 @@ mod operator;
 mod outcomes;
 mod posts;
 mod probes;
+mod real_services;
 mod released;
 mod restart_modes;
 mod runbook_models;
@@ -51,7 +52,8 @@ pub fn all() -> impl Iterator<Item = Test> {
 
 /// The tests of what every node relies on, in order of importance.
 ///
-/// The first ones have the tightest deadlines. They run among short tests, which soon make way when they need the CPU.
+/// The test of shapes has the tightest deadlines. It runs among short tests, which soon make way when it needs the CPU,
+/// and well before the test of real services, which occupies a core for a while.
 pub fn essential() -> impl Iterator<Item = Test> {
     let outcomes_and_safety = [
         shapes::TESTS,
@@ -65,6 +67,7 @@ pub fn essential() -> impl Iterator<Item = Test> {
         released::TESTS,
         changes::TESTS,
         steps::TESTS,
+        real_services::TESTS,
         k3s_outages::TESTS,
         executor::TESTS,
         k3s_faults::TESTS,

@@ -1,0 +1,119 @@
+//! Guards Debian's own postgres, redis, nginx and haproxy with the manual's probes, and checks that no repair harms
+//! them.
+//!
+//! The faults and the checks are in `real_services/`, which is read at run time. `ZETA_BFT_CLOCK` selects the run; see
+//! tests/README.md.
+
+use crate::lab::{Done, Layer, Machine, Release, Unavailable, run};
+use crate::node::{Node, PATIENCE};
+use crate::outcomes::webhook::Request;
+use crate::outcomes::{setting, setup};
+use crate::stage::{self, Stage};
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::Path;
+use std::time::Duration;
+use zeta_bft::protocol::types::Timestamp;
+
+super::tests! {
+    real_services_are_repaired_when_broken_and_left_alone_when_busy,
+}
+
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/system/cases/real_services");
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/configuration.md");
+/// A recovery must outlast three failed probes and the page, and still end within twice the clock.
+const SHORT_CLOCK: u64 = 60;
+const INSTALL_LIMIT: Duration = Duration::from_mins(15);
+const RELAY_INTERVAL: Duration = Duration::from_millis(500);
+
+fn real_services_are_repaired_when_broken_and_left_alone_when_busy(stage: &'static Stage) -> Result<(), Unavailable> {
+    if stage.release != Release::Debian12 {
+        return Err(Unavailable::Unsupported("the manual's probes are for Debian 12".into()));
+    }
+    let clock = setting("ZETA_BFT_CLOCK", SHORT_CLOCK).max(SHORT_CLOCK);
+
+    let machine = stage.with_package_under(&[&layer(stage)?])?;
+    stage::install(&machine)?;
+    copy_into(&machine, SCRIPTS, "/opt");
+    copy_into(&machine, MANUAL, "/opt/real_services");
+    let node = Node::on(machine);
+
+    let done = play(&node, clock)?;
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("outcomes/real-services-{clock}s"));
+    save_logs(&node, &directory)?;
+    println!("real services: logs are in {}", directory.display());
+
+    if done.ok() {
+        node.verify();
+    }
+    // A node prints its log if it is dropped in a panic, which would bury the violations.
+    drop(node);
+    println!("{}", done.expect_ok());
+    Ok(())
+}
+
+/// Runs the scenarios, and meanwhile copies what the webhook receives to the node's `/run/pages`.
+fn play(node: &Node, clock: u64) -> Result<Done, Unavailable> {
+    let webhook = setup::listen_in(node)?;
+    let mut pages = File::create(node.file("/run/pages"))?;
+    let limit = Duration::from_secs(clock * 10 + 900);
+    let command = format!("CLOCK={clock} WEBHOOK={} bash /opt/real_services/play.sh", webhook.url("/"));
+
+    std::thread::scope(|scope| {
+        let player = scope.spawn(|| node.exec_within(limit, &["sh", "-c", &command]));
+        let mut relayed = 0;
+        while !player.is_finished() {
+            for request in &webhook.requests()[relayed..] {
+                pages.write_all(page_line(request).as_bytes())?;
+                relayed += 1;
+            }
+            std::thread::sleep(RELAY_INTERVAL);
+        }
+        Ok(player.join().expect("the player does not panic"))
+    })
+}
+
+/// `UPTIME SUBJECT STATUS CAUSE TEXT`. The node shares the host's boot clock.
+fn page_line(request: &Request) -> String {
+    let uptime = request.at.saturating_since(Timestamp::ZERO).as_secs();
+    let field = |name| request.body[name].as_str().filter(|text| !text.is_empty()).unwrap_or("-").replace('\n', " ");
+    format!("{uptime} {}\n", ["subject", "status", "cause", "text"].map(field).join(" "))
+}
+
+fn save_logs(node: &Node, directory: &Path) -> Result<(), Unavailable> {
+    fs::create_dir_all(directory)?;
+    for (file, command) in [
+        ("timeline", "sort --stable --numeric-sort --key 1,1 /run/timeline /run/pages"),
+        ("journal", "journalctl -o short-monotonic"),
+        ("history", "zeta-bft history --offline"),
+        ("status", "zeta-bft status"),
+    ] {
+        fs::write(directory.join(file), node.sh(command).out)?;
+    }
+    Ok(())
+}
+
+/// A disk layer on which the services are installed. It is built once and cached.
+fn layer(stage: &Stage) -> Result<Layer, Unavailable> {
+    let base = stage.debian.path().to_string_lossy();
+    let fetch = fs::read_to_string(format!("{SCRIPTS}/fetch.sh"))?;
+    let install = "DEBIAN_FRONTEND=noninteractive dpkg --install /opt/packages/*.deb";
+
+    stage.lab.cached("services", &[&fetch, install, &base], |layer| {
+        let packages = format!("{}/packages", stage.lab.place());
+        let fetched = run(INSTALL_LIMIT, &["sh", "-c", &fetch, "fetch.sh", &packages, &base]);
+        if !fetched.ok() {
+            return Err(Unavailable::FetchFailed(format!("cannot fetch the services: {}", fetched.err)));
+        }
+
+        let machine = stage.lab.machine("services", &[&stage.debian])?;
+        machine.boot()?;
+        copy_into(&machine, &packages, "/opt");
+        machine.exec_within(INSTALL_LIMIT, &["sh", "-c", install]).expect_ok();
+        Ok(fs::rename(machine.into_layer()?.path(), layer)?)
+    })
+}
+
+fn copy_into(machine: &Machine<'_>, source: &str, directory: &str) {
+    run(PATIENCE, &["cp", "-r", source, &machine.file(directory).to_string_lossy()]).expect_ok();
+}

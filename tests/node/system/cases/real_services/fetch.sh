@@ -1,0 +1,29 @@
+#!/bin/sh
+# Downloads Debian 12's services into DIRECTORY, with the packages that they need and BASE_IMAGE lacks. The host is not changed.
+#
+#   fetch.sh DIRECTORY BASE_IMAGE
+set -eu
+umask 022
+base=$2
+work=$1/work
+
+mkdir -p "$work/lists/partial" "$work/cache/archives/partial"
+keyring=$base/usr/share/keyrings/debian-archive-keyring.gpg
+echo "deb [signed-by=$keyring] ${ZETA_BFT_MIRROR:-http://deb.debian.org/debian} bookworm main" >"$work/sources"
+cp "$base/var/lib/dpkg/status" "$work/status"
+cat >"$work/apt.conf" <<END
+Dir::Etc::SourceList "$work/sources";
+Dir::Etc::SourceParts "/dev/null";
+Dir::State "$work";
+Dir::State::Status "$work/status";
+Dir::Cache "$work/cache";
+APT::Sandbox::User "root";
+Acquire::Languages "none";
+APT::Update::Error-Mode "any";
+END
+
+export APT_CONFIG="$work/apt.conf"
+apt-get -q update
+apt-get -qy install --download-only --no-install-recommends postgresql redis-server nginx haproxy logrotate socat
+mv "$work"/cache/archives/*.deb "$1"
+rm -r "$work"

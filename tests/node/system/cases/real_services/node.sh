@@ -1,0 +1,113 @@
+# shellcheck shell=bash
+# Sets up the services and the committee.
+
+# Further redis servers let scenarios run at the same time. nginx requires `sessions` and wants `jobs`. `primary` is not guarded.
+INSTANCES=(primary replica starved stalled stuck sessions jobs)
+declare -A PORTS=([nginx]=80 [haproxy]=8080 [redis]=6379
+    [primary]=6380 [replica]=6381 [starved]=6382 [stalled]=6383 [stuck]=6384 [sessions]=6385 [jobs]=6386)
+SERVICES=(postgres redis nginx haproxy)
+GUARDED=(redis nginx haproxy replica starved stalled stuck sessions jobs)
+CONFIG=/etc/zeta-bft/conf.d
+
+# drop_in SUBJECT LINE...
+drop_in() {
+    printf '%s\n' "${@:2}" | install -D -m 644 /dev/stdin "/etc/systemd/system/$(unit_of "$1").d/local.conf"
+}
+
+configure_redis() {
+    local name
+    mount -t tmpfs -o size=8m,uid=redis,gid=redis,mode=750 tmpfs /var/lib/redis
+
+    for name in "${INSTANCES[@]}"; do
+        printf '%s\n' 'bind 127.0.0.1' "port ${PORTS[$name]}" "dir /run/redis-$name" "pidfile /run/redis-$name/redis-server.pid" \
+            >"/etc/redis/redis-$name.conf"
+    done
+
+    # A long script blocks the server, as any other long command does.
+    echo 'busy-reply-threshold 0' | tee -a /etc/redis/redis-{starved,stalled}.conf >/dev/null
+    # The replica answers between two keys of a load.
+    echo 'loading-process-events-interval-bytes 1024' >>/etc/redis/redis-replica.conf
+    printf '%s\n' 'rdbcompression no' 'repl-diskless-sync-delay 0' >>/etc/redis/redis-primary.conf
+}
+
+configure_haproxy() {
+    cat >>/etc/haproxy/haproxy.cfg <<END
+
+listen shop
+    bind 127.0.0.1:${PORTS[haproxy]}
+    server only 127.0.0.1:8081
+
+frontend application
+    bind 127.0.0.1:8081
+    http-request return status 200 content-type text/plain string "shop is open"
+END
+}
+
+start_services() {
+    local name
+    configure_redis
+    configure_haproxy
+    # Only an archive recovery runs this.
+    echo "restore_command = 'while test -e /run/slow-archive; do sleep 1; done; exit 1'" >/etc/postgresql/15/main/conf.d/archive.conf
+    drop_in nginx '[Unit]' "Requires=$(unit_of sessions)" "After=$(unit_of sessions)" "Wants=$(unit_of jobs)"
+    # systemd's own restart would spread to nginx, and start `jobs`.
+    drop_in sessions '[Service]' Restart=no
+    # This is longer than `act_timeout`.
+    drop_in stuck '[Service]' TimeoutStopSec=15s
+
+    for name in "${INSTANCES[@]}"; do
+        systemctl --quiet --no-reload enable "$(unit_of "$name")"
+    done
+    systemctl daemon-reload
+    for name in "${INSTANCES[@]}" "${SERVICES[@]}"; do
+        systemctl restart "$(unit_of "$name")"
+        within 60 serves "$name"
+    done
+    sql 'create table orders (name text)'
+}
+
+# The probe that the manual's table gives for a unit.
+manual_probe() {
+    # shellcheck disable=SC2016 # The backticks are Markdown.
+    grep -F "| \`$1\` |" /opt/real_services/configuration.md | cut -d '`' -f 4 | grep .
+}
+
+probe_of() {
+    if [[ $(unit_of "$1") == redis-server@* ]]; then
+        manual_probe redis-server.service | sed "s/:6379/:${PORTS[$1]}/"
+    else
+        manual_probe "$(unit_of "$1")"
+    fi
+}
+
+# subject NAME [PROBE]
+subject() {
+    printf '%s\n' "[subjects.$1]" 'kind = "unit"' "unit = \"$(unit_of "$1")\"" ${2:+"probe = $2"}
+}
+
+guard() {
+    local probe
+    probe=$(probe_of "$1")
+    subject "$1" "$probe" >"$CONFIG/50-$1.toml"
+}
+
+# Budgets, ladders and the probes' timings are the defaults. The personas have no CLI to run.
+# At first, postgres is guarded only through its umbrella unit.
+start_committee() {
+    local name
+    zeta-bft init --no-start >/dev/null
+    {
+        printf '%s\n' 'mode = "act"' "page.webhook = \"$WEBHOOK\""
+        ((CLOCK == 300)) || echo "policy.page_interval = \"${CLOCK}s\""
+        printf 'personas.%s.command = ["/bin/date"]\n' otto lior vera
+        subject umbrella
+    } >$CONFIG/40-node.toml
+    for name in "${GUARDED[@]}"; do
+        guard "$name"
+    done
+
+    zeta-bft init --refresh >/dev/null
+    for name in "${GUARDED[@]}"; do
+        within 60 is_healthy "$name"
+    done
+}
