@@ -5,6 +5,7 @@
 #   no-backend  It answers 503, or fails its job, while the file exists.
 #   now         An order for the current run: `exit STATUS`, `stopping`, or `wedge` to answer 500 until it is restarted.
 #   next-run    The same, for the next run.
+#   on-reload   The same, for a SIGHUP. Without an order, that signal kills it.
 use strict;
 use Socket;
 
@@ -72,6 +73,12 @@ $SIG{TERM} = sub {
     record 'exits';
     $SIG{TERM} = 'DEFAULT';
     kill 'TERM', $$;
+};
+$SIG{HUP} = sub {
+    obey 'on-reload';
+    record 'fails by SIGHUP';
+    $SIG{HUP} = 'DEFAULT';
+    kill 'HUP', $$;
 };
 
 record 'starts';

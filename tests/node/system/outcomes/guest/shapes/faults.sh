@@ -10,6 +10,8 @@ prepare_faults() {
     order boot-db next-run 'exit 1'
     order boot-broken next-run wedge
     touch /srv/timer-job/no-backend
+    mkdir "$UNITS/time-limited.service.d"
+    unit time-limited.service.d/limit.conf '[Service]' RuntimeMaxSec=70
     note node gets-faults
     note node reboots
 }
@@ -182,6 +184,37 @@ when_an_exit_status_prevents_a_restart() {
     expect_only_a_page bad-config "it exited with its RestartPreventExitStatus=" order bad-config now 'exit 78'
 }
 
+when_a_daemon_fails_during_a_reload() {
+    echo 'exit 1' >/srv/fails-on-reload/on-reload
+    reload fails-on-reload
+    expect_repair fails-on-reload $REPAIR
+}
+
+when_a_reload_kills_a_daemon() {
+    expect_only_a_page killed-by-reload "a SIGHUP ended it" reload killed-by-reload
+}
+
+when_an_assertion_fails_at_a_restart() {
+    touch /srv/asserting-unit/unfit
+    note asserting-unit may-restart "the operator restarts it"
+    systemctl restart asserting-unit.service || true
+    outlast_the_clock
+
+    rm /srv/asserting-unit/unfit
+    start_by_hand asserting-unit
+}
+
+when_the_time_limit_of_a_run_ends() {
+    note time-limited may-restart "its RuntimeMaxSec= runs out"
+    note time-limited page-must-not-say stopping=1
+    note time-limited history-must-say ok
+    within 90 exceeds time-limited exits "$(count time-limited exits)"
+    expect_repair time-limited $REPAIR
+
+    rm "$UNITS/time-limited.service.d/limit.conf"
+    systemctl daemon-reload
+}
+
 when_a_start_hangs() {
     echo 86400 >/srv/hung-start/delay
     restart_by_hand hung-start
@@ -284,6 +317,12 @@ when_k3s_exits_while_the_collector_is_stopped() {
     systemctl start zeta-bft-lookout.service
     note collector works
     expect_repair k3s $REPAIR
+}
+
+# Returns once the reload has ended the daemon.
+reload() {
+    systemctl reload --no-block "$1.service"
+    within 30 exceeds "$1" fails 0
 }
 
 request_busy_socket() {

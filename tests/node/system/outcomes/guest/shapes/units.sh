@@ -128,6 +128,13 @@ install_exits() {
     service says-stopping Type=notify
     service bad-config Restart=always RestartPreventExitStatus=78
     service unseen-crash
+
+    # The reload is still under way when the daemon ends.
+    for shape in fails-on-reload killed-by-reload; do
+        service $shape "ExecReload=/bin/kill -HUP \$MAINPID" 'ExecReload=/bin/sleep 2'
+    done
+    service asserting-unit '[Unit]' 'AssertPathExists=!/srv/asserting-unit/unfit'
+    service time-limited Type=notify
 }
 
 install_starts() {
