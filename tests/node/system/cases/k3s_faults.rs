@@ -15,6 +15,7 @@ super::tests! {
     a_k3s_with_a_dead_datastore_or_a_failing_dependency_is_left_alone,
     a_foreign_process_on_the_k3s_port_pages_without_a_repair,
     k3s_is_repaired_under_load_but_not_while_other_servers_fail_too,
+    a_k3s_that_is_starved_of_cpu_pages_without_a_repair,
     a_k3s_worker_is_judged_by_its_kubelet_and_its_flannel_link,
     an_edit_and_a_power_cut_are_named_first_when_k3s_fails_after_a_reboot,
 }
@@ -272,6 +273,22 @@ fn k3s_is_repaired_under_load_but_not_while_other_servers_fail_too(stage: &'stat
     await_ready(&kube);
     kube.await_until("the repair is judged", || kube.k3s_repairs() == ["CRASH restart ok", "BROKEN restart ok"]);
     assert_eq!(kube.pages(), ["wants_human"]);
+    Ok(())
+}
+
+fn a_k3s_that_is_starved_of_cpu_pages_without_a_repair(stage: &'static Stage) -> Result<(), Unavailable> {
+    let kube = with(stage, "")?;
+    kube.await_rule("answers-readiness-unknown", "healthy");
+    await_ready(&kube);
+
+    kube.starve();
+    kube.await_logged_rule("host-overloaded", "UNKNOWN");
+    kube.await_page("wants_human");
+    assert_no_more_repairs(&kube, 1, &[]);
+
+    kube.feed();
+    await_ready(&kube);
+    assert_no_more_repairs(&kube, 1, &[]);
     Ok(())
 }
 

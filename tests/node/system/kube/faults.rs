@@ -85,6 +85,28 @@ impl Kube {
         self.sh(&lines).expect_ok();
     }
 
+    /// Leaves k3s only the time that a busy loop on its one CPU does not want. Other processes are not starved.
+    #[track_caller]
+    pub fn starve(&self) {
+        let lines = "pid=$(systemctl show -P MainPID k3s.service)
+             cpu=$(awk -F '[-,\t]' '/^Cpus_allowed_list/ { print $NF }' /proc/self/status)
+             systemd-run -u spinner -p RuntimeMaxSec=120 -p CPUAffinity=$cpu sh -c 'while :; do :; done'
+             taskset --all-tasks --cpu-list --pid $cpu $pid
+             chrt --all-tasks --idle --pid 0 $pid
+             test ! -e /proc/$pid/autogroup || until echo 19 >/proc/$pid/autogroup; do sleep 0.1; done";
+        self.sh(lines).expect_ok();
+    }
+
+    /// Ends [`Kube::starve`].
+    #[track_caller]
+    pub fn feed(&self) {
+        let lines = "pid=$(systemctl show -P MainPID k3s.service)
+             systemctl stop spinner
+             chrt --all-tasks --other --pid 0 $pid
+             test ! -e /proc/$pid/autogroup || until echo 0 >/proc/$pid/autogroup; do sleep 0.1; done";
+        self.sh(lines).expect_ok();
+    }
+
     /// Truncates a file to zero bytes, as a write to a full disk can. Keeps a copy for [`Kube::refill`].
     #[track_caller]
     pub fn empty(&self, file: &str) {
