@@ -61,7 +61,8 @@ impl StepNames {
 
     /// The name of the ladder step that is running on `subject`, if one is.
     pub fn running(&self, subject: &SubjectView) -> Option<&'static str> {
-        let is_running = subject.state == StateName::Acting.as_str() && !progress::is_under_way(subject);
+        let is_open = matches!(StateName::from_word(&subject.state), Some(StateName::Acting | StateName::Reconciling));
+        let is_running = is_open && !progress::is_under_way(subject);
         self.configured(&subject.name, subject.rung).filter(|_| is_running).map(Action::name)
     }
 

@@ -126,6 +126,7 @@ impl Observers {
                 probe,
                 timing: settings.policy.timing.broken_k3s,
                 root_owned: Manager::of(&settings.paths) == Manager::Systemd,
+                unit: policy.unit.clone(),
                 has_written_ladder: policy.written.ladder,
                 results: self.probe_results.clone(),
             };

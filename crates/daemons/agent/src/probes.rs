@@ -25,7 +25,7 @@ use std::time::Duration;
 use streak::{Status, Streak};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
-use zeta_bft_backend::starvation::Starvation;
+use zeta_bft_backend::starvation::{Service, Starvation};
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_config::probe::{Probe, Target};
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, ServiceReading, UnitReading, classify_unit};
@@ -88,6 +88,7 @@ impl ProbeResults {
 /// Probes one subject.
 pub(super) struct Prober {
     pub(super) subject: SubjectName,
+    pub(super) unit: String,
     pub(super) probe: Probe,
     /// The time limits for votes and challenges on this subject.
     pub(super) timing: ClassTiming,
@@ -104,7 +105,6 @@ pub(super) struct Prober {
 struct Run {
     id: Incarnation,
     active_since: Timestamp,
-    main_pid: Option<u32>,
     /// Whether systemd is reloading the unit or is about to stop it.
     has_job: bool,
 }
@@ -153,7 +153,7 @@ impl Prober {
                 probed = probing => probed,
             };
 
-            let outcome = weigh(outcome, run, &mut starvation).await;
+            let outcome = self.weigh(outcome, &units, &mut starvation).await;
             let now = clock::now();
             if suspend.resumed() {
                 resumed_at = now;
@@ -186,12 +186,7 @@ impl Prober {
         // `ExitZero` only affects how an exit is classified. Any value will do, since this only asks whether the unit
         // is running.
         let runs = classify_unit(&unit, ExitZero::Operator, clock::now()) == UnitReading::Running;
-        runs.then_some(Run {
-            id: unit.incarnation,
-            active_since: unit.active_since?,
-            main_pid: unit.main_pid,
-            has_job: unit.job_pending,
-        })
+        runs.then_some(Run { id: unit.incarnation, active_since: unit.active_since?, has_job: unit.job_pending })
     }
 
     async fn run_changed(&self, units: &mut KnownUnits, from: Option<Run>) {
@@ -225,6 +220,20 @@ impl Prober {
         }
     }
 
+    /// Checks a failure against the state of the service's processes. A service that passes costs no read of `/proc`.
+    async fn weigh(&self, outcome: Outcome, units: &KnownUnits, starvation: &mut Starvation) -> Outcome {
+        if !matches!(outcome, Outcome::Failed(..)) {
+            *starvation = Starvation::default();
+            return outcome;
+        }
+
+        let service = match units.main_pid(&self.subject) {
+            Some(pid) => Service::Main(pid),
+            None => Service::Units([vec![self.unit.clone()], units.parts(&self.subject)].concat()),
+        };
+        outcome.given(starvation.observe(service).await)
+    }
+
     /// Publishes a result for `explain`, and logs a change of status.
     fn show(&self, now: Timestamp, status: Status, outcome: &Outcome, last_failure: Option<&(Timestamp, String)>) {
         let subject = &self.subject;
@@ -254,17 +263,6 @@ impl Prober {
                 Status::Passing | Status::Starting => info!(%subject, probe = view.seen, "{}", view.says),
                 _ => warn!(%subject, probe = view.seen, "{}", view.says),
             }
-        }
-    }
-}
-
-/// Checks a failure against the state of the service's processes. A service that passes costs no read of `/proc`.
-async fn weigh(outcome: Outcome, run: Run, starvation: &mut Starvation) -> Outcome {
-    match (&outcome, run.main_pid) {
-        (Outcome::Failed(..), Some(main_pid)) => outcome.given(starvation.observe(main_pid).await),
-        _ => {
-            *starvation = Starvation::default();
-            outcome
         }
     }
 }

@@ -6,11 +6,17 @@ use std::collections::BTreeMap;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use zeta_bft_backend::{Backend, BackendEvent};
-use zeta_bft_core::protocol::evidence::UnitState;
+use zeta_bft_core::protocol::evidence::{Part, UnitState};
 use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::types::SubjectName;
 
-type States = BTreeMap<SubjectName, Option<UnitState>>;
+type States = BTreeMap<SubjectName, Unit>;
+
+#[derive(Debug)]
+struct Unit {
+    state: Option<UnitState>,
+    parts: Vec<Part>,
+}
 
 /// The writing end of [`KnownUnits`].
 #[derive(Debug)]
@@ -26,9 +32,9 @@ impl Units {
         (Self(sender), KnownUnits(receiver))
     }
 
-    pub(super) fn set(&self, subject: SubjectName, state: Option<UnitState>) {
+    pub(super) fn set(&self, subject: SubjectName, state: Option<UnitState>, parts: Vec<Part>) {
         self.0.send_modify(|states| {
-            states.insert(subject, state);
+            states.insert(subject, Unit { state, parts });
         });
     }
 }
@@ -39,7 +45,12 @@ impl KnownUnits {
     }
 
     pub(super) fn state(&self, subject: &SubjectName) -> Option<UnitState> {
-        self.0.borrow().get(subject).copied().flatten()
+        self.0.borrow().get(subject)?.state
+    }
+
+    /// The units with `PartOf=` the subject's unit.
+    pub(super) fn parts(&self, subject: &SubjectName) -> Vec<String> {
+        self.0.borrow().get(subject).iter().flat_map(|unit| &unit.parts).map(|part| part.unit.clone()).collect()
     }
 
     /// Returns when any unit changes. Never returns after the writer is dropped.
@@ -59,7 +70,7 @@ pub(super) async fn watch<B: Backend>(backend: B, units: Units, sender: EventSen
                 if state.is_none() {
                     warn!(%subject, "cannot get the unit's state from the service manager");
                 }
-                units.set(subject.clone(), state);
+                units.set(subject.clone(), state, backend.context(&subject).parts);
                 if sender.send(Message::Input(GuardianInput::UnitChanged { subject, state })).await.is_err() {
                     return;
                 }

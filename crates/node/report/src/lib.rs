@@ -154,7 +154,9 @@ impl Report {
             sources::is_frozen(paths, policy, subject, limit).await
         };
         let has_fault = is_k3s_finding(found) || found.first_tick == Some(health::FirstTick::Failed);
-        let has_steps = has_fault || paged_since_ms.is_some() || subject.state == StateName::Acting.as_str();
+        let is_under_repair =
+            matches!(StateName::from_word(&subject.state), Some(StateName::Acting | StateName::Reconciling));
+        let has_steps = has_fault || paged_since_ms.is_some() || is_under_repair;
         let receipts = async { if has_steps { sources::receipts(paths, subject, limit).await } else { None } };
         let (overview, receipts, ticks, observations, exit, crash, is_frozen) = tokio::join!(
             client::within(limit, client::overview(paths)),

@@ -1,7 +1,7 @@
 //! Tells whether a service that misses its probes had a chance to answer them.
 //!
-//! This is the wrappers' test ([`CpuReading::kept_since`]), applied to every thread of the main process and of its
-//! descendants, because any of them may be the one that answers.
+//! This is the wrappers' test ([`CpuReading::kept_since`]), applied to every thread of the [`Service`],
+//! because any of them may be the one that answers.
 //!
 //! * A service with a stopped process is never starved: it would not answer on an idle host either.
 //! * A thread that is runnable or blocked at only one of two samples may just have woken up, so only its waits count.
@@ -24,13 +24,22 @@ const MAX_THREADS: usize = 1024;
 /// Two samples that are closer together say too little, so the earlier answer stands.
 const MIN_PERIOD: Duration = Duration::from_millis(500);
 
+/// Where a service's processes are found.
+#[derive(Clone, Debug)]
+pub enum Service {
+    /// This main process and its descendants.
+    Main(u32),
+    /// All processes of these units. For a unit without a main process, such as a SysV script or an umbrella.
+    Units(Vec<String>),
+}
+
 /// What the kernel shows of a service that does not pass its probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Processes {
     /// Nothing is known to keep the service from answering.
     #[default]
     Running,
-    /// The main process is gone, or a signal has stopped one of the processes.
+    /// The service's main process or its last one is gone, or a signal has stopped one of the processes.
     Stopped,
     Kept(Kept),
 }
@@ -44,7 +53,6 @@ pub struct Starvation {
 #[derive(Debug)]
 struct Sample {
     at: Timestamp,
-    main_pid: u32,
     is_stopped: bool,
     /// By the thread's directory in `/proc`.
     threads: BTreeMap<PathBuf, CpuReading>,
@@ -52,14 +60,14 @@ struct Sample {
 
 impl Starvation {
     /// Samples the service. The first call cannot find it starved.
-    pub async fn observe(&mut self, main_pid: u32) -> Processes {
+    pub async fn observe(&mut self, service: Service) -> Processes {
         // A read of `/proc` can wait for a lock of the very process that hangs.
-        let sample = tokio::task::spawn_blocking(move || Sample::read(main_pid)).await;
+        let sample = tokio::task::spawn_blocking(move || Sample::read(&service)).await;
         sample.map_or(Processes::Running, |sample| self.record(sample))
     }
 
     fn record(&mut self, sample: Sample) -> Processes {
-        let found = match self.last.as_ref().filter(|(last, _)| last.main_pid == sample.main_pid) {
+        let found = match &self.last {
             _ if sample.is_stopped => Processes::Stopped,
             None => Processes::Running,
             Some((last, found)) if sample.at < last.at + MIN_PERIOD => return *found,
@@ -72,17 +80,23 @@ impl Starvation {
 }
 
 impl Sample {
-    fn read(main_pid: u32) -> Self {
-        let mut sample = Self { at: clock::now(), main_pid, is_stopped: is_gone(main_pid), threads: BTreeMap::new() };
-        let mut processes = VecDeque::from([main_pid]);
+    fn read(service: &Service) -> Self {
+        let mut processes = match service {
+            Service::Main(pid) => VecDeque::from([*pid]),
+            Service::Units(units) => processes_of(units),
+        };
+        let is_stopped = processes.iter().all(|pid| is_gone(*pid));
+        let mut sample = Self { at: clock::now(), is_stopped, threads: BTreeMap::new() };
 
         while let Some(pid) = processes.pop_front() {
             let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
             for thread in threads.map(|entry| entry.path()).take(MAX_THREADS - sample.threads.len()) {
                 let Some((state, reading)) = cpu::read_thread(&thread) else { continue };
-                let children = std::fs::read_to_string(thread.join("children")).unwrap_or_default();
+                if matches!(service, Service::Main(_)) {
+                    let children = std::fs::read_to_string(thread.join("children")).unwrap_or_default();
+                    processes.extend(children.split_whitespace().filter_map(|child| child.parse::<u32>().ok()));
+                }
 
-                processes.extend(children.split_whitespace().filter_map(|child| child.parse::<u32>().ok()));
                 sample.is_stopped |= state == 'T';
                 sample.threads.insert(thread, reading);
             }
@@ -101,6 +115,16 @@ impl Sample {
         let waited: Duration = pairs().map(|(before, now)| now.waited.saturating_sub(before.waited)).sum();
         of_one_thread.or((waited >= time).then_some(Kept::Starved))
     }
+}
+
+/// The processes whose control group is that of one of `units`, or below it.
+fn processes_of(units: &[String]) -> VecDeque<u32> {
+    let is_in_unit = |pid: &u32| {
+        let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+        groups.split(['/', '\n']).any(|group| units.iter().any(|unit| unit == group))
+    };
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter(is_in_unit).collect()
 }
 
 /// Whether the process has exited. One that `hidepid=` hides from this user has not.
@@ -130,7 +154,7 @@ mod tests {
             waited: Duration::from_millis(waited),
         };
         let threads = (0..).map(|number: u32| number.to_string().into()).zip(threads.map(reading)).collect();
-        Sample { at: Timestamp::ZERO + Duration::from_millis(at_ms), main_pid: 1, is_stopped: false, threads }
+        Sample { at: Timestamp::ZERO + Duration::from_millis(at_ms), is_stopped: false, threads }
     }
 
     fn judge(threads: &[Thread], is_stopped: bool) -> (Starvation, Processes) {
@@ -172,16 +196,17 @@ mod tests {
             Command::new("sh").args(["-c", "sleep 600 & echo $!; wait"]).stdout(Stdio::piped()).spawn().unwrap();
         let child = BufReader::new(main.stdout.take().unwrap()).lines().next().unwrap().unwrap();
         let child = Pid::from_raw(child.parse().unwrap()).unwrap();
-        let main_pid = main.id();
+        let service = Service::Main(main.id());
         let await_stop = || {
             let deadline = clock::now() + Duration::from_secs(60);
-            while !Sample::read(main_pid).is_stopped {
+            while !Sample::read(&service).is_stopped {
                 assert!(clock::now() < deadline, "the stop was not seen");
                 std::thread::sleep(Duration::from_millis(10));
             }
         };
 
-        assert!(!Sample::read(main_pid).is_stopped);
+        assert!(!Sample::read(&service).is_stopped);
+        assert!(Sample::read(&Service::Units(vec!["no-such.service".into()])).is_stopped);
         kill_process(child, Signal::STOP).unwrap();
         await_stop();
 

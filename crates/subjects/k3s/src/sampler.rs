@@ -30,7 +30,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
-use zeta_bft_backend::starvation::{Processes, Starvation};
+use zeta_bft_backend::starvation::{Processes, Service, Starvation};
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_core::protocol::cpu::Kept;
 use zeta_bft_core::protocol::evidence::{Activity, ExitZero, FaultClass, LastExit, ServiceReading, UnitState};
@@ -229,7 +229,7 @@ impl Sampler {
             return None;
         };
 
-        match self.starvation.observe(main_pid).await {
+        match self.starvation.observe(Service::Main(main_pid)).await {
             Processes::Kept(kept) => Some(kept),
             Processes::Running | Processes::Stopped => None,
         }

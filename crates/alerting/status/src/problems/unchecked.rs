@@ -33,7 +33,7 @@ mod tests {
     #[test]
     fn an_umbrella_is_a_warning_that_names_its_unguarded_parts() {
         let name = SubjectName::new("postgres").unwrap();
-        let part = |unit: &str, is_subject| Part { unit: unit.into(), is_subject, is_running: true };
+        let part = |unit: &str, is_subject| Part { unit: unit.into(), is_subject };
         let parts = [part("postgresql@15-main.service", false), part("postgresql@15-test.service", true)];
 
         let umbrella = problem(&name, &parts).unwrap();

@@ -134,7 +134,7 @@ impl Status {
                 "The probe fails, which does not count during a reload or within {} of a start.",
                 humantime::format_duration(probe.grace)
             ),
-            Self::Failing(count) => format!("The probe fails (failure {count} of {threshold} before a repair)."),
+            Self::Failing(count) => format!("The probe fails (failure {count} of {threshold})."),
             Self::Broken => format!("The probe has reached its limit of consecutive failures ({threshold})."),
             Self::Unavailable => "The service answers the probe with an error, so it is alive.".into(),
             Self::Unclear => "The probe's command fails at once, as it may for a service that is only busy.".into(),

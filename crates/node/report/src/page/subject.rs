@@ -44,7 +44,10 @@ pub(super) fn update(
     let finding = findings::agreed(view, &report.looks, |one, other| one.says == other.says).cloned();
     let finding = finding.filter(|look| look.row != NO_ROW && (look.fault_class.is_some() || needs_attention));
     match &finding {
-        Some(_) if is_explained && subject.kind == "unit" => outage.why = with_evidence(outage.why, report, subject),
+        Some(_) if is_explained && subject.kind == "unit" => {
+            let answer = report.error_line.take().map(|line| untrusted::quoted(&line));
+            outage.why = answer.into_iter().chain(outage.why).reduce(|answer, why| format!("{answer}; {why}"));
+        }
         _ if is_explained => {}
         Some(look) if subject.kind == "k3s" => outage.why = Some(findings::cause(look)),
         _ => outage.why = with_evidence(outage.why, report, subject),

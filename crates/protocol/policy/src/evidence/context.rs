@@ -25,7 +25,7 @@ impl UnitContext {
     /// Why a start of the unit would undo the operator's work, if it would. The operator's holds are not known here.
     pub fn side_effect(&self) -> Option<String> {
         let stopped = self.would_start.iter().find(|other| other.is_stopped);
-        let starts = stopped.map(|other| format!("it would start {}, which the operator stopped", other.unit));
+        let starts = stopped.map(|other| format!("it would start {}, which was shut down", other.unit));
         starts.or_else(|| Some(format!("it would stop {}", self.would_stop.first()?)))
     }
 }
@@ -35,7 +35,7 @@ pub struct DownUnit {
     pub unit: String,
     /// Set if the unit is a subject too.
     pub subject: Option<SubjectName>,
-    /// Whether the operator stopped it.
+    /// Whether the operator stopped it, or may have done so with its own shutdown command.
     pub is_stopped: bool,
 }
 
@@ -43,7 +43,6 @@ pub struct DownUnit {
 pub struct Part {
     pub unit: String,
     pub is_subject: bool,
-    pub is_running: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -52,8 +52,8 @@ start_services() {
     drop_in nginx '[Unit]' "Requires=$(unit_of sessions)" "After=$(unit_of sessions)" "Wants=$(unit_of jobs)"
     # systemd's own restart would spread to nginx, and start `jobs`.
     drop_in sessions '[Service]' Restart=no
-    # This is longer than `act_timeout`.
-    drop_in stuck '[Service]' TimeoutStopSec=15s
+    # Its stop time-out is longer than `act_timeout`.
+    drop_in stuck '[Unit]' "Wants=$(unit_of postgres)" '[Service]' TimeoutStopSec=15s Restart=no
 
     for name in "${INSTANCES[@]}"; do
         systemctl --quiet --no-reload enable "$(unit_of "$name")"

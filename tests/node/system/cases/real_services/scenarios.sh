@@ -90,6 +90,8 @@ postgres_is_stopped_for_a_cold_backup() {
     store postgres
     since=$(now)
     su postgres -c 'cd / && pg_ctlcluster 15 main stop'
+    # An application crashes when its database goes away.
+    kill -KILL "$(property stuck MainPID)"
 
     # The backup outlasts the cool-down of the earlier repairs.
     sleep 40
@@ -99,6 +101,7 @@ postgres_is_stopped_for_a_cold_backup() {
     systemctl start "$(unit_of postgres)"
     expect_service postgres 60
     expect_data postgres
+    expect_service stuck $REPAIR
 }
 
 # The record exists only in memory.

@@ -165,6 +165,11 @@ impl Facts {
         self.service_type == "oneshot" && !self.remain_after_exit
     }
 
+    /// Whether the unit's `Type=` is one that only a daemon has.
+    pub(in crate::systemd) fn has_daemon_type(&self) -> bool {
+        matches!(self.service_type.as_str(), "forking" | "notify" | "notify-reload")
+    }
+
     /// Whether this is a timer that will not fire again.
     pub(in crate::systemd) fn has_elapsed(&self) -> bool {
         self.sub_state == "elapsed"

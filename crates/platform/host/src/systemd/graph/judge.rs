@@ -193,8 +193,8 @@ impl Graph {
         let started: Vec<_> = units.filter(|(_, unit)| unit.is_going_down() && unit.facts.can_start()).collect();
 
         let is_stopped = |other: &str, unit: &Unit| {
-            unit.current_ending().is_some_and(|it| it.event == Event::Stopped && it.origin != name)
-                && self.is_off(other, 0)
+            let has_stop = unit.current_ending().is_some_and(|it| it.event == Event::Stopped && it.origin != name);
+            (has_stop && self.is_off(other, 0)) || unit.has_shut_itself_down(other)
         };
         let others = started.iter().filter(|(other, _)| *other != name);
         let would_start = others.map(|(other, unit)| DownUnit {
@@ -207,7 +207,8 @@ impl Graph {
         let is_running = |rival: &&String| self.units.get(*rival).is_some_and(|it| !it.is_going_down());
 
         let parts = unit.facts.links.consists_of.iter().filter_map(|part| self.units.get_key_value(part));
-        let parts: Vec<_> = parts.map(|(part, unit)| unit.as_part(part)).collect();
+        let parts: Vec<_> =
+            parts.map(|(name, part)| Part { unit: name.clone(), is_subject: part.subject.is_some() }).collect();
         let is_group = name.ends_with(".target") && unit.phase == Phase::Up && !parts.is_empty();
 
         UnitContext {
@@ -277,8 +278,18 @@ impl Graph {
 }
 
 impl Unit {
-    fn as_part(&self, name: &str) -> Part {
-        Part { unit: name.to_owned(), is_subject: self.subject.is_some(), is_running: !self.is_going_down() }
+    /// Whether this is a daemon that ended cleanly without a stop job, as after `pg_ctl stop`. Other units may be tasks
+    /// that are meant to end, or services that exit when they are idle.
+    fn has_shut_itself_down(&self, name: &str) -> bool {
+        let facts = self.last_run();
+        let is_daemon = (self.subject.is_some() || facts.has_daemon_type()) && !facts.is_oneshot();
+        let has_ended = self.current_ending().is_some_and(|it| it.origin == name && it.event == Event::Ended);
+
+        is_daemon
+            && has_ended
+            && self.phase != Phase::Waiting
+            && facts.links.triggered_by.is_empty()
+            && facts.last_exit() == LastExit::Code(0)
     }
 
     fn is_going_down(&self) -> bool {

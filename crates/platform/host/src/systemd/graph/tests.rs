@@ -499,3 +499,16 @@ fn a_run_that_exceeds_its_time_limit_has_crashed() {
     systemd.graph.set(APP, raised);
     assert_eq!(systemd.read(), (UnitReading::Crashed(Reason::Killed), None));
 }
+
+#[test]
+fn a_repair_does_not_start_a_daemon_that_shut_itself_down() {
+    for (kind, status, is_left_down) in
+        [("forking", 0, true), ("notify", 0, true), ("forking", 1, false), ("oneshot", 0, false), ("simple", 0, false)]
+    {
+        let mut systemd = Systemd::with("Wants");
+        systemd.signal(DB, vec![("Type", kind.into())]);
+        systemd.exit(DB, status);
+        systemd.exit(APP, 1);
+        assert_eq!(systemd.judge().context.side_effect().is_some(), is_left_down, "{kind} {status}");
+    }
+}

@@ -70,24 +70,27 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Explains a repair whose systemd job has outlasted the time for a step.
     fn unfinished_repair(&self, subject: &Subject) -> Option<Explanation> {
-        let State::Acting(acting) = &subject.state else { return None };
+        let (step, class, due) = match &subject.state {
+            State::Acting(acting) => (self.action_kind(&subject.name, acting.attempt), acting.class, acting.slot_until),
+            State::Reconciling { action, class, until, .. } => (*action, *class, *until),
+            _ => return None,
+        };
         let phase = match subject.unit?.activity {
-            _ if self.now < acting.slot_until || !subject.may_be_in_job() => return None,
+            _ if self.now < due || !subject.may_be_in_job() => return None,
             Activity::Deactivating => "has not stopped yet",
             _ => "has not started yet",
         };
-        let fault = match acting.class {
+        let fault = match class {
             FaultClass::Crash => "crashed",
             FaultClass::Hang => "hung",
             _ => "failed its health checks",
         };
 
         let unit = &subject.policy.unit;
-        let step = self.action_kind(&subject.name, acting.attempt);
         Some(Explanation {
             text: format!("it {fault}, and zeta-bft's {step} is still running, because {unit} {phase}"),
             next_step: format!("See what it waits for with `systemctl status {unit}` and `journalctl -u {unit}`."),
-            needs_person: false,
+            needs_person: self.is_overdue(&subject.name),
         })
     }
 
@@ -117,7 +120,7 @@ impl<C: StatementCodec> Warden<C> {
 
         match restraint {
             Restraint::NeedsStopped(other) => Explanation::new(
-                format!("it {fault}, and a restart would also start {other}, which the operator stopped"),
+                format!("it {fault}, and a restart would also start {other}, which was shut down"),
                 format!("When the work is done, run `systemctl start {other}`. The repair then follows."),
             ),
             Restraint::NeedsHeld(other) => Explanation::new(
@@ -141,7 +144,7 @@ impl<C: StatementCodec> Warden<C> {
                 fix_and_start,
             ),
             Restraint::Unavailable => Explanation::new(
-                "it answers its probe with an error. It is alive, so it is not restarted".to_owned(),
+                "its probe gets an error, but it is alive, so it is not restarted".to_owned(),
                 format!(
                     "Fix what the answer names (see `journalctl -u {unit}`). If a restart does help with this answer, \
                      write a `ladder` for {}.",
@@ -159,7 +162,9 @@ impl<C: StatementCodec> Warden<C> {
         Explanation {
             text: format!("{why}, so it is restarted only in {minutes} min"),
             next_step: format!(
-                "See `journalctl -u {unit}`. If you know how long a start takes, set the probe's `grace`."
+                "See `journalctl -u {unit}`. To prevent the restart, run `zeta-bft hold {} --reason TEXT`. If you know \
+                 how long a start takes, set the probe's `grace`.",
+                subject.name
             ),
             needs_person: false,
         }

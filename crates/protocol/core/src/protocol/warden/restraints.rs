@@ -27,7 +27,7 @@ pub(super) struct Circumstances {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Restraint<'a> {
-    /// A restart would start this unit, which the operator stopped.
+    /// A restart would start this unit, which was shut down.
     NeedsStopped(&'a str),
     /// A restart would start this unit, which is down and held.
     NeedsHeld(&'a str),
@@ -137,13 +137,10 @@ impl<C: StatementCodec> Warden<C> {
         subject.policy.written.grace.unwrap_or(page_after(&self.policy.timing) * (2 << doublings))
     }
 
-    /// When a service may be restarted although nothing shows that it is dead. `None` if it has no process that a restart
-    /// could interrupt, neither its own nor that of a unit that is part of it.
+    /// When a service may be restarted although nothing shows that it is dead.
     fn end_of_doubt(&self, subject: &Subject) -> Option<Timestamp> {
-        let has_running_part = self.context(&subject.name).parts.iter().any(|part| part.is_running);
-        let unit = subject.unit.filter(|unit| unit.main_pid.is_some() || has_running_part)?;
         let failing_since = self.downtimes[&subject.name].since.unwrap_or(self.now);
-        Some(failing_since.max(unit.active_since?) + self.start_allowance(subject))
+        Some(failing_since.max(subject.unit?.active_since?) + self.start_allowance(subject))
     }
 
     /// When the running invocation may be restarted. `None` if it has passed its probe, or is not waited for.

@@ -2,7 +2,7 @@
 
 use super::bench::*;
 use super::*;
-use crate::protocol::evidence::{DownCause, DownUnit, Enablement, Part, UnitContext};
+use crate::protocol::evidence::{DownCause, DownUnit, Enablement, UnitContext};
 
 const MIN: Duration = Duration::from_secs(60);
 
@@ -75,7 +75,7 @@ fn needs_db(is_stopped: bool) -> UnitContext {
 fn a_crash_whose_repair_would_do_harm_is_paged_and_is_repaired_once_the_harm_is_gone() {
     let with_cause = |cause| UnitContext { cause: Some(cause), ..UnitContext::default() };
     for (context, is_db_held, text) in [
-        (needs_db(true), false, "start db.service, which the operator stopped"),
+        (needs_db(true), false, "start db.service, which was shut down"),
         (needs_db(false), true, "start db.service, which is down and held"),
         (UnitContext { would_stop: vec!["other.service".into()], ..UnitContext::default() }, false, "would stop other"),
         (UnitContext { is_job: true, ..UnitContext::default() }, false, "its scheduled job"),
@@ -163,7 +163,7 @@ fn a_service_that_answers_with_an_error_is_paged_after_five_minutes_and_restarte
         assert!(bench.pages.is_empty(), "{first}: {:?}", bench.pages);
         fail_probe(&mut bench, reasons, 6 * MIN);
         assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]), "{first}");
-        assert!(bench.page_text.contains("It is alive, so it is not restarted"), "{}", bench.page_text);
+        assert!(bench.page_text.contains("it is alive, so it is not restarted"), "{}", bench.page_text);
 
         // Nor can it hold back the restart of a service that the others find hung.
         fail_probe(&mut bench, [Reason::WantsHuman, Reason::ProbeFailed, Reason::ProbeFailed], 10 * S);
@@ -172,19 +172,10 @@ fn a_service_that_answers_with_an_error_is_paged_after_five_minutes_and_restarte
 }
 
 #[test]
-fn a_command_that_fails_at_once_gets_as_long_as_a_slow_start_if_the_service_has_a_process() {
-    let part = |is_running| vec![Part { unit: "db@main.service".into(), is_subject: false, is_running }];
-    for (grace, main_pid, parts, minutes) in [
-        (None, Some(7), vec![], 10),
-        (Some(2 * MIN), Some(7), vec![], 2),
-        (None, None, part(true), 10),
-        (None, None, part(false), 0),
-        (None, None, vec![], 0),
-    ] {
+fn a_command_that_fails_at_once_gets_as_long_as_a_slow_start() {
+    for (grace, minutes) in [(None, 10), (Some(2 * MIN), 2)] {
         let mut bench = with_units(|written| written.grace = grace);
         bench.set("web", |unit| unit.active_since = Some(Timestamp::ZERO));
-        set_context(&mut bench, UnitContext { parts, ..UnitContext::default() });
-        bench.set("web", |unit| unit.main_pid = main_pid);
 
         let began = bench.now;
         fail_probe(&mut bench, [Reason::CannotSee; 3], 15 * MIN);
