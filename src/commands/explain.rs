@@ -204,7 +204,7 @@ fn explain_recorded(paths: &Paths, about: &str, recorded: past::Recorded, json: 
     let named: Vec<_> = recorded.actions.iter().map(|entry| actions.for_text(entry.clone())).collect();
     let mut explanation = Explanation::default();
     past::extend_timeline(&mut explanation.timeline, &named, &recorded.approvals);
-    let named = with_results(named, &Results::default());
+    let named = with_results(named, &Results::load(paths));
     let subject = &named[0].subject;
     explanation.summary = if subject == about {
         format!("{subject}: present health unknown. These are its last repairs, from the journal.")

@@ -195,6 +195,7 @@ fn commands_accept_unit_names_and_episodes_survive_a_warden_restart() {
     };
     assert!(!node.ask(&["explain", "lior"]).contains("certificate for"), "the warden's own timeline is not repeated");
 
+    node.wait_until(PATIENCE, "the result is saved", || node.ask(&["history", "--offline"]).contains("and helped"));
     let (_, folder) = node.stop(Signal::TERM);
     for about in ["Lior", &episode] {
         let output = command(folder.path()).args(["explain", about]).output().unwrap();
@@ -206,5 +207,5 @@ fn commands_accept_unit_names_and_episodes_survive_a_warden_restart() {
     let text = node.ask(&["explain", &episode]);
     println!("{text}");
     assert_rebuilt(&text);
-    assert!(text.starts_with(&format!("Episode {episode} of lior has ended: restart, ran.")), "{text}");
+    assert!(text.starts_with(&format!("Episode {episode} of lior has ended: restart, ran and helped.")), "{text}");
 }

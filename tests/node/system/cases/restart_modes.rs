@@ -12,7 +12,7 @@ super::tests! {
 
 /// A unit that crashes during start-up: once after `/run/crash` is created, or always while `/run/broken` exists.
 const DIRECT: &str = "[Service]\nType=notify\nNotifyAccess=all\nRestart=always\nRestartMode=direct\n\
-    ExecStart=/bin/sh -c 'rm /run/crash && exit 3; test -e /run/broken && echo error: it is broken && exit 4; systemd-notify --ready; exec sleep infinity'\n";
+    ExecStart=/bin/sh -c 'rm /run/crash 2>/dev/null && exit 3; test -e /run/broken && echo error: it is broken && exit 4; systemd-notify --ready; exec sleep infinity'\n";
 
 fn a_repair_skips_a_long_restart_backoff(stage: &'static Stage) -> Result<(), Unavailable> {
     let unit = "[Service]\nExecStart=/bin/sleep infinity\nRestart=always\nRestartSec=100ms\nRestartSteps=1\n\
