@@ -88,6 +88,12 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
 }
 
 impl Assessment {
+    /// Whether the subject is a service whose probe fails. Its unit is then active, even if it has no main process.
+    pub fn is_from_probe(self, subject: &SubjectView) -> bool {
+        use Reason::{CannotSee, HostInDoubt, ProbeFailed, WantsHuman};
+        subject.kind == "unit" && matches!(self.reason, Some(ProbeFailed | WantsHuman | CannotSee | HostInDoubt))
+    }
+
     /// Changes `Failing` to `Stopped`, for a unit that is known to be suspended with `systemctl freeze`. Agents can
     /// mistake such a unit for a failing one, because systemd before version 256 sends no D-Bus signal for a freeze.
     pub fn of_frozen_unit(self) -> Self {

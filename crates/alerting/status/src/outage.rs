@@ -88,6 +88,7 @@ fn state(subject: &SubjectView, found: Assessment, cause: PageCause) -> &'static
         (Health::Failing, Some(Reason::AutoRestart)) => "keeps crashing",
         (Health::Failing, Some(Reason::PingSilent)) => "hangs",
         (Health::Stopped, _) => "is stopped",
+        (Health::Failing, _) if found.is_from_probe(subject) => "is failing",
         (Health::Failing | Health::Blocked, reason) if subject.pid.is_none() && reason != Some(Reason::ProbeFailed) => {
             "is down"
         }
@@ -111,6 +112,20 @@ fn why(subject: &SubjectView, found: Assessment) -> Option<String> {
             let until = subject.resume_at.as_ref().filter(|_| found.health == Health::Blocked);
             let until = until.map(|at| format!(", until {at}")).unwrap_or_default();
             Some(format!("{}{until}", wording::cause(reason)))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_service_without_a_main_process_is_not_called_down() {
+        let subject = SubjectView { kind: "unit".into(), pid: None, ..SubjectView::default() };
+        for (reason, expected) in [(Reason::CannotSee, "is failing"), (Reason::Exited, "is down")] {
+            let found = Assessment { health: Health::Failing, reason: Some(reason), vendors: 2, first_tick: None };
+            assert_eq!(state(&subject, found, PageCause::StillDown), expected);
         }
     }
 }

@@ -139,7 +139,8 @@ impl Report {
         let policy = settings.as_ref().map(|settings| Arc::clone(&settings.policy));
         let paged_since_ms = if let Reader::Page { since_ms } = reader { since_ms } else { None };
 
-        let is_down = subject.pid.is_none() && matches!(found.health, Health::Failing | Health::Blocked);
+        let has_exited = subject.pid.is_none() && !found.is_from_probe(subject);
+        let is_down = has_exited && matches!(found.health, Health::Failing | Health::Blocked);
         let exit = async { sources::last_exit(paths, policy.as_ref().filter(|_| is_down)?, subject, limit).await };
         // A unit in a crash loop runs between its crashes.
         let is_looping = found.reason == Some(Reason::AutoRestart);
