@@ -61,7 +61,8 @@ fn announced(line: &str) -> Option<Expected> {
     let is_quoting = |c| " \r\\\"',-".contains(c);
     let is_secret = |name| SecretName::parse(name).is_some_and(|name| name.is_sure && name.ends_in_secret);
     let (name, value) = line.rsplit_once([':', '='])?;
-    let (name, value) = (name.trim_matches(is_quoting), value.trim_matches(is_quoting));
+    let name = name.trim_matches(is_quoting);
+    let value = value.trim_matches(is_quoting);
 
     if name.ends_with("name") && !value.contains(' ') && is_secret(value) {
         return Some(Expected::ValueField);
