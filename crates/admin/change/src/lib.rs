@@ -195,7 +195,7 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
         services.reload()?;
     }
 
-    rollout::run(&plan, &draft, &committee)?;
+    rollout::run(&plan, &draft, &committee, interrupted.is_some())?;
     Transaction::end(paths)?;
 
     if was_in_force {

@@ -25,7 +25,8 @@ struct Rollout<'a> {
     reporting: BTreeSet<PersonaId>,
 }
 
-pub(super) fn run(plan: &Plan, draft: &Draft, committee: &Committee<'_>) -> Result<(), Failure> {
+/// Carries out `plan`. `is_resumed` says that it continues an interrupted change.
+pub(super) fn run(plan: &Plan, draft: &Draft, committee: &Committee<'_>, is_resumed: bool) -> Result<(), Failure> {
     let view = committee::view(committee.paths);
     let members = || draft.settings.personas.keys();
     let reporting = members().filter(|name| view.as_ref().is_some_and(|view| reports(view, name))).cloned().collect();
@@ -52,6 +53,10 @@ pub(super) fn run(plan: &Plan, draft: &Draft, committee: &Committee<'_>) -> Resu
             plan.steps.iter().any(|step| matches!(step, Step::Add { unit, start: true } if *unit == agent))
         };
         rollout.reporting.extend(members().filter(is_added).cloned());
+        rollout.await_agents(true)?;
+    } else if view.is_some() && is_resumed && !committee.options.force {
+        // The interrupted run may have restarted the last agent without waiting for it.
+        rollout.reporting.extend(members().cloned());
         rollout.await_agents(true)?;
     }
 
