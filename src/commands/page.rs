@@ -107,7 +107,7 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
             let is_guarded = notice.topic.subject.as_deref().is_some_and(|name| node.policy.named(name).is_ok());
             format!("{}: resolved: {}", node.node, page_text::resolution(&notice, ended_ms, is_guarded))
         }
-        None if notice.is_update && !notice.destination.replaces_text() => {
+        None if notice.is_update && !notice.destination.tracks_alerts() => {
             format!("{}: update: {headline}", node.node)
         }
         None => page_text::complete(&node.paths, &notice, super::ask::PATIENCE).await,

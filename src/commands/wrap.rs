@@ -28,7 +28,6 @@ pub(super) const BRIEF_SOURCES: Sources = Sources {
             report.lines().into_iter().map(|(label, text)| format!("{label}: {text}")).collect()
         })
     },
-    policy: |paths| Some(zeta_bft_config::load(paths).ok()?.policy),
 };
 
 /// Run a persona's command once per tick, with a time limit.

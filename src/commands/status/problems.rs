@@ -45,16 +45,21 @@ async fn add_details(paths: Paths, policy: Option<Arc<Policy>>, view: Arc<Quorum
             let (report, down_since) = tokio::join!(Report::collect(&paths, &view, subject, PATIENCE), down_since);
             let problem = problem.since(down_since).since(report.since_ms);
 
-            let text = match report.changes {
+            let text = match &report.changes {
                 Some(changes) => format!("{}. {changes}", problem.text.trim_end_matches('.')),
-                None => problem.text,
+                None => problem.text.clone(),
             };
-            Problem { text, error: report.error_line, tried: report.tried, next_step: report.next_step, ..problem }
+            Problem {
+                text,
+                error: report.error_line.clone(),
+                tried: report.tried.clone(),
+                ..with_response(problem, report)
+            }
         }
         // The subject works, and only the agents know why it needs attention.
         (Kind::Repair, Some(subject)) if problem.attention() == Attention::Needed => {
             let report = Report::collect(&paths, &view, subject, PATIENCE).await;
-            Problem { next_step: report.next_step.or(problem.next_step), ..problem }
+            with_response(problem, report)
         }
         (Kind::Hold, _) => {
             // The journal has start times only for this node's own holds, not for fleet holds.
@@ -69,6 +74,14 @@ async fn add_details(paths: Paths, policy: Option<Arc<Policy>>, view: Arc<Quorum
         }
         _ => problem,
     }
+}
+
+/// Takes the whole response from `report`, as `explain` and pages do, unless the problem has just ended.
+fn with_response(problem: Problem, report: Report) -> Problem {
+    if report.attention.is_none() {
+        return problem;
+    }
+    Problem { repair: report.repair, attention: report.attention, next_step: report.next_step, ..problem }
 }
 
 /// The subjects that are not working according to one agent's view.

@@ -19,7 +19,7 @@ macro_rules! always {
 }
 
 /// Lists the situations that the search must reach at least once, as `stateright` properties. Each argument names a
-/// warden state, a reason, a page or a refusal.
+/// warden state, a reason, a published fact or a refusal.
 macro_rules! paths {
     ($($fact:literal),+ $(,)?) => {
         vec![$(stateright::Property::sometimes($fact, |_, node: &$crate::node::Node| node.facts.contains($fact))),+]

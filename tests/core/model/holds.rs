@@ -217,8 +217,8 @@ fn a_used_up_repair_budget_stays_used_up_after_a_restart() {
     scope.moves = 3;
     scope.reaches = paths![
         "held",
-        "page budget_spent",
-        "page ladder_spent",
+        "published spent budget",
+        "published spent ladder",
         "budget",
         "outcome failed",
         "outcome unconfirmed",
@@ -267,7 +267,7 @@ fn two_personas_that_accuse_each_other_are_not_repaired_for_a_while() {
     scope.starts = vec![[both, challenged].concat()];
     scope.left = MovesLeft { harms: 1, mends: 1, lies: 2, replays: 0, crashes: 1, orders: 0, ticks: 2, calms: 1 };
     scope.moves = 3;
-    scope.reaches = paths!["page mutual_accusation", "frozen"];
+    scope.reaches = paths!["published dispute", "frozen"];
     holds(scope);
 }
 
@@ -284,7 +284,7 @@ fn repairs_are_paused_when_most_subjects_are_reported_failing_at_once() {
     scope.from_rest = false;
     scope.left = MovesLeft { harms: 0, mends: 1, lies: 1, replays: 0, crashes: 1, orders: 0, ticks: 2, calms: 1 };
     scope.moves = 3;
-    scope.reaches = paths!["page mass_accusation"];
+    scope.reaches = paths!["published mass accusation"];
     holds(scope);
 }
 
@@ -295,7 +295,7 @@ fn a_rolled_back_journal_is_detected() {
     scope.starts = vec![repaired];
     scope.left = MovesLeft { harms: 1, mends: 0, lies: 0, replays: 0, crashes: 2, orders: 0, ticks: 1, calms: 1 };
     scope.moves = 3;
-    scope.reaches = paths!["page journal"];
+    scope.reaches = paths!["published damaged journal"];
     holds(scope);
 }
 

@@ -36,6 +36,9 @@ mod lies;
 mod moves;
 mod negative;
 mod node;
+#[path = "../sim/pager.rs"]
+#[allow(dead_code, reason = "the model checks no pages")]
+mod pager;
 mod play;
 mod runbooks;
 mod scope;

@@ -134,7 +134,7 @@ pub struct Node {
     pub history: History,
     /// The number of moves so far. This field is left out of the state hash.
     pub made: usize,
-    /// The situations that the last move reached, such as a warden state or a page. Tests require that certain ones
+    /// The situations that the last move reached, such as a warden state or a published fact. Tests require that certain ones
     /// occur. This field is left out of the state hash.
     pub facts: BTreeSet<String>,
     /// A hash of everything that affects future behaviour.

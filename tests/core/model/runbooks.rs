@@ -63,13 +63,13 @@ impl Model for Transactions {
         ];
 
         let start = |(chosen_by, effect, moves)| {
-            let mut node = Node::new(Setup::new(chosen_by, &[effect, Effect::Inapplicable]).quick());
+            let mut node = quiet_node(Setup::new(chosen_by, &[effect, Effect::Inapplicable]));
             node.play(&[Lie]).play(moves);
             State { node, moves_left }
         };
 
         // Start with a second runbook permitted, on top of one that did not help alone.
-        let mut node = Node::new(Setup::new(ChosenBy::Check, &[Effect::Half, Effect::Half]).quick());
+        let mut node = quiet_node(Setup::new(ChosenBy::Check, &[Effect::Half, Effect::Half]));
         node.play(&[Lie, Break, Run(6), Second, Second, Second, Sync]);
         assert!(node.history.facts.contains("chained"));
         starts.map(start).into_iter().chain([State { node, moves_left }]).collect()
@@ -103,4 +103,9 @@ fn no_order_of_moves_breaks_a_runbook_transaction() {
     let checker = Transactions.checker().spawn_dfs().join();
     println!("runbooks: {} states", checker.unique_state_count());
     checker.assert_properties();
+}
+
+/// A node without the alerter, on which no repair depends.
+fn quiet_node(setup: Setup) -> Node {
+    Node::new(Setup { has_pager: false, ..setup.quick() })
 }

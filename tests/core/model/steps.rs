@@ -17,6 +17,8 @@ use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::signing::{Domain, VerifyingKey};
 use zeta_bft_core::protocol::statement::{Codec, Envelope, Heartbeat, Receipt, Session, SessionRequest};
 use zeta_bft_core::protocol::types::{InvocationId, PersonaId, SubjectName};
+use zeta_bft_core::protocol::view::HeldBy;
+use zeta_bft_core::protocol::warden::facts::{JournalFault, Next};
 use zeta_bft_core::protocol::warden::{
     Answer, PeerFacts, PeerUnit, Recovered, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput,
 };
@@ -57,7 +59,25 @@ impl Node {
             let effects = warden.step(now, self.now * 1000, input);
             self.carry_out(scope, effects, looked, &mut inputs, &mut answer);
         }
+        if scope.reaches.iter().any(|path| path.name.starts_with("published ")) {
+            self.note_published_facts();
+        }
         answer
+    }
+
+    /// Notes the facts for which the alerter would page. Collecting them is slow, so few scopes do.
+    fn note_published_facts(&mut self) {
+        let facts = self.warden.facts();
+        let is_paused =
+            |wanted| facts.subjects.iter().any(|it| matches!(it.next, Next::Paused { by, .. } if by == wanted));
+        let published = [
+            (is_paused(HeldBy::Budget), "published spent budget"),
+            (is_paused(HeldBy::Ladder), "published spent ladder"),
+            (!facts.disputes.is_empty(), "published dispute"),
+            (facts.is_mass_accused, "published mass accusation"),
+            (matches!(facts.journal, Some(JournalFault::Damaged(_))), "published damaged journal"),
+        ];
+        published.into_iter().filter(|(holds, _)| *holds).for_each(|(_, fact)| self.fact(fact));
     }
 
     /// Applies the warden's effects, and appends any immediate results to `inputs`.
@@ -126,7 +146,6 @@ impl Node {
                     let pending = PendingAction { attempt: permit.attempt(), subject, run: permit.incarnation() };
                     self.pending_actions.push(pending);
                 }
-                WardenEffect::Page(page) => self.fact(format!("page {}", page.cause)),
                 WardenEffect::Event(event) => self.note(scope, event),
             }
         }

@@ -101,7 +101,6 @@ impl AgentProcess {
 pub struct WardenProcess {
     pub run: u32,
     pub warden: Warden<Scheme>,
-    pub began: u64,
     pub frozen: bool,
     pub backlog: VecDeque<(Option<Via>, WardenInput)>,
     /// The challenges that could not be sent because the warden's process was suspended, each with its target's pid.

@@ -15,8 +15,6 @@ use zeta_bft_core::protocol::policy::{Action, Consent, Policy, RungPolicy, Subje
 use zeta_bft_core::protocol::roster::fixture::subject;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::types::{Digest, SubjectName};
-use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::causes::CauseState;
 
 const SEEDS: u64 = 30;
 const OUTAGES: u64 = 8;
@@ -99,7 +97,8 @@ impl Run {
         self.start_if_down();
         self.judge.begin_fault(fault);
 
-        for _ in 0..seconds {
+        let mut resolutions = self.node.pager.resolutions;
+        for second in 0..seconds {
             let unit = self.node.units[&self.name];
             if fault.class == FaultClass::Crash && unit.is_running() {
                 let last_exit = LastExit::Code(1);
@@ -111,9 +110,10 @@ impl Run {
                 Some(_) if self.rng.chance(60) => return Ok(true),
                 _ => {}
             }
-            if self.node.warden.0.cause_state(PageCause::Environment, Some(&self.name)) == CauseState::Ended {
+            if self.node.pager.resolutions > resolutions && second > 0 {
                 return Err(format!("a page is resolved during `{}`", fault.name));
             }
+            resolutions = self.node.pager.resolutions;
         }
         self.judge.end_fault().map(|()| false)
     }
@@ -134,6 +134,7 @@ impl Run {
             self.report(agent, if agent == LIAR && fault.is_some() { Some(lie) } else { fault });
         }
         self.node.play(&[Move::Sync, Move::Execute, Move::Sync]);
+        self.node.poll_pager();
 
         for page in std::mem::take(&mut self.node.pages) {
             self.judge.paged(page.cause)?;

@@ -14,6 +14,7 @@ use self::budget::{Budget, Charge};
 use self::harm::PendingChallenge;
 use self::pages::EarlyPages;
 use crate::actors::Signer;
+use crate::pager::Sent;
 use crate::schedule::{Liars, Plan};
 use crate::signatures::Scheme;
 use crate::systemd::Systemd;
@@ -21,6 +22,7 @@ use crate::wrapper::Wrapper;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_alerter::Why;
 use zeta_bft_core::protocol::evidence::{Activity, Enablement, Remedy, UnitState};
 use zeta_bft_core::protocol::policy::{Action, Consent, Mode, Policy, SubjectKind};
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
@@ -29,10 +31,8 @@ use zeta_bft_core::protocol::signing::VerifyingKey;
 use zeta_bft_core::protocol::statement::{Choice, Heartbeat, Receipt, ReceiptKind, StateName, Verified};
 use zeta_bft_core::protocol::types::{EpisodeId, Incarnation, Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::{HeldBy, WardenView};
-use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, Page, Recovered};
+use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, PageCause, Recovered};
 
-/// The words of a page after which zeta-bft does nothing more by itself.
-pub const MUST_ACT: &str = "A person must act";
 const SECOND: u64 = 1_000_000_000;
 
 /// The simulated world's real state.
@@ -86,8 +86,6 @@ pub struct Checker {
     latest: BTreeMap<(PublicKey, SubjectName), (u64, Choice)>,
     /// For each signing key, the newest heartbeat that reached the warden.
     heartbeats: BTreeMap<PublicKey, Verified<Heartbeat>>,
-    /// The time of the last page, per cause and subject, and whether it asked for a person.
-    pages: BTreeMap<(&'static str, Option<SubjectName>), (u64, bool)>,
     early_pages: EarlyPages,
     pub acts: u32,
     /// The subject and kind of each action, in order.
@@ -134,7 +132,6 @@ impl Checker {
             voters: BTreeMap::new(),
             latest: BTreeMap::new(),
             heartbeats: BTreeMap::new(),
-            pages: BTreeMap::new(),
             early_pages: EarlyPages::default(),
             acts: 0,
             done: Vec::new(),
@@ -221,19 +218,14 @@ impl Checker {
             Record::Operator { order, forgiveness, .. } => match order {
                 OperatorOrder::Release { subject } => {
                     self.budget.release(subject.as_ref(), truth.world);
-                    // `zeta-bft release` shows that the operator has responded, so the warden may page again.
-                    self.pages.retain(|(_, of), _| subject.is_some() && of != subject);
                 }
                 OperatorOrder::Readmit { persona } => {
                     self.quarantined.remove(persona);
-                    self.pages.remove(&("equivocation", Some(SubjectName::agent(persona))));
                     // The readmission names an old session key that stays banned. Record that key, because it may
                     // differ from the one recorded at the agent's last quarantine.
                     self.burnt.extend(forgiveness.and_then(|forgiven| forgiven.burnt));
                 }
-                // After an approval, the warden may page again to ask for the next approval.
-                OperatorOrder::Approve { .. } => self.pages.retain(|(cause, _), _| *cause != "approval_wanted"),
-                OperatorOrder::Hold { .. } => {}
+                OperatorOrder::Approve { .. } | OperatorOrder::Hold { .. } => {}
             },
             Record::Boot { .. } | Record::Ledger(_) | Record::Roster(_) | Record::Head(_) => {}
         }
@@ -391,9 +383,6 @@ impl Checker {
 
         let is_k3s = policy.is_some_and(|policy| policy.kind == SubjectKind::K3s);
         let is_datastore_copy = is_k3s && matches!(permit.action(), Action::CopyAside { .. });
-        if is_datastore_copy {
-            self.pages.remove(&("copied_aside", Some(subject.clone())));
-        }
 
         let charge = Charge {
             is_free: is_datastore_copy,
@@ -448,51 +437,28 @@ impl Checker {
         self.holds.remove(subject);
     }
 
-    /// Records the start or end of a retry, or the recovery of a held subject, which may then page again.
+    /// Records the start or end of a retry.
     pub fn state_changed(&mut self, subject: &SubjectName, to: StateName, reason: &str) {
         if reason == "retry" {
             self.retrying.insert(subject.clone());
         } else if matches!(to, StateName::Healthy | StateName::Held) {
             self.retrying.remove(subject);
         }
-
-        if reason == "well_again" {
-            self.pages.remove(&("ladder_spent", Some(subject.clone())));
-        }
     }
 
-    /// Records that a subject really works, so that its next outage may page at once.
-    pub fn seen_working(&mut self, subject: &SubjectName) {
-        for cause in ["ladder_spent", "still_down"] {
-            self.pages.remove(&(cause, Some(subject.clone())));
+    /// Checks a page against what really happened. It may be about the journal only if that is `damaged`, and about
+    /// another fault only if correct agents or systemd have shown one. [`crate::pager`] checks the other rules.
+    pub fn paged(&mut self, sent: &Sent, damaged: bool, world: u64) {
+        if sent.cause == PageCause::Journal && !damaged {
+            self.broken("S10", format_args!("the journal is not damaged: {:?}", sent.page));
         }
-    }
 
-    /// Records that a page was resolved, so that a recurrence may page at once.
-    pub fn resolved(&mut self, page: &Page) {
-        self.pages.remove(&(page.cause.as_str(), page.subject.clone()));
-    }
-
-    /// Checks a page. The warden may page only once per `page_interval` for each cause and subject, and once more when
-    /// a person must take over or the fault has changed. It may page about the journal only if it is `damaged`.
-    pub fn paged(&mut self, page: &Page, damaged: bool, world: u64, warden_began: u64) {
-        if page.cause.as_str() == "journal" && !damaged {
-            self.broken("S10", format_args!("nobody damaged the journal: {}", page.text));
-        }
         let interval = u64::try_from(self.policy.timing.page_interval.as_nanos()).unwrap_or(u64::MAX);
-        let key = (page.cause.as_str(), page.subject.clone());
-        let asks = page.text.contains(MUST_ACT);
         let do_all_lie = matches!(self.liars, Liars::Everybody);
-        if let Some((last, had_asked)) = self.pages.insert(key, (world, asks))
-            && (had_asked || !asks)
-            && last >= warden_began
-            && world - last < interval
-            && !page
-                .subject
-                .as_ref()
-                .is_some_and(|subject| self.early_pages.allow(subject, world, interval, do_all_lie))
+        if let Some(subject) = sent.subject.as_ref().filter(|_| sent.is_other_fault && sent.page.why == Why::Changed)
+            && !self.early_pages.allow(&subject.name, world, interval, do_all_lie)
         {
-            self.broken("page", format_args!("paged twice for {} of {:?}", page.cause, page.subject));
+            self.broken("page", format_args!("the fault has not changed, or has too often: {:?}", sent.page));
         }
     }
 

@@ -27,6 +27,7 @@ mod journal;
 mod k3s;
 mod network;
 mod outcomes;
+mod pager;
 mod probes;
 mod rng;
 mod runbooks;

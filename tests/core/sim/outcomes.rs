@@ -10,7 +10,6 @@
 mod judge;
 mod node;
 mod operator;
-mod pager;
 mod scenarios;
 mod status;
 
@@ -67,7 +66,7 @@ fn overlapping_faults_end_repaired_or_paged() {
     println!("reached {reached:?}");
     assert!(failures.is_empty(), "to replay, run this test with:\n{}", failures.join("\n"));
     if seeds.end - seeds.start >= FULL_SEEDS {
-        for fact in [Rollback::Restored.as_str(), pager::RESOLVED] {
+        for fact in [Rollback::Restored.as_str(), node::RESOLVED] {
             assert!(reached.contains_key(fact), "no seed reached `{fact}`");
         }
     }

@@ -1,13 +1,13 @@
 //! Checks rule L5: every subject is working, or is stopped or held by the operator, or is paged within 5 minutes.
 //!
-//! The real warden gets random unit states, contexts and verdicts, and agents that fall silent. Each field is drawn by
+//! The real warden gets random unit states, contexts and verdicts, agents that fall silent, and restarts. Each field is drawn by
 //! itself, so most combinations are ones that no rule names, and some that no real node produces. The judge knows only
 //! what was drawn and what was paged.
 
 use crate::number;
+use crate::pager::Sent;
 use crate::rng::Rng;
 use crate::runbooks::node::{Move, Node, Setup};
-use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::fixture::said;
 use zeta_bft_core::protocol::evidence::{
@@ -19,15 +19,16 @@ use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::roster::fixture::subject;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::types::{InvocationId, SubjectName};
-use zeta_bft_core::protocol::warden::causes::CauseState;
 use zeta_bft_core::protocol::warden::{PageCause, ReplyTo, WardenInput};
 
 const SEEDS: u64 = 40;
 const SECONDS: u64 = 2400;
 /// The rule's 5 minutes, and the time in which verdicts expire and returning agents report.
 const LIMIT: u64 = 315;
-/// How long agents get to report once the page about their absence has been sent.
+/// How long agents get to report after a restart of the warden, or once the page about their absence has been sent.
 const CATCH_UP: u64 = 62;
+/// A restart of the warden may lose a wait that is shorter than this.
+const UNSAVED: u64 = 22;
 const SUBJECTS: [&str; 2] = ["tunnel", "otto"];
 
 /// What one agent says of the subject.
@@ -41,14 +42,13 @@ struct Run {
     words: [Word; 3],
     is_silent: [bool; 3],
     is_held: bool,
-    /// The causes of the subject's pages that are not resolved.
-    open: BTreeSet<&'static str>,
     /// The seconds since the subject last worked or was left to the operator.
     unproven: u64,
     /// The seconds for which too few agents have reported.
     blind: u64,
-    /// The seconds since the page about missing voters was last open.
+    /// The seconds since the warden started, or the page about missing voters was last due.
     since_covered: u64,
+    since_restart: u64,
 }
 
 impl Run {
@@ -59,9 +59,20 @@ impl Run {
         setup.policy.subjects.values_mut().for_each(|subject| subject.written = WrittenKeys::default());
 
         let name = subject(SUBJECTS[rng.index(SUBJECTS.len())]);
-        let (is_silent, is_held, open, unproven, blind) = Default::default();
+        let (is_silent, is_held, unproven, blind) = Default::default();
         let node = Node::new(setup);
-        Self { node, rng, name, words: [UP; 3], is_silent, is_held, open, unproven, blind, since_covered: CATCH_UP }
+        Self {
+            node,
+            rng,
+            name,
+            words: [UP; 3],
+            is_silent,
+            is_held,
+            unproven,
+            blind,
+            since_covered: CATCH_UP,
+            since_restart: 0,
+        }
     }
 
     fn unit(&self) -> UnitState {
@@ -72,7 +83,8 @@ impl Run {
         match self.rng.below(20) {
             0 => self.heal(),
             1 => self.toggle_hold(),
-            2..=4 => self.is_silent = [(); 3].map(|()| self.rng.chance(40)),
+            2 => self.restart_warden(),
+            3..=4 => self.is_silent = [(); 3].map(|()| self.rng.chance(40)),
             5..=11 => self.change_unit(),
             12..=14 => self.words[self.rng.index(3)] = self.any_word(),
             _ => self.words = [self.any_word(); 3],
@@ -86,6 +98,15 @@ impl Run {
         self.set_unit(running, UnitContext::default());
         self.words = [UP; 3];
         self.is_silent = [false; 3];
+    }
+
+    fn restart_warden(&mut self) {
+        self.node.play(&[Move::KillWarden]);
+        self.since_covered = 0;
+        self.since_restart = 0;
+        for waited in [&mut self.unproven, &mut self.blind] {
+            *waited = if *waited < UNSAVED { 0 } else { *waited };
+        }
     }
 
     fn toggle_hold(&mut self) {
@@ -181,22 +202,7 @@ impl Run {
         }
         self.node.step(WardenInput::Timer);
         self.node.play(&[Move::Sync]);
-    }
-
-    /// Opens and resolves pages as the pager does.
-    fn follow_pages(&mut self) {
-        let pages = std::mem::take(&mut self.node.pages);
-        self.open.extend(
-            pages.iter().filter(|page| page.subject.as_ref() == Some(&self.name)).map(|page| page.cause.as_str()),
-        );
-
-        for cause in self.open.clone() {
-            let cause = PageCause::from_word(cause).expect("the core paged with it");
-            if self.node.warden.0.cause_state(cause, Some(&self.name)) == CauseState::Ended {
-                self.open.remove(cause.as_str());
-                self.node.step(WardenInput::PageLimitLifted { cause, subject: Some(self.name.clone()) });
-            }
-        }
+        self.node.poll_pager();
     }
 
     /// Returns whether a page was due in this second. An error if none was open.
@@ -211,11 +217,15 @@ impl Run {
 
         self.unproven = if works || is_intended { 0 } else { self.unproven + 1 };
         self.blind = if heard().count() < 2 { self.blind + 1 } else { 0 };
-        // The problem list sends the page about a missing quorum, after the same 5 minutes.
+        self.since_restart += 1;
+        if self.blind > LIMIT && self.since_restart > CATCH_UP && !self.node.pager.is_open_for_node(PageCause::NoQuorum)
+        {
+            return Err(format!("too few agents have reported for {} s, with no page", self.blind));
+        }
         self.since_covered = if self.blind >= 300 { 0 } else { self.since_covered + 1 };
 
         let is_due = self.unproven > LIMIT && self.since_covered > CATCH_UP;
-        if is_due && self.open.is_empty() {
+        if is_due && self.node.pager.open(&self.name).next().is_none() {
             return Err(format!(
                 "{} is unproven for {} s with no page: {unit:?}, {:?}",
                 self.name, self.unproven, self.words
@@ -240,7 +250,6 @@ fn every_subject_works_or_is_left_to_the_operator_or_is_paged() {
                 run.change_something();
             }
             run.pass_a_second();
-            run.follow_pages();
             match run.judge() {
                 Ok(is_due) => due += u64::from(is_due),
                 Err(why) => {
@@ -283,7 +292,34 @@ fn a_subject_that_works_between_stops_holds_and_short_silences_is_never_paged() 
                 run.toggle_hold();
             }
             (0..30).for_each(|_| run.pass_a_second());
-            assert_eq!(run.node.pages, [], "seed {seed}");
+            let is_own = |sent: &&Sent| sent.page.topic.subject.is_some();
+            assert_eq!(run.node.pages.iter().find(is_own).map(|sent| &sent.page), None, "seed {seed}");
         }
+    }
+}
+
+#[test]
+fn an_enabled_unit_that_stays_stopped_gets_a_warning_after_an_hour_although_the_warden_restarts() {
+    for is_own_stop in [true, false] {
+        let mut run = Run::new(0);
+        let stopped = UnitState { activity: Activity::Inactive, stop_requested: true, ..run.unit() };
+        let context = UnitContext { is_own_stop, ..UnitContext::default() };
+        run.words = [(Verdict::Unknown, Some(FaultClass::Operator), Reason::Stopped); 3];
+
+        let mut paged_at = Vec::new();
+        for second in 0..3700 {
+            if second % 1000 == 0 {
+                run.restart_warden();
+                run.set_unit(stopped, context.clone());
+            }
+            run.pass_a_second();
+            paged_at.extend(run.node.pages.drain(..).map(|sent| (second / 10 * 10, sent.cause)));
+        }
+        assert_eq!(paged_at, Vec::from_iter(is_own_stop.then_some((3600, PageCause::StillStopped))));
+        assert!(run.node.history.steps.is_empty(), "it is never started");
+
+        run.toggle_hold();
+        (0..12).for_each(|_| run.pass_a_second());
+        assert!(run.node.pager.open(&run.name).next().is_none());
     }
 }

@@ -22,6 +22,7 @@ use crate::invariants::{Checker, Truth};
 use crate::journal::VirtualJournal;
 use crate::k3s::K3sFault;
 use crate::network::{End, Network};
+use crate::pager::Pager;
 use crate::rng::Rng;
 use crate::schedule::{self, ExternalRestart, Pace, Plan};
 use crate::signatures::{Scheme, mix};
@@ -33,12 +34,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use warden::{CrashPoint, Waiting};
+use zeta_bft_alerter::Now;
 use zeta_bft_core::protocol::evidence::Remedy;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{BootId, SubjectName, Timestamp};
-use zeta_bft_core::protocol::warden::{Attempt, Page};
+use zeta_bft_core::protocol::warden::Attempt;
 
 const MS: u64 = 1_000_000;
 const START: u64 = 10_000 * MS;
@@ -67,8 +69,10 @@ pub struct World {
     work: Vec<Work>,
     clis: Vec<Cli>,
     before_rollback: Option<CliChange>,
-    /// The pages and the repairs since a test last took them.
-    pub pages: Vec<Page>,
+    pub pager: Pager,
+    /// When the pager was last polled, and when the machine that it then ran on had booted.
+    polled: (u64, u64),
+    /// The repairs since a test last took them.
     pub repairs: Vec<Repair>,
     ailment: K3sFault,
     /// For each kind of repair, the start and end of the last period in which k3s needed that repair.
@@ -125,6 +129,7 @@ impl World {
         let mut network = Network::new();
         network.weather = plan.weather;
         let checker = Checker::new(roster.clone(), policy.clone(), &plan, codec);
+        let pager = Pager::new(policy.timing, Duration::ZERO, Now { boot: Timestamp::ZERO, unix_ms: 0 });
         let mut world = Self {
             now: START,
             booted_at: 0,
@@ -135,7 +140,8 @@ impl World {
             work: vec![Work::Good; plan.personas],
             clis: vec![Cli::default(); plan.personas],
             before_rollback: None,
-            pages: Vec::new(),
+            pager,
+            polled: (0, 0),
             repairs: Vec::new(),
             ailment: K3sFault::default(),
             ailed: BTreeMap::new(),

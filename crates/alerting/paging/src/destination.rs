@@ -25,8 +25,9 @@ pub enum Destination {
 }
 
 impl Destination {
-    /// Whether it may replace an incident's text with that of a later notice. An update must then repeat the whole page.
-    pub fn replaces_text(self) -> bool {
+    /// Whether it keeps a record of each alert. Each then needs its own resolved notice, and an update must repeat the
+    /// whole page, whose text it may replace. The other destinations are read by people.
+    pub fn tracks_alerts(self) -> bool {
         matches!(self, Self::Alertmanager(_) | Self::PagerDuty | Self::Webhook)
     }
 

@@ -3,7 +3,8 @@
 //! The warden thus sees no log text and opens no connection. The page command can write the file too, but could cause
 //! only the few pages that a changed line may.
 
-use serde::{Deserialize, Serialize};
+pub use zeta_bft_alerter::ErrorDigest;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,13 +14,6 @@ use zeta_bft_host::paths::Paths;
 
 const MAX_BYTES: u64 = 64 * 1024;
 const MODE: u32 = 0o644;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ErrorDigest {
-    pub digest: u64,
-    /// When the read began, in nanoseconds of `CLOCK_BOOTTIME`.
-    pub read_ns: u64,
-}
 
 fn file(paths: &Paths) -> PathBuf {
     paths.run().join("page/error-digests.json")

@@ -8,40 +8,15 @@ use crate::destination::Destination;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use zeta_bft_backend::page::Page;
-use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_status::outage::Outage;
 use zeta_bft_status::page_text::Field;
 use zeta_bft_untrusted as untrusted;
 
+pub use zeta_bft_alerter::Topic;
 pub use zeta_bft_status::page_text::SEPARATOR;
 
 /// The `cause` value of a page sent by `zeta-bft test-page`.
 pub(crate) const TEST: &str = "test";
-
-/// Identifies the problem that a page reports. Pages with the same topic are repeats of each other.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Topic {
-    /// The name as it is stored and sent. See [`Self::known_cause`].
-    pub cause: String,
-    /// The affected subject, or `None` if the page concerns the whole node.
-    pub subject: Option<String>,
-    pub reason: Option<String>,
-}
-
-impl Topic {
-    pub(crate) fn of_node(cause: &str) -> Self {
-        Self { cause: cause.to_owned(), subject: None, reason: None }
-    }
-
-    /// `None` for a test page, a heartbeat, or a saved page whose cause only another version has.
-    pub fn known_cause(&self) -> Option<PageCause> {
-        PageCause::from_word(&self.cause)
-    }
-
-    pub(crate) fn subject_or_node(&self) -> &str {
-        self.subject.as_deref().unwrap_or("node")
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
@@ -56,6 +31,9 @@ pub struct Notice {
     /// What the headline states, if the page is about a subject that does not work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
+    /// When the problem began, if the page has no `outage`. In Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
     /// When this page was raised, in Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raised_ms: Option<u64>,
@@ -89,6 +67,7 @@ impl Notice {
             text,
             fields: Vec::new(),
             outage: None,
+            since_ms: None,
             raised_ms: None,
             over_ms: None,
             started_ms: now_ms,

@@ -1,7 +1,5 @@
 //! Suggests the operator's next step. Advice names only the affected units, so following it starts no other unit.
 
-mod attention;
-
 use super::health::{Assessment, FirstTick, Health};
 use super::runbooks::progress;
 use super::site::{Site, unmask_command};
@@ -10,7 +8,6 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::{Outcome, StateName};
-use zeta_bft_core::protocol::warden::gate::WAITS_FOR_SLOT;
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView};
 use zeta_bft_settings::platform::platform;
 
@@ -169,9 +166,6 @@ fn for_failing(view: &QuorumView, subject: &SubjectView, site: &Site) -> String 
         }
         _ if subject.margin < 0 => {
             "Too few agents can vote on a repair, so bring them back first. `zeta-bft doctor` shows how.".to_owned()
-        }
-        (_, _, Some(WAITS_FOR_SLOT)) => {
-            "It is not repaired until it gets a fleet slot. `zeta-bft fleet` shows what is in the way.".to_owned()
         }
         (_, Some(StateName::Frozen), _) => {
             format!(

@@ -8,19 +8,18 @@
 pub mod advice;
 pub mod agreement;
 pub mod attention;
-pub mod causes;
 mod compat;
 pub mod health;
 pub mod history_fields;
 mod missing_votes;
 pub mod opinion;
 pub mod outage;
-mod outage_starts;
 pub mod overview;
 pub mod page_text;
 pub mod problems;
 pub mod receipts;
 pub mod recent_ticks;
+mod response;
 pub mod results;
 pub mod runbooks;
 pub mod sentence;
@@ -44,6 +43,7 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::statement::Vote;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::{HoldStatus, PersonaStatus, SubjectStatus, WardenView};
+use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_core::wire::v1;
 
 closed_set!(
@@ -93,7 +93,7 @@ pub fn quorum(
     last_action: impl Fn(&SubjectName) -> Option<v1::ActionView>,
 ) -> v1::QuorumView {
     let shown = without_status(view, background, last_action);
-    let problems = problems::committee::problems(&shown, view, background, &site::Site::default());
+    let problems = problems::committee::problems(&shown, view, &Facts::default(), background, &site::Site::default());
     let mut shown = Overview::new(shown, problems, results::Results::default()).view;
     keep_only(&mut shown, subject);
     shown

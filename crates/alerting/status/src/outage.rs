@@ -2,7 +2,7 @@
 
 use crate::attention::Attention;
 use crate::health::{self, Assessment, FirstTick, Health};
-use crate::overview::Overview;
+use crate::problems::Problem;
 use crate::{missing_votes, wording};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -29,30 +29,25 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// The outage that a page of the protocol core reports. `None` if the page is about something else, such as an
-    /// agent's vote, or a runbook for a subject that works.
-    pub fn of_page(overview: &Overview, name: &str, cause: PageCause, now_ms: u64) -> Option<Self> {
-        let view = &overview.view;
-        let subject = view.subjects.iter().find(|subject| subject.name == name)?;
+    /// The outage of the subject that has `problem`. `None` if it works, and the page is only about its repair.
+    pub(crate) fn of_page(view: &QuorumView, problem: &Problem, cause: PageCause) -> Option<Self> {
+        use PageCause::{FleetCertificate, RunbookApproval, RunbookFailed, RunbookUndoFailed, Unconfirmed};
+
+        let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref())?;
         let found = health::assess(view, subject);
         let works = found.health == Health::Ok;
         match cause {
-            PageCause::NoVote | PageCause::Equivocation | PageCause::Unconfirmed | PageCause::FleetCertificate => {
-                return None;
-            }
-            PageCause::RunbookApproval | PageCause::RunbookFailed | PageCause::RunbookUndoFailed if works => {
-                return None;
-            }
+            Unconfirmed | FleetCertificate => return None,
+            RunbookApproval | RunbookFailed | RunbookUndoFailed if works => return None,
             _ => {}
         }
 
-        let mut problems = overview.problems.iter();
-        let problem = problems.find(|problem| problem.kind.is_health() && problem.subject.as_deref() == Some(name));
-        let since_ms = problem.and_then(|problem| problem.since_ms).unwrap_or(now_ms);
+        let shown = Self::of_subject(view, subject, found, cause);
         Some(Self {
-            since_ms: Some(since_ms).filter(|_| !(works && cause == PageCause::WantsHuman)),
-            needs_person: problem.is_some_and(|problem| problem.attention() == Attention::Needed),
-            ..Self::of_subject(view, subject, found, cause)
+            why: problem.explanation.clone().or(shown.why.clone()),
+            since_ms: problem.since_ms.filter(|_| !(works && cause == PageCause::WantsHuman)),
+            needs_person: problem.attention() == Attention::Needed,
+            ..shown
         })
     }
 

@@ -30,6 +30,12 @@ impl Overview {
         Self { view, problems, results }
     }
 
+    /// The problem that lists a subject's health or repair, with the response to it.
+    pub fn of_subject(&self, name: &str) -> Option<&Problem> {
+        let is_of_state = |problem: &&Problem| problem.kind.is_of_state() && problem.subject.as_deref() == Some(name);
+        self.problems.iter().find(is_of_state)
+    }
+
     /// The overview as it would be without the warnings about a k3s node's resources, pods and rollback.
     pub fn without_warnings(mut self) -> Self {
         self.problems.retain(|problem| !is_mere_warning(problem));

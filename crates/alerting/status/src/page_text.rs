@@ -1,5 +1,7 @@
 //! The text of a page: one headline, followed by labelled fields. It is joined into a line only for its reader.
 
+mod of_page;
+
 use crate::outage::Outage;
 use crate::problems::Problem;
 use serde::{Deserialize, Serialize};
@@ -51,12 +53,6 @@ impl PageText {
         ];
         let fields = fields.into_iter().flatten().collect();
         Self { headline: untrusted::field(&problem.text), fields, outage: None, since_ms: problem.since_ms }
-    }
-
-    /// The page about an outage. `repair` says what zeta-bft does about it.
-    pub fn of_outage(outage: Outage, repair: Option<String>) -> Self {
-        let fields = repair.map(|repair| Field::new("Repair", repair)).into_iter().collect();
-        Self { headline: outage.headline(None), fields, outage: Some(outage), since_ms: None }
     }
 
     /// Fits the page into [`MAX_TEXT`]. The longest part is cut first, so that the next step at the end stays.

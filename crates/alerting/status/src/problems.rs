@@ -38,6 +38,8 @@ pub mod warden;
 mod wire;
 pub mod wrappers;
 
+pub use zeta_bft_alerter::rules::AWAITS_APPLY;
+
 use crate::attention::Attention;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -146,6 +148,11 @@ impl Kind {
         matches!(self, Self::Failing | Self::NoGoodTick | Self::Blocked | Self::Stopped | Self::Unknown)
     }
 
+    /// Whether this kind reports a subject's health or its repair. A subject has at most one such problem.
+    pub const fn is_of_state(self) -> bool {
+        self.is_health() || matches!(self, Self::Repair | Self::Starting)
+    }
+
     /// Whether this kind is a [warning](crate::warnings) about a k3s node's resources, pods or files, as opposed to a
     /// subject's fault.
     pub const fn is_node_warning(self) -> bool {
@@ -174,6 +181,8 @@ pub struct Problem {
     /// Whether the text and the next step come from the warden's own knowledge of the unit, which a report cannot get
     /// elsewhere.
     pub is_explained: bool,
+    /// The part of `text` that the warden has explained. Only the warden has it.
+    pub explanation: Option<String>,
     /// The cause of this problem's page, if its kind has several.
     pub cause: Option<PageCause>,
     /// Whether only the operator's hold causes this problem. It then sends no page, but keeps an earlier one open.
@@ -200,6 +209,7 @@ impl Problem {
             attention: None,
             next_step: Some(next_step.into()),
             is_explained: false,
+            explanation: None,
             cause: None,
             is_due_to_hold: false,
             is_normal_at_start: false,

@@ -3,11 +3,16 @@ use super::receipts::Receipts;
 use super::site::Site;
 use super::tracker::Tracker;
 use super::*;
+use crate::problems::{Problem, Severity};
+use zeta_bft_alerter::rules::{Case, End};
+use zeta_bft_alerter::{Page, Topic, Why};
 use zeta_bft_core::fixture::{SECOND, all_well, detailed_receipt, healthy, now, policy, receipt, said};
 use zeta_bft_core::protocol::roster::fixture::{persona, roster, subject};
 use zeta_bft_core::protocol::statement::{Receipt, ReceiptKind, StateName};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::{self, Next, Obstacle, Restraint, SubjectFacts};
+use zeta_bft_core::protocol::warden::gate::FleetAlert;
 use zeta_bft_core::wire::decode_envelope;
 
 fn shown(view: &WardenView) -> v1::QuorumView {
@@ -191,7 +196,9 @@ fn a_problem_keeps_its_start_time_until_it_ends() {
 fn a_pages_headline_is_the_outage_and_names_the_agent_that_a_repair_lacks() {
     let headline = |view: &WardenView, cause| {
         let overview = tracked(&tracker(), view, now(), 0);
-        outage::Outage::of_page(&overview, "otto", cause, 0).map(|outage| outage.headline(Some(180_000)))
+        let unlisted = Problem::new(Kind::Unknown, Severity::Warning, "", "").about("otto").since(Some(0));
+        let problem = overview.of_subject("otto").unwrap_or(&unlisted);
+        outage::Outage::of_page(&overview.view, problem, cause).map(|outage| outage.headline(Some(180_000)))
     };
 
     let blocked = with_otto(Verdict::Up, Some(FaultClass::Environment), Reason::Quota);
@@ -240,7 +247,6 @@ fn waiting_is_advised_only_while_a_repair_is_possible() {
     for (text, wanted) in [
         (advice(&|_, site| site.executor_down = Some("Start it.".into())), "executor is stopped. Start it."),
         (advice(&|view, _| view.subjects[1].last_action = Some(aborted.clone())), "was aborted"),
-        (advice(&|view, _| view.subjects[1].reason = Some("fleet_slot".into())), "fleet slot"),
         (advice(&|view, _| view.subjects[1].state = "frozen".into()), "host is in doubt"),
         (
             advice(&|view, _| {
@@ -391,14 +397,93 @@ fn a_warning_degrades_the_node_but_no_subject() {
 }
 
 #[test]
-fn the_table_of_causes_asks_the_core_and_the_agents_only_about_their_own_causes() {
+fn only_the_agents_own_warnings_wait_for_their_check() {
     for &cause in PageCause::ALL {
-        let case = causes::Case { cause, has_subject: true, subject_kind: None, detail: None, is_error: false };
-        let resolution = case.rule().resolution;
         let is_warning = PageCause::WARNINGS.contains(&cause);
 
-        assert_eq!(resolution != causes::Resolution::Core, cause.is_only_listed(), "{cause}");
-        assert_eq!(resolution == causes::Resolution::Checked, is_warning, "{cause}");
+        assert_eq!(Case::of(cause, true).end() == End::Checked, is_warning, "{cause}");
         assert_eq!(warnings::kind(cause) != problems::Kind::Other, is_warning, "{cause}");
     }
+}
+
+/// Otto has crashed, and this is what the protocol core says will happen.
+fn facts_with(next: Next) -> Facts {
+    let otto = SubjectFacts {
+        name: subject("otto"),
+        kind: SubjectKind::Wrapper(persona("otto")),
+        health: facts::Health::Down,
+        is_held: false,
+        outage: Some(facts::Outage { since: now(), since_ms: 5000, is_inherited: false }),
+        recoveries: 0,
+        fault: None,
+        next,
+        setbacks: Vec::new(),
+        orders: 0,
+        restarts: None,
+        start_grace: None,
+        needs_runbook: false,
+        vote: None,
+    };
+    Facts { subjects: vec![otto], ..Facts::default() }
+}
+
+#[test]
+fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
+    let restrained = |restraint| Next::NoRepair(Obstacle::Restrained { restraint, exit: None });
+    let offer = Next::RunbookApproval { names: vec!["prune".into()], because: None };
+    for (next, action, words) in [
+        (Next::Step, "none yet; zeta-bft is repairing it", "Wait for the automatic repair"),
+        (Next::Slot { blocker: Some("n2 has it".into()) }, "a person must act if this lasts", "fleet slot: n2 has it"),
+        (offer, "a person must act", "`zeta-bft runbooks run prune`"),
+        (Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)), "a person must act", "no repair step applies"),
+        (Next::NoRepair(Obstacle::Starved), "a person must act", "the host is overloaded"),
+        (restrained(Restraint::NeedsStopped("db.service".into())), "a person must act", "start db.service, which was"),
+        (restrained(Restraint::Unavailable), "a person must act", "it is alive, so it is not restarted"),
+        (
+            restrained(Restraint::SlowStart { until: now() + Duration::from_mins(5) }),
+            "a person must act if this lasts",
+            "restarted only in 5 min",
+        ),
+    ] {
+        let mut view = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
+        view.subjects[1].state = StateName::Certified;
+        let facts = facts_with(next);
+        let tracker = tracker();
+        tracker.set_facts(facts.clone());
+
+        let overview = tracked(&tracker, &view, now(), 9000);
+        let problem = overview.of_subject("otto").unwrap();
+        assert_eq!((problem.since_ms, problem.attention().text()), (Some(5000), action));
+
+        let topic = Topic { subject: Some("otto".into()), ..Topic::of_node("still_down") };
+        let severity = zeta_bft_alerter::Severity::Critical;
+        let page = Page { topic, why: Why::First, severity, since_ms: 5000, needs_person: false };
+        let text = page_text::PageText::of_page(&page, &overview, &facts, 9000);
+
+        let field = |label| text.fields.iter().find(|field| field.label == label).map(|field| field.text.clone());
+        let listed = [problem.repair.clone(), Some(action.to_owned()), problem.next_step.clone()];
+        assert_eq!(["Repair", "Action", "Next step"].map(field), listed);
+        assert!(text.to_string().contains(words), "{text}");
+    }
+}
+
+#[test]
+fn a_silent_fleet_process_and_problems_of_etcd_are_listed() {
+    let listed = |silent: u64, unreachable: u64, alerts: &[PageCause]| {
+        let alert = |&cause| FleetAlert { cause, text: String::new(), since_ms: None, absences: Vec::new() };
+        let fleet = facts::Fleet {
+            reported_at: now() - Duration::from_secs(silent),
+            reachable_at: now() - Duration::from_secs(unreachable),
+            alerts: alerts.iter().map(alert).collect(),
+            cleared: None,
+        };
+
+        let facts = Facts { at: now(), fleet: Some(fleet), ..Facts::default() };
+        Vec::from_iter(problems::fleet::of_reports(&facts, &[], true).into_iter().map(|it| it.key.unwrap_or(it.text)))
+    };
+
+    assert_eq!(listed(14, 14, &[]), [""; 0]);
+    assert_eq!(listed(15, 15, &[]), [problems::fleet::SILENT_PROCESS]);
+    assert_eq!(listed(0, 15, &[]), ["fleet_unreachable"]);
+    assert_eq!(listed(0, 0, &[PageCause::FleetStale, PageCause::FleetEtcdAlarm]), ["fleet_etcd_alarm"]);
 }

@@ -2,10 +2,8 @@
 //! problem began, whether the node is still starting, and whether repairs helped.
 
 use super::Background;
-use super::attention::Attention;
-use super::outage_starts::OutageStarts;
 use super::overview::Overview;
-use super::problems::{Kind, Problem, Severity, committee, slowness, unchecked};
+use super::problems::{Kind, Problem, Severity, committee, fleet, slowness, unchecked};
 use super::results::Results;
 use super::site::Site;
 use std::collections::BTreeMap;
@@ -16,8 +14,8 @@ use zeta_bft_core::protocol::ladder::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_core::protocol::warden::explanation::Explanation;
-use zeta_bft_core::protocol::warden::{PageCause, WardenEvent};
+use zeta_bft_core::protocol::warden::WardenEvent;
+use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 
 /// For at most this long after the warden starts, missing agents and unknown health are reported only as "starting".
@@ -36,13 +34,12 @@ struct State {
     /// The problems found outside the protocol core; `None` until they are first collected.
     surveyed: Option<Vec<Problem>>,
     daily_limits: BTreeMap<String, BudgetSpent>,
-    explanations: BTreeMap<String, Explanation>,
-    fleet: Vec<Problem>,
+    facts: Facts,
     warnings: Vec<Problem>,
     unchecked: Vec<Problem>,
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
     first_seen_ms: BTreeMap<(Kind, Option<String>, Option<String>), u64>,
-    outages: OutageStarts,
+    outage_starts: BTreeMap<String, u64>,
     results: Results,
     have_results_changed: bool,
 }
@@ -77,22 +74,18 @@ impl Tracker {
         self.state().daily_limits = daily.map(|(name, spent)| (name.to_string(), spent)).collect();
     }
 
-    /// Stores why subjects are down and get no repair.
-    pub fn set_explanations<'a>(&self, explanations: impl Iterator<Item = (&'a SubjectName, Explanation)>) {
-        self.state().explanations = explanations.map(|(name, explanation)| (name.to_string(), explanation)).collect();
+    pub fn set_facts(&self, facts: Facts) {
+        self.state().facts = facts;
+    }
+
+    /// Stores when each subject's outage began, in Unix milliseconds. The alerter knows that across restarts.
+    pub fn set_outage_starts(&self, starts: BTreeMap<String, u64>) {
+        self.state().outage_starts = starts;
     }
 
     /// Stores the subjects that have neither a process nor a probe, each with the units that are part of it.
     pub fn set_unchecked<'a>(&self, subjects: impl Iterator<Item = (&'a SubjectName, &'a [Part])>) {
         self.state().unchecked = subjects.filter_map(|(name, parts)| unchecked::problem(name, parts)).collect();
-    }
-
-    /// Stores the fleet layer's current faults, each as an alert and its text. A fault with no alert means that the
-    /// fleet process has stopped reporting.
-    pub fn set_fleet_faults(&self, faults: Vec<(PageCause, String)>) {
-        let mut state = self.state();
-        let listed = state.surveyed.as_deref().unwrap_or_default();
-        state.fleet = super::problems::fleet::of_faults(faults, listed, state.site.on_systemd);
     }
 
     /// Stores the problems that the agents' warnings describe.
@@ -119,36 +112,15 @@ impl Tracker {
         std::mem::take(&mut state.have_results_changed).then(|| state.results.clone())
     }
 
-    /// The start of the subject's outage, in Unix milliseconds. If it had none, one begins at `since_ms`.
-    pub fn begin_outage(&self, subject: &str, since_ms: u64) -> u64 {
-        self.state().outages.begin(subject, since_ms)
-    }
-
-    /// Continues an outage that an earlier warden paged, unless the subject has worked since.
-    pub fn resume_outage(&self, subject: &str, since_ms: u64) {
-        self.state().outages.resume(subject, since_ms);
-    }
-
-    pub fn end_outage(&self, subject: &str) {
-        self.state().outages.end(subject);
-    }
-
-    /// Notes whether the subject `works`, which may end its outage. It is asked only if there may be one.
-    pub fn observe_subject(&self, subject: &str, now: Timestamp, works: impl FnOnce() -> bool) {
-        let mut state = self.state();
-        if state.outages.may_last(subject) {
-            state.outages.observe(subject, now, works());
-        }
-    }
-
     /// Completes `view` with the node's problem list and overall status. `view` must be the result of
-    /// [`super::without_status`] for the same `facts`.
-    pub fn overview(&self, view: QuorumView, facts: &WardenView, at: Background<'_>, unix_ms: u64) -> Overview {
+    /// [`super::without_status`] for `snapshot`, and [`Self::set_facts`] must have had the facts of the same moment.
+    pub fn overview(&self, view: QuorumView, snapshot: &WardenView, at: Background<'_>, unix_ms: u64) -> Overview {
         let mut state = self.state();
-        let mut problems = committee::problems(&view, facts, at, &state.site);
-        problems.iter_mut().for_each(|problem| state.explain(problem));
-        problems.extend(state.surveyed.iter().flatten().chain(&state.fleet).chain(&state.warnings).cloned());
-        problems.extend(state.unchecked.iter().cloned());
+        let mut problems = committee::problems(&view, snapshot, &state.facts, at, &state.site);
+        let surveyed = state.surveyed.as_deref().unwrap_or_default();
+        problems.extend_from_slice(surveyed);
+        problems.extend(fleet::of_reports(&state.facts, surveyed, state.site.on_systemd));
+        problems.extend(state.warnings.iter().chain(&state.unchecked).cloned());
         for subject in &view.subjects {
             let spent = spent_budget(subject, at).or_else(|| state.daily_limits.get(&subject.name).copied());
             problems.extend(spent.and_then(|spent| committee::of_budget(&view, subject, spent)));
@@ -180,32 +152,6 @@ fn spent_budget(subject: &SubjectView, at: Background<'_>) -> Option<BudgetSpent
 }
 
 impl State {
-    /// Replaces what the agents say of a subject that is down with what the warden knows.
-    fn explain(&self, problem: &mut Problem) {
-        let health = match problem.kind {
-            Kind::Failing | Kind::Blocked => problem.kind.as_str(),
-            Kind::Stopped => Kind::Failing.as_str(),
-            Kind::Unknown => "health unknown",
-            _ => return,
-        };
-        let Some((name, explanation)) = problem.subject.as_ref().and_then(|it| self.explanations.get_key_value(it))
-        else {
-            return;
-        };
-
-        if problem.kind == Kind::Stopped {
-            problem.kind = Kind::Failing;
-            problem.severity = Severity::Error;
-        }
-        problem.text = format!("{name}: {health}: {}", explanation.text);
-        problem.is_explained = true;
-        if self.site.runbooks.transactions.iter().all(|open| open.runbook.subject.as_str() != name) {
-            problem.repair = None;
-            problem.next_step = Some(explanation.next_step.clone());
-            problem.attention = Some(if explanation.needs_person { Attention::Needed } else { Attention::IfItLasts });
-        }
-    }
-
     /// While the warden is starting, replaces the problems that are normal then (`is_normal_at_start`) with one
     /// "starting" problem. Startup ends once no such warning or error remains, or after [`START_LIMIT`].
     fn fold_start(&mut self, problems: &mut Vec<Problem>, view: &QuorumView, now: Timestamp) {
@@ -233,8 +179,16 @@ impl State {
             let key = (kind, problem.subject.clone(), problem.key.clone());
             let first_seen = known.get(&key).copied().unwrap_or(unix_ms);
             self.first_seen_ms.insert(key, first_seen);
-            self.outages.date(problem, first_seen)
+            match self.outage_start(&problem) {
+                Some(since_ms) => Problem { since_ms: Some(since_ms), ..problem },
+                None => problem.since(Some(first_seen)),
+            }
         };
         problems.into_iter().map(date).collect()
+    }
+
+    fn outage_start(&self, problem: &Problem) -> Option<u64> {
+        let subject = self.facts.subject(problem.subject.as_deref().filter(|_| problem.kind.is_of_state())?)?;
+        self.outage_starts.get(subject.name.as_str()).copied().or(subject.outage.map(|outage| outage.since_ms))
     }
 }

@@ -137,7 +137,7 @@ pub const fn cause(reason: Reason) -> &'static str {
 }
 
 /// Describes the warden's repair activity for a subject; `None` if there is none.
-pub fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<String> {
+pub(crate) fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<String> {
     let is_waiting = subject.state == StateName::Certified.as_str() && view.mode == Mode::Act.as_str();
     if is_waiting && site.executor_down.is_some() {
         return Some("its repair is waiting for the executor".to_owned());
@@ -150,8 +150,7 @@ pub fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Optio
 
     let observing = view.mode == Mode::Observe.as_str();
     let action = site.steps.configured(&subject.name, subject.rung);
-    progress::repair(&site.runbooks, view, subject)
-        .or_else(|| repair(subject, view.threshold as usize, observing, action))
+    progress::repair(&site.runbooks, subject).or_else(|| repair(subject, view.threshold as usize, observing, action))
 }
 
 /// Describes a subject's repair state without the runbook details that [`repair_at`] adds. `None` if there is nothing

@@ -1,7 +1,7 @@
 //! The task that owns the protocol core: feeds it inputs and carries out its effects in order.
 //!
 //! The engine can run each effect at once, because the core emits effects that depend on the disk only after
-//! [`WardenInput::Synced`]. Slow work (reading a unit, repairing, paging) runs in separate tasks, and its result
+//! [`WardenInput::Synced`]. Slow work (reading a unit, repairing) runs in separate tasks, and its result
 //! returns as an input.
 
 use super::inspect_socket::Committee;
@@ -23,17 +23,16 @@ use zeta_bft_backend::{ActReport, Backend, BackendError, BackendEvent, cpu, is_l
 use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::statement::{Codec as _, JournalHead, StateName};
 use zeta_bft_core::protocol::types::{Digest, SubjectName, Timestamp};
-use zeta_bft_core::protocol::warden::causes::CauseState;
+use zeta_bft_core::protocol::warden::facts;
 use zeta_bft_core::protocol::warden::{
-    ActionPermit, Answer, Attempt, NotDone, Page, PageCause, ReplyTo, Warden, WardenEffect, WardenEvent, WardenInput,
+    ActionPermit, Answer, Attempt, NotDone, ReplyTo, Warden, WardenEffect, WardenEvent, WardenInput,
 };
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
 use zeta_bft_host::service_manager::{notify, set_status};
 use zeta_bft_net::grpc::refusals::Refusals;
 use zeta_bft_net::http::Health;
-use zeta_bft_paging::notice::Topic;
-use zeta_bft_paging::pager::Pager;
+use zeta_bft_paging::pager::{Pager, Survey};
 use zeta_bft_status as inspect;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::receipts::Receipts;
@@ -98,8 +97,6 @@ pub(super) struct Engine<B> {
     booted: bool,
     /// The subjects whose unit state is currently known from systemd. The warden is not ready while this is empty.
     seen: BTreeSet<SubjectName>,
-    /// The number of each incident that was open when [`Self::end_outages`] last ran.
-    open_incidents: BTreeMap<SubjectName, u32>,
     is_executor_down: bool,
     gauges_at: Timestamp,
     stepped_at: Timestamp,
@@ -128,7 +125,6 @@ impl<B: Backend> Engine<B> {
             runbook_event: None,
             booted: false,
             seen: BTreeSet::new(),
-            open_incidents: BTreeMap::new(),
             is_executor_down: false,
             gauges_at: Timestamp::ZERO,
             stepped_at: clock::now(),
@@ -360,7 +356,6 @@ impl<B: Backend> Engine<B> {
                 });
             }
             WardenEffect::Act(permit) => self.act(permit),
-            WardenEffect::Page(page) => self.page(&page),
             WardenEffect::Event(event) => self.on_event(&event),
         }
         None
@@ -406,24 +401,6 @@ impl<B: Backend> Engine<B> {
         });
     }
 
-    fn page(&mut self, page: &Page) {
-        let cause = &page.cause;
-        let reason = match self.core.cause_state(*cause, page.subject.as_ref()) {
-            CauseState::Lasts(reason) => reason.map(|reason| reason.to_string()),
-            CauseState::Unknown | CauseState::Ended => None,
-        };
-        let topic = Topic { cause: cause.to_string(), subject: page.subject.as_ref().map(ToString::to_string), reason };
-
-        self.end_outages();
-        let explained = self.core.explanations().find(|(name, _)| Some(*name) == page.subject.as_ref());
-        let text = super::paging::text_of(page, &self.overview(), explained.map(|(_, explanation)| explanation));
-        let page = &Page { text: text.to_string(), ..page.clone() };
-        if self.parts.pager.request(topic, text) {
-            self.parts.metrics.on_page(cause.as_str());
-            self.timelines.record_page(clock::unix_ms(), page);
-        }
-    }
-
     fn on_event(&mut self, event: &WardenEvent) {
         // For a runbook, only update the repair metric, because its receipt has already been logged and added to the
         // timeline. An undo does not count as a repair.
@@ -438,11 +415,6 @@ impl<B: Backend> Engine<B> {
         self.parts.tracker.on_event(event);
         let step = self.finished_step(event);
         self.timelines.record(clock::unix_ms(), event, step.as_deref());
-        // A repair can start before the problem list has shown its fault.
-        if let WardenEvent::StateChanged { subject, to: StateName::Certified, .. } = event {
-            self.end_outages();
-            self.parts.tracker.begin_outage(subject.as_str(), self.stepped_ms);
-        }
         if matches!(event, WardenEvent::StateChanged { to: StateName::Acting, .. }) {
             self.episodes_due.get_or_insert(self.stepped_at + EPISODE_DELAY);
             self.subscribers.hold_back_episodes();
@@ -498,10 +470,8 @@ impl<B: Backend> Engine<B> {
                 self.waiting.insert(to, answer);
                 return Some(input);
             }
-            Call::Tell(input) => return Some(input),
             Call::Query(look) => {
-                // A page that was just raised asks for its details at once, and they must agree with it.
-                self.parts.tracker.set_explanations(self.core.explanations());
+                self.parts.tracker.set_facts(self.core.facts());
                 let now = clock::now();
                 look(&Facts {
                     view: self.core.view(now),
@@ -516,50 +486,29 @@ impl<B: Backend> Engine<B> {
                 self.has_changed = true;
                 return Some(WardenInput::Timer);
             }
-            Call::Paged(page) => self.timelines.record_page(clock::unix_ms(), &page),
+            Call::Paged { topic, headline } => {
+                if let Some(subject) = topic.subject.and_then(|name| SubjectName::new(&name).ok()) {
+                    self.timelines.add_page(&subject, clock::unix_ms(), &topic.cause, &headline);
+                }
+            }
             Call::Watch { of, watcher } => self.subscribers.watch(of, watcher),
             Call::OpenChallenges { pid, line } => self.subscribers.open_line(pid, line),
         }
         None
     }
 
-    /// Tells the tracker which subjects have recovered. One that has failed again since the last call shows that by
-    /// the number of its incident.
-    fn end_outages(&mut self) {
-        let now = clock::now();
-        for name in self.parts.committee.policy.subjects.keys() {
-            let open = self.core.incident(name).filter(|incident| !incident.is_over).map(|incident| incident.number);
-            let was_open = self.open_incidents.remove(name);
-            self.open_incidents.extend(open.map(|number| (name.clone(), number)));
-
-            if was_open.is_some() && was_open != open {
-                self.parts.tracker.end_outage(name.as_str());
-            }
-
-            // An outage that an earlier warden saw, or a fault that was repaired at once, has no incident.
-            let works = || self.core.cause_state(PageCause::StillDown, Some(name)) == CauseState::Ended;
-            self.parts.tracker.observe_subject(name.as_str(), now, || open.is_none() && works());
-        }
-    }
-
     /// Builds the problem list.
-    fn overview(&self) -> Overview {
+    fn overview(&self, facts: &facts::Facts) -> Overview {
         let now = clock::now();
-        let Parts { committee, tracker, receipts, durable, .. } = &self.parts;
+        let Parts { committee, tracker, .. } = &self.parts;
         tracker.set_spent_budgets(self.core.spent_budgets());
-        tracker.set_explanations(self.core.explanations());
         tracker.set_unchecked(self.core.unchecked_subjects());
-        tracker.set_fleet_faults(self.core.fleet_faults(now));
+        tracker.set_facts(facts.clone());
 
         let background = committee.background(now);
-        let facts = self.core.view(now);
-        // Only paused repairs are dated by the last one, and looking that up for every subject would be slow.
-        let is_held = |name: &SubjectName| facts.subjects.iter().any(|it| it.subject == *name && it.held_by.is_some());
-        let last_action = |name: &SubjectName| {
-            is_held(name).then(|| inspect::receipts::last_action(receipts, durable.seq, name)).flatten()
-        };
-        let view = inspect::without_status(&facts, background, last_action);
-        tracker.overview(view, &facts, background, clock::unix_ms())
+        let snapshot = self.core.view(now);
+        let view = inspect::without_status(&snapshot, background, |_| None);
+        tracker.overview(view, &snapshot, background, clock::unix_ms())
     }
 
     /// Passes the problem list to the metrics, the unit's status line and the pager.
@@ -572,11 +521,10 @@ impl<B: Backend> Engine<B> {
         if self.booted {
             self.update_readiness();
         }
-        self.end_outages();
-        let overview = self.overview();
+        let facts = self.core.facts();
+        let overview = self.overview(&facts);
         self.parts.metrics.set_overview(&overview);
-        let journal_trouble = self.core.journal_trouble().is_some();
-        set_status(|| inspect::wording::status_line(overview.word(), &overview.view, journal_trouble));
+        set_status(|| inspect::wording::status_line(overview.word(), &overview.view, facts.journal.is_some()));
 
         let is_down = overview.problems.iter().any(|problem| problem.kind == inspect::problems::Kind::ExecutorDown);
         if std::mem::replace(&mut self.is_executor_down, is_down) && !is_down {
@@ -584,9 +532,7 @@ impl<B: Backend> Engine<B> {
             self.step(WardenInput::ExecutorReturned);
         }
 
-        if self.parts.tracker.has_surveyed() {
-            self.parts.pager.set_problems(overview);
-        }
+        self.parts.pager.set_survey(Survey { facts, overview, is_complete: self.parts.tracker.has_surveyed() });
     }
 }
 

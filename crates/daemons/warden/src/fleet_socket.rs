@@ -9,47 +9,23 @@ use super::operator_socket::{accepted, checked_reason};
 use super::settings::FleetGate;
 use prost::Message as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use tokio::sync::Mutex;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft_core::protocol::types::{EpisodeId, Timestamp};
-use zeta_bft_core::protocol::warden::gate::{FleetHold, FleetOptions, FleetReport, Grant, last_restart};
+use zeta_bft_core::protocol::warden::gate::{
+    Absence, FleetAlert, FleetHold, FleetOptions, FleetReport, Grant, last_restart,
+};
 use zeta_bft_core::protocol::warden::{Answer, PageCause, Recovered, WardenInput};
 use zeta_bft_core::wire::Proto;
+use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_host::{clock, files};
 use zeta_bft_net::grpc::error::ServeError;
 use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::grpc::server::{KEEP_ALIVE, Server, peer, serve};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::fleet_gate_service_server::{FleetGateService, FleetGateServiceServer, SERVICE_NAME};
 use zeta_bft_untrusted as untrusted;
-
-/// Newly silent nodes cause at most this many pages in [`SILENCE_WINDOW`]. Later ones share the next page.
-const SILENCE_PAGES: usize = 3;
-const SILENCE_WINDOW: Duration = Duration::from_secs(300);
-
-/// Lets `fleet_stale` page again before `page_interval` is over, if a further node has gone silent.
-#[derive(Default)]
-struct Silences {
-    /// The report's `newest_silence_ns` at the last such page.
-    paged: Option<u64>,
-    paged_at: Vec<Timestamp>,
-}
-
-impl Silences {
-    fn admit(&mut self, newest: u64, now: Timestamp) -> bool {
-        self.paged_at.retain(|at| now.saturating_since(*at) < SILENCE_WINDOW);
-        if self.paged == Some(newest) || self.paged_at.len() >= SILENCE_PAGES {
-            return false;
-        }
-
-        self.paged = Some(newest);
-        self.paged_at.push(now);
-        true
-    }
-}
 
 struct FleetSocket {
     user: &'static str,
@@ -60,7 +36,6 @@ struct FleetSocket {
     hold_file: PathBuf,
     /// The current content of `hold_file`.
     saved: Mutex<v1::FleetHold>,
-    silences: Mutex<Silences>,
     mailbox: Mailbox,
 }
 
@@ -73,7 +48,7 @@ pub(super) fn listen(fleet: &FleetGate, paths: &Paths, mailbox: Mailbox) -> Resu
         tracing::error!("user {user} does not exist, so no fleet slot can be granted; run `systemd-sysusers`");
     }
     let saved = Mutex::new(read_hold(&hold_file));
-    let socket = FleetSocket { user, reporter, operator: own, hold_file, saved, silences: Mutex::default(), mailbox };
+    let socket = FleetSocket { user, reporter, operator: own, hold_file, saved, mailbox };
     let routes = Routes::new(FleetGateServiceServer::new(socket));
     serve(&fleet.socket, if own.is_some() { 0o600 } else { 0o666 }, reporter, &[SERVICE_NAME], routes, KEEP_ALIVE)
 }
@@ -81,7 +56,6 @@ pub(super) fn listen(fleet: &FleetGate, paths: &Paths, mailbox: Mailbox) -> Resu
 /// The fleet's settings for the core, with the saved fleet hold.
 pub(super) fn options(fleet: &FleetGate, recovered: &Recovered) -> FleetOptions {
     FleetOptions {
-        page_after: fleet.page_after,
         last_restart: fleet.k3s.as_ref().map_or(0, |k3s| last_restart(recovered, k3s, &Proto)),
         hold: in_force(&read_hold(&fleet.hold_file)),
     }
@@ -109,6 +83,11 @@ fn in_force(hold: &v1::FleetHold) -> Option<FleetHold> {
 /// fleet process has lost its state and etcd was restored from a backup.
 fn is_outdated(reported: &v1::FleetHold, saved: &v1::FleetHold) -> bool {
     saved.on && reported.serial < saved.serial && (!reported.on || reported.until.is_some())
+}
+
+fn absence(reported: &v1::FleetAbsence) -> Absence {
+    let v1::FleetAbsence { node, since_ms, first_ms, count } = reported;
+    Absence { node: untrusted::line(node), since_ms: *since_ms, first_ms: *first_ms, count: *count }
 }
 
 impl FleetSocket {
@@ -141,11 +120,17 @@ impl FleetGateService for FleetSocket {
         if Some(peer(&request)?.uid) != self.reporter {
             return Err(Status::permission_denied(format!("only user {} may report", self.user)));
         }
-        let v1::FleetReport { grant, hold, blocker, alerts, cleared, newest_silence_ns } =
-            older_peers::read_request(request);
+        let v1::FleetReport { grant, hold, blocker, alerts, cleared, .. } = older_peers::read_request(request);
         let hold_serial = self.apply_hold(hold).await?;
         let allowed = |name: &str| PageCause::from_word(name).filter(|cause| PageCause::FLEET_ALERTS.contains(cause));
-        let alert = |alert: &v1::FleetAlert| Some((allowed(&alert.cause)?, untrusted::line(&alert.text)));
+        let alert = |alert: &v1::FleetAlert| {
+            Some(FleetAlert {
+                cause: allowed(&alert.cause)?,
+                text: untrusted::line(&alert.text),
+                since_ms: alert.since_ms,
+                absences: alert.absences.iter().map(absence).collect(),
+            })
+        };
         let report = FleetReport {
             grant: grant
                 .map(|grant| Grant { episode: EpisodeId(grant.episode), until: Timestamp::from_nanos(grant.until_ns) }),
@@ -153,15 +138,6 @@ impl FleetGateService for FleetSocket {
             alerts: alerts.iter().filter_map(alert).collect(),
             cleared: cleared.iter().filter_map(|cause| allowed(cause)).collect(),
         };
-
-        let names_silent_nodes = report.alerts.iter().any(|(alert, _)| *alert == PageCause::FleetStale);
-        let is_news = match newest_silence_ns {
-            Some(newest) if names_silent_nodes => self.silences.lock().await.admit(newest, clock::now()),
-            _ => false,
-        };
-        if is_news {
-            self.mailbox.tell(WardenInput::PageLimitLifted { cause: PageCause::FleetStale, subject: None }).await?;
-        }
 
         let answer = self.mailbox.request(|reply| WardenInput::FleetReported { report, reply }).await?;
         let Answer::Gate(Some(status)) = answer else {
@@ -203,13 +179,6 @@ impl FleetGateService for FleetSocket {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_wave_of_silent_nodes_pages_three_times_and_once_more_for_the_rest() {
-        let mut silences = Silences::default();
-        let pages = |second: &u64| silences.admit((*second).min(100), Timestamp::ZERO + Duration::from_secs(*second));
-        assert_eq!((0..3600).filter(pages).collect::<Vec<_>>(), [0, 1, 2, 300]);
-    }
 
     #[test]
     fn only_a_newer_record_ends_or_shortens_a_fleet_hold() {

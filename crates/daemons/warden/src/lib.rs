@@ -136,7 +136,7 @@ pub async fn run<B: Backend>(
 
     let (mailbox, inbox) = Mailbox::open(Site::read(paths, Some(policy)));
     mailbox.tracker.resume_results(Results::load(paths));
-    let (pager, page_events) = Pager::new(Arc::clone(policy));
+    let (pager, page_events) = Pager::new();
     let committee = Committee {
         roster: Arc::clone(&roster),
         policy: Arc::clone(policy),

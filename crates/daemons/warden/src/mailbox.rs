@@ -14,10 +14,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{Nonce, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_core::protocol::warden::{Answer, Page, ReplyTo, Warden, WardenInput};
+use zeta_bft_core::protocol::warden::{Answer, ReplyTo, Warden, WardenInput};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::limits::Visitors;
+use zeta_bft_paging::notice::Topic;
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::{site::Site, tracker::Tracker};
 
@@ -52,14 +53,12 @@ type CoreCall = Box<dyn FnOnce(&Warden<Proto>) + Send>;
 pub(super) enum Call {
     /// An input that the core replies to.
     Ask { to: ReplyTo, input: WardenInput, answer: oneshot::Sender<Answer> },
-    /// An input that has no reply.
-    Tell(WardenInput),
     /// A read-only query.
     Query(Query),
     /// A query of the warden's own tasks, which may read more of the core than [`Facts`] has.
     Core(CoreCall),
     /// Adds a page that the pager has sent to its subject's timeline.
-    Paged(Page),
+    Paged { topic: Topic, headline: String },
     /// An agent subscribes to updates of the repair episodes.
     Watch { of: SubjectName, watcher: mpsc::Sender<Envelope> },
     /// A unit's main process opens the stream on which it receives the warden's challenges.
@@ -124,11 +123,6 @@ impl Mailbox {
         self.statements.send(input).await.map_err(|_| Stopping)
     }
 
-    /// Sends the core an input, which it handles before any later request.
-    pub(super) async fn tell(&self, input: WardenInput) -> Result<(), Stopping> {
-        self.calls.send(Call::Tell(input)).await.map_err(|_| Stopping)
-    }
-
     /// Sends an input to the core and waits for its reply.
     pub(super) async fn request(&self, input: impl FnOnce(ReplyTo) -> WardenInput) -> Result<Answer, Stopping> {
         let to = ReplyTo(self.next_reply.fetch_add(1, Ordering::Relaxed));
@@ -171,8 +165,8 @@ impl Mailbox {
     }
 
     /// The timeline goes without this page if the engine's queue is full.
-    pub(super) fn note_page(&self, page: Page) {
-        let _ = self.calls.try_send(Call::Paged(page));
+    pub(super) fn note_page(&self, topic: Topic, headline: String) {
+        let _ = self.calls.try_send(Call::Paged { topic, headline });
     }
 
     /// Completes when the engine has stopped, so that idle streams can end.

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{EpisodeId, PersonaId, SubjectName};
-use zeta_bft_core::protocol::warden::{Page, WardenEvent};
+use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_net::v1;
 use zeta_bft_status::rfc3339_ms;
 use zeta_bft_status::runbooks::record::RunbookRecord;
@@ -96,12 +96,6 @@ impl Timelines {
         let wall_ms = record.receipt.wall_ms;
         let episode = Some(record.receipt.episode);
         self.push(&record.receipt.subject, Entry { wall_ms, episode, text: record.headline(), kind: Kind::Fact });
-    }
-
-    pub(super) fn record_page(&mut self, wall_ms: u64, page: &Page) {
-        if let Some(subject) = &page.subject {
-            self.add_page(subject, wall_ms, page.cause.as_str(), &page.text);
-        }
     }
 
     pub(super) fn add_page(&mut self, subject: &SubjectName, wall_ms: u64, cause: &str, text: &str) {

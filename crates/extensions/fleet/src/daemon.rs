@@ -74,7 +74,7 @@ pub async fn run(
             if member.applied().certificates_end != certificates_end {
                 reminder = expiry::Reminder::default();
             }
-            reminder.add_to(&mut next, local.gate().is_some(), || expiry::read(&paths, &settings));
+            reminder.add_to(&mut next, || expiry::read(&paths, &settings));
             metrics.set(&member.gauges(&local));
             if let Some(findings) = &*findings.borrow() {
                 member.set_down_member(findings.own.as_ref().map(|own| own.endpoint.clone()));

@@ -15,6 +15,8 @@ pub struct Survey {
     pub stale: BTreeSet<String>,
     /// The stale nodes that have no status in etcd at all, not even an unverified one.
     pub unreported: BTreeSet<String>,
+    /// When each stale node last reported, in Unix milliseconds by its own clock.
+    pub last_reported_ms: BTreeMap<String, u64>,
     pub failing: Failures,
     /// The endpoints of the etcd members for which their own nodes page.
     pub down_members: BTreeSet<String>,
@@ -47,6 +49,7 @@ impl Survey {
             None => self.servers.remove(node),
         };
         if !fresh {
+            self.last_reported_ms.insert(node.clone(), status.at_ms);
             return;
         }
         self.stale.remove(node);

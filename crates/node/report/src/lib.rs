@@ -15,6 +15,7 @@ mod tried;
 use crash::Crash;
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason, TickState, closed_set};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
@@ -25,12 +26,10 @@ use zeta_bft_settings::duration::span;
 use zeta_bft_status::advice;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Assessment, Health};
-use zeta_bft_status::problems::wrappers::of_settings;
-use zeta_bft_status::problems::{Kind, Problem, Severity, next_steps};
-use zeta_bft_status::runbooks::progress;
+use zeta_bft_status::problems::{Kind, Problem, Severity, committee, unix_ms};
 use zeta_bft_status::site::Site;
 use zeta_bft_status::wording;
-use zeta_bft_status::wrapper_notes::{Notes, Stage, Stall};
+use zeta_bft_status::wrapper_notes::Notes;
 
 closed_set!(
     /// The heading of one line of a [`Report`].
@@ -183,39 +182,23 @@ impl Report {
             if is_down || is_looping { crash } else { crash.and_then(|it| of_earlier_run(it, subject)) },
         );
 
-        // Only the warden's user and root can test the executor's socket, so prefer the list.
-        let mut problems = overview.unwrap_or_default().problems;
-        let mut site = Site::read(paths, policy.as_deref());
-        if let Some(listed) = problems.iter().find(|problem| problem.kind == Kind::ExecutorDown) {
-            site.executor_down.clone_from(&listed.next_step);
+        let mut problems = overview.map(|overview| overview.problems);
+        problems.iter_mut().for_each(|all| all.retain(|problem| problem.subject.as_ref() == Some(&subject.name)));
+        let site = Site::read(paths, policy.as_deref());
+        let problems = problems.unwrap_or_else(|| committee::of_subject(view, subject, &site).into_iter().collect());
+        if let Some(problem) = problems.iter().find(|problem| problem.kind.is_of_state()) {
+            report.add_response(problem);
         }
-        problems.retain(|problem| problem.subject.as_ref() == Some(&subject.name));
 
         let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona" && subject.pid.is_some());
         report.notes = persona.as_ref().and_then(|persona| Notes::read(paths, persona)).unwrap_or_default();
-        if let Some(persona) = &persona {
-            let configured = policy.as_ref().and_then(|policy| policy.subject(&policy.named(&subject.name).ok()?));
-            let uid = configured.and_then(|own| own.uid).filter(|_| site.on_systemd);
-            let bad_update = report.notes.cli.as_ref().filter(|cli| cli.stage == Stage::FailsOnTrial);
-            site.bad_updates
-                .extend(bad_update.and_then(|cli| Some((subject.name.clone(), cli.next_step(persona, uid)?))));
-
-            let settings: Vec<_> = report.notes.settings.iter().map(|note| of_settings(persona, note, uid)).collect();
-            site.bad_updates.extend(next_steps(&settings, Kind::BadUpdate));
-            site.damaged_settings = next_steps(&settings, Kind::SettingsDamaged);
+        if is_frozen {
+            report.next_step = advice::next_step(view, subject, found.of_frozen_unit(), &site);
+            report.attention = Some(Attention::IfUnintended);
+        } else if report.headline_problem.is_none() && report.repair.is_none() {
+            report.add_remedy(found, subject, &site);
         }
 
-        report.repair = wording::repair_at(view, subject, &site);
-        let found = if is_frozen { found.of_frozen_unit() } else { found };
-        let for_stall = report.notes.stall.map(|_| Stall::NEXT_STEP.to_owned());
-        report.next_step = advice::next_step(view, subject, found, &site).or(for_stall);
-
-        let obstacle = report.notes.obstacle.filter(|_| found.reason == Some(Reason::Setup));
-        let for_obstacle = obstacle.map(|obstacle| advice::for_obstacle(obstacle, &subject.name, &site));
-        let for_login = report.error_line.as_deref().and_then(zeta_bft_harness::login_remedy).map(str::to_owned);
-        if let Some(remedy) = for_obstacle.or(for_login) {
-            report.next_step = progress::next_step(&site.runbooks, view, subject).or(Some(remedy));
-        }
         // `add_agreed_finding` replaces the error line with what the agents observed. Skip that in a crash loop, unless
         // k3s's probes explain it, because the subject's own error line is more useful.
         let has_finding = if subject.kind == "unit" {
@@ -227,24 +210,56 @@ impl Report {
             report.add_agreed_finding(view);
         }
 
-        report.attention = report.next_step.as_ref().map(|_| Attention::of_subject(view, subject, found, &site));
         report.add_listed(found, &problems);
+        report.allow_for_restart(view, subject, found, settings.as_ref());
         let since_ms = paged_since_ms.or(report.since_ms).unwrap_or(u64::MAX);
         let running = site.steps.running(subject);
         report.tried = receipts.map(|receipts| tried::summary(&receipts, since_ms..u64::MAX, running, &site));
         report
     }
 
-    /// Adds what the problem list knows of the subject, so that this report agrees with `status`.
-    fn add_listed(&mut self, found: Assessment, problems: &[Problem]) {
-        if let Some(problem) = problems.iter().find(|problem| problem.is_explained) {
+    /// Takes the repair, the attention and the next step from the subject's listed problem. What follows only adds
+    /// details that the warden cannot read.
+    fn add_response(&mut self, problem: &Problem) {
+        self.repair.clone_from(&problem.repair);
+        self.next_step.clone_from(&problem.next_step);
+        self.attention = (problem.next_step.is_some() || problem.repair.is_some()).then(|| problem.attention());
+
+        if problem.is_explained {
             self.headline.clone_from(&problem.text);
             self.headline_problem = Some(problem.clone());
-            self.repair.clone_from(&problem.repair);
-            self.next_step.clone_from(&problem.next_step);
-            self.attention = Some(problem.attention());
         }
+    }
 
+    /// Makes the next step for a blocked persona more exact, from its wrapper's notes and its error line.
+    fn add_remedy(&mut self, found: Assessment, subject: &SubjectView, site: &Site) {
+        let obstacle = self.notes.obstacle.filter(|_| found.reason == Some(Reason::Setup));
+        let for_obstacle = obstacle.map(|obstacle| advice::for_obstacle(obstacle, &subject.name, site));
+        let for_login = self.error_line.as_deref().and_then(zeta_bft_harness::login_remedy).map(str::to_owned);
+        self.next_step = for_obstacle.or(for_login).or(self.next_step.take());
+    }
+
+    /// The warden does not know that the agents may still ask for one restart of a running k3s.
+    fn allow_for_restart(
+        &mut self,
+        view: &QuorumView,
+        subject: &SubjectView,
+        found: Assessment,
+        settings: Option<&Settings>,
+    ) {
+        let is_running = subject.pid.is_some() && found.health == Health::Failing;
+        let repaired_ms = subject.last_action.as_ref().and_then(|last| unix_ms(&last.at));
+        let was_repaired = repaired_ms.is_some() && repaired_ms >= self.since_ms;
+        let is_left_alone = subject.state == StateName::Healthy.as_str() && found.reason == Some(Reason::WantsHuman);
+
+        if is_running && is_left_alone && !was_repaired && findings::may_restart(view, subject, &self.looks, settings) {
+            self.repair = Some("none yet. If this lasts, a restart may follow".to_owned());
+            self.attention = Some(Attention::IfItLasts);
+        }
+    }
+
+    /// Adds the subject's other listed problems, and the start of its outage.
+    fn add_listed(&mut self, found: Assessment, problems: &[Problem]) {
         let is_hidden_fault = |problem: &&Problem| {
             matches!(found.health, Health::Ok | Health::Unknown)
                 && matches!(
@@ -313,8 +328,10 @@ impl Report {
             self.error_line = Some(zeta_bft_untrusted::line(&look.seen));
         }
         self.finding = Some(findings::advice(look));
-        let steps: Vec<_> = self.finding.clone().into_iter().chain(self.next_step.take()).collect();
-        self.next_step = Some(steps.join(" "));
+        if self.headline_problem.is_none() {
+            let steps: Vec<_> = self.finding.clone().into_iter().chain(self.next_step.take()).collect();
+            self.next_step = Some(steps.join(" "));
+        }
     }
 
     pub fn lines(&self) -> Vec<(Label, String)> {

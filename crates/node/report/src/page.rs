@@ -7,6 +7,7 @@ mod subject;
 use super::{Label, Reader, Report, findings, sources, tried};
 use crate::client;
 use std::time::Duration;
+use zeta_bft_alerter::rules::{Case, End};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
@@ -15,7 +16,6 @@ use zeta_bft_net::v1::SubjectView;
 use zeta_bft_paging::notice::Notice;
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::attention::Attention;
-use zeta_bft_status::causes::{Case, NextStep};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::page_text::{Field, PageText, SEPARATOR};
 use zeta_bft_status::site::Site;
@@ -26,6 +26,7 @@ use zeta_bft_untrusted::{field, quoted};
 /// How long after it was raised a page may wait for [`await_finding`].
 const FINDING_WAIT: Duration = Duration::from_secs(15);
 const FINDING_POLL: Duration = Duration::from_millis(500);
+const REPAIR: &str = "Repair";
 
 /// Masks each field of a line that is already joined: a diagnosis, or a page that an earlier release has queued.
 pub fn masked(line: &str) -> String {
@@ -68,7 +69,7 @@ pub async fn complete(paths: &Paths, notice: &Notice, limit: Duration) -> String
 }
 
 fn since_ms(notice: &Notice) -> u64 {
-    notice.outage.as_ref().and_then(|outage| outage.since_ms).unwrap_or(notice.started_ms)
+    notice.outage.as_ref().and_then(|outage| outage.since_ms).or(notice.since_ms).unwrap_or(notice.started_ms)
 }
 
 /// The page about a fault that ended while the page was waiting.
@@ -104,20 +105,15 @@ async fn of_lasting(paths: &Paths, settings: Option<&Settings>, notice: &Notice,
     // A test page has no cause.
     let Some(cause) = notice.topic.known_cause() else { return text };
 
-    let has_subject = notice.topic.subject.as_deref().is_some_and(|name| name != "node");
-    let next_step = Case { cause, has_subject, subject_kind: None, detail: None, is_error: false }.rule().next_step;
-    // A page from the problem list is complete already.
-    let needs_details = next_step != NextStep::OfProblem;
+    // Any other page is complete already.
+    let needs_details = notice.topic.subject.is_some() && Case::of(cause, true).end() == End::SubjectWorks;
     let (overview, report) = await_finding(paths, notice, needs_details, limit).await;
 
     let hint = related::runbook_hint(settings, &overview, notice, report.as_ref());
-    if needs_details {
-        let mut report = report.unwrap_or_default();
+    if let Some((mut report, subject)) = report.zip(subject_of(&overview, notice)) {
         report.since_ms = Some(since_ms(notice));
-        report.fit_to_cause(next_step, notice.topic.subject.as_deref().unwrap_or("node"));
-        if let Some(subject) = subject_of(&overview, notice) {
-            subject::update(&mut text, &mut report, cause, &overview.view, subject, settings);
-        }
+        report.take_over_response(&mut text, cause);
+        subject::update(&mut text, &mut report, cause, &overview.view, subject);
         text.fields.extend(report.page_fields());
     }
 
@@ -163,21 +159,24 @@ async fn await_finding(
 }
 
 impl Report {
-    /// Sets the next step and the attention, for a cause that the subject's health does not show.
-    fn fit_to_cause(&mut self, next_step: NextStep, subject: &str) {
-        match next_step {
-            NextStep::OfSubject | NextStep::OfProblem => {}
-            NextStep::InText => self.next_step = None,
-            NextStep::Fixed(step) => {
-                let finding = self.finding.as_ref().map(|finding| format!("{finding} ")).unwrap_or_default();
-                self.next_step = Some(finding + &step.replace("SUBJECT", subject));
-            }
+    /// Replaces the response that was queued with the present one, which is also what `status` and `explain` show.
+    fn take_over_response(&mut self, text: &mut PageText, cause: PageCause) {
+        let mut take = |label: &str| text.fields.extract_if(.., |field| field.label == label).next().map(|it| it.text);
+        take(Label::Since.as_str());
+        take(Label::Action.as_str());
+        take(REPAIR);
+        let queued_step = take(Label::NextStep.as_str());
+
+        // These are about an agent's vote, which its unit's health does not show.
+        let is_about_vote = matches!(cause, PageCause::NoVote | PageCause::Equivocation);
+        if is_about_vote || (text.outage.is_none() && self.next_step.is_none()) {
+            self.attention = Some(Attention::Needed);
+            self.next_step = queued_step.or(self.next_step.take());
         }
 
-        self.attention = Some(match self.attention {
-            Some(attention) if next_step == NextStep::OfSubject => attention,
-            _ => Attention::Needed,
-        });
+        // Without an outage, the headline is the repair.
+        let repair = self.repair.as_ref().filter(|_| text.outage.is_some());
+        text.fields.splice(..0, repair.map(|repair| Field::new(REPAIR, repair.replace(SEPARATOR, " "))));
     }
 
     /// The details, as fields of a page. Text from the subject or from a single agent is untrusted, so it is put in

@@ -10,7 +10,6 @@
 //! The time limits of O1 and O2 start again after a hold, a stop or a restart of the warden.
 
 use super::node::POLL;
-use super::pager::Pager;
 use super::status;
 use crate::world::{Repair, World};
 use std::collections::BTreeMap;
@@ -74,19 +73,15 @@ pub struct Judge {
 }
 
 impl Judge {
-    pub fn check(&mut self, world: &mut World, pager: &Pager) {
+    pub fn check(&mut self, world: &mut World) {
         let repairs = std::mem::take(&mut world.repairs);
 
         for subject in world.systemd.units.keys() {
-            if world.works(subject) {
-                world.checker.seen_working(subject);
-            }
-
             let history = self.subjects.entry(subject.clone()).or_default();
             let results = [
                 ("O3", history.check_harm(world, subject, &repairs)),
-                ("O1", history.check_pages(world, subject, pager)),
-                ("O2", history.check_return(world, subject, pager)),
+                ("O1", history.check_pages(world, subject)),
+                ("O2", history.check_return(world, subject)),
                 ("O4", history.check_status(world, subject)),
             ];
 
@@ -120,22 +115,22 @@ impl History {
         Ok(())
     }
 
-    fn check_pages(&mut self, world: &World, subject: &SubjectName, pager: &Pager) -> Result<(), String> {
+    fn check_pages(&mut self, world: &World, subject: &SubjectName) -> Result<(), String> {
         let is_guarded = self.is_guarded(world);
         let up = self.up.count(is_guarded && world.works(subject));
         let down = self.down.count(is_guarded && !world.works(subject));
 
-        if down > detection(world, subject) + PAGE_WITHIN && pager.open(subject).next().is_none() {
+        if down > detection(world, subject) + PAGE_WITHIN && world.pager.open(subject).next().is_none() {
             return Err(format!("has been down for {down:?}, and no page is open"));
         }
-        match pager.open(subject).find(|alert| up > alert.calm + RESOLVE_WITHIN) {
-            Some(alert) => Err(format!("has been back for {up:?}, and `{}` is still open", alert.page.cause)),
+        match world.pager.open(subject).find(|alert| up > alert.calm + RESOLVE_WITHIN) {
+            Some(alert) => Err(format!("has been back for {up:?}, and `{}` is still open", alert.cause)),
             None => Ok(()),
         }
     }
 
-    fn check_return(&mut self, world: &World, subject: &SubjectName, pager: &Pager) -> Result<(), String> {
-        let is_excused = !self.is_guarded(world) || has_cause(world, subject) || pager.asks_for_person(subject);
+    fn check_return(&mut self, world: &World, subject: &SubjectName) -> Result<(), String> {
+        let is_excused = !self.is_guarded(world) || has_cause(world, subject) || world.pager.asks_for_person(subject);
         let needs_rollback = world.cli_of(subject).is_some_and(|cli| !cli.works());
         let is_same_need = std::mem::replace(&mut self.needed_rollback, needs_rollback) == needs_rollback;
         let waited = self.repairable.count(!world.works(subject) && !is_excused && is_same_need);

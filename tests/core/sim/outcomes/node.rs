@@ -1,15 +1,15 @@
-//! A simulated node with the default configuration, its page receiver, and the judge that watches both.
+//! A simulated node with the default configuration, and the judge that watches it.
 
 use super::judge::Judge;
-use super::pager::Pager;
 use crate::schedule::{self, Pace, Plan, foreign, k3s};
 use crate::world::World;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::{Action, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing};
 use zeta_bft_core::protocol::types::SubjectName;
 
-/// How often the daemon's pager asks whether a cause has ended. The judge looks as often.
+/// How often the judge looks.
 pub const POLL: Duration = Duration::from_secs(2);
+pub const RESOLVED: &str = "page resolved";
 pub const PERSONAS: usize = 3;
 
 /// A plain unit with `Restart=always`. The other one, [`foreign`], has no `Restart=`.
@@ -67,7 +67,6 @@ fn plan(seed: u64, mode: Mode) -> Plan {
 
 pub struct Node {
     pub world: World,
-    pub pager: Pager,
     judge: Judge,
 }
 
@@ -78,7 +77,7 @@ impl Node {
         world.log = crate::number("ZETA_BFT_SEED").map(|_| Vec::new());
         world.run_for(Duration::from_secs(30));
 
-        Self { world, pager: Pager::default(), judge: Judge::default() }
+        Self { world, judge: Judge::default() }
     }
 
     /// The first violation of each outcome property, and of the safety rules.
@@ -89,8 +88,10 @@ impl Node {
     /// Runs for one [`POLL`].
     pub fn advance(&mut self) {
         self.world.run_for(POLL);
-        self.pager.poll(&mut self.world);
-        self.judge.check(&mut self.world, &self.pager);
+        self.judge.check(&mut self.world);
+        if self.world.pager.resolutions > 0 {
+            self.world.states.insert(RESOLVED, self.world.pager.resolutions);
+        }
 
         for line in self.world.log.iter_mut().flat_map(std::mem::take) {
             println!("{line}");

@@ -151,8 +151,9 @@ impl Operator {
 
     /// Brings back the subjects whose pages ask for a person, unless their cause lasts.
     fn answer_pages(&mut self, node: &mut Node) {
-        let Node { world, pager, .. } = node;
-        let paged: Vec<_> = world.systemd.units.keys().filter(|name| pager.asks_for_person(name)).cloned().collect();
+        let world = &mut node.world;
+        let paged: Vec<_> =
+            world.systemd.units.keys().filter(|name| world.pager.asks_for_person(name)).cloned().collect();
 
         for subject in paged {
             if world.cli_of(&subject).is_some_and(|cli| !cli.works()) {

@@ -29,7 +29,7 @@ impl Node {
     /// Runs until the subject works and has no open page.
     fn expect_recovery(&mut self, subject: &SubjectName, within: Duration) {
         let end = self.world.elapsed() + within;
-        while !self.world.works(subject) || self.pager.open(subject).next().is_some() {
+        while !self.world.works(subject) || self.world.pager.open(subject).next().is_some() {
             assert!(self.world.elapsed() < end, "{subject} is still down or paged after {within:?}");
             self.run_for(Duration::from_secs(1));
         }
@@ -98,7 +98,7 @@ fn a_bad_release_without_a_usable_copy_asks_for_a_person() {
     node.change_cli(CliChange::DamageCopy);
     node.change_cli(CliChange::BadRelease);
     node.run_for(9 * MINUTE);
-    assert!(node.pager.asks_for_person(&wrapper(0)));
+    assert!(node.world.pager.asks_for_person(&wrapper(0)));
 
     node.change_cli(CliChange::GoodRelease);
     node.expect_recovery(&wrapper(0), 5 * MINUTE);

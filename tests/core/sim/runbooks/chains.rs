@@ -10,8 +10,7 @@ use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitStat
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::subject;
 use zeta_bft_core::protocol::runbook::ChosenBy;
-use zeta_bft_core::protocol::warden::causes::CauseState;
-use zeta_bft_core::protocol::warden::{PageCause, WardenInput};
+use zeta_bft_core::protocol::warden::WardenInput;
 
 fn with_default_verify(effects: &[Effect]) -> Setup {
     let mut setup = Setup::new(ChosenBy::Check, effects);
@@ -47,14 +46,15 @@ fn two_faults_are_fixed_by_two_runbooks_twice_in_a_row_without_a_page() {
         node.expect(&[Break, Run(170)], &["run r0", "run r1"]).expect(&[Run(300)], &[]);
         assert_eq!((node.truth.is_broken, node.open_runbooks()), (false, 0));
     }
-    assert_eq!(node.pages, []);
+    assert!(node.pages.is_empty(), "{:?}", node.pages);
 }
 
 #[test]
 fn runbooks_that_do_not_help_are_undone_in_reverse_order() {
     let executed = ["run r0", "run r1", "run r2", "undo r2", "undo r1", "undo r0"];
     let mut node = Node::new(by_check(&[Nothing, Half, Nothing]));
-    assert!(node.expect(&[Break, Run(60)], &executed).page("runbook_failed").contains("A person must act"));
+    assert!(node.expect(&[Break, Run(60)], &executed).page("runbook_failed").contains("needs_person: true"));
+    assert_eq!(node.pages.len(), 1);
 }
 
 #[test]
@@ -110,8 +110,8 @@ fn a_unit_that_stays_activating_pages_after_five_minutes_and_earns_the_runbook_n
     let mut node = Node::new(with_default_verify(&[Nothing]));
     node.expect(&[Break, Run(3)], &["run r0"]);
     node.set_unit(UnitState { activity: Activity::Activating, began_at: Some(node.now), ..node.tunnel() });
-    assert_eq!(node.expect(&[Run(290)], &[]).pages, []);
-    assert!(node.expect(&[Run(10)], &[]).page("environment").contains("Runbook r0 ran"));
+    assert!(node.expect(&[Run(290)], &[]).pages.is_empty());
+    assert!(node.expect(&[Run(10)], &[]).page("environment").contains("next: Runbook"));
 
     node.expect(&[Heal, Restart, Run(310)], &[]);
     assert!(node.history.facts.contains("left") && !node.history.facts.contains("kept"));
@@ -176,9 +176,9 @@ fn a_step_that_was_blamed_for_another_subjects_fault_runs_again_only_if_its_undo
 }
 
 #[test]
-fn the_page_about_a_failed_runbook_resolves_while_a_later_one_is_verified() {
+fn a_failed_runbook_does_not_page_if_the_next_one_helps() {
     let mut node = Node::new(with_default_verify(&[Fails, Fixes]));
-    node.expect(&[Break, Run(40)], &["run r0", "undo r0", "run r1"]).page("runbook_failed");
-    let state = node.warden.0.cause_state(PageCause::RunbookFailed, Some(&subject("tunnel")));
-    assert_eq!((state, node.open_runbooks()), (CauseState::Ended, 1));
+    node.expect(&[Break, Run(40)], &["run r0", "undo r0", "run r1"]);
+    assert_eq!(node.open_runbooks(), 1);
+    assert!(node.expect(&[Run(400)], &[]).pages.is_empty(), "{:?}", node.pages);
 }

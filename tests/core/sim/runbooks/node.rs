@@ -8,11 +8,13 @@ mod agents;
 #[path = "node/rules.rs"]
 mod rules;
 
+use crate::pager::{Pager, Sent};
 use crate::signatures::Scheme;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_alerter::Now;
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitState};
 use zeta_bft_core::protocol::policy::{Action, Consent, DefaultLimits, Policy, RungPolicy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::record::{OperatorOrder, chain_hash};
@@ -23,7 +25,7 @@ use zeta_bft_core::protocol::statement::{Codec, EpisodeStatement, JournalHead};
 use zeta_bft_core::protocol::types::{BootId, Digest, Incarnation, InvocationId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::gate::FleetOptions;
 use zeta_bft_core::protocol::warden::{
-    Answer, Attempt, NotDone, Page, ReplyTo, Warden, WardenConfig, WardenEffect, WardenInput, WardenOptions,
+    Answer, Attempt, NotDone, ReplyTo, Warden, WardenConfig, WardenEffect, WardenInput, WardenOptions,
 };
 use zeta_bft_journal::{StoredRecord, recover};
 use zeta_bft_policy::steps::{RunbookStep, StepId};
@@ -58,6 +60,8 @@ pub struct Setup {
     /// The runbook that each persona's model chooses; `None` if the model never answers.
     pub answers: [Option<&'static str>; 3],
     pub in_fleet: bool,
+    /// Whether each second runs the alerter.
+    pub has_pager: bool,
     pub default_limits: DefaultLimits,
 }
 
@@ -102,6 +106,7 @@ impl Setup {
             fault: Some(FaultClass::Environment),
             answers: [Some("r0"); 3],
             in_fleet: false,
+            has_pager: true,
             default_limits,
         }
     }
@@ -178,7 +183,9 @@ pub struct Node {
     pub now: Timestamp,
     pub truth: Truth,
     pub history: rules::History,
-    pub pages: Vec<Page>,
+    pub pager: Pager,
+    /// The pages since a test last took them.
+    pub pages: Vec<Sent>,
     pub roster: Arc<Roster>,
     agents: Vec<agents::Agent>,
     pub units: BTreeMap<SubjectName, UnitState>,
@@ -196,6 +203,7 @@ impl Node {
         let (warden, _) = Warden::new(config(&setup, &roster, &[], 0), now, 0);
 
         let (truth, history, pages, agents, units, episode, records, synced, requests, reply) = Default::default();
+        let pager = Pager::new(setup.policy.timing, Duration::from_secs(30), both_clocks(now));
         let setup = Arc::new(setup);
         let warden = Core(warden);
         let mut node = Self {
@@ -204,6 +212,7 @@ impl Node {
             now,
             truth,
             history,
+            pager,
             pages,
             roster,
             agents,
@@ -231,6 +240,9 @@ impl Node {
                 self.now = self.now + Duration::from_secs(1);
                 self.report();
                 self.step(WardenInput::Timer);
+                if self.setup.has_pager {
+                    self.poll_pager();
+                }
             }
             Move::Run(seconds) => {
                 self.play(&[Move::Second, Move::Sync, Move::Execute, Move::Sync].repeat(seconds as usize));
@@ -252,6 +264,7 @@ impl Node {
             }
             Move::KillWarden => {
                 self.flush(self.records.len());
+                self.pager.restart(both_clocks(self.now), false);
                 self.start_warden();
                 self.make(Move::Execute);
             }
@@ -262,6 +275,7 @@ impl Node {
                 self.truth.is_stopped = false;
                 let names: Vec<_> = self.setup.policy.subjects.keys().cloned().collect();
                 self.units = names.into_iter().map(|name| (name.clone(), self.started(&name))).collect();
+                self.pager.restart(both_clocks(self.now), true);
                 self.start_warden();
             }
             Move::Break | Move::Heal => {
@@ -294,7 +308,7 @@ impl Node {
                 let undo = matches!(next, Move::OrderUndo(_));
                 let order = Order { runbook: format!("r{index}"), undo, uid: 0, reason: "test".into() };
                 let input = WardenInput::RunbookOrdered { order, dry_run: false, reply: ReplyTo(0) };
-                let effects = self.warden.0.step(self.now, 0, input);
+                let effects = self.warden.0.step(self.now, both_clocks(self.now).unix_ms, input);
 
                 // Count the order first, because the same step may already start its runbook.
                 let is_accepted =
@@ -306,8 +320,11 @@ impl Node {
     }
 
     fn start_warden(&mut self) {
-        let (warden, effects) =
-            Warden::new(config(&self.setup, &self.roster, &self.records, self.truth.boots), self.now, 0);
+        let (warden, effects) = Warden::new(
+            config(&self.setup, &self.roster, &self.records, self.truth.boots),
+            self.now,
+            both_clocks(self.now).unix_ms,
+        );
         self.warden = Core(warden);
         self.carry_out(effects);
         self.sync();
@@ -317,8 +334,14 @@ impl Node {
         self.open_sessions();
     }
 
+    pub fn poll_pager(&mut self) {
+        let elapsed = self.now.saturating_since(Timestamp::ZERO);
+        self.pages.extend(self.pager.poll(both_clocks(self.now), elapsed, &self.warden.0.facts()));
+        assert_eq!(self.pager.violation, None);
+    }
+
     pub fn step(&mut self, input: WardenInput) {
-        let effects = self.warden.0.step(self.now, 0, input);
+        let effects = self.warden.0.step(self.now, both_clocks(self.now).unix_ms, input);
         self.carry_out(effects);
     }
 
@@ -343,7 +366,6 @@ impl Node {
                     self.requests.push((permit.attempt(), permit.incarnation()));
                 }
                 WardenEffect::Reply { answer, .. } => self.reply = Some(answer),
-                WardenEffect::Page(page) => self.pages.push(page),
                 _ => {}
             }
         }
@@ -449,6 +471,10 @@ impl Node {
     }
 }
 
+fn both_clocks(now: Timestamp) -> Now {
+    Now { boot: now, unix_ms: now.as_nanos() / 1_000_000 }
+}
+
 fn config(setup: &Setup, roster: &Arc<Roster>, records: &[Arc<StoredRecord>], boots: u8) -> WardenConfig<Scheme> {
     let records: Vec<_> = records.iter().map(|record| (**record).clone()).collect();
     let recovered = recover(&records, None, &roster.verifying_key(roster.statement().warden).unwrap(), &CODEC);
@@ -460,7 +486,7 @@ fn config(setup: &Setup, roster: &Arc<Roster>, records: &[Arc<StoredRecord>], bo
         default_limits: setup.default_limits.clone(),
         runbooks: setup.runbooks.iter().map(|(runbook, _)| runbook.clone()).collect(),
         quote: Some(str::to_owned),
-        fleet: setup.in_fleet.then(|| FleetOptions { page_after: Duration::from_secs(30), ..FleetOptions::default() }),
+        fleet: setup.in_fleet.then(FleetOptions::default),
     };
     WardenConfig { key: key("warden"), roster: roster.clone(), policy, boot, codec: CODEC, entropy, recovered, options }
 }

@@ -27,9 +27,11 @@ impl Node {
         self
     }
 
+    /// The last page with this cause, and the facts that its text would be written from.
     #[track_caller]
-    pub(super) fn page(&self, cause: &str) -> &str {
-        &self.pages.iter().rfind(|page| page.cause.as_str() == cause).unwrap_or_else(|| panic!("{:?}", self.pages)).text
+    pub(super) fn page(&self, cause: &str) -> String {
+        let sent = self.pages.iter().rfind(|sent| sent.cause.as_str() == cause);
+        format!("{:?}", sent.unwrap_or_else(|| panic!("{:#?}", self.pages)))
     }
 
     fn gate(&mut self, grant: Option<Grant>) -> GateStatus {
@@ -46,7 +48,7 @@ fn a_runbook_follows_the_default_ladder_twice_in_a_row_without_a_page() {
     for _ in 0..2 {
         node.expect(&[Break, Run(100)], &[]).expect(&[Run(70)], &["run r0"]);
     }
-    assert_eq!(node.pages, []);
+    assert!(node.pages.is_empty(), "{:?}", node.pages);
     node.expect(&[Break, Run(200)], &[]);
     assert!(node.page("runbook_approval").contains("daily repair limit"));
 }
@@ -57,7 +59,7 @@ fn at_most_three_runbooks_are_tried_once_each_even_across_reboots() {
     let mut node = Node::new(setup);
     node.expect(&[Break, Run(60)], &["run r0", "run r1", "undo r1", "run r2", "undo r2", "undo r0"]);
     node.expect(&[PowerCut, Run(90)], &[]);
-    assert!(node.page("runbook_approval").contains("`zeta-bft runbooks run r3`"));
+    assert!(node.page("runbook_approval").contains(r#"names: ["r3"]"#));
     node.expect(&[OrderRun(3), Run(10)], &["run r3"]);
 }
 
@@ -71,7 +73,7 @@ fn a_fault_and_the_request_to_approve_its_runbook_are_one_page_despite_a_release
 #[test]
 fn a_fault_that_no_runbook_fits_pages_as_before() {
     let mut node = Node::new(by_check(&[Inapplicable]));
-    assert!(node.expect(&[Lie, Break, Run(3)], &[]).page("environment").contains("no restart"));
+    assert!(node.expect(&[Lie, Break, Run(3)], &[]).page("environment").contains("NoRepair(Environment"));
 }
 
 #[test]
@@ -119,7 +121,7 @@ fn a_short_gap_in_the_verdicts_undoes_nothing_but_a_long_one_does() {
 fn a_failed_undo_holds_the_subject_and_a_release_does_not_repeat_the_step() {
     let mut node = Node::new(by_check(&[Nothing, Sticks]));
     node.expect(&[Break, Run(20), PowerCut, Run(20)], &["run r0", "run r1", "undo r1"]);
-    assert!(node.page("runbook_undo_failed").contains("tunnel is held"));
+    assert!(node.page("runbook_undo_failed").contains("is_held: true"));
     node.expect(&[Release, Run(20)], &["undo r0"]);
 }
 
@@ -192,7 +194,7 @@ fn a_runbook_on_a_running_k3s_needs_a_fleet_slot_and_keeps_it_for_the_undo() {
     setup.policy.subjects.get_mut(&subject("tunnel")).unwrap().kind = SubjectKind::K3s;
     let mut node = Node::new(setup);
     let gate = node.expect(&[Break, Run(40)], &[]).gate(None);
-    assert!(gate.wants_slot && node.page("fleet_wait").contains("fleet slot"));
+    assert!(gate.wants_slot && node.page("fleet_wait").contains("next: Slot"));
     node.gate(Some(Grant { episode: gate.episode, until: node.now + GRANT_LIFE }));
     assert!(node.expect(&[Run(2), KillWarden], &["run r0"]).gate(None).acting);
     let gate = node.expect(&[Run(20)], &["undo r0"]).gate(None);
@@ -202,7 +204,7 @@ fn a_runbook_on_a_running_k3s_needs_a_fleet_slot_and_keeps_it_for_the_undo() {
 #[test]
 fn a_unit_whose_health_is_unknown_gets_a_runbook_only_with_approval() {
     let mut node = Node::new(Setup { fault: Some(FaultClass::Unknown), ..by_check(&[Fixes]) });
-    assert!(node.expect(&[Break, Run(30)], &[]).page("runbook_approval").contains("runbooks run r0"));
+    assert!(node.expect(&[Break, Run(30)], &[]).page("runbook_approval").contains(r#"names: ["r0"]"#));
 }
 
 #[test]

@@ -10,6 +10,7 @@ use crate::systemd::Responsiveness;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft::wire::Proto;
+use zeta_bft_alerter::Now;
 use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::policy::DefaultLimits;
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -17,8 +18,7 @@ use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_core::protocol::statement::{Codec, Receipt, ReceiptKind, Session};
 use zeta_bft_core::protocol::types::{EpisodeId, Nonce};
 use zeta_bft_core::protocol::warden::{
-    Answer, Page, PeerFacts, PeerUnit, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput,
-    WardenOptions,
+    Answer, PeerFacts, PeerUnit, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput, WardenOptions,
 };
 
 /// When to crash the warden.
@@ -43,14 +43,19 @@ impl World {
         self.warden.as_ref().map(|process| &process.warden)
     }
 
-    /// Lets a resolved page be sent again at once, as the daemon's pager does.
-    pub fn lift_page_limit(&mut self, page: &Page) {
-        self.checker.resolved(page);
-        let now = self.boottime();
-        let wall = self.wall_ms();
-        let cause = page.cause;
-        if let Some(process) = &mut self.warden {
-            process.warden.step(now, wall, WardenInput::PageLimitLifted { cause, subject: page.subject.clone() });
+    /// Gives the alerter the facts once a second, as the daemon does.
+    fn poll_pager(&mut self) {
+        let Some(warden) = self.core().filter(|_| self.now >= self.polled.0 + 1_000_000_000) else { return };
+        let facts = warden.facts();
+        self.polled.0 = self.now;
+
+        let now = Now { boot: self.boottime(), unix_ms: self.wall_ms() };
+        for sent in self.pager.poll(now, Duration::from_nanos(self.now), &facts) {
+            self.note(|| format!("page: {:?}", sent.page));
+            self.checker.paged(&sent, self.journal.damaged, self.now);
+        }
+        if let Some(why) = self.pager.violation.take() {
+            self.checker.broken("page", format_args!("{why}"));
         }
     }
 
@@ -85,11 +90,13 @@ impl World {
         let wall = self.wall_ms();
         let (warden, effects) = Warden::new(config, now, wall);
 
+        let is_reboot = std::mem::replace(&mut self.polled.1, self.booted_at) != self.booted_at;
+        self.pager.restart(Now { boot: now, unix_ms: wall }, is_reboot);
+
         self.note(|| "the warden starts".into());
         self.warden = Some(WardenProcess {
             run: self.runs,
             warden,
-            began: self.now,
             frozen: false,
             backlog: Default::default(),
             unsent: Vec::new(),
@@ -179,6 +186,7 @@ impl World {
         }
 
         self.warden_effects(effects);
+        self.poll_pager();
         self.rearm_warden();
     }
 
@@ -333,13 +341,6 @@ impl World {
                 let damaged = self.journal.damaged;
                 self.checked(|checker, truth| checker.act(&permit, durable, damaged, truth));
                 self.soon(50, 3_000, Event::Act { run, permit });
-            }
-            WardenEffect::Page(page) => {
-                self.note(|| format!("page: {page:?}"));
-                let now = self.now;
-                let began = self.warden.as_ref().map_or(0, |w| w.began);
-                self.checker.paged(&page, self.journal.damaged, now, began);
-                self.pages.push(page);
             }
             WardenEffect::Event(event) => {
                 if let WardenEvent::Equivocated { persona } = &event {

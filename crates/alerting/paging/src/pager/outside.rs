@@ -5,9 +5,8 @@
 //! * Anything else pages after the grace, and then every `page_interval`, unless the operator has stopped the warden.
 //! * The page stays open until the warden works, also across a stop and a reboot.
 
-use super::alerts::Message;
 use super::queue::{Delivery, Queue};
-use super::rules::Rules;
+use super::sent::Message;
 use crate::courier::{Courier, Routes};
 use crate::notice::Topic;
 use serde::{Deserialize, Serialize};
@@ -15,12 +14,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
+use zeta_bft_alerter::Settings;
+use zeta_bft_alerter::rules::{CALM, Case, Rule};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::{clock, files};
-use zeta_bft_status::causes::{CALM, Repeat};
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::problems::warden::{Fault, LastError};
 use zeta_bft_status::problems::{Kind, Problem, Severity};
@@ -57,7 +57,8 @@ struct State {
 /// The state of the checks on one node's warden.
 pub struct Watch {
     paths: Paths,
-    rules: Rules,
+    policy: Arc<Policy>,
+    rule: Rule,
     routes: Routes,
     state: State,
     saved: State,
@@ -73,7 +74,9 @@ impl Watch {
 
         let mut queue = Queue::default();
         queue.restore(state.queue.clone());
-        Self { paths: paths.clone(), rules: Rules(policy), routes, saved: state.clone(), state, queue }
+        let rule =
+            Case::of(PageCause::WardenDown, false).rule(&Settings { timing: policy.timing, ..Settings::default() });
+        Self { paths: paths.clone(), policy, rule, routes, saved: state.clone(), state, queue }
     }
 
     pub fn set_routes(&mut self, routes: Routes) {
@@ -87,8 +90,7 @@ impl Watch {
 
     /// Half of a short `page_interval` is left for the checks. The minimum lets any restart finish.
     fn grace(&self) -> Duration {
-        let grace = self.rules.of_topic(&topic()).grace;
-        grace.min(self.rules.interval(Repeat::Hourly) / 2).max(CALM)
+        self.rule.wait.min(self.rule.repeat / 2).max(CALM)
     }
 
     /// Records a check, and makes one attempt at each notice that is due.
@@ -123,7 +125,7 @@ impl Watch {
 
         let age = |nanos| now.saturating_since(Timestamp::from_nanos(nanos));
         let lasted = age(*self.state.down_since.get_or_insert(now.as_nanos()));
-        let is_recent = self.state.paged_at.is_some_and(|at| age(at) < self.rules.interval(Repeat::Hourly));
+        let is_recent = self.state.paged_at.is_some_and(|at| age(at) < self.rule.repeat);
         if lasted < self.grace() || is_recent {
             return;
         }
@@ -151,7 +153,7 @@ impl Watch {
     }
 
     fn problem(&self, how: &str) -> Problem {
-        let subjects = self.rules.0.subjects.iter().filter(|(_, it)| !matches!(it.kind, SubjectKind::Agent(_)));
+        let subjects = self.policy.subjects.iter().filter(|(_, it)| !matches!(it.kind, SubjectKind::Agent(_)));
         let mut names: Vec<_> = subjects.map(|(name, _)| name.to_string()).collect();
         if names.len() > MAX_NAMES {
             let others = names.split_off(MAX_NAMES);

@@ -3,9 +3,9 @@
 //! Destinations do not affect each other. Notices with the same topic and destination go out in order. A failing notice
 //! does not delay notices on other topics.
 
-use super::alerts::Message;
+use super::sent::Message;
 use crate::destination::Destination;
-use crate::notice::{Notice, Retry, Undelivered, time};
+use crate::notice::{Notice, Retry, Topic, Undelivered, time};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -117,7 +117,7 @@ impl Queue {
 
     fn delivery(&self, wall_ms: u64, message: &Message, destination: Destination) -> Delivery {
         let Message { topic, text, started_ms, ended_ms, is_warning, diagnosis, raised_ms, .. } = message.clone();
-        let PageText { headline, fields, outage, .. } = text;
+        let PageText { headline, fields, outage, since_ms } = text;
         let diagnosis = diagnosis.filter(|_| ended_ms.is_none());
         let notice = Notice {
             id: self.last_id,
@@ -126,6 +126,7 @@ impl Queue {
             text: headline,
             fields,
             outage,
+            since_ms,
             raised_ms,
             over_ms: None,
             started_ms,
@@ -192,11 +193,18 @@ impl Queue {
         let at = self.ready().filter(|at| self.due(*at) <= now).min_by_key(rank)?;
         self.all[at].sending = true;
 
-        // A resolved notice that is waiting behind a page shows that the page's cause has ended.
+        // A resolved notice that is waiting behind a page also shows that the page's problem has ended.
         let notice = self.all[at].notice.clone();
         let mut later = self.all[at + 1..].iter().filter(|later| later.shares_lane(&notice));
-        let over_ms = later.find_map(|later| later.notice.ended_ms);
+        let over_ms = notice.over_ms.or_else(|| later.find_map(|later| later.notice.ended_ms));
         Some(Notice { over_ms, ..notice })
+    }
+
+    /// Records in the waiting pages on `topic` when their problem ended, so that a late delivery says so.
+    pub(super) fn mark_over(&mut self, topic: &Topic, ended_ms: u64) {
+        let pages =
+            self.all.iter_mut().map(|old| &mut old.notice).filter(|it| it.topic == *topic && it.ended_ms.is_none());
+        pages.for_each(|page| page.over_ms = page.over_ms.or(Some(ended_ms)));
     }
 
     /// Whether a notice that is being sent is a page that its destination has not had yet.

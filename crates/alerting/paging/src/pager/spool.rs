@@ -1,21 +1,22 @@
-//! The spool is the file that keeps open alerts and undelivered notices across restarts. The file exists only while
-//! there is something to keep.
+//! The spool is the file that keeps open alerts, undelivered notices and the alerter's memory across restarts. It exists
+//! only while there is something to keep.
 //!
 //! A separate task rewrites the whole file. If the file cannot be read or written, paging continues from memory.
 //! A spool that cannot be written goes to the runtime directory instead, where it survives a restart of the warden.
 
-use super::alerts::Message;
 use super::queue::Delivery;
+use super::sent::Message;
 use super::{Event, Pager};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{error, info};
-use zeta_bft_host::files;
+use zeta_bft_alerter::Memory;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::{clock, files};
 
 const VERSION: u32 = 1;
 /// Maximum file size, in bytes. It is enough for full queues in which every text has the maximum length.
@@ -27,28 +28,38 @@ pub(crate) struct Spool {
     version: u32,
     pub(super) alerts: Vec<Message>,
     pub(super) queue: Vec<Delivery>,
+    #[serde(default, skip_serializing_if = "Memory::is_empty")]
+    memory: Memory,
+    /// The boot in which `memory` was saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    boot: Option<String>,
+}
+
+fn this_boot() -> Option<String> {
+    static BOOT: OnceLock<Option<String>> = OnceLock::new();
+    BOOT.get_or_init(|| Some(clock::boot_id().ok()?.to_string())).clone()
 }
 
 impl Spool {
-    /// The start of each subject's latest outage, in Unix milliseconds. A page about an earlier one may still be open.
-    pub(super) fn latest_outages(&self) -> BTreeMap<&str, u64> {
-        let mut latest = BTreeMap::new();
-        for open in &self.alerts {
-            if let Some((subject, since_ms)) = open.topic.subject.as_deref().zip(open.outage_since_ms()) {
-                let known = latest.entry(subject).or_insert(since_ms);
-                *known = since_ms.max(*known);
-            }
-        }
-        latest
+    pub(super) fn new(alerts: Vec<Message>, queue: Vec<Delivery>) -> Self {
+        Self { version: VERSION, alerts, queue, memory: Memory::default(), boot: None }
     }
 
-    pub(super) fn new(alerts: Vec<Message>, queue: Vec<Delivery>) -> Self {
-        Self { version: VERSION, alerts, queue }
+    pub(super) fn with_memory(self, memory: Memory) -> Self {
+        Self { boot: if memory.is_empty() { None } else { this_boot() }, memory, ..self }
+    }
+
+    pub(super) fn memory_of_this_boot(&self) -> Memory {
+        let mut memory = self.memory.clone();
+        if self.boot != this_boot() {
+            memory.forget_waits();
+        }
+        memory
     }
 
     /// Serialises the spool. Returns no bytes if there is nothing to save.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        if self.alerts.is_empty() && self.queue.is_empty() {
+        if self.alerts.is_empty() && self.queue.is_empty() && self.memory.is_empty() {
             return Vec::new();
         }
         serde_json::to_vec(self).expect("a spool has a JSON form")

@@ -1,17 +1,16 @@
 mod incidents;
 pub(super) mod released;
 
-use super::alerts::{Alerts, Message};
 use super::heartbeat::{Heartbeat, Outcome};
 use super::queue::{MAX_WAITING, Queue};
+use super::sent::{Message, Sent};
 use super::spool::Spool;
 use crate::destination::Destination::{Alertmanager, Program, Webhook};
-use crate::notice::{Retry, Topic, Undelivered};
+use crate::notice::{Notice, Retry, Topic, Undelivered};
 use proptest::prelude::*;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::causes::CauseState::{Ended, Lasts, Unknown};
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// A sample spool file in format version 1. Every later release must be able to read it.
@@ -34,62 +33,11 @@ fn resolved(cause: &str) -> Message {
 }
 
 #[test]
-fn an_alert_resolves_once_after_a_quiet_period() {
-    let mut alerts = Alerts::new(HOUR);
-    let topic = blocked(Reason::Quota);
-    alerts.raise(at(0), 0, topic.clone(), "t", false);
-    let states = [
-        (1, Unknown),
-        (100, Unknown),
-        (101, Ended),
-        (109, Unknown),
-        (110, Ended),
-        (119, Ended),
-        (120, Ended),
-        (200, Ended),
-    ];
-    let ends = states.map(|(second, state)| {
-        alerts.observe(at(second), second * 1000, &topic, state, Duration::ZERO).map(|end| (second, end.ended_ms))
-    });
-    assert_eq!(Vec::from_iter(ends.into_iter().flatten()), [(120, Some(110_000))]);
-    assert!(alerts.upkeep(at(4000)).is_empty() && alerts.is_empty());
-}
-
-#[test]
-fn a_flapping_problem_pages_five_times_and_then_hourly() {
-    let mut alerts = Alerts::new(HOUR);
-    let topic = blocked(Reason::Quota);
-    alerts.raise(at(0), 0, topic.clone(), "t", false);
-    let mut pages = vec![0];
-    for second in 1..3 * 3600 {
-        if alerts.observe(at(second), 0, &topic, Ended, Duration::ZERO).is_some() {
-            alerts.raise(at(second), 0, topic.clone(), "t", false);
-            pages.push(second);
-        }
-        alerts.upkeep(at(second));
-    }
-    assert_eq!(pages, [0, 11, 72, 433, 2594, 6195, 9796]);
-}
-
-#[test]
-fn a_fault_reason_counts_as_new_only_if_it_has_not_caused_a_page_recently() {
-    let mut alerts = Alerts::new(HOUR);
-    let quota = blocked(Reason::Quota);
-    alerts.raise(at(0), 0, quota.clone(), "t", false);
-    let is_new = |alerts: &Alerts, second, reason| alerts.is_new_reason(at(second), &quota, Lasts(reason));
-    assert!(is_new(&alerts, 1, Some(Reason::Auth)));
-    assert!(!is_new(&alerts, 1, Some(Reason::Quota)) && !is_new(&alerts, 1, None));
-    alerts.raise(at(3000), 0, blocked(Reason::Auth), "t", false);
-    assert!(!is_new(&alerts, 3001, Some(Reason::Quota)) && !is_new(&alerts, 4000, Some(Reason::Auth)));
-    assert!(is_new(&alerts, 4000, Some(Reason::Quota)));
-}
-
-#[test]
 fn an_open_alert_is_repeated_to_alertmanager_without_counting_as_undelivered() {
-    let mut alerts = Alerts::new(HOUR);
+    let mut sent = Sent::default();
     let mut queue = Queue::default();
-    let raised = alerts.raise(at(0), 7, blocked(Reason::Quota), "t", false);
-    assert_eq!([299, 300, 301].map(|second| alerts.upkeep(at(second))), [vec![], vec![raised.clone()], vec![]]);
+    let raised = sent.raise(at(0), Message { started_ms: 7, ..page("a") });
+    assert_eq!([299, 300, 301].map(|second| sent.take_refreshes(at(second))), [vec![], vec![raised.clone()], vec![]]);
     queue.push_refresh(0, &raised, Alertmanager(0));
     let notice = queue.take_due(at(300)).unwrap();
     assert_eq!((notice.destination, notice.started_ms, queue.saved().len()), (Alertmanager(0), 7, 0));
@@ -178,16 +126,16 @@ fn a_retry_after_header_pauses_all_notices_to_that_destination_only() {
 
 #[test]
 fn a_resolved_notice_is_repeated_for_fifteen_minutes_or_until_the_cause_returns() {
-    let mut alerts = Alerts::new(HOUR);
-    let topic = blocked(Reason::Quota);
-    alerts.raise(at(0), 0, topic.clone(), "t", false);
-    let end = alerts.end(at(0), 5, &topic).unwrap();
-    let repeats: Vec<_> = (0..2000).filter(|second| alerts.upkeep(at(*second)) == std::slice::from_ref(&end)).collect();
+    let mut sent = Sent::default();
+    let topic = sent.raise(at(0), page("a")).topic;
+    let end = sent.resolve(at(0), &topic, 5).unwrap();
+    let repeats: Vec<_> =
+        (0..2000).filter(|second| sent.take_refreshes(at(*second)) == std::slice::from_ref(&end)).collect();
     assert_eq!((&repeats[..7], repeats.last()), (&[2, 4, 8, 16, 32, 64, 124][..], Some(&844)));
-    alerts.raise(at(2000), 0, topic.clone(), "t", false);
-    alerts.end(at(2001), 5, &topic);
-    let again = alerts.raise(at(2002), 0, topic, "t", false);
-    assert_eq!(Vec::from_iter((2002..2400).flat_map(|second| alerts.upkeep(at(second)))), [again]);
+    sent.raise(at(2000), page("a"));
+    sent.resolve(at(2001), &topic, 5);
+    let again = sent.raise(at(2002), page("a"));
+    assert_eq!(Vec::from_iter((2002..2400).flat_map(|second| sent.take_refreshes(at(second)))), [again]);
 }
 
 #[test]
@@ -260,25 +208,6 @@ proptest! {
             prop_assert!(queue.undelivered().count <= 2 && queue.take_due(at(0)).is_some());
         }
     }
-}
-
-#[test]
-fn a_fault_with_several_pages_gets_one_update_and_none_once_it_is_resolved() {
-    let mut alerts = Alerts::new(HOUR);
-    let [first, second] = ["failing", "crash_loop"].map(Topic::of_node);
-    let both = [first.clone(), second.clone()].into();
-    alerts.raise(at(0), 0, first.clone(), "t", false);
-    alerts.raise(at(1), 1, second.clone(), "t", false);
-
-    assert_eq!(alerts.set_diagnosis(&both, Some("d")).unwrap().topic, second);
-    assert_eq!(alerts.set_diagnosis(&both, Some("d")), None);
-    assert_eq!(alerts.raise(at(3600), 2, first.clone(), "t", false).diagnosis.unwrap(), "d");
-    assert_eq!(alerts.upkeep(at(4000)).iter().filter(|refresh| refresh.diagnosis.is_some()).count(), 2);
-
-    alerts.end(at(4001), 401, &first);
-    alerts.end(at(4001), 401, &second);
-    assert_eq!(alerts.set_diagnosis(&both, Some("late")), None);
-    assert_eq!(alerts.raise(at(4002), 402, first, "t", false).diagnosis, None);
 }
 
 #[test]

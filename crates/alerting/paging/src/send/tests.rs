@@ -131,6 +131,6 @@ fn an_update_keeps_the_whole_diagnosis_and_the_incidents_identity() {
             assert_eq!(update.pointer(pointer), body(&page).pointer(pointer), "{destination}");
         }
         assert!(update["content"].as_str().is_none_or(|discord| discord.len() <= 2000));
-        assert_eq!(body(&repeat).to_string().contains(&diagnosis), destination.replaces_text());
+        assert_eq!(body(&repeat).to_string().contains(&diagnosis), destination.tracks_alerts());
     }
 }

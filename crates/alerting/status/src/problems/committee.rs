@@ -1,9 +1,9 @@
 //! Lists the problems that the protocol core knows about: journal, quorum, agents, subjects, budgets and holds.
 
-use super::{Kind, Problem, Severity, unix_ms};
+use super::{Kind, Problem, Severity};
 use crate::attention::Attention;
 use crate::health::{self, FirstTick, Health};
-use crate::runbooks::progress;
+use crate::response::{self, Response, Scene};
 use crate::site::Site;
 use crate::wording::{self, votes_missing};
 use crate::{Background, advice};
@@ -12,8 +12,9 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::ladder::BudgetSpent;
 use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::WardenView;
+use zeta_bft_core::protocol::warden::facts::{Facts, SubjectFacts};
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView};
 use zeta_bft_settings::duration::span;
 use zeta_bft_settings::platform::platform;
@@ -21,18 +22,25 @@ use zeta_bft_settings::platform::platform;
 const RESTORE_JOURNAL: &str = "restore the journal from a backup and restart the warden. Without a backup: stop the committee, move \
     the journal, roster and warden key away, and run `zeta-bft init` or `up`. That resets budgets and quarantines";
 
-/// Lists the problems that show in the warden's protocol state, `facts`. `view` must be the `QuorumView` built from
-/// that same state.
-pub fn problems(view: &QuorumView, facts: &WardenView, background: Background<'_>, site: &Site) -> Vec<Problem> {
+pub(crate) const CHECK_HOST: &str = "Check the host's load, memory, disk and network.";
+
+/// Lists the problems that show in the warden's protocol state. `view`, `state` and `facts` must be of the same moment.
+pub fn problems(
+    view: &QuorumView,
+    state: &WardenView,
+    facts: &Facts,
+    background: Background<'_>,
+    site: &Site,
+) -> Vec<Problem> {
     let mut problems = Vec::new();
-    if let Some(damage) = &facts.journal_damage {
+    if let Some(damage) = &state.journal_damage {
         let text = format!("all repairs are paused because the journal is unusable: {damage}");
         let problem = Problem::new(Kind::Journal, Severity::Error, text, RESTORE_JOURNAL);
         // After a disk error, do not advise restoring the journal, which may be intact. The `damage` message already
         // says what to do.
         problems.push(if background.disk_trouble { Problem { next_step: None, ..problem } } else { problem });
     }
-    if let Some((until, cause)) = facts.frozen_until {
+    if let Some((until, cause)) = state.frozen_until {
         problems.push(freeze(until.saturating_since(background.now), cause));
     }
     problems.extend(view.personas.iter().flat_map(|persona| of_agent(persona, site)));
@@ -42,16 +50,18 @@ pub fn problems(view: &QuorumView, facts: &WardenView, background: Background<'_
         problems.push(no_quorum(view, site));
         return problems;
     }
-    problems.extend(view.subjects.iter().filter_map(|subject| of_subject(view, subject, site)));
+    for subject in &view.subjects {
+        let scene = Scene { view, subject, found: health::assess(view, subject), site, now: background.now };
+        problems.extend(of_scene(scene, facts.subject(&subject.name)));
+    }
     problems.extend(too_few_votes(view, site));
     problems
 }
 
 fn freeze(left: Duration, cause: &str) -> Problem {
-    let shared_cause = "Check the host's load, memory, disk and network.";
     let (why, next_step) = match cause {
-        "mass_accusation" => ("most subjects are reported down at once", Some(shared_cause)),
-        "mutual_accusation" => ("two vendors report each other as broken", Some(shared_cause)),
+        "mass_accusation" => ("most subjects are reported down at once", Some(CHECK_HOST)),
+        "mutual_accusation" => ("two vendors report each other as broken", Some(CHECK_HOST)),
         _ => ("the warden has just started or resumed", None),
     };
     let text = format!("only crashes are repaired for the next {}: {why}", span(left));
@@ -89,7 +99,10 @@ fn too_few_votes(view: &QuorumView, site: &Site) -> Option<Problem> {
 fn of_agent(persona: &PersonaView, site: &Site) -> Vec<Problem> {
     let name = &persona.persona;
     let mut problems = Vec::new();
-    let problem = |text: String, next_step: String| Problem::new(Kind::Agent, Severity::Warning, text, next_step);
+    let problem = |text: String, next_step: String| Problem {
+        key: Some(name.clone()),
+        ..Problem::new(Kind::Agent, Severity::Warning, text, next_step)
+    };
     if site.lacks_persona(name) {
         let text =
             format!("{name} is an absent voter: it is in the roster but not configured. The quorum is unchanged");
@@ -135,45 +148,50 @@ fn of_hold(hold: &HoldView) -> Problem {
     Problem { subject: hold.subject.clone(), ..Problem::new(Kind::Hold, Severity::Warning, text, next_step) }
 }
 
+/// The problem of one subject's health or repair, as far as the view shows it.
 pub fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<Problem> {
     let found = health::assess(view, subject);
-    let is_paused = matches!(subject.held_by.as_deref(), Some("ladder" | "budget"));
-    // `is_idle` means that there is no repair to describe: the subject is healthy, or an operator's hold or an unusable
-    // journal blocks repairs. Those two causes are listed as separate problems.
-    let is_idle = subject.state == StateName::Healthy.as_str() || (subject.held_by.is_some() && !is_paused);
-    let runbook = progress::repair(&site.runbooks, view, subject);
+    of_scene(Scene { view, subject, found, site, now: Timestamp::ZERO }, None)
+}
+
+fn of_scene(scene: Scene<'_>, facts: Option<&SubjectFacts>) -> Option<Problem> {
+    let Scene { subject, found, .. } = scene;
+    let Response { explanation, repair, attention, next_step } = Response::of(scene, facts);
+    let is_idle = response::is_idle(subject);
 
     let (kind, severity) = match (found.health, found.first_tick) {
-        (Health::Ok, _) if is_idle && runbook.is_some() => (Kind::Repair, Severity::Notice),
+        (Health::Ok, _) if is_idle && repair.is_some() => (Kind::Repair, Severity::Notice),
         (Health::Ok, _) if is_idle => return None,
         (_, Some(FirstTick::Running)) if is_idle => (Kind::Starting, Severity::Notice),
         (Health::Ok, _) | (_, Some(FirstTick::Running)) => (Kind::Repair, Severity::Warning),
         (_, Some(FirstTick::Failed)) => (Kind::NoGoodTick, Severity::Error),
         (Health::Failing, _) => (Kind::Failing, Severity::Error),
         (Health::Blocked, _) => (Kind::Blocked, Severity::Warning),
+        // The agents take it for stopped, and the warden knows that no one asked for that.
+        (Health::Stopped, _) if explanation.is_some() => (Kind::Failing, Severity::Error),
         _ if found.is_declared_stopped(subject, platform()) => (Kind::Stopped, Severity::Notice),
         (Health::Stopped, _) => (Kind::Stopped, Severity::Warning),
         (Health::Unknown, _) => (Kind::Unknown, Severity::Warning),
     };
 
-    // If repairs are paused, date the problem from the last repair. The default, the time at which this warden first
-    // saw the problem, would be too late after a warden restart.
-    let last_repair = subject.last_action.as_ref().filter(|_| is_paused).and_then(|last| unix_ms(&last.at));
     let name = &subject.name;
-    let (text, next_step) = if found.health == Health::Ok && found.reason.is_some_and(Reason::calls_human) {
-        let text = format!("{name}: works, but needs attention ({} vendors agree)", found.vendors);
-        let explain = format!("Run `zeta-bft explain {name}` to see what the agents have found.");
-        (text, Some(explain))
-    } else {
-        (wording::headline(subject, found), None)
+    let needs_attention = found.health == Health::Ok && found.reason.is_some_and(Reason::calls_human);
+    let explanation = explanation.filter(|_| kind.is_health() && kind != Kind::NoGoodTick);
+    let text = match &explanation {
+        Some(explanation) if kind == Kind::Unknown => format!("{name}: health unknown: {explanation}"),
+        Some(explanation) => format!("{name}: {}: {explanation}", kind.as_str()),
+        None if needs_attention => format!("{name}: works, but needs attention ({} vendors agree)", found.vendors),
+        None => wording::headline(subject, found),
     };
+    let see_findings = || format!("Run `zeta-bft explain {name}` to see what the agents have found.");
 
-    let problem = Problem::new(kind, severity, text, "").about(name);
     Some(Problem {
-        repair: wording::repair_at(view, subject, site).filter(|_| !is_idle && kind != Kind::Stopped).or(runbook),
-        attention: Some(Attention::of_subject(view, subject, found, site)),
-        next_step: advice::next_step(view, subject, found, site).or(next_step),
-        ..problem.since(last_repair).normal_at_start(kind == Kind::Unknown && is_idle)
+        repair,
+        attention,
+        next_step: next_step.or_else(|| needs_attention.then(see_findings)),
+        is_explained: explanation.is_some(),
+        explanation,
+        ..Problem::new(kind, severity, text, "").about(name).normal_at_start(kind == Kind::Unknown && is_idle)
     })
 }
 

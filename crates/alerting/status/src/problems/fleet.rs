@@ -1,11 +1,13 @@
 //! The fleet layer's problems on this node, each with its next step.
 //!
-//! They are warnings, and do not page from the list. The fleet process asks for their pages, because it knows about
+//! They are warnings, and do not page from the list. The fleet process reports its alerts, because it knows about
 //! fleet holds and about the pages of other nodes.
 
 use super::{Kind, Node, Problem, Severity};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
@@ -21,6 +23,9 @@ pub const SILENT_ADVICE: &str = "Check the machine, its clock and `systemctl sta
 pub const SLOT_ADVICE: &str = "The slot is freed once k3s is healthy there. If that machine is off, run \
      `zeta-bft fleet unlock --reason TEXT`.";
 const CERTIFICATE_ADVICE: &str = "Run `zeta-bft fleet renew DIR` where you ran `fleet init`.";
+pub(crate) const SILENT_PROCESS: &str = "the fleet process is silent, so a running k3s cannot be restarted";
+/// How long the fleet process may be silent, or unable to reach etcd, before the node counts as degraded.
+const DEGRADED_AFTER: Duration = Duration::from_secs(15);
 const MAX_FILE_BYTES: u64 = 1024;
 
 /// Why this node's own etcd member is down.
@@ -89,11 +94,24 @@ pub(super) fn problems(node: &Node) -> Option<Problem> {
     Some(problem(PageCause::FleetEtcdMember, text, fault.next_step()))
 }
 
-/// Converts the faults from the fleet process's reports, except those that are already `listed`.
-pub(crate) fn of_faults(faults: Vec<(PageCause, String)>, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
+/// The problems that stop, or may soon stop, this node from getting a slot. Those that are already `listed` are left out.
+pub(crate) fn of_reports(facts: &Facts, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
+    let Some(fleet) = &facts.fleet else { return Vec::new() };
+    let problem = |alert, text: &str| problem(alert, text.to_owned(), next_step(alert, on_systemd));
+    if facts.at >= fleet.reported_at + DEGRADED_AFTER {
+        return vec![problem(PageCause::FleetProcess, SILENT_PROCESS)];
+    }
+
+    let unreachable = (facts.at >= fleet.reachable_at + DEGRADED_AFTER).then(|| {
+        problem(PageCause::FleetUnreachable, "the fleet's etcd cannot be used, so a running k3s cannot be restarted")
+    });
+    let serious = fleet.alerts.iter().filter(|alert| {
+        matches!(alert.cause, PageCause::FleetBreaker | PageCause::FleetEtcdMember | PageCause::FleetEtcdAlarm)
+    });
+    let alerts = serious.map(|alert| problem(alert.cause, &alert.text).since(alert.since_ms));
+
     let is_listed = |new: &Problem| listed.iter().any(|old| old.kind == new.kind && old.key == new.key);
-    let problems = faults.into_iter().map(|(alert, text)| problem(alert, text, next_step(alert, on_systemd)));
-    problems.filter(|problem| !is_listed(problem)).collect()
+    unreachable.into_iter().chain(alerts).filter(|problem| !is_listed(problem)).collect()
 }
 
 fn problem(alert: PageCause, text: String, next_step: &str) -> Problem {

@@ -2,9 +2,30 @@
 
 use super::{Kind, Problem, Severity};
 use crate::attention::Attention;
+use zeta_bft_alerter::{Listed, Topic};
 use zeta_bft_core::protocol::warden::PageCause;
 
 impl Problem {
+    /// The problem as a fact for the alerter. `None` if it does not page from the list.
+    pub fn listed(&self) -> Option<Listed> {
+        let topic = Topic {
+            cause: self.page_cause()?.to_string(),
+            // A warning about a k3s node is listed under k3s, but its page is about the node.
+            subject: self.subject.clone().filter(|_| !self.kind.is_node_warning()),
+            // The pages of these kinds were released without a reason.
+            reason: self.key.clone().filter(|_| !matches!(self.kind, Kind::Configuration | Kind::Post | Kind::Fleet)),
+        };
+        Some(Listed {
+            topic,
+            subject: self.subject.clone(),
+            key: self.key.clone(),
+            is_error: self.severity == Severity::Error,
+            since_ms: self.since_ms,
+            is_due_to_hold: self.is_due_to_hold,
+            is_normal_at_start: self.is_normal_at_start,
+        })
+    }
+
     /// The cause under which this problem pages. `None` if it does not page.
     pub fn page_cause(&self) -> Option<PageCause> {
         let degrades = self.severity > Severity::Notice;
@@ -20,7 +41,6 @@ impl Problem {
             Kind::SettingsDamaged | Kind::SettingsRestored => Some(PageCause::Settings),
             Kind::Stalled => Some(PageCause::Stalled),
             Kind::TooSlow => Some(PageCause::TooSlow),
-            Kind::Failing | Kind::NoGoodTick | Kind::Blocked => Some(PageCause::StillDown),
             Kind::CheckFails => degrades.then_some(PageCause::CheckFails),
             Kind::Credential => degrades.then_some(PageCause::Credential),
             Kind::K3sConfig => degrades.then_some(PageCause::K3sConfig),
@@ -33,9 +53,9 @@ impl Problem {
             Kind::RolledBack => self.cause,
             // The operator's own doing.
             Kind::Hold | Kind::Unapplied | Kind::OldVersion | Kind::Unchecked => None,
-            // The protocol core's clock pages these, unless the operator's intent is shown.
-            Kind::Stopped | Kind::Unknown => None,
-            // The protocol core pages if one of these gets in the way of a repair.
+            // The alerter has a subject's health from the protocol core.
+            Kind::Failing | Kind::NoGoodTick | Kind::Blocked | Kind::Stopped | Kind::Unknown => return None,
+            // The subject is paged if one of these gets in the way of its repair.
             Kind::Agent | Kind::TooFewVotes | Kind::Freeze => None,
             Kind::Budget | Kind::Repair | Kind::BadUpdate => None,
             // Only a command sees these.

@@ -1,6 +1,5 @@
 //! Says what the runbooks are doing for a subject now, and what the operator should do about them.
 
-use crate::attention::Attention;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::entry::{Mark, Phase, Transaction};
 use zeta_bft_core::protocol::runbook::status::{RunbookStatus, Status};
@@ -41,43 +40,38 @@ fn of<'a>(status: &'a Status, subject: &'a SubjectView) -> impl Iterator<Item = 
     status.runbooks.iter().filter(|it| it.runbook.subject.as_str() == subject.name)
 }
 
-/// The subject's runbooks that await the operator's approval. Empty if the warden would refuse to run them anyway: in
-/// observe mode, under an operator's hold or with an unusable journal.
-fn offered<'a>(status: &'a Status, view: &QuorumView, subject: &'a SubjectView) -> Vec<&'a str> {
-    let may_run =
-        view.mode == Mode::Act.as_str() && !matches!(subject.held_by.as_deref(), Some("operator" | "journal"));
-    of(status, subject).filter(|it| may_run && it.needs_operator).map(|it| it.runbook.name.as_str()).collect()
-}
-
 /// The runbook that will take over from a spent ladder or budget.
 fn about_to_start<'a>(status: &'a Status, subject: &'a SubjectView) -> Option<&'a RunbookStatus> {
     let is_paused = matches!(subject.held_by.as_deref(), Some("ladder" | "budget"));
     of(status, subject).find(|it| is_paused && it.applies && it.mark.is_none() && !it.needs_operator)
 }
 
-/// Describes the subject's runbook activity: a runbook is under way, needs approval, is being chosen by the models, or
-/// is about to start. `None` otherwise.
-pub fn repair(status: &Status, view: &QuorumView, subject: &SubjectView) -> Option<String> {
+/// Describes the subject's runbook activity: a runbook is under way, is being chosen by the models, or is about to
+/// start. `None` otherwise.
+pub(crate) fn repair(status: &Status, subject: &SubjectView) -> Option<String> {
     if is_under_way(subject) {
         return status.transactions.iter().rfind(|open| open.runbook.subject.as_str() == subject.name).map(phase);
     }
-    match &offered(status, view, subject)[..] {
-        [] if is_asking(status, &subject.name) => Some("the models were asked to choose a runbook".to_owned()),
-        [] => about_to_start(status, subject).map(|it| {
-            let blocker = it.blocker.as_ref().map(|blocker| format!(": {blocker}")).unwrap_or_default();
-            format!("runbook {} is waiting to start{blocker}", it.runbook.name)
-        }),
-        names => Some(format!("runbook {} needs approval", names.join(" or "))),
+    if is_asking(status, &subject.name) {
+        return Some("the models were asked to choose a runbook".to_owned());
     }
+
+    about_to_start(status, subject).map(|it| {
+        let blocker = it.blocker.as_ref().map(|blocker| format!(": {blocker}")).unwrap_or_default();
+        format!("runbook {} is waiting to start{blocker}", it.runbook.name)
+    })
 }
 
-/// The operator's next step concerning the subject's runbooks: wait, finish a failed undo, or approve. `None` if none
+pub(crate) fn wait_for_result(subject: &str) -> String {
+    format!("Wait for the result. `zeta-bft history {subject}` shows each step.")
+}
+
+/// The operator's next step concerning the subject's runbooks: wait, finish a failed undo, or try again. `None` if none
 /// applies.
-pub fn next_step(status: &Status, view: &QuorumView, subject: &SubjectView) -> Option<String> {
+pub(crate) fn next_step(status: &Status, view: &QuorumView, subject: &SubjectView) -> Option<String> {
     let name = &subject.name;
-    let wait = || format!("Wait for the result. `zeta-bft history {name}` shows each step.");
     if is_under_way(subject) {
-        return Some(wait());
+        return Some(wait_for_result(name));
     }
     let undo_failed = |it: &&RunbookStatus| {
         view.holds.iter().any(|hold| hold.reason == format!("the undo of runbook {} failed", it.runbook.name))
@@ -86,14 +80,7 @@ pub fn next_step(status: &Status, view: &QuorumView, subject: &SubjectView) -> O
         let undo = format!("`zeta-bft runbooks undo {}`", it.runbook.name);
         return Some(format!("Undo the step by hand or with {undo}, then run `zeta-bft release {name}`."));
     }
-    let approve = |runbook: &&str| format!("`zeta-bft runbooks run {runbook}`");
-    let commands: Vec<_> = offered(status, view, subject).iter().map(approve).collect();
-    if commands.is_empty() {
-        let is_coming = is_asking(status, name) || about_to_start(status, subject).is_some();
-        let step = if is_coming { Some(wait()) } else { try_again(status, subject) };
-        return step.filter(|_| view.mode == Mode::Act.as_str());
-    }
-    Some(format!("To approve, run {}. Add --dry-run to see the commands first.", commands.join(" or ")))
+    try_again(status, subject).filter(|_| view.mode == Mode::Act.as_str())
 }
 
 /// Advice for a runbook that did not help and still applies, so that a retry alone is unlikely to work.
@@ -105,17 +92,4 @@ fn try_again(status: &Status, subject: &SubjectView) -> Option<String> {
     Some(format!(
         "Runbook {name} did not help, but still applies. Fix any other cause, then run `zeta-bft runbooks run {name}`."
     ))
-}
-
-/// Whether the subject's runbooks need the operator. `None` if they have nothing to do.
-pub fn attention(status: &Status, view: &QuorumView, subject: &SubjectView) -> Option<Attention> {
-    if is_under_way(subject) {
-        return Some(Attention::NotYet);
-    }
-    if !offered(status, view, subject).is_empty() {
-        return Some(Attention::Needed);
-    }
-
-    let is_coming = is_asking(status, &subject.name) || about_to_start(status, subject).is_some();
-    (is_coming && view.mode == Mode::Act.as_str()).then_some(Attention::NotYet)
 }

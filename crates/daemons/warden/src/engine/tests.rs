@@ -88,7 +88,7 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
             disk_trouble: false,
         },
         backend: Arc::new(Silent::default()),
-        pager: Pager::new(Arc::clone(&policy)).0,
+        pager: Pager::new().0,
         journal: None,
         bytes_until_compaction: 1,
         receipts: Receipts::default(),

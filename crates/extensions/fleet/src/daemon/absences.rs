@@ -1,21 +1,26 @@
-//! Decides which missing nodes a monitor pages for.
+//! Tracks the nodes that do not report. The warden's alerter decides from that whether a monitor pages.
 //!
-//! * A node that has stopped reporting pages at once, from every monitor.
-//! * A node that has never reported is probably being installed. It pages after a grace, from one monitor.
-//! * A further missing node is news, for which the warden lifts its limit on repeats. A node that comes and goes is
-//!   news only once.
+//! * Every monitor reports a node that has stopped reporting, with the start and the number of its recent absences.
+//! * A node that has never reported is probably being installed. One monitor reports it, after a grace.
 
 use crate::survey::Survey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_net::v1::FleetAbsence;
 
-/// How long a node must report before its next silence is news again.
-const STEADY_AFTER: Duration = Duration::from_secs(900);
+/// How long a node must report before its earlier absences no longer count.
+const STEADY_AFTER: Duration = Duration::from_hours(1);
+/// The most absences in one report to the warden.
+const MAX_REPORTED: usize = 16;
 
 #[derive(Debug)]
 struct Absence {
-    first_seen: Timestamp,
+    /// When the first of the recent absences began, and the latest. In Unix milliseconds.
+    first_ms: u64,
+    since_ms: u64,
+    count: u32,
+    is_over: bool,
     last_seen: Timestamp,
 }
 
@@ -31,30 +36,51 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    pub(super) fn update(&mut self, survey: &Survey, unjoined: Vec<String>, now: Timestamp) {
-        self.silent = survey.stale.difference(&survey.unreported).cloned().collect();
-        self.unjoined = unjoined;
-        if self.is_empty() {
-            self.recent.clear();
-        }
+    /// `unjoined` has the time at which each such node was first seen, in Unix milliseconds.
+    pub(super) fn update(&mut self, survey: &Survey, unjoined: BTreeMap<String, u64>, now: Timestamp, now_ms: u64) {
+        let since_ms = |node| survey.last_reported_ms.get(node).map_or(now_ms, |reported| now_ms.min(*reported));
+        let silent = survey.stale.difference(&survey.unreported).map(|node| (node.clone(), since_ms(node)));
+        self.silent = silent.clone().map(|(node, _)| node).collect();
+        self.unjoined = unjoined.keys().cloned().collect();
 
-        for node in self.silent.iter().chain(&self.unjoined) {
-            if let Some(absence) = self.recent.get_mut(node) {
-                absence.last_seen = now;
-            } else {
-                self.recent.insert(node.clone(), Absence { first_seen: now, last_seen: now });
+        let missing: BTreeMap<_, _> = silent.chain(unjoined).collect();
+        self.recent.retain(|node, absence| {
+            absence.is_over |= !missing.contains_key(node);
+            !absence.is_over || now.saturating_since(absence.last_seen) < STEADY_AFTER
+        });
+        for (node, since_ms) in missing {
+            let absence = self.recent.entry(node).or_insert_with(|| {
                 self.newest = Some(now);
+                Absence { first_ms: since_ms, since_ms, count: 0, is_over: true, last_seen: now }
+            });
+            if std::mem::take(&mut absence.is_over) {
+                absence.since_ms = since_ms;
+                absence.count = absence.count.saturating_add(1);
             }
+            absence.last_seen = now;
         }
-        self.recent.retain(|_, absence| now.saturating_since(absence.last_seen) < STEADY_AFTER);
 
         for nodes in [&mut self.silent, &mut self.unjoined] {
-            nodes.sort_by_key(|node| std::cmp::Reverse(self.recent[node].first_seen));
+            nodes.sort_by_key(|node| std::cmp::Reverse(self.recent[node].first_ms));
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.silent.is_empty() && self.unjoined.is_empty()
+    }
+
+    /// The present absences, the longest first.
+    pub(super) fn to_report(&self) -> Vec<FleetAbsence> {
+        let mut present: Vec<_> = self.recent.iter().filter(|(_, absence)| !absence.is_over).collect();
+        present.sort_by_key(|(_, absence)| absence.since_ms);
+
+        let report = |(node, absence): (&String, &Absence)| FleetAbsence {
+            node: node.clone(),
+            since_ms: absence.since_ms,
+            first_ms: absence.first_ms,
+            count: absence.count,
+        };
+        present.into_iter().take(MAX_REPORTED).map(report).collect()
     }
 }
 
@@ -64,12 +90,12 @@ pub(super) fn overdue(
     unreported: &BTreeSet<String>,
     grace: Duration,
     now_ms: u64,
-) -> Vec<String> {
+) -> BTreeMap<String, u64> {
     let since = |node: &String| since_ms.get(node).map_or(now_ms, |since| now_ms.min(*since));
     *since_ms = unreported.iter().map(|node| (node.clone(), since(node))).collect();
 
     let late = since_ms.iter().filter(|(_, since)| Duration::from_millis(now_ms - **since) >= grace);
-    late.map(|(node, _)| node.clone()).collect()
+    late.map(|(node, since)| (node.clone(), *since)).collect()
 }
 
 #[cfg(test)]
@@ -77,22 +103,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_further_silent_node_is_news_and_a_flapping_one_is_not() {
-        let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
+    fn a_nodes_absences_are_counted_until_it_has_reported_for_an_hour() {
         let mut absences = Absences::default();
-        for (seconds, silent, newest) in [
-            (1, &["a"][..], 1),
-            (2, &["z", "a"], 2),
-            (3, &["a"], 2),
-            (4, &["z", "a"], 2),
-            (1000, &["a"], 2),
-            (1001, &["z", "a"], 1001),
+        for (second, silent, expected) in [
+            (1, &["a"][..], &[("a", 1, 1)][..]),
+            (2, &["a", "z"], &[("a", 1, 1), ("z", 2, 1)]),
+            (3, &[], &[]),
+            (900, &["z"], &[("z", 900, 2)]),
+            (901, &["z"], &[("z", 900, 2)]),
+            (902, &[], &[]),
+            (4502, &["z"], &[("z", 4502, 1)]),
         ] {
             let mut survey = Survey::default();
             survey.stale.extend(silent.iter().map(|node| (*node).to_owned()));
-            absences.update(&survey, Vec::new(), at(seconds));
-            assert_eq!(absences.silent, silent);
-            assert_eq!(absences.newest, Some(at(newest)), "after {seconds} s");
+            absences.update(&survey, BTreeMap::new(), Timestamp::ZERO + Duration::from_secs(second), second * 1000);
+
+            let reported = absences.to_report();
+            let reported: Vec<_> = reported.iter().map(|it| (it.node.as_str(), it.since_ms / 1000, it.count)).collect();
+            assert_eq!(reported, expected, "after {second} s");
         }
     }
 
@@ -101,7 +129,7 @@ mod tests {
         let mut since_ms = BTreeMap::new();
         let mut late = |nodes: &[&str], now_ms| {
             let unreported = nodes.iter().map(|node| (*node).to_owned()).collect();
-            overdue(&mut since_ms, &unreported, Duration::from_secs(1), now_ms)
+            Vec::from_iter(overdue(&mut since_ms, &unreported, Duration::from_secs(1), now_ms).into_keys())
         };
         assert!(late(&["a"], 0).is_empty());
         assert!(late(&["a", "b"], 999).is_empty());

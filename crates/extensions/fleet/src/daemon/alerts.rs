@@ -1,5 +1,4 @@
-//! Pages that the fleet process asks its warden to send. The warden sends each at most once per `page_interval`,
-//! unless a further node goes silent.
+//! The alerts that the fleet process reports to its warden for as long as they hold. The warden's alerter pages for them.
 
 use super::absences::Absences;
 use crate::members::{ALARM_ADVICE, Alarm, EtcdHealth, JOIN_ADVICE, MemberHealth};
@@ -8,13 +7,20 @@ use crate::slot::Held;
 use crate::switch::Switch;
 use std::time::Duration;
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_host::clock;
 use zeta_bft_net::v1::FleetAlert;
 use zeta_bft_status::problems::fleet::{MemberFault, SILENT_ADVICE};
 use zeta_bft_untrusted as untrusted;
 
 /// Builds an alert. `text` may quote etcd, so it is truncated to fit into a report to the warden.
 fn alert(cause: PageCause, text: String) -> FleetAlert {
-    FleetAlert { cause: cause.as_str().to_owned(), text: untrusted::line(&text) }
+    FleetAlert { cause: cause.as_str().to_owned(), text: untrusted::line(&text), ..FleetAlert::default() }
+}
+
+/// Dates an alert whose problem has `lasted` for this long.
+pub(super) fn lasting(alert: FleetAlert, lasted: Duration) -> FleetAlert {
+    let lasted_ms = u64::try_from(lasted.as_millis()).unwrap_or(u64::MAX);
+    FleetAlert { since_ms: Some(clock::unix_ms().saturating_sub(lasted_ms)), ..alert }
 }
 
 pub(super) fn unreachable(outage: Duration, problem: &str) -> FleetAlert {
@@ -24,7 +30,7 @@ pub(super) fn unreachable(outage: Duration, problem: &str) -> FleetAlert {
         outage.as_secs(),
         untrusted::quoted(problem)
     );
-    alert(PageCause::FleetUnreachable, text)
+    lasting(alert(PageCause::FleetUnreachable, text), outage)
 }
 
 pub(super) fn member_down(member: &MemberHealth, etcd: &EtcdHealth) -> FleetAlert {
@@ -58,7 +64,7 @@ pub(super) fn breaker(breaker: &Switch) -> Option<FleetAlert> {
             "the fleet's circuit breaker has tripped: {}. No running k3s is restarted until `zeta-bft fleet resume --reason ...`",
             untrusted::quoted(&breaker.reason)
         );
-        alert(PageCause::FleetBreaker, text)
+        FleetAlert { since_ms: Some(breaker.at_ms).filter(|at| *at > 0), ..alert(PageCause::FleetBreaker, text) }
     })
 }
 
@@ -74,7 +80,7 @@ pub(super) fn stuck_slot<'a>(
         stuck.describe(now_ms),
         stuck.slot
     );
-    Some(alert(PageCause::FleetSlotStuck, text))
+    Some(FleetAlert { since_ms: stuck.claim().map(|claim| claim.since_ms), ..alert(PageCause::FleetSlotStuck, text) })
 }
 
 pub(super) fn stale(absences: &Absences, enrolled: usize) -> Option<FleetAlert> {
@@ -90,5 +96,6 @@ pub(super) fn stale(absences: &Absences, enrolled: usize) -> Option<FleetAlert> 
         sentences
             .push(format!("Added to the fleet, but never joined: {}. {JOIN_ADVICE}", name_some(&absences.unjoined)));
     }
-    (!absences.is_empty()).then(|| alert(PageCause::FleetStale, sentences.join(" ")))
+    let stale = || FleetAlert { absences: absences.to_report(), ..alert(PageCause::FleetStale, sentences.join(" ")) };
+    (!absences.is_empty()).then(stale)
 }

@@ -349,8 +349,8 @@ impl Member {
     fn note_absences(&mut self, survey: &Survey) {
         let since_ms = &mut self.saved.unreported_since_ms;
         let overdue = absences::overdue(since_ms, &survey.unreported, self.settings.join_grace(), clock::unix_ms());
-        let unjoined = if survey.is_first_monitor(self.settings.node.as_str()) { overdue } else { Vec::new() };
-        self.absences.update(survey, unjoined, clock::now());
+        let unjoined = if survey.is_first_monitor(self.settings.node.as_str()) { overdue } else { Default::default() };
+        self.absences.update(survey, unjoined, clock::now(), clock::unix_ms());
     }
 
     /// Reads every node's status, and trips the circuit breaker if too many nodes are failing and the fleet is not on

@@ -67,8 +67,9 @@ impl<'a> MemberPages<'a> {
 
     fn own_alert(&self, findings: &Findings, now: Timestamp) -> Option<FleetAlert> {
         let own = findings.own.as_ref()?;
-        let is_due = findings.down_for(&own.endpoint, now) >= self.settings.page_after;
-        is_due.then(|| alerts::own_member_down(self.settings.node.as_str(), own.fault, &findings.health))
+        let down_for = findings.down_for(&own.endpoint, now);
+        let alert = || alerts::own_member_down(self.settings.node.as_str(), own.fault, &findings.health);
+        (down_for >= self.settings.page_after).then(|| alerts::lasting(alert(), down_for))
     }
 
     fn monitor_alert(&self, findings: &Findings, now: Timestamp) -> Option<FleetAlert> {
@@ -78,6 +79,7 @@ impl<'a> MemberPages<'a> {
             now.saturating_since(*since) >= self.settings.interval * TAKE_OVER_INTERVALS
                 && findings.down_for(&member.endpoint, now) >= grace
         };
-        findings.health.down().find(is_due).map(|member| alerts::member_down(member, &findings.health))
+        let member = findings.health.down().find(is_due)?;
+        Some(alerts::lasting(alerts::member_down(member, &findings.health), findings.down_for(&member.endpoint, now)))
     }
 }

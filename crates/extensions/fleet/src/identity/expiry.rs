@@ -60,25 +60,18 @@ pub fn read(paths: &FleetPaths, settings: &FleetSettings) -> Vec<Expiry> {
         .collect()
 }
 
-/// Checks certificate expiry once a minute, and pages at most once a day.
+/// Checks certificate expiry once a minute.
 #[derive(Default)]
 pub(crate) struct Reminder {
     check_at: Timestamp,
-    page_at: Timestamp,
     problem: Option<String>,
     /// An unreadable certificate is no evidence of a renewal.
     all_readable: bool,
 }
 
 impl Reminder {
-    /// Raises or clears the certificate-expiry alert in a report to the warden. The alert is sent only once a day, so
-    /// it waits until the warden is accepting reports (`warden_listens`).
-    pub(crate) fn add_to(
-        &mut self,
-        report: &mut FleetReport,
-        warden_listens: bool,
-        read: impl FnOnce() -> Vec<Expiry>,
-    ) {
+    /// Raises or clears the certificate-expiry alert in a report to the warden.
+    pub(crate) fn add_to(&mut self, report: &mut FleetReport, read: impl FnOnce() -> Vec<Expiry>) {
         let now = clock::now();
         if now >= self.check_at {
             self.check_at = now + CHECK_EVERY;
@@ -88,12 +81,15 @@ impl Reminder {
         }
         match &self.problem {
             None if self.all_readable => report.cleared.push(PageCause::FleetCredential.to_string()),
-            Some(problem) if warden_listens && now >= self.page_at => {
-                self.page_at = now + Duration::from_secs(DAY);
+            Some(problem) => {
                 let text = format!("the fleet certificate {problem}; {RENEW}");
-                report.alerts.push(FleetAlert { cause: PageCause::FleetCredential.to_string(), text });
+                report.alerts.push(FleetAlert {
+                    cause: PageCause::FleetCredential.to_string(),
+                    text,
+                    ..FleetAlert::default()
+                });
             }
-            _ => {}
+            None => {}
         }
     }
 }

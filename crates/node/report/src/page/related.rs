@@ -44,7 +44,7 @@ pub(super) fn problems(overview: &Overview, topic: &Topic) -> impl Iterator<Item
     related.map(|problem| Field::new("Also", untrusted::field(&untrusted::mask::mask(&problem.text))))
 }
 
-/// A full disk can cause any fault, and its one page names all that it stops. A warning can be why a runbook applies.
+/// A full disk can cause any fault, and its one page names all that it stops. The same goes for k3s and its warnings.
 fn is_related(overview: &Overview, problem: &Problem, topic: &Topic) -> bool {
     let view = &overview.view;
     let cause = topic.known_cause();
@@ -64,6 +64,6 @@ fn is_related(overview: &Overview, problem: &Problem, topic: &Topic) -> bool {
             let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());
             subject.is_some_and(|subject| health::assess(view, subject).reason == Some(Reason::DiskFull))
         }
-        kind => kind.is_node_warning() && is_own && cause == Some(PageCause::RunbookApproval),
+        kind => kind.is_node_warning() && is_own,
     }
 }

@@ -1,19 +1,15 @@
 //! Brings the start of a page about a subject up to date, and makes the rest agree with it.
 
 use crate::{Report, findings};
-use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_k3s::classify::NO_ROW;
-use zeta_bft_k3s::restart_trial;
-use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
+use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, FirstTick, Health};
 use zeta_bft_status::outage::Outage;
 use zeta_bft_status::page_text::{Field, PageText};
-use zeta_bft_status::problems::unix_ms;
 use zeta_bft_untrusted as untrusted;
 
 /// Rewrites the headline from the subject's present state. What the headline then says is taken out of `report`.
@@ -23,7 +19,6 @@ pub(super) fn update(
     cause: PageCause,
     view: &QuorumView,
     subject: &SubjectView,
-    settings: Option<&Settings>,
 ) {
     let Some(raised) = text.outage.clone() else { return };
     let found = health::assess(view, subject);
@@ -61,20 +56,6 @@ pub(super) fn update(
     if is_up && report.next_step.is_none() {
         report.attention = Some(Attention::IfItLasts);
     }
-
-    // The protocol core pages these faults without knowing whether a restart is still to come.
-    let is_running = subject.pid.is_some() && found.health == Health::Failing && !is_explained;
-    if cause != PageCause::WantsHuman || !is_running {
-        return;
-    }
-    let repaired_ms = subject.last_action.as_ref().and_then(|last| unix_ms(&last.at));
-    let was_repaired = repaired_ms.is_some() && repaired_ms >= outage.since_ms;
-    if let Some(repair) = report.repair.clone() {
-        text.fields = vec![Field::new("Repair", repair)];
-    } else if !was_repaired && finding.is_some_and(|look| may_restart(view, subject, &look, settings)) {
-        text.fields = vec![Field::new("Repair", "none yet. If this lasts, a restart may follow")];
-        report.attention = Some(Attention::IfItLasts);
-    }
 }
 
 /// Adds the exit status of a crash and the error line to the agents' reason.
@@ -92,13 +73,4 @@ fn with_evidence(reason: Option<String>, report: &mut Report, subject: &SubjectV
 
     let error = report.error_line.take().map(|line| untrusted::quoted(&line));
     exit.or(reason).into_iter().chain(error).reduce(|all, next| format!("{all}, {next}"))
-}
-
-/// Whether zeta-bft may still restart a running k3s, although the rule that matches now only pages.
-fn may_restart(view: &QuorumView, subject: &SubjectView, look: &LookView, settings: Option<&Settings>) -> bool {
-    let config = settings.and_then(|settings| settings.k3s.get(&settings.policy.named(&subject.name).ok()?));
-    let Some(config) = config.filter(|_| view.mode == Mode::Act.as_str()) else { return false };
-
-    let is_operators_rule = config.faults.iter().any(|rule| rule.name == look.row);
-    !is_operators_rule && !restart_trial::is_ruled_out_by(&look.row)
 }

@@ -1,4 +1,4 @@
-//! The warden's state machine, with its released inputs and effects.
+//! The warden's released inputs and effects. The released `Warden` also pages, so it is in the alerter's `compat`.
 
 use super::policy::{Action, Policy, current_policy};
 use crate::protocol::codec::StatementCodec;
@@ -8,58 +8,9 @@ use crate::protocol::record::{OperatorOrder, Record};
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::SigningKey;
 use crate::protocol::statement::{Envelope, EquivocationProof, JournalHead};
-use crate::protocol::types::{BootId, Digest, Incarnation, Nonce, SubjectName, Timestamp};
-use crate::protocol::view::WardenView;
+use crate::protocol::types::{BootId, Digest, Incarnation, Nonce, SubjectName};
 use crate::protocol::warden::{self as current, Attempt, NotDone, PeerFacts, Recovered, ReplyTo, WardenEvent};
-use std::hash::Hasher;
 use std::sync::Arc;
-
-/// The warden's state machine. It does no I/O.
-pub struct Warden<C: StatementCodec>(current::Warden<C>);
-
-impl<C: StatementCodec> Warden<C> {
-    pub fn new(config: WardenConfig<C>, now: Timestamp, wall_ms: u64) -> (Self, Vec<WardenEffect>) {
-        let config = current::WardenConfig {
-            key: config.key,
-            roster: config.roster,
-            policy: current_policy(&config.policy),
-            boot: config.boot,
-            codec: config.codec,
-            entropy: config.entropy,
-            recovered: config.recovered,
-            options: current::WardenOptions::default(),
-        };
-        let (warden, effects) = current::Warden::new(config, now, wall_ms);
-        (Self(warden), effects.into_iter().map(Into::into).collect())
-    }
-
-    pub fn step(&mut self, now: Timestamp, wall_ms: u64, input: WardenInput) -> Vec<WardenEffect> {
-        self.0.step(now, wall_ms, input.into()).into_iter().map(Into::into).collect()
-    }
-
-    pub fn next_deadline(&self) -> Option<Timestamp> {
-        self.0.next_deadline()
-    }
-
-    pub fn view(&self, now: Timestamp) -> WardenView {
-        self.0.view(now)
-    }
-
-    pub fn journal_trouble(&self) -> Option<String> {
-        self.0.journal_trouble()
-    }
-}
-
-impl<C: StatementCodec + Clone> Warden<C> {
-    #[must_use]
-    pub fn fork(&self) -> Self {
-        Self(self.0.fork())
-    }
-
-    pub fn hash_future(&self, hasher: &mut impl Hasher) {
-        self.0.hash_future(hasher);
-    }
-}
 
 /// Everything needed to start a warden.
 pub struct WardenConfig<C: StatementCodec> {
@@ -70,6 +21,19 @@ pub struct WardenConfig<C: StatementCodec> {
     pub codec: C,
     pub entropy: [u8; 32],
     pub recovered: Recovered,
+}
+
+pub fn current_config<C: StatementCodec>(config: WardenConfig<C>) -> current::WardenConfig<C> {
+    current::WardenConfig {
+        key: config.key,
+        roster: config.roster,
+        policy: current_policy(&config.policy),
+        boot: config.boot,
+        codec: config.codec,
+        entropy: config.entropy,
+        recovered: config.recovered,
+        options: current::WardenOptions::default(),
+    }
 }
 
 /// An input to `Warden::step`.
@@ -154,9 +118,6 @@ impl From<current::WardenEffect> for WardenEffect {
             current::WardenEffect::ReadCpu { pid, nonce, hear_out } => Self::ReadCpu { pid, nonce, hear_out },
             current::WardenEffect::Reread { attempt, subject } => Self::Reread { attempt, subject },
             current::WardenEffect::Act(permit) => Self::Act(permit.into()),
-            current::WardenEffect::Page(current::Page { cause, subject, text }) => {
-                Self::Page(Page { cause: cause.as_str(), subject, text })
-            }
             current::WardenEffect::Event(value) => Self::Event(value),
         }
     }

@@ -290,7 +290,7 @@ pub enum Fruitless {
     Abort,
 }
 
-/// How long a subject has been reported down without a repair, not counting gaps between reports.
+/// The record of a subject that is reported down without a repair.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Accused {
     /// Whether the subject answered the warden's challenge. If it did and a quorum then reports it up, the subject was
@@ -299,10 +299,9 @@ pub struct Accused {
     /// Why the last quorum led to no repair, when that happened, and how many quorums in a row ended for the same
     /// reason.
     pub fruitless: Option<(Fruitless, Timestamp, u32)>,
-    /// The total time for which the subject has been reported down.
+    /// Unused. The alerter measures how long a subject is reported down.
     pub lasted: Duration,
-    /// The part of `lasted` in which the reported fault was something other than failing ticks. This time leads to a
-    /// page sooner. Failing ticks are given longer, because their repair must wait for the running tick to end.
+    /// Unused, like `lasted`.
     pub at_once: Duration,
     /// When the subject was last reported down.
     pub until: Timestamp,

@@ -16,31 +16,27 @@
 //! This file handles unit changes and resume from suspend; [`orders`] handles operator commands. [`runbooks`] and
 //! [`retries`] handle the faults that no ladder step fixes, and [`downtime`] follows each fault to its end.
 //! [`incidents`] tells it from the next one.
-//! [`restraints`] holds back repairs that would do harm, and [`deadline`] pages every subject that is not shown to work.
+//! [`restraints`] holds back repairs that would do harm, and [`facts`] publishes what the warden knows.
 //!
-//! When in doubt, the warden takes no action, states the reason and pages (S10).
+//! When in doubt, the warden takes no action and publishes the reason, for which the alerter pages (S10).
 
+mod accusations;
 mod action;
 mod admission;
 mod api;
 mod budgets;
-pub mod causes;
 mod challenge;
-mod deadline;
 mod downtime;
-pub mod explanation;
 mod exploration;
+pub mod facts;
 mod fault;
 mod futility;
 pub mod gate;
 mod incidents;
 mod k3s_steps;
 mod moves;
-mod news;
 mod orders;
 mod page_cause;
-mod pages;
-mod pages_while_down;
 mod permit;
 mod publication;
 mod quorum;
@@ -57,10 +53,9 @@ mod view;
 
 pub use super::episode::Attempt;
 pub use api::{
-    Answer, NotDone, Page, PeerFacts, PeerUnit, PlacedHold, Recovered, ReplyTo, WardenConfig, WardenEffect,
-    WardenEvent, WardenInput, WardenOptions,
+    Answer, NotDone, PeerFacts, PeerUnit, PlacedHold, Recovered, ReplyTo, WardenConfig, WardenEffect, WardenEvent,
+    WardenInput, WardenOptions,
 };
-pub use incidents::Incident;
 pub use page_cause::PageCause;
 pub use permit::ActionPermit;
 pub use refusal::Refusal;
@@ -79,6 +74,7 @@ use super::types::{
 };
 use super::view::HeldBy;
 use admission::Agent;
+use facts::health::Observed;
 use orders::Hold;
 use records::Deferred;
 use schedule::MassAccusation;
@@ -125,7 +121,10 @@ pub struct Warden<C: StatementCodec> {
     incidents: BTreeMap<SubjectName, incidents::Incidents>,
     /// One entry for each subject.
     circumstances: BTreeMap<SubjectName, restraints::Circumstances>,
-    deadlines: deadline::Deadlines,
+    /// One entry for each subject.
+    observed: BTreeMap<SubjectName, Observed>,
+    /// Since when no subject can be judged.
+    blind_since: Option<Timestamp>,
     retries: BTreeMap<SubjectName, retries::Retries>,
     node: Ledger,
     agents: BTreeMap<PersonaId, Agent>,
@@ -138,7 +137,6 @@ pub struct Warden<C: StatementCodec> {
     known_receipts: VecDeque<(u64, Digest)>,
     /// The journal position from which `known_receipts` is complete. Older receipts may be missing from that list.
     known_from: u64,
-    pages: BTreeMap<(PageCause, Option<SubjectName>), Timestamp>,
     /// HANG and BROKEN reports are ignored until this time, the end of the grace period after a start or resume.
     soft_from: Timestamp,
     mass_accusation: Option<MassAccusation>,
@@ -192,18 +190,18 @@ impl<C: StatementCodec> Warden<C> {
             downtimes: BTreeMap::new(),
             incidents: BTreeMap::new(),
             circumstances: policy.subjects.keys().map(|name| (name.clone(), Default::default())).collect(),
-            deadlines: deadline::Deadlines::default(),
+            observed: policy.subjects.keys().map(|name| (name.clone(), Observed::new(now, wall_ms))).collect(),
+            blind_since: None,
             retries: BTreeMap::new(),
             default_limits: Arc::default(),
             node: Ledger::full(&node_budget(&policy), accumulated),
-            agents: admission::agents(&roster, &recovered, now),
+            agents: admission::agents(&roster, &recovered),
             nonces: BTreeMap::new(),
             holds: orders::recover_holds(&recovered, now, wall_ms),
             after_sync: VecDeque::new(),
             unsynced: None,
             known_receipts: VecDeque::new(),
             known_from: 0,
-            pages: BTreeMap::new(),
             soft_from: grace,
             mass_accusation: None,
             disputes: BTreeMap::new(),
@@ -247,7 +245,7 @@ impl<C: StatementCodec> Warden<C> {
         warden.use_default_limits(options.default_limits);
         warden.use_runbooks(options.runbooks, options.quote);
         if let Some(fleet) = options.fleet {
-            warden.join_fleet(fleet.page_after, fleet.last_restart);
+            warden.join_fleet(fleet.last_restart);
             warden.set_fleet_hold(fleet.hold);
         }
 
@@ -307,7 +305,6 @@ impl<C: StatementCodec> Warden<C> {
                 let taken = self.override_slot(uid, &reason);
                 self.accept_or_refuse(reply, taken);
             }
-            WardenInput::PageLimitLifted { cause, subject } => self.lift_page_limit(cause, subject.as_ref()),
             WardenInput::Ordered { uid, order, reason, reply } => self.handle_order(uid, order, reason, reply),
             WardenInput::Resumed => self.resumed(),
             WardenInput::SystemStopping(stopping) => self.stopping = stopping,
@@ -330,7 +327,6 @@ impl<C: StatementCodec> Warden<C> {
         self.track_downtimes();
         self.track_incidents();
         self.track_runs();
-        self.track_deadlines();
         self.extend_approvals();
         self.detect_disputes();
         self.extend_wait_for_slot();
@@ -358,9 +354,8 @@ impl<C: StatementCodec> Warden<C> {
         self.update_gate();
         self.save_clock();
 
-        self.count_accusations();
-        self.excuse_absent_agents();
-        self.page_for_ongoing_problems();
+        self.track_accusations();
+        self.track_health();
         self.publish();
         std::mem::take(&mut self.out)
     }
@@ -418,7 +413,6 @@ impl<C: StatementCodec> Warden<C> {
 
     fn resumed(&mut self) {
         self.unsynced = self.unsynced.map(|_| self.now);
-        self.agents.values_mut().for_each(|agent| agent.counted_at = self.now);
         self.soft_from = self.now + self.policy.timing.resume_grace;
         let names: Vec<_> = self.subjects.keys().cloned().collect();
         for name in names {

@@ -7,6 +7,8 @@ use crate::types::SubjectName;
 pub struct UnitContext {
     /// Why the unit is down, unless it simply crashed or the operator stopped it.
     pub cause: Option<DownCause>,
+    /// The unit starts at boot, and is down because this very unit was stopped.
+    pub is_own_stop: bool,
     /// A timer or a path unit starts the unit, and each run ends by itself.
     pub is_job: bool,
     /// Nothing starts the unit, so systemd may unload it once it is down. A stop of it then leaves no trace.

@@ -4,10 +4,15 @@
 #[allow(dead_code, reason = "other tests share this file")]
 pub(in crate::pager) mod whole;
 
+use super::incidents::now;
 use crate::error_digests;
+use crate::pager::sent::Sent;
 use crate::pager::spool::Spool;
+use std::collections::BTreeSet;
 use std::fs;
 use whole::assert_whole;
+use zeta_bft_alerter::{Alerter, Facts, Notice, Settings};
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::paths::Paths;
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixtures/released-46003824/files");
@@ -23,7 +28,28 @@ fn a_spool_with_outages_and_a_covered_page_is_read_whole() {
 
     let covered = spool.alerts.iter().filter(|page| page.is_covered);
     assert_eq!(covered.map(|page| page.topic.subject_or_node()).collect::<Vec<_>>(), ["otto"]);
-    assert!(spool.latest_outages().contains_key("crasher"));
+}
+
+#[test]
+fn the_open_alerts_of_that_spool_keep_their_start_and_are_all_resolved() {
+    let spool = Spool::parse(recorded("pages").as_bytes()).unwrap();
+    let was_sent = spool.alerts.iter().filter(|page| !page.is_covered);
+    let mut open: BTreeSet<_> = was_sent.map(|page| page.topic.clone()).collect();
+    let start = spool.alerts.iter().filter_map(|page| page.raised_ms).max().unwrap() / 1000 + 1;
+
+    let mut sent = Sent::default();
+    let memory = spool.memory_of_this_boot();
+    sent.restore(Timestamp::ZERO, spool.alerts);
+    let mut alerter = Alerter::resume(Settings::default(), now(start), sent.for_alerter(start * 1000), memory);
+    assert!(alerter.outage_starts().any(|(subject, since_ms)| subject == "crasher" && since_ms < start * 1000));
+
+    for second in start..start + 200 {
+        for notice in alerter.step(now(second), Facts { warden: &Default::default(), node: &Default::default() }) {
+            let Notice::Resolved { topics, .. } = notice else { panic!("{notice:?}") };
+            assert!(topics.iter().all(|topic| open.remove(topic)), "{topics:?}");
+        }
+    }
+    assert_eq!(open, BTreeSet::new());
 }
 
 #[test]

@@ -68,7 +68,11 @@ impl Graph {
 
         let is_down = matches!(state.activity, Activity::Inactive | Activity::Failed);
         if is_down && !state.job_pending {
-            match self.ending(name) {
+            let ending = self.ending(name);
+            let is_own_stop = ending.map_or(state.stop_requested, |it| it.origin == name && it.event == Event::Stopped);
+            reading.context.is_own_stop = is_own_stop && !is_triggered && !reading.context.is_forgotten;
+
+            match ending {
                 Some(ending) if ending.origin != name => self.judge_by_other_unit(unit, ending, clocks, &mut reading),
                 Some(Ending { event: Event::Stopped, .. }) => reading.state.stop_requested = true,
                 _ if is_stop_saved && !unit.facts.check_failed() => {}
@@ -213,6 +217,7 @@ impl Graph {
 
         UnitContext {
             cause: None,
+            is_own_stop: false,
             has_no_process: unit.facts.remains_without_process() || is_group,
             parts,
             is_job: self.is_job(name, unit),

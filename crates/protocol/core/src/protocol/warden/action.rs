@@ -13,8 +13,9 @@
 
 use super::api::NotDone;
 use super::budgets::Cost;
+use super::facts::{Obstacle, SetbackKind};
 use super::permit::ActionPermit;
-use super::{PageCause, Refusal, State, Subject, Warden, WardenEffect, WardenEvent};
+use super::{Refusal, State, Subject, Warden, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Attempt, Fruitless, Phase};
 use crate::protocol::evidence::{Activity, FaultClass, LastExit, UnitReading, UnitState, classify_unit};
@@ -42,13 +43,6 @@ impl<C: StatementCodec> Warden<C> {
         let accumulated = self.accumulated();
         let timing = self.policy.timing;
         let is_retry = self.is_retrying(name);
-        if !self.subjects[name].is_ladder_spent() {
-            // If this ladder fails too, page at once, however recently the last one did.
-            self.lift_page_limit(PageCause::LadderSpent, Some(name));
-        }
-        if self.subjects[name].is_datastore_copy(self.subjects[name].episode.rung) {
-            self.lift_page_limit(PageCause::CopiedAside, Some(name));
-        }
         self.note_repair(name);
 
         let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
@@ -194,12 +188,8 @@ impl<C: StatementCodec> Warden<C> {
             // The executor changed nothing, so abort this attempt without counting the step as tried.
             Err(NotDone::Untouched(text)) => self.abort(&name, Refusal::Untouched, &text),
             Err(NotDone::NotAsked(text)) => {
-                self.page(
-                    PageCause::NotAsked,
-                    Some(&name),
-                    &format!("{name}: cannot start the authorised repair: {text}"),
-                );
                 self.abort(&name, Refusal::NotAsked, &text);
+                self.note_obstacle(&name, Some(Obstacle::NoExecutor(text)));
             }
             Err(NotDone::Failed(text)) if text.trim().is_empty() => {
                 self.close(&name, Outcome::Failed, "the executor reported a failure without a message");
@@ -276,23 +266,13 @@ impl<C: StatementCodec> Warden<C> {
         let State::Acting(acting) = self.subjects[name].state.clone() else { return };
         match self.action_of(name, acting.attempt) {
             Some(Action::CopyAside { .. }) => {
-                let text = match outcome {
-                    Outcome::Ok => {
-                        format!("{name} is stopped. Recover its datastore, then start it. Copy saved: {detail}")
-                    }
-                    Outcome::Unconfirmed => {
-                        format!("{name} may be stopped; check its unit, and whether its datastore was copied: {detail}")
-                    }
-                    _ => {
-                        format!("{name} may be stopped; check its unit. Copying its datastore failed: {detail}")
-                    }
-                };
-                self.page(PageCause::CopiedAside, Some(name), &text);
+                self.note_setback(name, SetbackKind::Copied { outcome, detail: detail.to_owned() });
             }
-            Some(Action::Stop) => self.page_for_stopped(name),
+            Some(Action::Stop) => self.note_setback(name, SetbackKind::Stopped),
             Some(Action::Rollback { .. }) => self.note_rollback(name, outcome),
             _ => {}
         }
+        self.note_obstacle(name, None);
 
         let after = self.subjects[name].unit.map(|unit| unit.incarnation);
         let subject = self.subjects.get_mut(name).expect("it is acting");
@@ -311,13 +291,6 @@ impl<C: StatementCodec> Warden<C> {
         self.out.push(WardenEffect::Event(WardenEvent::Repaired { subject, action, outcome, took, detection }));
 
         self.wait_for_close(name, seq, false);
-    }
-
-    /// Pages the operator to say that a repair step stopped the unit. Without this page the stop would go unreported,
-    /// because it looks like a stop by the operator.
-    fn page_for_stopped(&mut self, name: &SubjectName) {
-        let text = format!("{name} was stopped by a repair step. Fix the fault, then start its unit.");
-        self.page(PageCause::LeftStopped, Some(name), &text);
     }
 
     fn abort(&mut self, name: &SubjectName, why: Refusal, detail: &str) {
@@ -343,6 +316,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Handles the return of a stopped executor. Each repair that was aborted without it has lengthened its
     /// subject's cool-down, although nothing ran. Those cool-downs start over; budgets do not change.
     pub(super) fn executor_returned(&mut self) {
+        self.forget_missing_executor();
         for subject in self.subjects.values_mut() {
             let last = subject.accused.and_then(|accused| accused.fruitless);
             if matches!(last, Some((Fruitless::Abort, ..))) {
@@ -451,8 +425,6 @@ impl<C: StatementCodec> Warden<C> {
             subject.would_have_acted(class);
         }
         self.report_refusal(name, Refusal::Ladder);
-        let text = format!("{name}: no repair step applies to this fault. See `zeta-bft explain {name}`.");
-        self.page(PageCause::LadderSpent, Some(name), &text);
         self.enter(name, State::Suspect, "ladder_spent");
     }
 
@@ -509,16 +481,11 @@ impl<C: StatementCodec> Warden<C> {
         };
 
         if action == ActionKind::CopyAside {
-            // Page now, because the interrupted copy may have left the unit stopped. No page would follow later: the
-            // unit would look as if the operator had stopped it.
-            let text = format!(
-                "the warden was restarted while the datastore of {name} was being copied. Check that the copy exists and \
-                 whether {name} is stopped."
-            );
-            self.page(PageCause::CopiedAside, Some(name), &text);
+            let detail = "the warden was restarted during the copy".to_owned();
+            self.note_setback(name, SetbackKind::Copied { outcome: Outcome::Unconfirmed, detail });
         }
         if action == ActionKind::Stop && !self.subjects[name].unit.is_some_and(|unit| unit.is_running()) {
-            self.page_for_stopped(name);
+            self.note_setback(name, SetbackKind::Stopped);
         }
         if self.subjects[name].policy.rollback_step() == Some(attempt.rung) {
             self.note_rollback(name, outcome);

@@ -40,9 +40,6 @@ pub(super) struct Agent {
     heartbeat_seq: u64,
     pub(super) health: u32,
     pub(super) policy_matches: Option<bool>,
-    /// When the agent last sent a valid heartbeat or was not expected to, for example because it was stopped or
-    /// quarantined. If this is too long ago, the warden sends a `no_vote` page.
-    pub(super) counted_at: Timestamp,
     /// Digests from this agent's heartbeats, of peers' statements that the warden has not received yet. When such a
     /// statement arrives, the warden compares it with the digest to detect equivocation.
     unseen: VecDeque<Head>,
@@ -74,7 +71,6 @@ impl Agent {
             heartbeat_seq,
             health,
             policy_matches,
-            counted_at: _,
             unseen,
             quarantined,
             burnt,
@@ -128,7 +124,7 @@ impl Agent {
 }
 
 /// The initial state of every agent in the roster: no session, and quarantines restored from the journal.
-pub(super) fn agents(roster: &Roster, recovered: &Recovered, now: Timestamp) -> BTreeMap<PersonaId, Agent> {
+pub(super) fn agents(roster: &Roster, recovered: &Recovered) -> BTreeMap<PersonaId, Agent> {
     let proven = |persona: &PersonaId| {
         let proof = recovered.quarantined.iter().find(|(name, _)| name == persona);
         proof.map(|(_, proof)| proof.first.key)
@@ -149,7 +145,6 @@ pub(super) fn agents(roster: &Roster, recovered: &Recovered, now: Timestamp) -> 
                 heartbeat_seq: 0,
                 health: 0,
                 policy_matches: None,
-                counted_at: now,
                 unseen: VecDeque::new(),
                 quarantined: proven(&member.persona).is_some(),
                 burnt: proven(&member.persona).or(forgiven(&member.persona).burnt).into_iter().collect(),
@@ -427,7 +422,6 @@ impl<C: StatementCodec> Warden<C> {
             return;
         }
 
-        agent.counted_at = now;
         let reported = &heartbeat.attestations;
         let in_order = reported.is_sorted_by(|one, next| one.subject < next.subject);
         for (name, subject) in &mut self.subjects {

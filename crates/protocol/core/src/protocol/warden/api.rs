@@ -1,7 +1,6 @@
 //! The warden's inputs and effects.
 
 use super::gate::{FleetHold, FleetOptions, FleetReport, GateStatus};
-use super::page_cause::PageCause;
 use super::permit::ActionPermit;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
@@ -42,7 +41,7 @@ pub struct WardenConfig<C: StatementCodec> {
 pub struct WardenOptions {
     pub default_limits: DefaultLimits,
     pub runbooks: Vec<Runbook>,
-    /// Makes untrusted text safe to include in a page. Without it, such text is only escaped.
+    /// Makes untrusted text safe to include in a receipt or a fact. Without it, such text is only escaped.
     pub quote: Option<fn(&str) -> String>,
     /// Makes repairs of a running k3s wait for a fleet slot.
     pub fleet: Option<FleetOptions>,
@@ -119,7 +118,7 @@ pub struct PeerUnit {
 pub enum NotDone {
     /// Nothing changed: the unit is no longer in the state that was voted on, or systemd refused the job.
     Untouched(String),
-    /// The executor could not be reached. Nothing changed, and the warden pages.
+    /// The executor could not be reached. Nothing changed.
     NotAsked(String),
     /// The action started and failed.
     Failed(String),
@@ -192,8 +191,6 @@ pub enum WardenInput {
     FleetHoldSet { hold: Option<FleetHold>, reply: ReplyTo },
     /// The operator lets the waiting k3s repair run without a fleet slot.
     SlotOverridden { uid: u32, reason: String, reply: ReplyTo },
-    /// The next page with this cause and subject may be sent at once.
-    PageLimitLifted { cause: PageCause, subject: Option<SubjectName> },
     /// A command arrived on the operator socket.
     Ordered {
         /// The caller's user ID, from the kernel's peer credentials.
@@ -214,26 +211,7 @@ pub enum WardenInput {
 impl WardenInput {
     /// Whether the warden only stores this input, and acts on it with the next one, such as a [`Self::Timer`].
     pub const fn is_only_stored(&self) -> bool {
-        matches!(self, Self::BallotCast { .. } | Self::PageLimitLifted { .. } | Self::UnitContextRead { .. })
-    }
-}
-
-/// An alert for the operator. At most one is sent per cause and subject in
-/// [`crate::protocol::policy::Timing::page_interval`].
-#[derive(Clone, PartialEq, Eq)]
-pub struct Page {
-    pub cause: PageCause,
-    /// `None` means the whole node.
-    pub subject: Option<SubjectName>,
-    /// The message for the operator.
-    pub text: String,
-}
-
-/// Shows the cause under the name that operators and the simulator's traces use.
-impl std::fmt::Debug for Page {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { cause, subject, text } = self;
-        f.debug_struct("Page").field("cause", &cause.as_str()).field("subject", subject).field("text", text).finish()
+        matches!(self, Self::BallotCast { .. } | Self::UnitContextRead { .. })
     }
 }
 
@@ -280,8 +258,6 @@ pub enum WardenEffect {
     Reread { attempt: Attempt, subject: SubjectName },
     /// Run the action, then reply with [`WardenInput::Acted`].
     Act(ActionPermit),
-    /// Page the operator.
-    Page(Page),
     /// Log this event and update the metrics.
     Event(WardenEvent),
 }

@@ -10,8 +10,9 @@
 //! * a timeout counts only after all received input has been read, and not if the process could not run
 //!   ([`crate::protocol::cpu`]) or the warden itself was late. A process that repeatedly cannot run causes a page.
 
+use super::facts::Obstacle;
 use super::moves::Move;
-use super::{PageCause, Refusal, State, Subject, VOTABLE, Warden, WardenEffect, WardenEvent};
+use super::{Refusal, State, Subject, VOTABLE, Warden, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
 use crate::protocol::episode::{Challenged, Fruitless};
@@ -111,6 +112,7 @@ impl<C: StatementCodec> Warden<C> {
         if !self.broken.contains(&name) {
             self.downtime_mut(&name).since = None;
         }
+        self.note_obstacle(&name, None);
         self.report_refusal(&name, Refusal::ChallengeAnswered);
         self.enter(&name, State::Healthy, "challenge_answered");
     }
@@ -146,11 +148,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Cancels a timed-out challenge that the process had no way to answer, because its connection was rejected.
     pub(super) fn excuse_silence(&mut self, nonce: Nonce) {
         let Some(name) = self.silent_process(nonce).map(|(name, _)| name.clone()) else { return };
-        let text = format!(
-            "{name} is not responding, but the warden refused its connection, so it is not restarted. \
-             Search the warden's log for \"connection rejected\""
-        );
-        self.page(PageCause::KeptFromAnswering, Some(&name), &text);
+        self.note_obstacle(&name, Some(Obstacle::ConnectionRefused));
         self.dismiss_challenge(&name, Refusal::ConnectionRefused);
     }
 
@@ -172,17 +170,14 @@ impl<C: StatementCodec> Warden<C> {
         let class = challenged.class;
         let detection = challenged.detection;
         let Some((before, after)) = challenged.cpu_before.zip(reading) else {
-            let text = format!(
-                "{name} does not answer, but its CPU time cannot be read, so it is not restarted. Check the process \
-                 manually"
-            );
-            self.page(PageCause::CpuTimeUnknown, Some(&name), &text);
+            self.note_obstacle(&name, Some(Obstacle::CpuTimeUnknown));
             return self.dismiss_challenge(&name, Refusal::CpuTimeUnknown);
         };
 
         match after.kept_since(before, time) {
             None => {
                 self.subjects.get_mut(&name).expect("it was just found").kept = 0;
+                self.note_obstacle(&name, None);
                 let subject = &self.subjects[&name];
                 if self.tally(subject, class).is_quorum(&self.roster) {
                     self.apply_move(&name, Move::Certify(class, None, detection));
@@ -192,13 +187,7 @@ impl<C: StatementCodec> Warden<C> {
                 let subject = self.subjects.get_mut(&name).expect("it was just found");
                 subject.kept = subject.kept.saturating_add(1);
                 if subject.kept >= MAX_STARVED_CHALLENGES {
-                    let text = format!(
-                        "{name} missed {} challenges in a row while unable to run; it now {}. It is not restarted. \
-                         Check the host's load",
-                        subject.kept,
-                        kept.text()
-                    );
-                    self.page(PageCause::KeptFromAnswering, Some(&name), &text);
+                    self.note_obstacle(&name, Some(Obstacle::KeptFromAnswering(kept)));
                 }
                 self.dismiss_challenge(&name, kept.into());
             }

@@ -2,13 +2,13 @@
 //!
 //! * A subject has *recovered* once a quorum has seen one invocation work for [`RECOVERY`]. Its next fault then gets a
 //!   new ladder. The budget and the cool-down stay as they are (rule S6).
-//! * Until it has recovered, its [clock](super::deadline) runs.
+//! * Until it has recovered, its [outage](super::facts::Outage) lasts.
 //! * A crash loop counts as down, although the unit runs between crashes.
 
-use super::{PageCause, State, Subject, Warden};
+use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::crash_loop::CrashLoop;
-use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
+use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading, is_intended};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::runbook::fault_in;
 use crate::protocol::types::{Incarnation, Rung, SubjectName, Timestamp};
@@ -18,9 +18,7 @@ use std::time::Duration;
 const RECOVERY: Duration = Duration::from_secs(10);
 /// How long a recovery waits for a second probe, whose interval may be an hour.
 const SECOND_PROBE_WAIT: Duration = Duration::from_secs(60);
-/// The time to a page, for a fault that was already under repair when the warden started.
-const PAGE_AFTER_RESTART: Duration = Duration::from_secs(60);
-/// How long systemd's own restarts may try to fix a unit before a page.
+/// How long a unit counts as unsteady after systemd has restarted it.
 const AUTO_RESTART_GRACE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Default, Hash)]
@@ -31,10 +29,6 @@ pub(super) struct Downtime {
     /// Since when a quorum has seen this invocation work. Tracked only while a recovery would change something.
     up_since: Option<(Timestamp, Incarnation)>,
     predates_warden: bool,
-    /// Until then a spent ladder does not page.
-    pub(super) quiet_until: Timestamp,
-    /// The last page about paused repairs did not ask for a person. It may still be open when the next fault begins.
-    pub(super) promised_repair: bool,
     /// Until then, no further retry may use the node's reserve of repairs.
     pub(super) reserve_used_until: Timestamp,
     /// The run of k3s that had already exited at the last release.
@@ -74,25 +68,16 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Whether systemd keeps restarting the unit. k3s's crash loops are left to its fault table, which knows their
-    /// causes, and an agent's to the `no_vote` page.
+    /// causes. An agent's show as a missing vote.
     pub(super) fn is_crash_looping(&self, subject: &Subject) -> bool {
         matches!(subject.policy.kind, SubjectKind::Unit | SubjectKind::Wrapper(_))
             && self.downtimes[&subject.name].crash_loop.is_looping(self.now)
             && !matches!(self.reading(subject), Some(UnitReading::Operator(_)))
     }
 
-    pub(super) fn has_lasting_crash_loop(&self, subject: &Subject) -> bool {
-        let Downtime { crash_loop, since, .. } = &self.downtimes[&subject.name];
-        since.is_some_and(|since| crash_loop.last_restart() >= Some(since + AUTO_RESTART_GRACE))
-            && self.is_crash_looping(subject)
-    }
-
-    /// Gives systemd's own restarts time to work and to be confirmed, so that skipping futile steps does not page for a
-    /// brief fault.
-    pub(super) fn await_auto_restart(&mut self, name: &SubjectName) {
-        if self.subjects[name].auto_restart().is_some() {
-            self.downtime_mut(name).quiet_until = self.now + AUTO_RESTART_GRACE + RECOVERY * 2;
-        }
+    /// Whether the subject is held on this node, or its unit shows the operator's intent.
+    pub(super) fn is_excused(&self, subject: &Subject) -> bool {
+        self.reading(subject).is_some_and(is_intended) || self.local_hold_on(&subject.name).is_some()
     }
 
     /// Whether the unit is down and left alone, although the operator did not ask for that.
@@ -116,19 +101,13 @@ impl<C: StatementCodec> Warden<C> {
         since.is_some() || crash_loop.last_restart().is_some_and(|at| self.now < at + AUTO_RESTART_GRACE)
     }
 
-    /// Whether a fault that was under repair before the warden started has lasted long enough for a page.
-    pub(super) fn is_old_fault(&self, name: &SubjectName) -> bool {
-        let downtime = &self.downtimes[name];
-        downtime.predates_warden && downtime.since.is_some_and(|since| self.now >= since + PAGE_AFTER_RESTART)
-    }
-
     /// Whether a quorum sees the subject work, but has not done so for long enough yet.
     pub(super) fn is_recovering(&self, subject: &Subject) -> bool {
         let downtime = &self.downtimes[&subject.name];
         downtime.since.is_some() && downtime.up_since.is_some() && !self.is_down(subject)
     }
 
-    fn is_down(&self, subject: &Subject) -> bool {
+    pub(super) fn is_down(&self, subject: &Subject) -> bool {
         // A planned restart for a certificate is voted on as a fault, although k3s works.
         let is_fault = |verdict: &Attestation| fault_in(verdict).is_some() && verdict.reason != Reason::CertificateEnds;
         self.quorum_reports(subject, is_fault) || self.is_crash_looping(subject) || self.is_left_down(subject)
@@ -203,7 +182,6 @@ impl<C: StatementCodec> Warden<C> {
             let downtime = self.downtime_mut(name);
             downtime.since = None;
             downtime.up_since.take_if(|_| is_done);
-            self.lift_page_limit(PageCause::StillDown, Some(name));
         }
     }
 

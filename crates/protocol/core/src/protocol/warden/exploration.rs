@@ -21,7 +21,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
             downtimes: self.downtimes.clone(),
             incidents: self.incidents.clone(),
             circumstances: self.circumstances.clone(),
-            deadlines: self.deadlines.clone(),
+            observed: self.observed.clone(),
             retries: self.retries.clone(),
             without_credit: self.without_credit.clone(),
             node: self.node.clone(),
@@ -30,7 +30,6 @@ impl<C: StatementCodec + Clone> Warden<C> {
             holds: self.holds.clone(),
             after_sync: self.after_sync.clone(),
             known_receipts: self.known_receipts.clone(),
-            pages: self.pages.clone(),
             disputes: self.disputes.clone(),
             broken: self.broken.clone(),
             restored: self.restored.clone(),
@@ -42,7 +41,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
         }
     }
 
-    /// Hashes the state that affects future steps. Signatures, chain hashes, sent pages and display reasons are omitted
+    /// Hashes the state that affects future steps. Signatures, chain hashes, published facts and display reasons are omitted
     /// because they only record history. The roster, policy, keys and entropy are omitted because they are constant.
     pub fn hash_future(&self, into: &mut impl Hasher) {
         let Self {
@@ -76,7 +75,8 @@ impl<C: StatementCodec + Clone> Warden<C> {
             downtimes,
             incidents,
             circumstances,
-            deadlines: _,
+            observed: _,
+            blind_since: _,
             retries,
             node,
             agents,
@@ -86,7 +86,6 @@ impl<C: StatementCodec + Clone> Warden<C> {
             unsynced: _,
             known_receipts,
             known_from,
-            pages: _,
             soft_from,
             mass_accusation,
             disputes,

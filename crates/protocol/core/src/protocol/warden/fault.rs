@@ -10,23 +10,40 @@ use crate::protocol::evidence::{Activity, Attestation, FaultClass, LastExit, Rea
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::runbook::fault_in;
 use crate::protocol::types::Digest;
+use data_encoding::HEXLOWER;
+use std::fmt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Fault {
-    class: Option<FaultClass>,
-    reason: Reason,
+pub struct Fault {
+    pub class: Option<FaultClass>,
+    pub reason: Reason,
     detail: Option<Detail>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Detail {
-    Exit(LastExit),
+    ExitCode(i32),
+    Signal(i32),
     /// The observation digest that a quorum shares.
     Cause(Digest),
 }
 
 impl Fault {
     const CRASH: Self = Self { class: Some(FaultClass::Crash), reason: Reason::Exited, detail: None };
+
+    /// Reads the form that [`fmt::Display`] writes.
+    pub fn parse(text: &str) -> Option<Self> {
+        let words: Vec<_> = text.split(' ').collect();
+        let [class, reason, ref detail @ ..] = words[..] else { return None };
+        let detail = match detail {
+            [] => None,
+            ["code", code] => Some(Detail::ExitCode(code.parse().ok()?)),
+            ["signal", signal] => Some(Detail::Signal(signal.parse().ok()?)),
+            ["cause", hex] => Some(Detail::Cause(Digest::from_slice(&HEXLOWER.decode(hex.as_bytes()).ok()?)?)),
+            _ => return None,
+        };
+        Some(Self { class: FaultClass::from_word(class), reason: Reason::from_word(reason)?, detail })
+    }
 
     /// The fault in one agent's verdict. A k3s that works but needs attention has one too.
     pub(super) fn in_verdict(kind: &SubjectKind, verdict: &Attestation) -> Option<Self> {
@@ -54,7 +71,7 @@ impl Fault {
 
     /// Whether there is evidence that these are two faults. The details decide if both are known, because one cause
     /// can have several symptoms: a damaged datastore is CRASH after an exit, and ENVIRONMENT during the next start.
-    pub(super) fn differs_from(self, other: Self) -> bool {
+    pub fn differs_from(self, other: Self) -> bool {
         match self.detail.zip(other.detail) {
             Some((one, other)) => one != other,
             None => self.symptom() != other.symptom(),
@@ -75,16 +92,28 @@ impl Fault {
     }
 }
 
+/// The stored form, such as `CRASH exited code 1`.
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.class.map_or("-", FaultClass::as_str), self.reason)?;
+        match self.detail {
+            None => Ok(()),
+            Some(Detail::ExitCode(code)) => write!(f, " code {code}"),
+            Some(Detail::Signal(signal)) => write!(f, " signal {signal}"),
+            Some(Detail::Cause(digest)) => write!(f, " cause {digest}"),
+        }
+    }
+}
+
 impl Subject {
     /// How the unit's last run ended. k3s exits with status 1 for any error, so only a signal says something about it.
     fn exit(&self) -> Option<Detail> {
         let unit = self.unit.filter(|unit| !matches!(unit.activity, Activity::Active | Activity::Activating))?;
-        let is_telling = match unit.last_exit {
-            LastExit::Signal(_) => true,
-            LastExit::Code(_) => self.policy.kind != SubjectKind::K3s,
-            LastExit::None | LastExit::StartLimit | LastExit::Dependency => false,
-        };
-        is_telling.then_some(Detail::Exit(unit.last_exit))
+        match unit.last_exit {
+            LastExit::Signal(signal) => Some(Detail::Signal(signal)),
+            LastExit::Code(code) => (self.policy.kind != SubjectKind::K3s).then_some(Detail::ExitCode(code)),
+            LastExit::None | LastExit::StartLimit | LastExit::Dependency => None,
+        }
     }
 }
 

@@ -8,12 +8,13 @@
 //! * A crashed k3s and all other subjects bypass the gate, and never queue behind a k3s that waits for a slot.
 //! * Only the operator can open the gate without a slot. That override is journaled.
 
+use super::facts::Fleet;
 use super::moves::Move;
 use super::orders::Hold;
 use super::{PageCause, Recovered, State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Phase};
-use crate::protocol::evidence::{FaultClass, Reason, UnitReading};
+use crate::protocol::evidence::{FaultClass, UnitReading};
 use crate::protocol::markers::Holder;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::record::{OperatorOrder, Record};
@@ -27,11 +28,6 @@ pub const GRANT_LIFE: Duration = Duration::from_secs(5);
 /// `zeta-bft fleet override` lets a k3s repair run without a fleet slot. The repair still needs fresh votes, and the
 /// override expires after this long.
 const OVERRIDE_TTL: Duration = Duration::from_secs(600);
-/// How long the fleet process may be silent before a page.
-const PAGE_AFTER_SILENCE: Duration = Duration::from_secs(60);
-/// How long the fleet process may be silent, or unable to reach etcd, before the node counts as degraded.
-const DEGRADED_AFTER: Duration = Duration::from_secs(15);
-const SILENT_MESSAGE: &str = "the fleet process is silent, so a running k3s cannot be restarted";
 /// The reason shown in the status while k3s waits for the fleet's permission to restart (a slot).
 pub const WAITS_FOR_SLOT: &str = "fleet_slot";
 
@@ -53,8 +49,6 @@ pub struct FleetHold {
 /// What the warden of a fleet node starts with.
 #[derive(Clone, Debug, Default)]
 pub struct FleetOptions {
-    /// How long a repair may wait for a slot before a page.
-    pub page_after: Duration,
     /// See [`last_restart`].
     pub last_restart: u64,
     pub hold: Option<FleetHold>,
@@ -66,9 +60,32 @@ pub struct FleetReport {
     pub grant: Option<Grant>,
     /// Why the fleet has not granted this node a repair slot, the permission to restart k3s. The text is used in pages.
     pub blocker: Option<String>,
-    pub alerts: Vec<(PageCause, String)>,
+    pub alerts: Vec<FleetAlert>,
     /// Alerts whose condition the fleet process has checked and found absent.
     pub cleared: Vec<PageCause>,
+}
+
+/// A problem of the fleet that this node should page for.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct FleetAlert {
+    pub cause: PageCause,
+    pub text: String,
+    /// When the problem began, in Unix milliseconds, if the fleet process knows.
+    pub since_ms: Option<u64>,
+    /// The missing nodes, if the alert is about any.
+    pub absences: Vec<Absence>,
+}
+
+/// A node of the fleet that does not report.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Absence {
+    pub node: String,
+    /// When it went missing, in Unix milliseconds.
+    pub since_ms: u64,
+    /// The same for the first of its recent absences.
+    pub first_ms: u64,
+    /// The number of those absences, including this one.
+    pub count: u32,
 }
 
 /// The state of this node's k3s, as the warden reports it to the fleet process.
@@ -94,8 +111,6 @@ pub(super) struct Gate {
     /// The subject whose repairs must wait for the fleet's permission. `None` on a node without k3s. The gate then only
     /// enforces a fleet-wide hold.
     k3s: Option<SubjectName>,
-    page_after: Duration,
-    waiting_since: Option<Timestamp>,
     grant: Option<Grant>,
     overridden: Option<Grant>,
     last_restart: u64,
@@ -103,8 +118,8 @@ pub(super) struct Gate {
     blocker: Option<String>,
     /// The alerts that do not apply, according to the fleet process's latest report. `None` before its first report.
     cleared: Option<Vec<PageCause>>,
-    /// The alerts in the fleet process's latest report, for display.
-    alerts: Vec<(PageCause, String)>,
+    /// The alerts in the fleet process's latest report.
+    alerts: Vec<FleetAlert>,
     /// When the fleet process last reported that etcd is reachable.
     reachable_at: Timestamp,
     hold: Option<Hold>,
@@ -127,11 +142,10 @@ pub fn last_restart(recovered: &Recovered, k3s: &SubjectName, codec: &impl State
 
 impl<C: StatementCodec> Warden<C> {
     /// Makes repairs of a running k3s wait for a fleet slot, which limits how many nodes restart k3s at once.
-    pub(super) fn join_fleet(&mut self, page_after: Duration, last_restart: u64) {
+    pub(super) fn join_fleet(&mut self, last_restart: u64) {
         let k3s = self.subjects.values().find(|subject| subject.policy.kind == SubjectKind::K3s);
         self.gate = Some(Gate {
             k3s: k3s.map(|subject| subject.name.clone()),
-            page_after,
             last_restart,
             reported_at: self.now,
             reachable_at: self.now,
@@ -151,7 +165,7 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Stores a report from the fleet process and pages the operator about its alerts. Returns the status that the
+    /// Stores a report from the fleet process. Returns the status that the
     /// fleet process needs to decide on this node's repair slot. Returns `None` without a fleet, while the warden is
     /// starting, or if the journal is unusable.
     pub(super) fn take_fleet_report(&mut self, report: FleetReport) -> Option<GateStatus> {
@@ -160,15 +174,12 @@ impl<C: StatementCodec> Warden<C> {
         if report.cleared.contains(&PageCause::FleetUnreachable) {
             gate.reachable_at = self.now;
         }
-        gate.alerts.clone_from(&report.alerts);
+        gate.alerts = report.alerts;
         gate.reported_at = self.now;
         gate.blocker = report.blocker;
         gate.cleared = Some(report.cleared);
         if let Some(grant) = report.grant.filter(|grant| grant.until <= self.now + GRANT_LIFE) {
             gate.grant = Some(grant);
-        }
-        for (alert, text) in report.alerts {
-            self.page(alert, None, &text);
         }
         status
     }
@@ -260,18 +271,15 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Updates the fleet's restart gate at the end of each [`Warden::step`]. Drops the permission to restart k3s
-    /// (`grant`) once it is not needed, records finished k3s restarts, and pages about fleet problems.
+    /// (`grant`) once it is not needed, and records finished k3s restarts.
     pub(super) fn update_gate(&mut self) {
         let k3s = self.gated_subject().map(|k3s| (k3s.state.clone(), self.awaits_slot(k3s)));
         let Some(gate) = &mut self.gate else { return };
         if let Some((state, waits)) = k3s {
-            if waits {
-                gate.waiting_since.get_or_insert(self.now);
-            } else {
+            if !waits {
                 gate.grant = None;
             }
             if !waits && !matches!(state, State::Suspect | State::Challenged(_) | State::Certified(_)) {
-                gate.waiting_since = None;
                 gate.overridden = None;
             }
             if let State::Acting(Acting { phase: Phase::Closing { aborted: false, .. }, class, intent, .. }) = state
@@ -280,69 +288,20 @@ impl<C: StatementCodec> Warden<C> {
                 gate.last_restart = intent;
             }
         }
-        self.page_for_gate();
     }
 
-    fn page_for_gate(&mut self) {
-        let Some(gate) = &self.gate else { return };
-        let silent = self.now.saturating_since(gate.reported_at) >= PAGE_AFTER_SILENCE;
-        let waited = gate.waiting_since.map(|since| self.now.saturating_since(since));
-
-        let waiting = self.gated_subject().filter(|k3s| self.awaits_slot(k3s));
-        if let Some((k3s, waited)) = waiting.zip(waited.filter(|waited| *waited >= gate.page_after)) {
-            let why = if silent { Some("the fleet process is silent") } else { gate.blocker.as_deref() };
-            let renews = self.quorum_reports(k3s, |verdict| verdict.reason == Reason::CertificateEnds);
-            let (cause, what) = if renews {
-                (PageCause::FleetCertificate, "a certificate expires soon, and the restart that renews it")
-            } else {
-                (PageCause::FleetWait, "its repair")
-            };
-
-            let name = k3s.name.clone();
-            let seconds = waited.as_secs();
-            let why = why.unwrap_or("the fleet process has given no reason");
-            let text = format!(
-                "{name}: {what} has waited {seconds} s for a fleet slot: {why}. See `zeta-bft fleet`; to restart without a slot, run \
-                 `zeta-bft fleet override --reason ...`"
-            );
-            self.page(cause, Some(&name), &text);
-        }
-
-        if silent && self.node_wide_hold().is_none() {
-            self.page(PageCause::FleetProcess, None, &format!("{SILENT_MESSAGE}. Check zeta-bft-fleet.service"));
-        }
+    /// Why the fleet has granted no slot, if the fleet process has said so.
+    pub(super) fn slot_blocker(&self) -> Option<String> {
+        self.gate.as_ref()?.blocker.clone()
     }
 
-    /// Problems that stop, or may soon stop, this node from getting the fleet's permission to restart k3s. Each comes
-    /// with its message.
-    pub fn fleet_faults(&self, now: Timestamp) -> Vec<(PageCause, String)> {
-        let Some(gate) = &self.gate else { return Vec::new() };
-        if now.saturating_since(gate.reported_at) >= DEGRADED_AFTER {
-            return vec![(PageCause::FleetProcess, SILENT_MESSAGE.to_owned())];
-        }
-        let serious = |alert: &PageCause| {
-            matches!(alert, PageCause::FleetBreaker | PageCause::FleetEtcdMember | PageCause::FleetEtcdAlarm)
-        };
-        let alerts = gate.alerts.iter().filter(|(alert, _)| serious(alert)).cloned();
-        let unreachable = (now.saturating_since(gate.reachable_at) >= DEGRADED_AFTER).then(|| {
-            (
-                PageCause::FleetUnreachable,
-                "the fleet's etcd cannot be used, so a running k3s cannot be restarted".to_owned(),
-            )
-        });
-        unreachable.into_iter().chain(alerts).collect()
-    }
-
-    fn node_wide_hold(&self) -> Option<&Hold> {
-        self.holds.get(&None).filter(|hold| hold.is_in_force(self.now, self.wall_ms))
-    }
-
-    /// Whether the fleet process has reported recently and lists `alert` as resolved. For `FleetProcess`, a recent
-    /// report is enough. Always true if the node is not in a fleet.
-    pub(super) fn fleet_has_cleared(&self, alert: PageCause) -> bool {
-        let Some(gate) = &self.gate else { return true };
-        let cleared =
-            gate.cleared.as_ref().filter(|_| self.now.saturating_since(gate.reported_at) < PAGE_AFTER_SILENCE);
-        cleared.is_some_and(|cleared| alert == PageCause::FleetProcess || cleared.contains(&alert))
+    pub(super) fn fleet_facts(&self) -> Option<Fleet> {
+        let Gate { reported_at, reachable_at, alerts, cleared, .. } = self.gate.as_ref()?;
+        Some(Fleet {
+            reported_at: *reported_at,
+            reachable_at: *reachable_at,
+            alerts: alerts.clone(),
+            cleared: cleared.clone(),
+        })
     }
 }

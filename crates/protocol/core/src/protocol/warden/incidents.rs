@@ -3,11 +3,10 @@
 //! * An *incident* begins when a quorum sees a fault, and ends when the subject has [recovered](super::downtime).
 //! * If the next incident has a [different fault](super::fault), the last repair keeps its credit, and the steps and
 //!   runbooks that were tried are available again. The budget and the cool-down stay as they are (rule S6).
-//! * Within an incident, a new symptom renews no step. It only [updates the page](super::news).
+//! * Within an incident, a new symptom renews no step.
 
 use super::fault::Fault;
 use super::moves::Move;
-use super::news::News;
 use super::{Recovered, State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::policy::SubjectKind;
@@ -19,22 +18,11 @@ use std::time::Duration;
 /// A run that ends sooner does not show that the repair before it helped.
 const MIN_WORK: Duration = Duration::from_secs(2);
 
-/// One outage of a subject.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Incident {
-    /// Counts the subject's incidents since the warden started, from 1.
-    pub number: u32,
-    pub began: Timestamp,
-    /// Whether the subject has recovered.
-    pub is_over: bool,
-}
-
 /// What the warden remembers of one subject's incidents.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Incidents {
-    latest: Option<Incident>,
+    is_open: bool,
     pub(super) repairs: Repairs,
-    pub(super) news: News,
 }
 
 /// The part of [`Incidents`] that decides repairs.
@@ -71,33 +59,20 @@ enum Aftermath {
 }
 
 impl Incidents {
-    fn is_open(&self) -> bool {
-        self.latest.is_some_and(|incident| !incident.is_over)
-    }
-
     pub(super) fn awaits_recovery(&self) -> bool {
-        self.is_open() || matches!(self.repairs.aftermath, Aftermath::Down | Aftermath::Ran | Aftermath::Worked)
-    }
-
-    pub(super) fn begin(&mut self, now: Timestamp) {
-        if !self.is_open() {
-            let number = self.latest.map_or(0, |last| last.number).saturating_add(1);
-            self.latest = Some(Incident { number, began: now, is_over: false });
-        }
+        self.is_open || matches!(self.repairs.aftermath, Aftermath::Down | Aftermath::Ran | Aftermath::Worked)
     }
 
     /// Notes the present fault. Returns whether it is the first since a recovery from a different one.
-    fn observe(&mut self, now: Timestamp, seen: Fault) -> bool {
+    fn observe(&mut self, seen: Fault) -> bool {
         let repairs = &mut self.repairs;
         let follows_another = repairs.previous.take().is_some_and(|previous| previous.differs_from(seen));
-        let has_changed = repairs.fault.is_none_or(|known| known.differs_from(seen));
         let fault = repairs.fault.map_or(seen, |known| known.updated(seen));
         repairs.fault = Some(fault);
 
         if fault.is_repairable() && repairs.first_repairable.is_none_or(|first| !first.differs_from(fault)) {
             repairs.first_repairable = Some(fault);
         }
-        self.news.observe(now, fault, has_changed);
         follows_another
     }
 }
@@ -121,11 +96,6 @@ impl Repairs {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    /// The subject's current or last incident.
-    pub fn incident(&self, name: &SubjectName) -> Option<Incident> {
-        self.incidents.get(name)?.latest
-    }
-
     pub(super) fn incidents_mut(&mut self, name: &SubjectName) -> &mut Incidents {
         self.incidents.get_mut(name).expect("callers pass a configured subject")
     }
@@ -170,11 +140,9 @@ impl<C: StatementCodec> Warden<C> {
         for ((subject, downtime), incidents) in
             self.subjects.values().zip(self.downtimes.values()).zip(all.values_mut())
         {
-            if downtime.since.is_some() {
-                incidents.begin(self.now);
-            }
+            incidents.is_open |= downtime.since.is_some();
             match self.current_fault(subject) {
-                Some(fault) => with_new_fault.extend(incidents.observe(self.now, fault).then(|| subject.name.clone())),
+                Some(fault) => with_new_fault.extend(incidents.observe(fault).then(|| subject.name.clone())),
                 None if incidents.repairs.aftermath == Aftermath::Down && self.works_steadily(subject) => {
                     incidents.repairs.aftermath = Aftermath::Ran;
                 }
@@ -217,8 +185,7 @@ impl<C: StatementCodec> Warden<C> {
         };
         let repaired = std::mem::take(&mut incidents.repairs.repaired);
         incidents.repairs = Repairs { previous: incidents.repairs.fault, repaired, aftermath, ..Repairs::default() };
-        incidents.latest = incidents.latest.map(|incident| Incident { is_over: true, ..incident });
-        incidents.news.end_outage();
+        incidents.is_open = false;
 
         self.renew_datastore_copy(name);
     }

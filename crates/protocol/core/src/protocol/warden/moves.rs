@@ -7,7 +7,8 @@
 //! [`super::challenge`], unit restarts and resumes in [`super`], operator commands in [`super::orders`], and the stages
 //! of an action in [`super::action`].
 
-use super::{PageCause, State, Subject, VOTABLE, Warden};
+use super::facts::SetbackKind;
+use super::{State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Attempt, Certified, Phase};
 use crate::protocol::evidence::{Activity, FaultClass, Remedy, UnitReading, read_unit};
@@ -43,7 +44,7 @@ pub(super) enum Move {
     WriteIntent,
     /// Observe mode: records the repair without running it.
     WouldAct,
-    /// Pages the operator, because the current repair step is `page`.
+    /// Passes the current step, which is `page`.
     Page,
     OutOfBudget(BudgetSpent),
     /// The action's deadline has come, but systemd may still be carrying it out.
@@ -392,13 +393,6 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn apply_move(&mut self, name: &SubjectName, next: Move) {
         match next {
             Move::To(state, reason) => {
-                if matches!(state, State::Unconfirmed { .. }) && !self.is_retrying(name) {
-                    self.page(
-                        PageCause::Unconfirmed,
-                        Some(name),
-                        &format!("no quorum has confirmed that the repair of {name} helped"),
-                    );
-                }
                 if matches!(self.subjects[name].state, State::Challenged(_)) {
                     self.delay_next_challenge(name, self.policy.timing.broken.challenge);
                 }
@@ -408,11 +402,6 @@ impl<C: StatementCodec> Warden<C> {
                 self.enter(name, state, reason);
             }
             Move::NewRound(state, reason) => {
-                if matches!(self.subjects[name].state, State::Held(HeldBy::Ladder)) {
-                    // Reset the rate limit of the `ladder_spent` page, so that the operator is paged at once if all
-                    // steps fail again.
-                    self.pages.remove(&(PageCause::LadderSpent, Some(name.clone())));
-                }
                 if matches!(state, State::Healthy | State::Operator(_)) && self.subjects[name].acted {
                     self.new_episode(name);
                 } else {
@@ -438,11 +427,7 @@ impl<C: StatementCodec> Warden<C> {
                 subject.ledger.try_rung(rung);
                 let next = rung.0 as usize + 1;
                 if next < subject.policy.ladder.len() {
-                    self.page(
-                        PageCause::LadderPage,
-                        Some(name),
-                        &format!("the repair of {name} reached a page step. See `zeta-bft explain {name}`"),
-                    );
+                    self.note_setback(name, SetbackKind::PageStep);
                 }
                 self.go_to_step(name, next, "called_human");
             }
@@ -455,10 +440,7 @@ impl<C: StatementCodec> Warden<C> {
             Move::NextStep(reason) => self.advance_ladder(name, reason),
             Move::Rung(rung, reason) => self.go_to_step(name, rung, reason),
             Move::Detour(rung, reason) => self.detour(name, rung, reason),
-            Move::Skip => {
-                self.await_auto_restart(name);
-                self.advance_ladder(name, "futile_step");
-            }
+            Move::Skip => self.advance_ladder(name, "futile_step"),
             Move::Retry(step) => self.start_retry(name, step),
             Move::EndRetry => self.end_retry(name, "retry_ended"),
             Move::Recover => self.recover(name),

@@ -2,7 +2,7 @@
 //!
 //! Each command is written to the journal with its user and reason. The reply is sent once the record is on disk.
 
-use super::{Answer, Deferred, PageCause, PlacedHold, Recovered, ReplyTo, State, Subject, Warden, WardenEffect};
+use super::{Answer, Deferred, PlacedHold, Recovered, ReplyTo, State, Subject, Warden, WardenEffect};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Approved, Asked};
 use crate::protocol::evidence::{FaultClass, UnitReading};
@@ -168,7 +168,6 @@ impl<C: StatementCodec> Warden<C> {
     fn release(&mut self, which: Option<&SubjectName>) -> String {
         self.holds.remove(&which.cloned());
         self.runbooks.release(which);
-        self.expect_new_repairs(which);
 
         let accumulated = self.accumulated();
         if which.is_none() {
@@ -211,9 +210,8 @@ impl<C: StatementCodec> Warden<C> {
 
             self.journal_ledger(name);
             if held {
-                // The operator knows of the fault, so the new attempt gets its full time before a page.
                 self.downtime_mut(name).start_over();
-                self.deadlines.start_over(name);
+                self.note_order(name);
             }
             // A retry that has begun is finished first.
             if held && !self.subjects[name].state.is_committed() {
@@ -267,8 +265,7 @@ impl<C: StatementCodec> Warden<C> {
             subject.approved =
                 Some(Approved { class, rung: subject.episode.rung, until: self.now + cool_down + SAME_FAULT_WINDOW });
         }
-        // Pages that ask for approval are rate-limited. Reset that limit, so that the next request pages at once.
-        self.pages.remove(&(PageCause::ApprovalWanted, Some(name.clone())));
+        self.note_order(&name);
         self.enter(&name, State::Suspect, "approved");
         format!("episode {episode} of {name} is approved; the repair starts when a quorum votes for it again")
     }
@@ -346,7 +343,6 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(agent) = self.agents.get_mut(persona) {
             agent.readmit(forgiven);
         }
-        self.pages.remove(&(PageCause::Equivocation, Some(SubjectName::agent(persona))));
         self.raise_set_epoch();
         format!(
             "{persona} is readmitted and can vote again; restart its agent if it has not restarted since the \

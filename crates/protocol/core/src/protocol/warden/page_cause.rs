@@ -1,11 +1,11 @@
-//! The causes of pages, whether the core, the problem list, the agents or the fleet process raises them.
+//! The causes of pages, whether they rest on the core's facts, the problem list, the agents or the fleet process.
 
 use crate::protocol::evidence::closed_set;
 
 closed_set!(
     /// A page's `cause`, which is also the label of `zeta_bft_pages_total`.
     ///
-    /// Each has a row in the status crate's table of causes. docs/operations.md describes them.
+    /// Each has a row in the alerter's table of rules. docs/operations.md describes them.
     PageCause {
         Journal = "journal",
         JournalWaits = "journal_waits",
@@ -53,6 +53,8 @@ closed_set!(
         LadderSpent = "ladder_spent",
         CrashLoop = "crash_loop",
         StillDown = "still_down",
+        /// An enabled unit stays stopped without a hold.
+        StillStopped = "still_stopped",
         Unconfirmed = "unconfirmed",
         Environment = "environment",
         Failing = "failing",
@@ -106,29 +108,6 @@ impl PageCause {
         Self::FleetEtcdMember,
         Self::FleetEtcdAlarm,
     ];
-
-    /// Whether only the problem list raises this cause, so that the core knows nothing about it.
-    pub fn is_only_listed(self) -> bool {
-        Self::WARNINGS.contains(&self)
-            || matches!(
-                self,
-                Self::ConfigInvalid
-                    | Self::JournalLost
-                    | Self::WardenDown
-                    | Self::ExecutorDown
-                    | Self::CollectorDown
-                    | Self::DiskFull
-                    | Self::TooSlow
-                    | Self::PagesUndelivered
-                    | Self::TicksFail
-                    | Self::Stalled
-                    | Self::Settings
-                    | Self::PostsUnstaffed
-                    | Self::FewVendors
-                    | Self::K3sConfigRolledBack
-                    | Self::Other
-            )
-    }
 }
 
 /// Writes the name. A runbook's precondition can name a cause, and is part of the policy digest.

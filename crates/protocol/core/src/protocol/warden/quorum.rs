@@ -49,17 +49,23 @@ impl<C: StatementCodec> Warden<C> {
         self.vendors_reporting(subject, test).len() >= self.roster.q()
     }
 
-    /// Whether q vendors report that the unit's current invocation is UP, and not between two failures. The subject's own
-    /// vendor counts here, because any q vendors include a correct one. This runs at every step, so it does not allocate.
+    /// Whether q vendors report that the unit's current invocation is UP, and not between two failures.
     pub(super) fn is_seen_up(&self, subject: &Subject) -> bool {
-        let is_up = |word: &&Word| {
-            let Attestation { verdict, reason, incarnation, .. } = word.attestation;
-            verdict == Verdict::Up
-                && !matches!(reason, Reason::AutoRestart | Reason::TickFailed | Reason::TickNotStarted)
-                && incarnation == subject.episode.incarnation
+        self.is_seen(subject, |verdict| {
+            verdict.verdict == Verdict::Up
+                && !matches!(verdict.reason, Reason::AutoRestart | Reason::TickFailed | Reason::TickNotStarted)
+        })
+    }
+
+    /// Like [`Self::quorum_reports`], but the subject's own vendor counts, because any q vendors include a correct one.
+    /// It must not authorise anything. This runs at every step, so it does not allocate.
+    pub(super) fn is_seen(&self, subject: &Subject, test: impl Fn(&Attestation) -> bool) -> bool {
+        let counts = |word: &&Word| {
+            test(&word.attestation)
+                && word.attestation.incarnation == subject.episode.incarnation
                 && word.heard_at.age_at(self.now).is_some_and(|age| age <= self.verdict_ttl())
         };
-        count_distinct(subject.words.values().filter(is_up).map(|word| &word.vendor)) >= self.roster.q()
+        count_distinct(subject.words.values().filter(counts).map(|word| &word.vendor)) >= self.roster.q()
     }
 
     /// Whether at least one agent reports a repairable fault in the unit's current invocation, in a verdict or a vote.

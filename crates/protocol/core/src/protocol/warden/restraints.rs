@@ -1,11 +1,11 @@
 //! Holds back a repair that a quorum would authorise, but that would do harm.
 //!
 //! A restraint rests on what systemd tells the warden itself, on the holds and on a quorum's verdicts, so no single
-//! vendor can cause one. A restrained subject gets no ladder step and no retry, and costs no budget. It is paged.
+//! vendor can cause one. A restrained subject gets no ladder step and no retry, and costs no budget.
 
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Attestation, DownCause, FaultClass, Reason, UnitContext, UnitReading};
+use crate::protocol::evidence::{Attestation, DownCause, FaultClass, Reason, UnitContext, UnitReading, is_intended};
 use crate::protocol::policy::{SubjectKind, page_after};
 use crate::protocol::types::{Incarnation, SubjectName, Timestamp};
 use std::time::Duration;
@@ -25,14 +25,14 @@ pub(super) struct Circumstances {
     stopped_run: Option<Incarnation>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Restraint<'a> {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Restraint {
     /// A restart would start this unit, which was shut down.
-    NeedsStopped(&'a str),
+    NeedsStopped(String),
     /// A restart would start this unit, which is down and held.
-    NeedsHeld(&'a str),
+    NeedsHeld(String),
     /// A restart would stop this unit.
-    WouldStop(&'a str),
+    WouldStop(String),
     /// The unit's exit is in `RestartPreventExitStatus=`.
     PreventsRestart,
     /// The unit said that it was stopping before it failed, so someone may have asked it to.
@@ -47,22 +47,17 @@ pub(super) enum Restraint<'a> {
     Unclear { until: Timestamp },
 }
 
-impl Restraint<'_> {
-    /// Whether the fault may well end by itself. Its page then waits for the subject's clock.
-    pub(super) const fn may_pass(self) -> bool {
-        matches!(self, Self::SlowStart { .. } | Self::Unavailable | Self::Unclear { .. })
-    }
-
+impl Restraint {
     /// When the restraint ends, if time alone ends it.
-    pub(super) const fn until(self) -> Option<Timestamp> {
+    pub const fn until(&self) -> Option<Timestamp> {
         match self {
-            Self::SlowStart { until } | Self::Unclear { until } => Some(until),
+            Self::SlowStart { until } | Self::Unclear { until } => Some(*until),
             _ => None,
         }
     }
 
     /// Whether the harm is to another unit. That rules out runbooks too, because they end by starting the subject.
-    pub(super) const fn protects_other_unit(self) -> bool {
+    pub(super) const fn protects_other_unit(&self) -> bool {
         matches!(self, Self::NeedsStopped(_) | Self::NeedsHeld(_) | Self::WouldStop(_))
     }
 }
@@ -86,18 +81,18 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// What would hold back a repair of the subject now.
-    pub(super) fn restraint(&self, subject: &Subject) -> Option<Restraint<'_>> {
+    pub(super) fn restraint(&self, subject: &Subject) -> Option<Restraint> {
         let context = self.context(&subject.name);
         for other in &context.would_start {
             if other.subject.as_ref().is_some_and(|name| self.hold_on(name).is_some()) {
-                return Some(Restraint::NeedsHeld(&other.unit));
+                return Some(Restraint::NeedsHeld(other.unit.clone()));
             }
             if other.is_stopped {
-                return Some(Restraint::NeedsStopped(&other.unit));
+                return Some(Restraint::NeedsStopped(other.unit.clone()));
             }
         }
         if let Some(rival) = context.would_stop.first() {
-            return Some(Restraint::WouldStop(rival));
+            return Some(Restraint::WouldStop(rival.clone()));
         }
 
         match context.cause {
@@ -108,9 +103,19 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
+    /// The restraint on a fault that a quorum reports. Agents that have restarted take an announced stop for a real one,
+    /// so that fault needs no quorum.
+    pub(super) fn active_restraint(&self, subject: &Subject) -> Option<Restraint> {
+        let is_moot = subject.state.is_committed() || self.reading(subject).is_none_or(is_intended);
+        self.restraint(subject).filter(|_| !is_moot).filter(|restraint| {
+            *restraint == Restraint::AnnouncedStop
+                || self.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some())
+        })
+    }
+
     /// Holds back the restart of a running service, unless a quorum's probes suggest that it would help. The reason of
     /// a BROKEN verdict is `wants_human` if the service is alive, and `cannot_see` if the agent cannot tell.
-    fn restraint_by_probe(&self, subject: &Subject) -> Option<Restraint<'static>> {
+    fn restraint_by_probe(&self, subject: &Subject) -> Option<Restraint> {
         if subject.policy.kind != SubjectKind::Unit {
             return None;
         }

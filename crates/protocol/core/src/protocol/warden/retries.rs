@@ -8,13 +8,13 @@
 
 use super::budgets::Cost;
 use super::moves::Move;
-use super::restraints::Restraint;
 use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, Attestation, FaultClass, Reason, Remedy};
 use crate::protocol::ladder::BudgetSpent;
 use crate::protocol::policy::{Action, Consent, Mode, SubjectKind};
 use crate::protocol::runbook::fault_in;
+use crate::protocol::statement::ActionKind;
 use crate::protocol::types::{Rung, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(super) struct Retries {
 
 /// What happens next to a subject whose ladder or budget is spent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outlook {
+pub enum Outlook {
     Retry(Timestamp),
     SystemdRestarts(Timestamp),
     Refill(Timestamp),
@@ -48,7 +48,7 @@ pub(super) enum Outlook {
 }
 
 impl Outlook {
-    pub(super) const fn next_attempt(self) -> Option<Timestamp> {
+    pub const fn next_attempt(self) -> Option<Timestamp> {
         match self {
             Self::Retry(at) | Self::SystemdRestarts(at) | Self::Refill(at) => Some(at),
             Self::NoBudget(_) | Self::NeedsOperator => None,
@@ -80,20 +80,29 @@ impl Subject {
         }
     }
 
-    /// The ladder step that a retry runs. `None` if there is none, or if a step has stopped the unit on purpose.
-    fn retry_step(&self) -> Option<Rung> {
-        let steps = || (0..).map(Rung).zip(&self.policy.ladder);
+    /// The step that has stopped the unit on purpose, if one has run.
+    pub(super) fn stopping_step(&self) -> Option<ActionKind> {
         let stops = |action: &Action| match action {
             Action::CopyAside { .. } => self.policy.kind == SubjectKind::K3s,
             other => *other == Action::Stop,
         };
-        if steps().any(|(number, step)| stops(&step.action) && self.ledger.has_tried(number)) {
+
+        let mut steps = (0..).map(Rung).zip(&self.policy.ladder);
+        let (_, step) = steps.find(|(number, step)| stops(&step.action) && self.ledger.has_tried(*number))?;
+        Some(step.action.kind())
+    }
+
+    /// The ladder step that a retry runs. `None` if there is none, or if a step has stopped the unit on purpose.
+    fn retry_step(&self) -> Option<Rung> {
+        if self.stopping_step().is_some() {
             return None;
         }
 
         // A failed unit may have hit its start limit, which only `reset-failed` clears.
         let preferred = if self.is_failed() { Action::ResetFailed } else { Action::Restart };
-        steps()
+        (0..)
+            .map(Rung)
+            .zip(&self.policy.ladder)
             .take_while(|(number, step)| step.consent == Consent::Quorum || *number < self.ledger.rung)
             .filter(|(_, step)| step.consent == Consent::Quorum && step.action.kind().is_restart())
             .min_by_key(|(_, step)| step.action != preferred)
@@ -122,7 +131,7 @@ impl<C: StatementCodec> Warden<C> {
             (Some(_), Some(due), _) => Outlook::SystemdRestarts(due),
             (Some(retries), None, Ok(())) => {
                 let cooled_down = self.now + subject.ledger.cool_down_left(self.accumulated());
-                let unrestrained = self.restraint(subject).and_then(Restraint::until).unwrap_or_default();
+                let unrestrained = self.restraint(subject).and_then(|it| it.until()).unwrap_or_default();
                 Outlook::Retry(retries.due.max(cooled_down).max(unrestrained))
             }
             (Some(_), None, Err(spent)) => Outlook::NoBudget(spent),

@@ -10,7 +10,7 @@
 //!   vendors report most of the node's subjects down. "Most" leaves out the subjects of any f vendors, since f vendors
 //!   may fail on a healthy host.
 
-use super::{PageCause, State, Subject, VOTABLE, Warden};
+use super::{State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Certified;
 use crate::protocol::evidence::{Attestation, Evidence, FaultClass, Reason};
@@ -157,13 +157,6 @@ impl<C: StatementCodec> Warden<C> {
         let accusers = accused_by.iter().filter(|(accuser, accused)| self.accuses_majority(accuser, accused)).count();
         let now = self.now;
         if accusers >= self.roster.q() {
-            if self.mass_accusation.is_none() {
-                self.page(
-                    PageCause::MassAccusation,
-                    None,
-                    "most subjects are reported down at once. Check the host's load and disks",
-                );
-            }
             let since = self.mass_accusation.map_or(now, |mass| mass.since);
             self.mass_accusation = Some(MassAccusation { since, seen: now });
         }
@@ -183,8 +176,6 @@ impl<C: StatementCodec> Warden<C> {
             let pair = (accuser.clone(), accused.clone());
             if mutual && !self.disputes.contains_key(&pair) {
                 self.disputes.insert(pair, now);
-                let text = format!("{accuser} and {accused} report each other as BROKEN; their repairs are delayed");
-                self.page(PageCause::MutualAccusation, None, &text);
             }
         }
     }

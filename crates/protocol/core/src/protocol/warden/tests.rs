@@ -17,7 +17,9 @@ mod rollback;
 mod settling;
 mod votes;
 
+use super::facts::{Next, Obstacle, Outlook, Restraint, SubjectFacts};
 use super::*;
+use crate::alerter::{self, Alerter, Notice, Now, Topic};
 use crate::protocol::certificate::check_receipt;
 use crate::protocol::cpu::{CpuReading, Standing};
 use crate::protocol::evidence::{Activity, Attestation, Evidence, ExitZero, LastExit, Reason, Verdict};

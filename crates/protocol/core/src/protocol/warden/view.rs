@@ -49,8 +49,8 @@ impl<C: StatementCodec> Warden<C> {
 
     /// A snapshot of the warden at `now`.
     pub fn view(&self, now: Timestamp) -> WardenView {
-        let may_vote = |agent: &&Agent| self.is_live(agent, now) && agent.policy_matches != Some(false);
-        let live: BTreeSet<_> = self.agents.values().filter(may_vote).map(|g| g.vendor.clone()).collect();
+        let voters = self.agents.values().filter(|agent| self.can_vote(agent, now));
+        let live: BTreeSet<_> = voters.map(|agent| agent.vendor.clone()).collect();
 
         let personas = self
             .agents
@@ -166,6 +166,10 @@ impl<C: StatementCodec> Warden<C> {
             Outlook::NoBudget(spent) => Some(spent),
             _ => self.budget_allows(subject).err().filter(|_| subject.state == State::Held(HeldBy::Budget)),
         }
+    }
+
+    pub(super) fn can_vote(&self, agent: &Agent, now: Timestamp) -> bool {
+        self.is_live(agent, now) && agent.policy_matches != Some(false)
     }
 
     /// Whether an agent has a session and a recent heartbeat, and is not quarantined.

@@ -16,7 +16,8 @@
 //! | UndoLost | the subject did not recover | ended: the subject is held |
 //! | any of these | the subject was held or stopped for an hour | ended: left in place |
 
-use super::super::{PageCause, State, Subject, Warden};
+use super::super::facts::Undo;
+use super::super::{State, Subject, Warden};
 use super::blame::BLAME_WINDOW;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, FaultClass};
@@ -195,7 +196,7 @@ impl<C: StatementCodec> Warden<C> {
         self.journal_event(&open.runbook.subject, Some(&open.runbook.name), Event::UndoRan, Outcome::Failed, why);
     }
 
-    /// Ends a runbook's run without undoing its step, and pages. The step is not known to have helped.
+    /// Ends a runbook's run without undoing its step. The step is not known to have helped.
     fn leave(&mut self, open: &Transaction, because: &str) {
         let Runbook { name, subject, preventive, .. } = &open.runbook;
         let verification = self.runbooks.close(name);
@@ -207,14 +208,8 @@ impl<C: StatementCodec> Warden<C> {
         let outcome = if open.failure.is_some() { Outcome::Failed } else { Outcome::Unconfirmed };
         let why = open.failure.as_ref().map_or(because.to_owned(), |failure| format!("{failure}, and {because}"));
         self.journal_event(subject, Some(name), Event::Left, outcome, &why);
-        let result = match open.phase {
-            Phase::UndoLost => format!("Its undo was interrupted. Nothing more is done, because {because}"),
-            Phase::UndoDue => {
-                format!("It was not undone, because {because}. A person must act unless {subject} recovers")
-            }
-            _ => format!("It was not undone, because {because}"),
-        };
-        self.page_failure(PageCause::RunbookFailed, open, &result);
+        let undo = if open.phase == Phase::UndoLost { Undo::Interrupted } else { Undo::Skipped };
+        self.note_failure(open, undo(because.to_owned()));
     }
 
     /// Ends a runbook after which the subject worked, and the earlier ones of its chain. Those end first, so that a

@@ -5,7 +5,7 @@
 //!   answers.
 //! * Unless q vendors choose the same runbook, only the operator can start the offered runbooks in this episode.
 
-use super::super::{PageCause, Subject, Warden};
+use super::super::{Subject, Warden};
 use super::limits::Blocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{LastExit, Reason, Verdict};
@@ -137,7 +137,6 @@ impl<C: StatementCodec> Warden<C> {
             case.poll = None;
             case.declined_because = Some(why);
         }
-        self.lift_page_limit(PageCause::RunbookApproval, Some(name));
     }
 
     fn members_to_ask(&self, subject: &Subject) -> Vec<String> {

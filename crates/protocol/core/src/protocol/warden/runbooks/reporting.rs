@@ -1,22 +1,21 @@
 //! Tells the agents and the operator about the runbooks. Nothing here changes the warden's state.
 
-use super::super::{PageCause, Subject, Warden};
+use super::super::facts::Next;
+use super::super::{Subject, Warden};
 use super::limits::Blocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::policy::Mode;
 use crate::protocol::runbook::ballot::Call;
-use crate::protocol::runbook::entry::{Mark, Phase};
+use crate::protocol::runbook::entry::Mark;
 use crate::protocol::runbook::status::{RunbookStatus, Status};
 use crate::protocol::runbook::verification::Health;
 use crate::protocol::runbook::{ChosenBy, Runbook};
 use crate::protocol::types::SubjectName;
 use std::time::Duration;
 
-// The `cause` labels of pages about runbooks.
-
-/// How long a page or an undo waits for the agents to check the runbooks' preconditions.
+/// How long the agents get to check the runbooks' preconditions.
 const CHECK_WAIT: Duration = Duration::from_secs(20);
-/// How long a page or an undo waits for a runbook that applies to start.
+/// How long a runbook that applies is expected to start.
 const START_WAIT: Duration = Duration::from_secs(360);
 
 impl<C: StatementCodec> Warden<C> {
@@ -83,8 +82,7 @@ impl<C: StatementCodec> Warden<C> {
             && (!self.is_automatic(runbook) || lacks_budget())
     }
 
-    /// Whether a runbook is expected to fix the subject soon without the operator. If so, pages about the subject's
-    /// fault wait until it is overdue.
+    /// Whether a runbook is expected to fix the subject soon without the operator.
     pub(in super::super) fn expects_runbook(&self, name: &SubjectName) -> bool {
         if self.runbooks.saved.open_on(name).any(|open| open.blocks_ladder() || open.had_fault()) {
             return self.fleet_hold().is_none();
@@ -92,25 +90,21 @@ impl<C: StatementCodec> Warden<C> {
         self.runbook_may_start(name)
     }
 
-    /// Whether a request to approve a runbook has told the operator of the subject's fault, or may be about to. The fault
-    /// then needs no page of its own.
-    pub(in super::super) fn approval_reports_fault(&self, name: &SubjectName) -> bool {
-        let Some(case) = self.runbooks.cases.get(name) else { return false };
-        let Some((opened_at, down_since)) = case.opened_at.zip(self.downtimes[name].since) else { return false };
-        let subject = &self.subjects[name];
-        let untried = self.runbooks.of(name).filter(|(_, runbook)| self.runbooks.mark(runbook) != Some(Mark::Tried));
-        let mut untried = untried.map(|(index, _)| index);
-
-        if self.is_page_due(PageCause::RunbookApproval, Some(name)) {
-            let may_wait = self.now < opened_at + CHECK_WAIT && !self.is_overdue(name);
-            return untried.any(|index| {
-                self.needs_operator(subject, index) || (may_wait && self.precondition(subject, index) != Some(false))
-            });
+    /// Whether a runbook is under way or expected, or the agents are still checking whether one applies.
+    pub(in super::super) fn is_left_to_runbooks(&self, subject: &Subject) -> bool {
+        let name = &subject.name;
+        if self.runbooks.state_of(name, &subject.state).is_some() || self.expects_runbook(name) {
+            return true;
         }
 
-        let still_applies = |index| case.applied_at.get(&index).is_some_and(|at| self.now < *at + CHECK_WAIT);
-        let asked_at = self.pages.get(&(PageCause::RunbookApproval, Some(name.clone())));
-        asked_at.is_some_and(|at| *at >= down_since) && (untried.any(still_applies) || self.expects_runbook(name))
+        let opened_at = self.runbooks.cases.get(name).and_then(|case| case.opened_at);
+        let may_apply = |(index, runbook): (usize, &Runbook)| {
+            self.runbooks.mark(runbook) != Some(Mark::Tried) && self.precondition(subject, index) != Some(false)
+        };
+        opened_at.is_some_and(|at| self.now < at + CHECK_WAIT)
+            && self.downtimes[name].since.is_some()
+            && self.runbook_offer(subject).is_none()
+            && self.runbooks.of(name).any(may_apply)
     }
 
     /// Whether one more runbook is likely to start by itself.
@@ -131,45 +125,17 @@ impl<C: StatementCodec> Warden<C> {
         self.policy.mode == Mode::Act && self.runbooks.of(name).any(may_start)
     }
 
-    /// A sentence for a page on what the subject's runbooks are doing.
-    pub(in super::super) fn runbook_progress(&self, name: &SubjectName) -> String {
-        let Some(open) = self.runbooks.saved.open_on(name).next_back() else {
-            let by_check = self.candidates(&self.subjects[name], ChosenBy::Check);
-            return by_check.first().map_or("A runbook is being chosen".to_owned(), |index| {
-                format!("Runbook {} is waiting to start", self.runbooks.list[*index].name)
-            });
-        };
-        let progress = match open.phase {
-            Phase::Running => "is running",
-            Phase::Verifying => "ran, and is being verified",
-            Phase::UndoDue | Phase::Undoing | Phase::UndoLost => "is being undone",
-        };
-        format!("Runbook {} {progress}", open.runbook.name)
-    }
+    /// The runbooks that apply but will not start by themselves.
+    pub(in super::super) fn runbook_offer(&self, subject: &Subject) -> Option<Next> {
+        let case = self.runbooks.cases.get(&subject.name).filter(|case| case.opened_at.is_some())?;
+        let offered = self.runbooks.of(&subject.name).filter(|(index, _)| self.needs_operator(subject, *index));
+        let offered: Vec<_> = offered.map(|(_, runbook)| runbook).collect();
 
-    /// Builds the pages that tell the operator about a runbook that applies but will not start by itself. Each item is
-    /// (cause, subject, text).
-    pub(in super::super) fn runbook_offers(&self) -> impl Iterator<Item = (PageCause, SubjectName, String)> {
-        self.runbooks.cases.iter().filter(|(_, case)| case.opened_at.is_some()).filter_map(|(name, case)| {
-            let subject = &self.subjects[name];
-            let offered = self.runbooks.of(name).filter(|(index, _)| self.needs_operator(subject, *index));
-            let offered: Vec<_> = offered.map(|(_, runbook)| runbook).collect();
-            let names: Vec<_> = offered.iter().map(|runbook| runbook.name.as_str()).collect();
-            let mut text = match names[..] {
-                [] => return None,
-                _ if self.policy.mode == Mode::Observe => {
-                    format!("{name}: runbook {} applies, but this node is in observe mode", names.join(" or "))
-                }
-                [one] => format!("{name}: runbook {one} needs approval: `zeta-bft runbooks run {one}`"),
-                _ => format!("{name}: approve one of {} with `zeta-bft runbooks run NAME`", names.join(", ")),
-            };
-            let blocker =
-                self.check_limits(subject, offered[0]).err().filter(|_| offered[0].chosen_by != ChosenBy::Operator);
-            let blocker = blocker.filter(Blocker::is_limit);
-            if let Some(why) = case.declined_because.clone().or(blocker.map(|blocker| format!("Reason: {blocker}"))) {
-                text = format!("{text}. {why}");
-            }
-            Some((PageCause::RunbookApproval, name.clone(), text))
-        })
+        let first = offered.first()?;
+        let blocker = self.check_limits(subject, first).err().filter(|_| first.chosen_by != ChosenBy::Operator);
+        let limit = blocker.filter(Blocker::is_limit).map(|blocker| format!("Reason: {blocker}"));
+
+        let names = offered.iter().map(|runbook| runbook.name.clone()).collect();
+        Some(Next::RunbookApproval { names, because: case.declined_because.clone().or(limit) })
     }
 }

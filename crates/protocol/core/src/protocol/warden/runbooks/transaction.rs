@@ -15,7 +15,8 @@
 //! has not restarted (rule S3) and that the precondition still holds.
 
 use super::super::action::truncate_detail;
-use super::super::{ActionPermit, Attempt, NotDone, PageCause, State, Warden, WardenEffect, WardenEvent};
+use super::super::facts::{SetbackKind, Undo};
+use super::super::{ActionPermit, Attempt, NotDone, State, Warden, WardenEffect, WardenEvent};
 use super::Runbooks;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::FaultClass;
@@ -304,7 +305,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn end_undo(&mut self, action: &Action, open: &Transaction, outcome: Outcome, detail: &str) {
-        let Runbook { name, subject, .. } = &open.runbook;
+        let name = &open.runbook.name;
         if outcome == Outcome::Failed {
             return self.fail_undo(open, detail);
         }
@@ -318,11 +319,7 @@ impl<C: StatementCodec> Warden<C> {
         self.runbooks.saved.applied.retain(|applied| applied != name);
         self.runbooks.close(name);
         if !action.is_ordered {
-            let result = format!(
-                "It was undone. A person must act unless {subject} recovers: fix any other cause, then run `zeta-bft \
-                 runbooks run {name}`"
-            );
-            self.page_failure(PageCause::RunbookFailed, open, &result);
+            self.note_failure(open, Undo::Done);
         }
     }
 
@@ -372,18 +369,12 @@ impl<C: StatementCodec> Warden<C> {
             self.append(Record::Operator { uid: 0, order, reason: reason.clone(), wall, forgiveness: None });
             self.hold(0, Some(subject.clone()), None, reason);
         }
-        let why = self.runbooks.quoted(why);
-        let text = format!(
-            "Its undo failed, so {subject} is held. Undo the step by hand or with `zeta-bft runbooks undo {name}`, then \
-             run `zeta-bft release {subject}`. Error: {why}"
-        );
-        self.page_failure(PageCause::RunbookUndoFailed, open, &text);
+        self.note_failure(open, Undo::Failed(self.runbooks.quoted(why)));
     }
 
-    pub(super) fn page_failure(&mut self, cause: PageCause, open: &Transaction, result: &str) {
+    pub(super) fn note_failure(&mut self, open: &Transaction, undo: Undo) {
         let Runbook { name, subject, .. } = &open.runbook;
-        let why = open.failure.as_deref().unwrap_or("its effect is unknown");
-        self.lift_page_limit(cause, Some(subject));
-        self.page(cause, Some(subject), &format!("runbook {name} of {subject}: {why}. {result}"));
+        let why = open.failure.clone().unwrap_or_else(|| "its effect is unknown".to_owned());
+        self.note_setback(subject, SetbackKind::RunbookFailed { name: name.clone(), why, undo });
     }
 }

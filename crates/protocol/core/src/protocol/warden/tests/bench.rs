@@ -1,9 +1,10 @@
-//! A test warden with three vendors, a fake systemd and a fake disk.
+//! A test warden with three vendors, a fake systemd, a fake disk and the real alerter.
 
 use super::*;
 
 pub(super) const MS: Duration = Duration::from_millis(1);
 pub(super) const S: Duration = Duration::from_secs(1);
+pub(super) const FLEET_WAIT: Duration = Duration::from_secs(90);
 
 /// A distinct session key for each number.
 fn session_key(n: u8) -> SigningKey {
@@ -27,11 +28,13 @@ pub(super) struct Bench {
     pub(super) episodes: BTreeMap<SubjectName, EpisodeStatement>,
     pub(super) records: Vec<(u64, Record)>,
     pub(super) acts: Vec<(SubjectName, Attempt, Incarnation)>,
+    alerter: Alerter,
     pub(super) pages: Vec<&'static str>,
-    /// The text of the newest of `pages`.
-    pub(super) page_text: String,
+    /// The facts about the subject of the newest of `pages`, from which its text would be written.
+    paged: Option<SubjectFacts>,
+    pub(super) open_alerts: BTreeSet<Topic>,
     /// The subjects of `no_vote` pages, which report an agent that cannot vote. These pages are kept out of `pages`,
-    /// because many unrelated tests leave an agent silent.
+    /// as is the one about a lost quorum, because many unrelated tests leave agents silent.
     pub(super) voteless: Vec<SubjectName>,
     pub(super) answers: Vec<Answer>,
     pub(super) events: Vec<WardenEvent>,
@@ -118,6 +121,9 @@ impl Bench {
         };
         let (warden, effects) = Warden::new(config, now, 1_700_000_000_000);
 
+        let settings = alerter::Settings { timing: policy.timing, fleet_wait: FLEET_WAIT, ..Default::default() };
+        let alerter = Alerter::new(settings, Now { boot: now, unix_ms: 1_700_000_000_000 });
+
         let mut bench = Self {
             warden,
             roster,
@@ -129,8 +135,10 @@ impl Bench {
             episodes: BTreeMap::new(),
             records: Vec::new(),
             acts: Vec::new(),
+            alerter,
             pages: Vec::new(),
-            page_text: String::new(),
+            paged: None,
+            open_alerts: BTreeSet::new(),
             voteless: Vec::new(),
             answers: Vec::new(),
             events: Vec::new(),
@@ -164,6 +172,62 @@ impl Bench {
     pub(super) fn step(&mut self, input: WardenInput) {
         let effects = self.warden.step(self.now, self.wall_ms, input);
         self.carry_out(effects);
+        self.step_alerter();
+    }
+
+    fn step_alerter(&mut self) {
+        let facts = self.warden.facts();
+        let now = Now { boot: self.now, unix_ms: self.wall_ms };
+        for notice in self.alerter.step(now, alerter::Facts { warden: &facts, node: &Default::default() }) {
+            match notice {
+                Notice::Page(alerter::Page { topic, .. }) => {
+                    let about = topic.subject.as_ref().and_then(|name| facts.subject(name));
+                    match (topic.known_cause().unwrap(), about) {
+                        (PageCause::NoVote, Some(agent)) => self.voteless.push(agent.name.clone()),
+                        (PageCause::NoQuorum, None) => {}
+                        (cause, _) => {
+                            self.pages.push(cause.as_str());
+                            self.paged = about.cloned();
+                        }
+                    }
+                    self.open_alerts.insert(topic);
+                }
+                Notice::Resolved { topics, .. } => self.open_alerts.retain(|open| !topics.contains(open)),
+                Notice::Diagnosis(_) => {}
+            }
+        }
+    }
+
+    pub(super) fn is_open(&self, cause: &str, about: Option<&str>) -> bool {
+        self.open_alerts.iter().any(|open| open.cause == cause && open.subject.as_deref() == about)
+    }
+
+    /// The facts about the subject of the newest page, as they were then.
+    #[track_caller]
+    pub(super) fn paged(&self) -> &SubjectFacts {
+        self.paged.as_ref().expect("a subject was paged")
+    }
+
+    pub(super) fn facts(&self, name: &str) -> SubjectFacts {
+        self.warden.facts().subject(name).expect("it is configured").clone()
+    }
+
+    /// Replaces the warden with `next`, as a restart does. The open alerts stay.
+    pub(super) fn replace_warden(&mut self, next: Self) {
+        let alerts = self.open_alerts.iter().map(|topic| alerter::OpenAlert {
+            topic: topic.clone(),
+            severity: alerter::Severity::Critical,
+            paged_ms: next.wall_ms,
+            since_ms: None,
+            is_outage: true,
+            needs_person: true,
+            diagnosis: None,
+        });
+
+        let settings = alerter::Settings { timing: next.policy.timing, ..Default::default() };
+        let now = Now { boot: next.now, unix_ms: next.wall_ms };
+        let alerter = Alerter::resume(settings, now, alerts.collect(), self.alerter.memory());
+        *self = Self { alerter, open_alerts: self.open_alerts.clone(), ..next };
     }
 
     pub(super) fn carry_out(&mut self, effects: Vec<WardenEffect>) {
@@ -201,11 +265,6 @@ impl Bench {
                     if self.acts_return {
                         self.step(WardenInput::Acted { attempt, result: Ok(()), output: String::new() });
                     }
-                }
-                WardenEffect::Page(Page { cause: PageCause::NoVote, subject, .. }) => self.voteless.extend(subject),
-                WardenEffect::Page(page) => {
-                    self.pages.push(page.cause.as_str());
-                    self.page_text = page.text;
                 }
                 WardenEffect::Event(event) => self.events.push(event),
                 WardenEffect::Show(statement) => self.shown.push(statement),

@@ -3,15 +3,13 @@
 use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
-use crate::protocol::warden::causes::CauseState;
-use crate::protocol::warden::gate::FleetReport;
+use crate::protocol::warden::gate::{FleetAlert, FleetReport};
 
 const OTTO: Option<&str> = Some("otto");
 const K3S: Option<&str> = Some("k3s");
 
 fn has_ended(bench: &Bench, cause: &str, about: Option<&str>) -> bool {
-    let name = bench.policy.subjects.keys().find(|name| Some(name.as_str()) == about);
-    bench.warden.cause_state(PageCause::from_word(cause).unwrap(), name) == CauseState::Ended
+    !bench.is_open(cause, about)
 }
 
 /// Repeats `fault` four times a second until the warden pages for `cause`, then runs `fix`. The page must resolve
@@ -169,7 +167,8 @@ fn pages_about_repair_steps_resolve_after_recovery() {
     resolves(stopping, "left_stopped", OTTO, otto_is(FaultClass::Hang), start_otto);
     let mut unjudged = Bench::new();
     crash_otto(&mut unjudged);
-    resolves(unjudged, "unconfirmed", OTTO, no_fix, no_fix);
+    let one_other_vendor = |bench: &mut Bench| ["otto", "lior"].iter().for_each(|voter| bench.heartbeat(voter, &[]));
+    resolves(unjudged, "unconfirmed", OTTO, one_other_vendor, no_fix);
 }
 
 #[test]
@@ -207,7 +206,8 @@ fn pages_about_unrepairable_faults_resolve_after_recovery() {
 
 #[test]
 fn pages_about_agents_resolve_after_recovery() {
-    resolves(Bench::new(), "no_vote", Some("lior/agent"), no_fix, no_fix);
+    let without_lior = |bench: &mut Bench| ["otto", "vera"].iter().for_each(|voter| bench.heartbeat(voter, &[]));
+    resolves(Bench::new(), "no_vote", Some("lior/agent"), without_lior, no_fix);
     let equivocate = |bench: &mut Bench| {
         let first = bench.make_vote("lior", "otto", FaultClass::Crash);
         bench.submit_vote("lior", &first);
@@ -218,12 +218,6 @@ fn pages_about_agents_resolve_after_recovery() {
         bench.open_session("lior", 99);
     };
     resolves(Bench::new(), "equivocation", Some("lior/agent"), equivocate, readmit);
-}
-
-#[test]
-fn successful_ticks_do_not_resolve_stalled_or_bad_config_pages() {
-    let bench = Bench::new();
-    assert!(!has_ended(&bench, "stalled", OTTO) && !has_ended(&bench, "config_invalid", None));
 }
 
 fn damaged_journal() -> Bench {
@@ -240,7 +234,7 @@ fn hung_disk() -> Bench {
 
 #[test]
 fn pages_about_the_journal_resolve_after_recovery() {
-    resolves(damaged_journal(), "journal", None, no_fix, |bench| *bench = Bench::new());
+    resolves(damaged_journal(), "journal", None, no_fix, |bench| bench.replace_warden(Bench::new()));
     resolves(hung_disk(), "journal_waits", None, no_fix, Bench::unstall);
 }
 
@@ -248,7 +242,7 @@ fn pages_about_the_journal_resolve_after_recovery() {
 fn fleet_pages_resolve_after_recovery_or_when_the_node_leaves_the_fleet() {
     let in_fleet = || {
         let mut bench = with_k3s();
-        bench.warden.join_fleet(5 * S, 0);
+        bench.warden.join_fleet(0);
         bench
     };
     let report = |bench: &mut Bench, report| {
@@ -257,11 +251,17 @@ fn fleet_pages_resolve_after_recovery_or_when_the_node_leaves_the_fleet() {
     resolves(in_fleet(), "fleet_process", None, no_fix, |bench| report(bench, FleetReport::default()));
     for alert in PageCause::FLEET_ALERTS.iter().copied() {
         let raise = |bench: &mut Bench| {
-            report(bench, FleetReport { alerts: vec![(alert, "t".into())], ..FleetReport::default() });
+            report(
+                bench,
+                FleetReport {
+                    alerts: vec![FleetAlert { cause: alert, text: "t".into(), since_ms: None, absences: Vec::new() }],
+                    ..FleetReport::default()
+                },
+            );
         };
         let clear = |bench: &mut Bench| report(bench, FleetReport { cleared: vec![alert], ..FleetReport::default() });
         resolves(in_fleet(), alert.as_str(), None, raise, clear);
-        resolves(in_fleet(), alert.as_str(), None, raise, |bench| *bench = Bench::new());
+        resolves(in_fleet(), alert.as_str(), None, raise, |bench| bench.replace_warden(Bench::new()));
     }
     for (cause, reason) in [("fleet_wait", Reason::ProbeFailed), ("fleet_certificate", Reason::CertificateEnds)] {
         let broken = |bench: &mut Bench| bench.accuse_k3s(FaultClass::Broken, reason);

@@ -107,9 +107,10 @@ fn a_process_unable_to_run_for_ten_challenges_in_a_row_causes_a_page() {
     bench.tick(600 * MS);
     let (pid, nonce) = *bench.challenges.last().unwrap();
     bench.step(WardenInput::ChallengeAnswered { pid, nonce });
-    // The answer must have reset the count of missed challenges, so one more miss must not page. First wait for over an
-    // hour, so that the limit on repeated pages cannot hide a page.
-    bench.tick(3700 * S);
+    // The answer must have reset the count of missed challenges, so one more miss must not page. First let the page
+    // resolve, so that it cannot hide another.
+    bench.pass(15 * S);
+    assert!(bench.open_alerts.is_empty());
     starved_challenge(&mut bench);
     assert_eq!(bench.pages.len(), 1, "the answer reset the count");
 }

@@ -4,13 +4,17 @@ use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
 use crate::protocol::types::EpisodeId;
-use crate::protocol::warden::gate::{FleetHold, FleetReport, GRANT_LIFE, GateStatus, Grant, last_restart};
+use crate::protocol::warden::gate::{FleetAlert, FleetHold, FleetReport, GRANT_LIFE, GateStatus, Grant, last_restart};
 
-const PAGE_AFTER: Duration = Duration::from_secs(90);
+fn stale() -> FleetReport {
+    let alert =
+        FleetAlert { cause: PageCause::FleetStale, text: "b is silent".into(), since_ms: None, absences: vec![] };
+    FleetReport { alerts: vec![alert], ..FleetReport::default() }
+}
 
 fn in_fleet() -> Bench {
     let mut bench = Bench::recovered(k3s_policy(Mode::Act, ladder()), Recovered::default());
-    bench.warden.join_fleet(PAGE_AFTER, 0);
+    bench.warden.join_fleet(0);
     bench.pages.clear();
     bench
 }
@@ -71,25 +75,6 @@ impl Bench {
         });
         last_restart(&Recovered { receipts: receipts.collect(), ..Recovered::default() }, &subject("k3s"), &Proto)
     }
-}
-
-#[test]
-fn a_silent_fleet_process_and_etcd_problems_are_reported_as_fleet_faults() {
-    let mut bench = in_fleet();
-    let faults = |bench: &Bench| -> Vec<_> {
-        bench.warden.fleet_faults(bench.now).into_iter().map(|(alert, _)| alert).collect()
-    };
-    let reachable = || FleetReport { cleared: vec![PageCause::FleetUnreachable], ..FleetReport::default() };
-    assert_eq!(faults(&bench), []);
-    bench.tick(15 * S);
-    assert_eq!(faults(&bench), [PageCause::FleetProcess]);
-    bench.gate();
-    assert_eq!(faults(&bench), [PageCause::FleetUnreachable]);
-    let alerts = [PageCause::FleetStale, PageCause::FleetEtcdAlarm].map(|alert| (alert, String::new())).into();
-    bench.report(FleetReport { alerts, ..reachable() });
-    assert_eq!(faults(&bench), [PageCause::FleetEtcdAlarm]);
-    bench.report(reachable());
-    assert_eq!(faults(&bench), []);
 }
 
 #[test]
@@ -190,10 +175,7 @@ fn a_silent_fleet_process_causes_a_page_and_fleet_alerts_are_rate_limited() {
     let mut bench = in_fleet();
     bench.pass(61 * S);
     for _ in 0..2 {
-        bench.report(FleetReport {
-            alerts: vec![(PageCause::FleetStale, "b is silent".into())],
-            ..FleetReport::default()
-        });
+        bench.report(stale());
     }
     assert_eq!(bench.pages, ["fleet_process", "fleet_stale"]);
 }
@@ -212,18 +194,19 @@ fn a_fleet_override_is_recorded_before_the_repair_and_allows_one_restart() {
 
 #[test]
 fn a_fleet_page_ends_only_when_the_fleet_process_clears_it() {
-    use crate::protocol::warden::causes::CauseState::{Ended, Unknown};
     let mut bench = in_fleet();
-    bench.report(FleetReport::default());
-    assert_eq!(bench.warden.cause_state(PageCause::FleetStale, None), Unknown);
-    bench.report(FleetReport { cleared: vec![PageCause::FleetStale], ..FleetReport::default() });
-    let states = |bench: &Bench| {
-        [PageCause::FleetStale, PageCause::FleetBreaker, PageCause::FleetProcess]
-            .map(|cause| bench.warden.cause_state(cause, None))
+    let mut report_for = |seconds, report: FleetReport| {
+        for _ in 0..seconds {
+            bench.tick(S);
+            bench.report(report.clone());
+        }
+        bench.is_open("fleet_stale", None)
     };
-    assert_eq!(states(&bench), [Ended, Unknown, Ended]);
-    bench.tick(61 * S);
-    assert_eq!(states(&bench), [Unknown; 3]);
+
+    assert!(report_for(1, stale()));
+    assert!(report_for(30, FleetReport::default()));
+    assert!(report_for(30, FleetReport { cleared: vec![PageCause::FleetBreaker], ..FleetReport::default() }));
+    assert!(!report_for(11, FleetReport { cleared: vec![PageCause::FleetStale], ..FleetReport::default() }));
 }
 
 #[test]

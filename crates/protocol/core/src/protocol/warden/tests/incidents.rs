@@ -3,7 +3,6 @@
 use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
-use crate::protocol::warden::causes::CauseState;
 
 const MIN: Duration = Duration::from_secs(60);
 const COPY: u32 = 1;
@@ -106,11 +105,10 @@ fn a_different_fault_after_a_recovery_gets_its_own_page_in_both_modes() {
         let mut bench = Bench::recovered(k3s_policy(mode, ladder()), Recovered::default());
         for (number, fault) in (1..).zip([TYPO, EMPTY_KEY, NO_CGROUP, NOT_READY, PORT_TAKEN, TYPO]) {
             bench.suffers(fault, 8 * S);
-            let incident = bench.warden.incident(&subject("k3s")).unwrap();
-            assert_eq!((bench.pages.len(), incident.number, incident.is_over), (number as usize, number, false));
+            assert_eq!((bench.pages.len(), bench.facts("k3s").recoveries), (number as usize, number - 1));
 
             bench.is_fixed("k3s");
-            assert!(bench.warden.incident(&subject("k3s")).unwrap().is_over);
+            assert_eq!((bench.facts("k3s").recoveries, bench.open_alerts.len()), (number, 0));
         }
     }
 }
@@ -121,9 +119,9 @@ fn a_changed_cause_is_paged_at_once_and_resolves_nothing() {
     for (pages, fault) in (1..).zip([PORT_TAKEN, TYPO, NO_CGROUP, EMPTY_KEY]) {
         bench.suffers(fault, 6 * S);
         assert_eq!(bench.pages.len(), pages);
-        assert_ne!(bench.warden.cause_state(PageCause::Environment, Some(&subject("k3s"))), CauseState::Ended);
+        assert!(bench.is_open("environment", Some("k3s")));
     }
-    assert_eq!(bench.warden.incident(&subject("k3s")).unwrap().number, 1);
+    assert_eq!(bench.facts("k3s").recoveries, 0);
 }
 
 #[test]
@@ -308,7 +306,7 @@ fn an_unexplained_fault_gets_one_restart_and_its_page_does_not_wait() {
     let mut bench = with_k3s();
     bench.suffers(LONG_NOT_READY, MIN);
     assert_eq!((bench.steps(), bench.pages.as_slice()), (vec![RESTART], ["wants_human"].as_slice()));
-    assert_eq!(bench.ledger("k3s").tokens, 1);
+    assert_eq!((bench.ledger("k3s").tokens, bench.paged().needs_person()), (1, false));
 
     bench.suffers(NOT_READY, 200 * S);
     for _ in 0..5 {
@@ -317,10 +315,9 @@ fn an_unexplained_fault_gets_one_restart_and_its_page_does_not_wait() {
     }
     bench.suffers(LONG_NOT_READY, 2 * S);
     assert_eq!((bench.steps(), bench.judgements()), (vec![RESTART], vec!["not_helped"]));
-    assert_eq!(bench.pages, ["wants_human"]);
+    assert_eq!((&bench.pages[..], bench.paged().needs_person()), (&["wants_human"; 2][..], true), "one update");
 
-    let state = bench.warden.cause_state(PageCause::WantsHuman, Some(&subject("k3s")));
-    assert_eq!(state, CauseState::Lasts(Some(Reason::WantsHuman)));
+    assert_eq!(bench.facts("k3s").next, Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)));
 }
 
 #[test]
@@ -336,7 +333,7 @@ fn an_unexplained_fault_is_not_restarted_without_budget_or_after_another_step() 
 #[test]
 fn an_unexplained_fault_waits_for_a_fleet_slot_and_is_only_recorded_in_observe_mode() {
     let mut bench = with_k3s();
-    bench.warden.join_fleet(10 * MIN, 0);
+    bench.warden.join_fleet(0);
     bench.suffers(LONG_NOT_READY, 20 * S);
     assert!(bench.warden.awaits_slot(&bench.warden.subjects[&subject("k3s")]));
     assert_eq!((bench.steps(), bench.pages.as_slice()), (vec![], ["wants_human"].as_slice()));

@@ -214,13 +214,13 @@ fn a_stuck_journal_write_pages_the_operator() {
     }
     bench.stalled = false;
     bench.tick(20 * S);
-    assert!(bench.warden.journal_stall().is_none());
+    assert!(bench.warden.journal_trouble().is_none());
     bench.accuse("otto", FaultClass::Crash);
     assert_eq!((bench.acts.len(), bench.pages.len()), (1, 1));
-    // Stall the disk again. It is too soon to repeat the page, but the status must still show the problem.
+    // That page is resolved, so a second stall pages again.
     bench.stalled = true;
     bench.order_later(OperatorOrder::Hold { subject: None, until: None });
     bench.tick(10 * S);
-    assert!(bench.warden.journal_stall().is_some());
-    assert_eq!(bench.pages.len(), 1);
+    assert!(bench.warden.journal_trouble().is_some());
+    assert_eq!(bench.pages, ["journal_waits"; 2]);
 }

@@ -151,7 +151,7 @@ fn a_damaged_datastore_is_copied_once_however_often_k3s_crashes() {
         bench.pass(2 * S);
     }
     assert_eq!(bench.rungs_taken(), [1]);
-    assert_eq!((bench.state("k3s"), bench.pages.last().copied()), (StateName::Held, Some("ladder_spent")));
+    assert_eq!((bench.state("k3s"), bench.pages.as_slice()), (StateName::Held, ["copied_aside"].as_slice()));
 }
 
 #[test]
@@ -351,10 +351,7 @@ fn a_page_step_in_mid_ladder_pages_once_and_the_ladder_continues() {
         bench.pass(2 * S);
     }
     assert_eq!(bench.rungs_taken(), [0, 2]);
-    assert_eq!(
-        (bench.state("k3s"), bench.pages.as_slice()),
-        (StateName::Held, ["ladder_page", "ladder_spent"].as_slice())
-    );
+    assert_eq!((bench.state("k3s"), bench.pages.as_slice()), (StateName::Held, ["ladder_page"].as_slice()));
 }
 
 /// One vendor's units can stay hung for a long time, for example if their repairs are paused. The warden must not

@@ -3,7 +3,6 @@
 use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
-use crate::protocol::warden::causes::CauseState;
 
 const MIN: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -58,7 +57,7 @@ fn spend_ladder(bench: &mut Bench, name: &str) {
 }
 
 fn has_ended(bench: &Bench, cause: &str, name: &str) -> bool {
-    bench.warden.cause_state(PageCause::from_word(cause).unwrap(), Some(&subject(name))) == CauseState::Ended
+    !bench.is_open(cause, Some(name))
 }
 
 #[test]
@@ -67,7 +66,7 @@ fn a_crashed_unit_is_retried_at_growing_intervals_until_it_recovers() {
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 50 * MIN, MIN);
     assert_eq!(bench.pages, ["ladder_spent"]);
-    assert!(bench.page_text.contains("A restart is retried"), "{}", bench.page_text);
+    assert!(matches!(bench.paged().next, Next::Paused { outlook: Outlook::Retry(_), .. }));
 
     stays_crashed(&mut bench, "tunnel", HOUR, MIN);
     bench.on_act = starts;
@@ -88,7 +87,7 @@ fn a_fault_that_lasts_a_day_leaves_repairs_for_others_and_is_retried_the_next_da
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 23 * HOUR, 10 * MIN);
     assert_eq!(bench.receipts(ReceiptKind::Intent).len(), 25);
-    assert!(bench.page_text.contains("A person must act"), "{}", bench.page_text);
+    assert!(bench.paged().needs_person());
 
     bench.on_act = starts;
     bench.crash_and_certify("otto");
@@ -103,7 +102,7 @@ fn retries_stop_at_a_written_budget_with_a_page_that_says_so() {
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 20 * MIN, MIN);
     assert_eq!(bench.pages, ["ladder_spent"; 2]);
-    assert!(bench.page_text.contains("A person must act"), "{}", bench.page_text);
+    assert!(bench.paged().needs_person());
     stays_crashed(&mut bench, "tunnel", 5 * HOUR, 10 * MIN);
     assert_eq!(bench.receipts(ReceiptKind::Intent).len(), 5);
 }
@@ -144,7 +143,7 @@ fn no_retry_follows_a_stop_step_or_a_ladder_without_a_restart() {
         spend_ladder(&mut bench, "tunnel");
         stays_crashed(&mut bench, "tunnel", 20 * MIN, MIN);
         assert_eq!(bench.acts, []);
-        assert!(bench.page_text.contains("A person must act"), "{}", bench.page_text);
+        assert!(bench.paged().needs_person());
     }
 }
 
@@ -203,7 +202,7 @@ fn a_crash_loop_that_systemd_hides_pages_once_despite_a_release_and_resolves_whe
     }
     assert_eq!((&bench.pages[..], bench.acts.len()), (&["crash_loop"][..], 0));
     assert!(!has_ended(&bench, "crash_loop", "tunnel"));
-    bench.pass(10 * S);
+    bench.pass(20 * S);
     assert!(has_ended(&bench, "crash_loop", "tunnel"));
 }
 
@@ -238,7 +237,7 @@ fn a_crash_loop_that_spends_the_ladder_pages_once_and_says_that_systemd_restarts
             bench.pass(lifetime);
         }
         assert_eq!(bench.pages, ["ladder_spent"], "{lifetime:?}");
-        assert!(bench.page_text.contains("systemd keeps restarting it"), "{lifetime:?}: {}", bench.page_text);
+        assert!(bench.paged().restarts.is_some() && !bench.paged().needs_person(), "{lifetime:?}");
     }
 }
 
@@ -253,7 +252,7 @@ fn a_long_ladder_pages_after_five_minutes_with_the_step_that_is_next() {
     assert_eq!(bench.pages, [""; 0]);
     stays_crashed(&mut bench, "tunnel", 5 * S, 5 * S);
     assert_eq!(bench.pages, ["still_down"]);
-    assert!(bench.page_text.contains("A reset-failed step is waiting"), "{}", bench.page_text);
+    assert_eq!(bench.paged().next, Next::Step);
 }
 
 #[test]
@@ -263,7 +262,7 @@ fn a_unit_that_a_failed_dependency_keeps_down_pages() {
     bench.set("tunnel", |unit| unit.last_exit = LastExit::Dependency);
     bench.tick(5 * MIN);
     assert_eq!(bench.pages, ["still_down"]);
-    assert!(bench.page_text.contains("A person must act"), "{}", bench.page_text);
+    assert!(bench.paged().needs_person());
 }
 
 #[test]

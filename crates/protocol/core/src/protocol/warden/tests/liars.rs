@@ -510,5 +510,9 @@ fn an_agent_with_a_different_policy_cannot_vote_and_causes_a_page() {
     let mut bench = Bench::new();
     Arc::make_mut(&mut bench.policy).digest = Digest::of(b"as it was before");
     bench.pass(301 * S);
-    assert_eq!((bench.warden.view(bench.now).vendors_live, bench.voteless.len()), (0, 3));
+    assert_eq!(
+        (bench.warden.view(bench.now).vendors_live, bench.facts("otto/agent").vote),
+        (0, Some(facts::Vote::Missing))
+    );
+    assert_eq!(Vec::from_iter(&bench.open_alerts), [&Topic::of_node("no_quorum")], "one page stands for all three");
 }

@@ -3,6 +3,7 @@
 use super::bench::*;
 use super::*;
 use crate::protocol::evidence::{DownCause, DownUnit, Enablement, UnitContext};
+use crate::protocol::statement::ActionKind;
 
 const MIN: Duration = Duration::from_secs(60);
 
@@ -71,30 +72,42 @@ fn needs_db(is_stopped: bool) -> UnitContext {
     UnitContext { would_start: vec![db], ..UnitContext::default() }
 }
 
+#[track_caller]
+fn paged_restraint(bench: &Bench) -> &Restraint {
+    let Next::NoRepair(Obstacle::Restrained { restraint, .. }) = &bench.paged().next else {
+        panic!("{:?}", bench.paged())
+    };
+    restraint
+}
+
 #[test]
 fn a_crash_whose_repair_would_do_harm_is_paged_and_is_repaired_once_the_harm_is_gone() {
     let with_cause = |cause| UnitContext { cause: Some(cause), ..UnitContext::default() };
-    for (context, is_db_held, text) in [
-        (needs_db(true), false, "start db.service, which was shut down"),
-        (needs_db(false), true, "start db.service, which is down and held"),
-        (UnitContext { would_stop: vec!["other.service".into()], ..UnitContext::default() }, false, "would stop other"),
-        (UnitContext { is_job: true, ..UnitContext::default() }, false, "its scheduled job"),
-        (with_cause(DownCause::PreventsRestart), false, "RestartPreventExitStatus="),
-        (with_cause(DownCause::AnnouncedStop), false, "STOPPING=1"),
+    for (context, is_db_held, restraint) in [
+        (needs_db(true), false, Restraint::NeedsStopped("db.service".into())),
+        (needs_db(false), true, Restraint::NeedsHeld("db.service".into())),
+        (
+            UnitContext { would_stop: vec!["other.service".into()], ..UnitContext::default() },
+            false,
+            Restraint::WouldStop("other.service".into()),
+        ),
+        (UnitContext { is_job: true, ..UnitContext::default() }, false, Restraint::Job),
+        (with_cause(DownCause::PreventsRestart), false, Restraint::PreventsRestart),
+        (with_cause(DownCause::AnnouncedStop), false, Restraint::AnnouncedStop),
     ] {
         let mut bench = with_units(|_| {});
         if is_db_held {
             bench.order(OperatorOrder::Hold { subject: Some(subject("db")), until: None });
         }
-        set_context(&mut bench, context);
         bench.kill("web");
+        set_context(&mut bench, context);
         report(&mut bench, FaultClass::Crash, 70 * S);
-        assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["wants_human"][..]), "{text}");
-        assert!(bench.page_text.contains(text), "{}", bench.page_text);
+        assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["wants_human"][..]), "{restraint:?}");
+        assert_eq!(paged_restraint(&bench), &restraint);
 
         set_context(&mut bench, UnitContext::default());
         report(&mut bench, FaultClass::Crash, 5 * S);
-        assert_eq!(bench.acts.len(), 1, "{text}");
+        assert_eq!(bench.acts.len(), 1, "{restraint:?}");
     }
 }
 
@@ -131,7 +144,7 @@ fn a_run_that_has_not_passed_its_probe_is_paged_after_five_minutes_and_restarted
     assert!(bench.pages.is_empty(), "{:?}", bench.pages);
     report(&mut bench, FaultClass::Broken, 3 * S);
     assert_eq!(bench.pages, ["still_down"]);
-    assert!(bench.page_text.contains("restarted only in 5 min"), "{}", bench.page_text);
+    assert_eq!(paged_restraint(&bench), &Restraint::SlowStart { until: began + 10 * MIN });
 
     for minutes in [10, 30] {
         report(&mut bench, FaultClass::Broken, 25 * MIN);
@@ -163,7 +176,7 @@ fn a_service_that_answers_with_an_error_is_paged_after_five_minutes_and_restarte
         assert!(bench.pages.is_empty(), "{first}: {:?}", bench.pages);
         fail_probe(&mut bench, reasons, 6 * MIN);
         assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]), "{first}");
-        assert!(bench.page_text.contains("it is alive, so it is not restarted"), "{}", bench.page_text);
+        assert_eq!(paged_restraint(&bench), &Restraint::Unavailable);
 
         // Nor can it hold back the restart of a service that the others find hung.
         fail_probe(&mut bench, [Reason::WantsHuman, Reason::ProbeFailed, Reason::ProbeFailed], 10 * S);
@@ -191,7 +204,7 @@ fn a_starved_service_is_paged_after_five_minutes_as_an_overloaded_host() {
     assert!(bench.pages.is_empty(), "{:?}", bench.pages);
     abstain(&mut bench, Reason::HostInDoubt, 6 * MIN);
     assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]));
-    assert!(bench.page_text.contains("the host is overloaded"), "{}", bench.page_text);
+    assert_eq!(bench.paged().next, Next::NoRepair(Obstacle::Starved));
 }
 
 #[test]
@@ -209,8 +222,8 @@ fn a_slow_restart_is_judged_when_its_job_ends() {
     report(&mut bench, FaultClass::Crash, 5 * S);
     abstain(&mut bench, Reason::Starting, 45 * S);
     assert_eq!(bench.state("web"), StateName::Acting);
-    let (_, explanation) = bench.warden.explanations().next().unwrap();
-    assert!(explanation.text.starts_with("it crashed, and zeta-bft's restart is still running"), "{explanation:?}");
+    let hangs = Obstacle::StepHangs { step: ActionKind::Restart, class: FaultClass::Crash, is_stopping: false };
+    assert_eq!(bench.facts("web").next, Next::NoRepair(hangs));
 
     bench.set("web", |unit| (unit.activity, unit.job_pending) = (Activity::Active, false));
     bench.pass(6 * S);
@@ -222,19 +235,20 @@ fn a_slow_restart_is_judged_when_its_job_ends() {
 #[test]
 fn a_unit_that_is_not_shown_to_work_is_paged_with_its_cause() {
     type Change = fn(&mut UnitState);
-    let cases: [(Change, Reason, &str); 3] = [
-        (|unit| unit.activity = Activity::Activating, Reason::Starting, "is still starting"),
-        (|unit| unit.activity = Activity::Inactive, Reason::Exited, "although it was not stopped"),
-        (|unit| unit.enablement = Enablement::NotFound, Reason::NotFound, "does not exist"),
+    let left_down = Obstacle::LeftDown { cause: None, is_job: false, is_forgotten: false };
+    let cases: [(Change, Reason, Next); 3] = [
+        (|unit| unit.activity = Activity::Activating, Reason::Starting, Next::Nothing),
+        (|unit| unit.activity = Activity::Inactive, Reason::Exited, Next::NoRepair(left_down)),
+        (|unit| unit.enablement = Enablement::NotFound, Reason::NotFound, Next::NoRepair(Obstacle::UnitNotFound)),
     ];
-    for (change, reason, text) in cases {
+    for (change, reason, next) in cases {
         let mut bench = with_units(|_| {});
         bench.set("web", change);
         abstain(&mut bench, reason, 299 * S);
-        assert!(bench.pages.is_empty(), "{text}: {:?}", bench.pages);
+        assert!(bench.pages.is_empty(), "{reason}: {:?}", bench.pages);
         abstain(&mut bench, reason, 2 * S);
-        assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]), "{text}");
-        assert!(bench.page_text.contains(text), "{}", bench.page_text);
+        assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]), "{reason}");
+        assert_eq!(bench.paged().next, next);
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::bench::*;
 use super::*;
-use crate::protocol::warden::causes::CauseState;
 
 /// Makes otto's second step one that also runs on a unit that is not failed.
 fn with_two_restarts() -> Bench {
@@ -54,9 +53,7 @@ fn an_unconfirmed_repair_does_not_replace_the_page_about_the_outage() {
         }
     }
 
-    let otto = subject("otto");
-    assert_eq!(bench.warden.cause_state(PageCause::Unconfirmed, Some(&otto)), CauseState::Lasts(None));
-    assert!(bench.warden.pages.contains_key(&(PageCause::StillDown, Some(otto))));
+    assert_eq!((bench.pages.as_slice(), &bench.paged().next), (["still_down"].as_slice(), &Next::Unconfirmed));
 }
 
 /// A rollback starts no new process, so agents keep reporting BROKEN until they learn that the step ended. Those
@@ -229,18 +226,20 @@ fn a_held_subject_is_repaired_again_after_ten_seconds_of_health() {
     assert_eq!((bench.state("otto"), called(&bench)), (StateName::Held, before + 1));
 }
 
-/// A release must reset the limit of one page an hour per cause. Otherwise the operator would not hear that the
-/// released subject has failed again.
+/// The operator must hear that a released subject needs a person again. A retry needs none, so it is no news.
 #[test]
-fn a_failure_after_a_release_pages_again_at_once() {
-    let mut bench = Bench::with(|policy| policy.subjects.get_mut(&subject("otto")).unwrap().ladder.truncate(1));
-    for calls in 1..=3 {
-        bench.order(OperatorOrder::Release { subject: Some(subject("otto")) });
-        bench.crash_and_certify("otto");
-        bench.kill("otto");
-        bench.tick(S);
-        let called = bench.pages.iter().filter(|cause| **cause == "ladder_spent").count();
-        assert_eq!((bench.state("otto"), called), (StateName::Held, calls));
+fn a_failure_after_a_release_pages_again_if_nothing_is_left_to_try() {
+    let run = Action::Run { argv: vec!["/usr/local/bin/fix".into()], limit: S };
+    for (action, pages) in [(run, [1, 2, 3]), (Action::Restart, [1, 1, 1])] {
+        let ladder = vec![RungPolicy { action, consent: Consent::Quorum }];
+        let mut bench = Bench::with(|policy| policy.subjects.get_mut(&subject("otto")).unwrap().ladder = ladder);
+        for pages in pages {
+            bench.order(OperatorOrder::Release { subject: Some(subject("otto")) });
+            bench.crash_and_certify("otto");
+            bench.kill("otto");
+            bench.pass_saying(11 * S, &[("otto", FaultClass::Crash)]);
+            assert_eq!((bench.state("otto"), bench.pages.clone()), (StateName::Held, vec!["ladder_spent"; pages]));
+        }
     }
 }
 
@@ -515,7 +514,7 @@ fn the_operator_is_paged_if_repairs_are_aborted_repeatedly() {
         }
     }
     assert!(refused > 3, "{refused}");
-    assert_eq!(bench.pages, ["still_down", "aborted"]);
+    assert_eq!(bench.pages, ["aborted"]);
 }
 
 /// otto has crashed, but one vendor reports BROKEN instead, so neither class has a quorum. The `no_quorum` page comes
@@ -618,7 +617,9 @@ fn a_lasting_problem_pages_repeatedly_until_the_operator_holds_or_stops_the_subj
     assert_eq!(calls(&bench), 2);
     let recovered = Recovered { ledgers: bench.ledgers(), instance: WardenInstance(1), ..Recovered::default() };
     let mut bench = Bench::recovered(Policy::clone(&bench.policy), recovered);
-    assert_eq!((bench.state("otto"), calls(&bench)), (StateName::Held, 1));
+    assert_eq!((bench.state("otto"), calls(&bench)), (StateName::Held, 0), "it may be working again");
+    bench.kill("otto");
+    assert_eq!(calls(&bench), 1);
     bench.set("otto", |unit| unit.stop_requested = true);
     bench.tick(interval * 2);
     assert_eq!(calls(&bench), 1, "the operator stopped it");

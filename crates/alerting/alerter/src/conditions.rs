@@ -1,0 +1,125 @@
+//! Reads the conditions from the facts, and sorts them into groups. It keeps no state.
+
+mod node;
+mod subject;
+
+pub(super) use node::has_ended;
+pub(super) use subject::of_subject;
+
+use super::facts::{Facts, Settings};
+use super::group::{Group, Key};
+use super::notice::Topic;
+use super::rules::Rule;
+use super::time::Moment;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use zeta_bft_core::protocol::warden::facts::{Health, SubjectFacts};
+
+/// Everything that one step knows.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) now: Moment,
+    /// When the alerter started.
+    pub(super) started: Moment,
+    pub(super) settings: &'a Settings,
+    pub(super) facts: Facts<'a>,
+}
+
+impl Context<'_> {
+    pub(super) fn interval(self) -> Duration {
+        self.settings.timing.page_interval
+    }
+
+    /// Limits a wait to `page_interval`, so that a first page never takes longer than a repeat.
+    pub(super) fn limit(self, wait: Duration) -> Duration {
+        wait.min(self.interval())
+    }
+}
+
+/// Something that holds now, and that may page.
+#[derive(Clone, Debug)]
+pub(super) struct Condition {
+    pub(super) topic: Topic,
+    pub(super) rule: Rule,
+    pub(super) readiness: Readiness,
+    /// The subject that it is about, even if its topic has none.
+    pub(super) about: Option<String>,
+    /// When it began, if the facts say so.
+    pub(super) since: Option<Moment>,
+    /// Whether it sends no page now. It still keeps an earlier one open.
+    pub(super) is_silenced: bool,
+    pub(super) needs_person: bool,
+    /// Grows whenever the operator has answered it, so that a person can be asked again.
+    pub(super) round: u32,
+    /// Identifies what a person is asked for, if that is more than to fix the problem.
+    pub(super) request: Option<String>,
+    /// Whether it reports an event. It then pages only for its `request`.
+    pub(super) is_event: bool,
+    /// The parts of the problem, of which a further one is a change.
+    pub(super) parts: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Readiness {
+    /// It pages once it has lasted for its rule's wait.
+    AfterWait,
+    Due,
+    NotYet,
+}
+
+impl Readiness {
+    const fn due_if(is_due: bool) -> Self {
+        if is_due { Self::Due } else { Self::NotYet }
+    }
+}
+
+impl Condition {
+    fn new(topic: Topic, rule: Rule) -> Self {
+        Self {
+            about: topic.subject.clone(),
+            topic,
+            rule,
+            readiness: Readiness::AfterWait,
+            since: None,
+            is_silenced: false,
+            needs_person: false,
+            round: 0,
+            request: None,
+            is_event: false,
+            parts: Vec::new(),
+        }
+    }
+}
+
+/// One group's part of the facts.
+pub(super) struct Observation<'a> {
+    pub(super) key: Key,
+    /// In order of preference.
+    pub(super) conditions: Vec<Condition>,
+    /// Set for a subject's group, unless that subject is no longer configured.
+    pub(super) subject: Option<&'a SubjectFacts>,
+}
+
+/// One observation for each group that exists, or that the facts begin.
+pub(super) fn observe<'a>(context: Context<'a>, groups: &BTreeMap<Key, Group>) -> Vec<Observation<'a>> {
+    let mut all: BTreeMap<_, _> = groups.keys().map(|key| (key.clone(), (Vec::new(), None))).collect();
+    for condition in node::conditions(context) {
+        let (conditions, _) = all.entry(Key::Problem(condition.topic.clone())).or_default();
+        if conditions.is_empty() {
+            conditions.push(condition);
+        }
+    }
+
+    for subject in &context.facts.warden.subjects {
+        let key = Key::Subject(subject.name.to_string());
+        let group = groups.get(&key);
+        let is_overdue = group.is_some_and(|group| group.is_overdue(context, subject));
+
+        let conditions = of_subject(context, subject, is_overdue);
+        let is_quiet = conditions.is_empty() && (subject.outage.is_none() || subject.health == Health::Works);
+        if group.is_some() || !is_quiet {
+            all.insert(key, (conditions, Some(subject)));
+        }
+    }
+    all.into_iter().map(|(key, (conditions, subject))| Observation { key, conditions, subject }).collect()
+}

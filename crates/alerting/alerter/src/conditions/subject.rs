@@ -1,0 +1,196 @@
+//! The conditions of one subject. Their causes say why it is still down, and all belong to one group.
+
+use super::super::notice::Topic;
+use super::super::rules::Case;
+use super::{Condition, Context, Readiness};
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::statement::ActionKind;
+use zeta_bft_core::protocol::view::HeldBy;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::{
+    Health, Next, Obstacle, Restraint, Setback, SetbackKind, SubjectFacts, Undo, Vote,
+};
+
+/// How long systemd's own restarts may try to fix a unit.
+const AUTO_RESTART_WAIT: Duration = Duration::from_secs(60);
+/// The same, and the time to confirm that the last of them has helped.
+const AUTO_RESTART_CONFIRMED: Duration = Duration::from_secs(80);
+/// A warning about k3s takes a few seconds to be listed, and belongs in the request to approve its runbook.
+const WARNING_LAG: Duration = Duration::from_secs(10);
+
+/// `is_overdue` says that the subject has not been shown to work for too long. It then has a condition that is due.
+pub(in super::super) fn of_subject(context: Context<'_>, subject: &SubjectFacts, is_overdue: bool) -> Vec<Condition> {
+    let reader = Reader { context, subject };
+    let mut states: Vec<_> = reader.of_vote().into_iter().chain(reader.of_next()).chain(reader.of_fault()).collect();
+    if is_overdue {
+        if states.is_empty() {
+            states.push(reader.still_down());
+        }
+        states[0].readiness = Readiness::Due;
+    }
+    states.iter_mut().for_each(|state| state.is_silenced |= subject.is_held);
+
+    subject.setbacks.iter().rev().filter_map(|setback| reader.of_setback(setback)).chain(states).collect()
+}
+
+struct Reader<'a> {
+    context: Context<'a>,
+    subject: &'a SubjectFacts,
+}
+
+impl Reader<'_> {
+    fn condition(&self, cause: PageCause, reason: Option<Reason>) -> Condition {
+        let is_persona = matches!(self.subject.kind, SubjectKind::Wrapper(_));
+        let case = Case { is_persona, detail: reason.map(Reason::as_str), ..Case::of(cause, true) };
+
+        let subject = Some(self.subject.name.to_string());
+        let topic = Topic { cause: cause.to_string(), subject, reason: reason.map(|reason| reason.to_string()) };
+        Condition {
+            needs_person: self.subject.needs_person(),
+            ..Condition::new(topic, case.rule(self.context.settings))
+        }
+    }
+
+    fn plain(&self, cause: PageCause) -> Condition {
+        self.condition(cause, None)
+    }
+
+    fn of_setback(&self, setback: &Setback) -> Option<Condition> {
+        let cause = match &setback.kind {
+            SetbackKind::PageStep => PageCause::LadderPage,
+            SetbackKind::Stopped => PageCause::LeftStopped,
+            SetbackKind::Copied { .. } => PageCause::CopiedAside,
+            SetbackKind::RunbookFailed { undo: Undo::Failed(_), .. } => PageCause::RunbookUndoFailed,
+            // Another repair may still help.
+            SetbackKind::RunbookFailed { .. } if self.subject.next.is_repair() => return None,
+            SetbackKind::RunbookFailed { .. } => PageCause::RunbookFailed,
+        };
+        Some(Condition { request: Some(format!("{cause} {}", setback.serial)), is_event: true, ..self.plain(cause) })
+    }
+
+    fn of_vote(&self) -> Option<Condition> {
+        let (cause, request) = match self.subject.vote? {
+            Vote::Quarantined => (PageCause::Equivocation, Some(PageCause::Equivocation.to_string())),
+            Vote::Missing if !matches!(self.subject.health, Health::Stopped { .. }) => (PageCause::NoVote, None),
+            Vote::Missing | Vote::Counts => return None,
+        };
+        Some(Condition { request, needs_person: true, ..self.plain(cause) })
+    }
+
+    fn of_next(&self) -> Option<Condition> {
+        let subject = self.subject;
+        match &subject.next {
+            Next::Nothing | Next::Step | Next::Runbook => None,
+            Next::Votes { delay, .. } => {
+                let mut condition = self.plain(PageCause::NoQuorum);
+                condition.rule.wait += *delay;
+                Some(condition)
+            }
+            // A subject that is not up is paged for that.
+            Next::Unconfirmed => subject.health.is_up().then(|| self.plain(PageCause::Unconfirmed)),
+            Next::Slot { .. } => {
+                let renews = subject.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
+                Some(self.plain(if renews { PageCause::FleetCertificate } else { PageCause::FleetWait }))
+            }
+            // A restart of the warden changes the episode that the operator must name.
+            Next::Approval(step) => {
+                let request = format!("approve {} {} {}", self.context.facts.warden.instance.0, subject.orders, step.0);
+                Some(Condition { request: Some(request), ..self.plain(PageCause::ApprovalWanted) })
+            }
+            Next::RunbookApproval { names, .. } => {
+                let mut condition = self.plain(PageCause::RunbookApproval);
+                condition.request = Some(format!("approve {}", names.join(" ")));
+                if subject.kind == SubjectKind::K3s {
+                    condition.rule.wait = self.context.limit(WARNING_LAG);
+                }
+                Some(condition)
+            }
+            Next::Paused { by, .. } => self.of_pause(*by),
+            Next::NoRepair(obstacle) => self.of_obstacle(obstacle),
+        }
+    }
+
+    fn of_pause(&self, by: HeldBy) -> Option<Condition> {
+        let subject = self.subject;
+        let has_fault = subject.health == Health::Down || (subject.health == Health::Works && subject.fault.is_some());
+        let awaits_systemd =
+            subject.restarts.is_some() && self.outage_age() < self.context.limit(AUTO_RESTART_CONFIRMED);
+
+        let cause = if by == HeldBy::Budget { PageCause::BudgetSpent } else { PageCause::LadderSpent };
+        let readiness = Readiness::due_if(has_fault && !awaits_systemd);
+        (has_fault || !subject.health.is_up()).then(|| Condition {
+            readiness,
+            round: subject.orders,
+            ..self.plain(cause)
+        })
+    }
+
+    /// `None` for an obstacle that may well pass, or that only the operator has caused.
+    fn of_obstacle(&self, obstacle: &Obstacle) -> Option<Condition> {
+        let cause = match obstacle {
+            // While the cause changes, the agents disagree for a moment.
+            Obstacle::Environment { reason, .. } => {
+                return Some(self.condition(PageCause::Environment, reason.or(self.blocked_by())));
+            }
+            Obstacle::NoStep(reason) => return Some(self.condition(PageCause::WantsHuman, Some(*reason))),
+            // systemd restarts an agent, and one that stays down has no vote.
+            Obstacle::ObserveMode { is_confirmed: true } if self.subject.vote.is_none() => PageCause::Failing,
+            Obstacle::Restrained { restraint, .. } => match restraint {
+                Restraint::SlowStart { .. } | Restraint::Unavailable | Restraint::Unclear { .. } => return None,
+                _ => PageCause::WantsHuman,
+            },
+            Obstacle::StoppedByStep(ActionKind::CopyAside) => PageCause::CopiedAside,
+            Obstacle::StoppedByStep(_) => PageCause::LeftStopped,
+            Obstacle::NoExecutor(_) => PageCause::NotAsked,
+            Obstacle::Aborted => PageCause::Aborted,
+            Obstacle::Unheard => PageCause::Unheard,
+            Obstacle::ConnectionRefused | Obstacle::KeptFromAnswering(_) => PageCause::KeptFromAnswering,
+            Obstacle::CpuTimeUnknown => PageCause::CpuTimeUnknown,
+            Obstacle::ObserveMode { .. }
+            | Obstacle::Hold
+            | Obstacle::FleetHold
+            | Obstacle::Journal
+            | Obstacle::Freeze
+            | Obstacle::LeftDown { .. }
+            | Obstacle::UnitNotFound
+            | Obstacle::JobRuns
+            | Obstacle::Starved
+            | Obstacle::StepHangs { .. } => return None,
+        };
+        Some(self.plain(cause))
+    }
+
+    /// The faults that page although a repair may be under way.
+    fn of_fault(&self) -> Option<Condition> {
+        let subject = self.subject;
+        if subject.health != Health::Down || matches!(subject.next, Next::Runbook | Next::Paused { .. }) {
+            return None;
+        }
+
+        // The restart of a k3s that is broken for an unknown reason is only a guess.
+        let is_unexplained = |class, reason| class == Some(FaultClass::Broken) && reason == Reason::CannotSee;
+        if subject.kind == SubjectKind::K3s && subject.fault.is_some_and(|it| is_unexplained(it.class, it.reason)) {
+            return Some(self.condition(PageCause::WantsHuman, Some(Reason::WantsHuman)));
+        }
+
+        let latest = subject.restarts.filter(|restarts| restarts.is_crash_loop)?.latest?;
+        let has_lasted = latest >= subject.outage?.since + AUTO_RESTART_WAIT;
+        Some(Condition { readiness: Readiness::due_if(has_lasted), ..self.plain(PageCause::CrashLoop) })
+    }
+
+    /// A blocked subject keeps its cause and severity while no quorum reports on it.
+    fn still_down(&self) -> Condition {
+        let reason = self.blocked_by();
+        self.condition(if reason.is_some() { PageCause::Environment } else { PageCause::StillDown }, reason)
+    }
+
+    fn blocked_by(&self) -> Option<Reason> {
+        self.subject.fault.filter(|fault| fault.class == Some(FaultClass::Environment)).map(|fault| fault.reason)
+    }
+
+    fn outage_age(&self) -> Duration {
+        self.subject.outage.map_or(Duration::ZERO, |outage| self.context.now.since_boot_time(outage.since))
+    }
+}

@@ -1,0 +1,63 @@
+//! The alerter's input.
+
+use super::notice::Topic;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use zeta_bft_core::protocol::policy::Timing;
+use zeta_bft_core::protocol::warden::facts as core;
+
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    pub timing: Timing,
+    /// How long the node's units may need to start. Until then, problems that are normal at a start do not page.
+    pub boot_time: Duration,
+    /// `page_after` in `[fleet]`.
+    pub fleet_wait: Duration,
+    /// The subjects that have a preventive runbook which will not start by itself.
+    pub may_need_approval: BTreeSet<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Facts<'a> {
+    pub warden: &'a core::Facts,
+    pub node: &'a NodeFacts,
+}
+
+/// What the protocol core cannot see.
+#[derive(Clone, Debug, Default)]
+pub struct NodeFacts {
+    /// The problems of the node's list that may page, most severe first. An undelivered page is one of them.
+    pub listed: Vec<Listed>,
+    /// Whether the list may still lack problems, because the warden has just started.
+    pub is_starting: bool,
+    /// The open alerts about warnings that no quorum of agents has ruled out.
+    pub unchecked: BTreeSet<Topic>,
+    /// The latest error line of each crashed unit, by subject.
+    pub error_lines: BTreeMap<String, ErrorDigest>,
+    /// A digest of the models' answers, for each open alert that has any.
+    pub diagnoses: BTreeMap<Topic, u64>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Listed {
+    pub topic: Topic,
+    /// The subject under which it is listed. A warning about a k3s node has one, although its topic has none.
+    pub subject: Option<String>,
+    /// Tells it from other problems of its cause.
+    pub key: Option<String>,
+    pub is_error: bool,
+    /// In Unix milliseconds.
+    pub since_ms: Option<u64>,
+    /// Whether only the operator's hold causes it. It then sends no page, but keeps an earlier one open.
+    pub is_due_to_hold: bool,
+    pub is_normal_at_start: bool,
+}
+
+/// Stands for an error line, which the warden may not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErrorDigest {
+    pub digest: u64,
+    /// When the read began, in nanoseconds of `CLOCK_BOOTTIME`.
+    pub read_ns: u64,
+}

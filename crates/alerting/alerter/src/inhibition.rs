@@ -1,0 +1,109 @@
+//! Says when one problem's page already stands for another, as an inhibition rule does in Alertmanager.
+//!
+//! An inhibited condition sends no first page. It does once it outlasts the other problem.
+
+use super::conditions::{Condition, Context, Observation};
+use super::group::{Group, Key};
+use super::notice::Topic;
+use super::rules::{Case, End};
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::warden::PageCause;
+
+/// The kubelet keeps `DiskPressure` for 5 minutes after space is freed, and a persona stays blocked until its next tick.
+const DISK_AFTERMATH: Duration = Duration::from_mins(10);
+/// How long the pods and the Node object may need to settle once k3s is back.
+const K3S_AFTERMATH: Duration = Duration::from_mins(2);
+
+/// The order in which groups are stepped. A cause comes before its effects, in case both are due at once.
+pub(super) fn rank(observation: &Observation<'_>) -> u8 {
+    match &observation.key {
+        Key::Problem(topic) => match topic.known_cause() {
+            Some(PageCause::Journal | PageCause::JournalWaits | PageCause::DiskFull) => 0,
+            Some(PageCause::NoQuorum) => 1,
+            _ => 3,
+        },
+        Key::Subject(_) => 2,
+    }
+}
+
+pub(super) fn is_inhibited<'a>(
+    context: Context<'_>,
+    condition: &Condition,
+    mut others: impl Iterator<Item = &'a Group>,
+) -> bool {
+    // A page that is no longer repeated, as during a hold, stands for nothing.
+    let is_recent = |group: &Group| group.paged_at().is_some_and(|at| context.now.since(at) < context.interval() * 2);
+
+    others.any(|group| {
+        let aftermath = |source| aftermath(context, group, source, condition);
+        let by_open = is_recent(group) && group.alerts.iter().any(|alert| aftermath(&alert.topic).is_some());
+
+        let by_resolved = group.resolved.as_ref().is_some_and(|(at, topics)| {
+            topics.iter().filter_map(aftermath).any(|time| context.now.since(*at) < context.limit(time))
+        });
+        by_open || by_resolved
+    })
+}
+
+/// For how long after its resolution the alert `source` of `group` inhibits `target`. `None` if it never does.
+fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condition) -> Option<Duration> {
+    if is_same_full_disk(context, source, &target.topic) {
+        return Some(DISK_AFTERMATH);
+    }
+
+    let cause = source.known_cause()?;
+    let effect = target.topic.known_cause()?;
+    let is_same_subject = source.subject.is_some() && source.subject == target.about;
+    let is_outage = is_same_subject && group.is_outage() && Case::of(cause, true).end() == End::SubjectWorks;
+    let is_node_warning = target.rule.end == End::Checked && target.topic.subject.is_none();
+
+    match (cause, effect) {
+        (PageCause::Journal | PageCause::JournalWaits, PageCause::NoQuorum) if target.topic.subject.is_none() => {}
+        (PageCause::Journal | PageCause::JournalWaits, PageCause::NoVote) => {}
+        (PageCause::NoQuorum, PageCause::NoVote) if source.subject.is_none() => {}
+        (_, PageCause::TicksFail | PageCause::Credential | PageCause::CheckFails) if is_outage => {}
+        _ if is_outage && is_node_warning => return Some(K3S_AFTERMATH),
+        // The request quotes the warnings that were listed when it was sent.
+        (PageCause::RunbookApproval, _) if is_same_subject && is_node_warning => {
+            target.since.zip(group.paged_at()).filter(|(since, paged_at)| since.since(*paged_at).is_zero())?;
+        }
+        _ => return None,
+    }
+    Some(Duration::ZERO)
+}
+
+/// How a page reports a full disk.
+#[derive(Clone, Copy)]
+enum DiskReport {
+    /// The warden finds a file system full.
+    Full,
+    /// A subject is blocked by a full disk, or the journal cannot be written.
+    Blocked,
+    /// The kubelet evicts pods, or is about to.
+    Pressure,
+}
+
+fn is_same_full_disk(context: Context<'_>, source: &Topic, target: &Topic) -> bool {
+    let is_listed = context.facts.node.listed.iter().any(|it| it.topic.known_cause() == Some(PageCause::DiskFull));
+    let report = |topic: &Topic, may_be_journal: bool| match (topic.known_cause()?, topic.reason.as_deref()) {
+        (PageCause::DiskFull, _) => Some(DiskReport::Full),
+        (PageCause::Environment, Some(reason)) if reason == Reason::DiskFull.as_str() => Some(DiskReport::Blocked),
+        (PageCause::Journal, _) if may_be_journal => Some(DiskReport::Blocked),
+        (PageCause::NodeCondition, Some("DiskPressure")) | (PageCause::Workload, Some("evictions")) => {
+            Some(DiskReport::Pressure)
+        }
+        // The key of a warning about a file system begins with its path.
+        (PageCause::EvictionNear, Some(key)) if key.starts_with('/') => Some(DiskReport::Pressure),
+        _ => None,
+    };
+
+    match (report(source, is_listed), report(target, is_listed)) {
+        // Each file system has its own page.
+        (Some(DiskReport::Full), Some(DiskReport::Full)) => false,
+        // Two personas may each have filled their own directory.
+        (Some(DiskReport::Blocked), Some(DiskReport::Blocked)) => is_listed,
+        (Some(DiskReport::Full | DiskReport::Blocked), Some(_)) => true,
+        _ => false,
+    }
+}

@@ -1,0 +1,91 @@
+//! The alerter decides every first page, update, repeat and resolution. It is pure, and has no words: it gets
+//! [`Facts`] and the time, and returns [`Notice`]s. Nothing flows back to the protocol core.
+//!
+//! The facts give *conditions*, each of which could page under one [`Topic`]. All conditions of one subject's outage
+//! form one *group*, and any other problem is a group by itself. The rules for a group are:
+//!
+//! 1. The first condition that has lasted for its [wait](waits) pages, unless another group's page
+//!    [inhibits](inhibition) it. A subject that is not shown to work has such a condition after 5 minutes (rule L5 in
+//!    docs/protocol.md).
+//! 2. A further page needs [news](told): the fault's cause has changed, the severity has risen, or a person is asked
+//!    for something new. Changed causes are bounded (rule L6).
+//! 3. Without news, the last page is repeated at its interval.
+//! 4. Once there is evidence that the problem is over, and a [calm time](flapping) has passed, one notice resolves all its alerts.
+//!    Silence, a hold, a stop or a restart of the warden is no such evidence.
+//!
+//! What the operator was told outlasts a restart: see [`Memory`].
+
+pub mod compat;
+mod conditions;
+mod facts;
+mod flapping;
+mod group;
+mod inhibition;
+mod memory;
+mod notice;
+pub mod rules;
+mod time;
+mod told;
+mod waits;
+
+pub use facts::{ErrorDigest, Facts, Listed, NodeFacts, Settings};
+pub use memory::{Memory, OpenAlert};
+pub use notice::{Notice, Page, Severity, Topic, Why};
+pub use time::Now;
+
+use conditions::Observation;
+use group::{Group, Key};
+use std::collections::BTreeMap;
+use time::Moment;
+
+#[derive(Clone, Debug)]
+pub struct Alerter {
+    settings: Settings,
+    started: Moment,
+    groups: BTreeMap<Key, Group>,
+}
+
+impl Alerter {
+    /// An alerter that knows of no earlier pages. See also [`Self::resume`].
+    pub fn new(settings: Settings, now: Now) -> Self {
+        Self { settings, started: now.into(), groups: BTreeMap::new() }
+    }
+
+    /// Returns the notices that are due. Call it every few seconds.
+    pub fn step(&mut self, now: Now, facts: Facts<'_>) -> Vec<Notice> {
+        let now = Moment::from(now);
+        let context = conditions::Context { now, started: self.started, settings: &self.settings, facts };
+        let mut observations = conditions::observe(context, &self.groups);
+        observations.sort_by_key(inhibition::rank);
+
+        let mut notices = Vec::new();
+        for Observation { key, mut conditions, subject } in observations {
+            let mut group = self.groups.remove(&key).unwrap_or_else(|| Group::new(now));
+            if !group.is_open() {
+                for condition in &mut conditions {
+                    condition.is_silenced |= inhibition::is_inhibited(context, condition, self.groups.values());
+                }
+            }
+
+            group.step(context, &conditions, subject, &mut notices);
+            if group.is_worth_keeping(context) {
+                self.groups.insert(key, group);
+            }
+        }
+        notices
+    }
+
+    /// When each subject's outage began, in Unix milliseconds. That may be before the warden started.
+    pub fn outage_starts(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.groups.iter().filter_map(|(key, group)| match key {
+            Key::Subject(name) => Some((name.as_str(), group.since?.unix_ms)),
+            Key::Problem(_) => None,
+        })
+    }
+
+    /// When the problem behind an open alert ended, in Unix milliseconds. `None` while it may last.
+    pub fn ended_ms(&self, topic: &Topic) -> Option<u64> {
+        let alert = self.groups.get(&Key::of(topic))?.alerts.iter().find(|alert| alert.topic == *topic)?;
+        Some(alert.over_since?.unix_ms)
+    }
+}

@@ -1,0 +1,130 @@
+//! Carries what the operator was told, and the waits that have begun, to the next warden.
+//!
+//! The open alerts are saved with their texts, as every release has done. [`Memory`] adds the rest, and may be missing.
+
+use super::Alerter;
+use super::facts::Settings;
+use super::group::{Alert, Group, Key};
+use super::notice::{Severity, Topic};
+use super::time::{Moment, Now};
+use super::told::Trouble;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use zeta_bft_core::protocol::warden::facts::Fault;
+
+/// A shorter wait is not saved, so that a fault which is repaired at once causes no write.
+const MIN_SAVED: Duration = Duration::from_secs(15);
+
+/// An alert that an earlier warden has sent.
+#[derive(Clone, Debug)]
+pub struct OpenAlert {
+    pub topic: Topic,
+    pub severity: Severity,
+    /// When it last paged, in Unix milliseconds.
+    pub paged_ms: u64,
+    /// When its problem began, if its page said so.
+    pub since_ms: Option<u64>,
+    pub is_outage: bool,
+    pub needs_person: bool,
+    pub diagnosis: Option<u64>,
+}
+
+/// It changes only when there is something new to remember, and not as time passes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Memory(Vec<Saved>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Saved {
+    group: Key,
+    since_ms: Option<u64>,
+    /// `None` until the problem has paged.
+    told: Option<SavedPages>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct SavedPages {
+    is_outage: bool,
+    fault: Option<String>,
+    needs_person: bool,
+    requests: BTreeSet<String>,
+    parts: BTreeSet<String>,
+}
+
+impl Memory {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Call this after a reboot, which gives each problem that has not paged its whole wait again.
+    pub fn forget_waits(&mut self) {
+        self.0.retain(|saved| saved.told.is_some());
+    }
+}
+
+impl Alerter {
+    pub fn memory(&self) -> Memory {
+        let is_saved = |group: &Group| {
+            group.is_open() || group.inherited.is_some() || group.age().is_some_and(|age| age >= MIN_SAVED)
+        };
+        let save = |(key, group): (&Key, &Group)| {
+            let told = group.is_open().then(|| SavedPages {
+                is_outage: group.told.trouble.is_outage,
+                fault: group.told.trouble.fault.map(|fault| fault.to_string()),
+                needs_person: group.told.asked_in.is_some(),
+                requests: group.told.requests.clone(),
+                parts: group.told.parts.clone(),
+            });
+            Saved { group: key.clone(), since_ms: group.since.map(|since| since.unix_ms), told }
+        };
+        Memory(self.groups.iter().filter(|(_, group)| is_saved(group)).map(save).collect())
+    }
+
+    /// An alerter that continues where an earlier one stopped. `alerts` are sorted by their last page, oldest first.
+    pub fn resume(settings: Settings, now: Now, alerts: Vec<OpenAlert>, memory: Memory) -> Self {
+        let mut alerter = Self::new(settings, now);
+        let now = Moment::from(now);
+        for open in alerts {
+            alerter.groups.entry(Key::of(&open.topic)).or_insert_with(|| Group::new(now)).adopt(now, open);
+        }
+        for saved in memory.0 {
+            alerter.groups.entry(saved.group).or_insert_with(|| Group::new(now)).recall(
+                now,
+                saved.since_ms,
+                saved.told,
+            );
+        }
+        alerter
+    }
+}
+
+impl Group {
+    fn inherit_start(&mut self, now: Moment, since_ms: Option<u64>) {
+        self.since = since_ms.map(|since_ms| now.at_unix_ms(since_ms));
+        self.inherited = self.since;
+    }
+
+    fn adopt(&mut self, now: Moment, open: OpenAlert) {
+        // A page about an earlier outage may still be open.
+        self.inherit_start(now, open.since_ms.max(self.since.map(|since| since.unix_ms)));
+        self.told.resume(now);
+        self.told.trouble.is_outage |= open.is_outage;
+        self.told.asked_in = open.needs_person.then_some(0);
+        self.told.diagnosis = open.diagnosis.or(self.told.diagnosis);
+
+        let OpenAlert { topic, severity, paged_ms, .. } = open;
+        self.alerts.push(Alert { topic, severity, paged_at: now.at_unix_ms(paged_ms), over_since: None });
+    }
+
+    fn recall(&mut self, now: Moment, since_ms: Option<u64>, told: Option<SavedPages>) {
+        self.inherit_start(now, since_ms);
+        let Some(told) = told.filter(|_| self.is_open()) else { return };
+
+        self.told.trouble = Trouble { is_outage: told.is_outage, fault: told.fault.as_deref().and_then(Fault::parse) };
+        self.told.asked_in = told.needs_person.then_some(0);
+        self.told.requests = told.requests;
+        self.told.parts = told.parts;
+    }
+}

@@ -1,0 +1,73 @@
+//! The alerter's output.
+
+use serde::{Deserialize, Serialize};
+use zeta_bft_core::protocol::warden::PageCause;
+
+/// Identifies an alert. Pages with the same topic are repeats or updates of each other.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Topic {
+    /// The name as it is stored and sent. See [`Self::known_cause`].
+    pub cause: String,
+    /// The affected subject, or `None` if the page concerns the whole node.
+    pub subject: Option<String>,
+    pub reason: Option<String>,
+}
+
+impl Topic {
+    pub fn of_node(cause: &str) -> Self {
+        Self { cause: cause.to_owned(), subject: None, reason: None }
+    }
+
+    /// `None` for a test page, a heartbeat, or a saved page whose cause only another version has.
+    pub fn known_cause(&self) -> Option<PageCause> {
+        PageCause::from_word(&self.cause)
+    }
+
+    pub fn subject_or_node(&self) -> &str {
+        self.subject.as_deref().unwrap_or("node")
+    }
+}
+
+/// A page's severity, on a node that has `page_severities` on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// It can wait for working hours.
+    Warning,
+    Critical,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    Page(Page),
+    /// The models' answers about this open alert are new.
+    Diagnosis(Topic),
+    /// One problem is over. `topics` are its alerts, oldest first.
+    Resolved {
+        topics: Vec<Topic>,
+        ended_ms: u64,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Page {
+    pub topic: Topic,
+    pub why: Why,
+    pub severity: Severity,
+    /// When the problem began, in Unix milliseconds.
+    pub since_ms: u64,
+    pub needs_person: bool,
+}
+
+/// Why a page is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Why {
+    First,
+    /// The fault has another cause, or a further node of the fleet is missing.
+    Changed,
+    /// A crashed unit has another error line.
+    ErrorLine,
+    Worse,
+    /// A person must act, or is asked for something new.
+    Request,
+    Repeat,
+}

@@ -1,0 +1,205 @@
+//! The table of page causes: how urgent each is, how long it must last, how often it is repeated, and what ends it.
+//!
+//! docs/metrics.md has this table for operators.
+
+use super::facts::Settings;
+use super::notice::Severity;
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::warden::PageCause;
+
+/// No error waits longer than this for its page.
+pub const ERROR_WAIT: Duration = Duration::from_mins(5);
+/// How long a problem must be over before its page is resolved, unless the table says otherwise.
+pub const CALM: Duration = Duration::from_secs(10);
+/// Long enough for a blocked persona to try again twice, at the default tick interval.
+const VENDOR_WAIT: Duration = Duration::from_mins(4);
+/// How long voters may disagree. One may probe later than the others, or may have just started.
+const MAX_DISAGREEMENT: Duration = Duration::from_secs(60);
+/// How long an operator's stop explains a subject.
+const STOP_LIFE: Duration = Duration::from_hours(1);
+
+/// The problem key of a configuration whose only error is that `zeta-bft apply` has not signed its roster yet.
+pub const AWAITS_APPLY: &str = "awaits_apply";
+
+/// The evidence that a problem is over. In each case, its condition must also be gone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The subject works. All such causes of one subject are about one outage.
+    SubjectWorks,
+    /// The protocol core's facts show it.
+    Warden,
+    /// Nothing else, except that a page about a subject waits until that works.
+    Unlisted,
+    /// As for `Unlisted`, and a quorum of agents has checked for the warning without finding it.
+    Checked,
+    /// Enough guard posts are staffed.
+    Staffed,
+}
+
+/// A row of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rule {
+    pub severity: Severity,
+    /// How long the condition must last before it pages.
+    pub wait: Duration,
+    pub repeat: Duration,
+    pub end: End,
+    /// How long the end must hold.
+    pub calm: Duration,
+}
+
+/// A cause, and the circumstances that select its row.
+#[derive(Clone, Copy, Debug)]
+pub struct Case<'a> {
+    pub cause: PageCause,
+    pub has_subject: bool,
+    pub is_persona: bool,
+    /// The page's reason, or the problem's key.
+    pub detail: Option<&'a str>,
+    /// Whether the problem is listed as an error.
+    pub is_error: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repeat {
+    /// Every `page_interval`.
+    Hourly,
+    Daily,
+}
+
+struct Row(Severity, Duration, Repeat, End);
+
+impl Case<'_> {
+    pub const fn of(cause: PageCause, has_subject: bool) -> Self {
+        Self { cause, has_subject, is_persona: false, detail: None, is_error: false }
+    }
+
+    /// Whatever its row says, an error is critical, waits at most [`ERROR_WAIT`], and is repeated hourly. A first page
+    /// about a fault never takes longer than a repeat.
+    pub fn rule(self, settings: &Settings) -> Rule {
+        let Row(severity, wait, repeat, end) = match self.row(settings.fleet_wait) {
+            Row(_, wait, _, end) if self.is_error => Row(Severity::Critical, wait.min(ERROR_WAIT), Repeat::Hourly, end),
+            row => row,
+        };
+
+        let interval = settings.timing.page_interval;
+        let wait = if self.cause == PageCause::StillStopped { wait } else { wait.min(interval) };
+        let repeat = if repeat == Repeat::Daily { interval.max(Duration::from_hours(24)) } else { interval };
+        Rule { severity, wait, repeat, end, calm: self.calm() }
+    }
+
+    pub fn end(self) -> End {
+        self.row(Duration::ZERO).3
+    }
+
+    const fn calm(self) -> Duration {
+        match self.cause {
+            PageCause::TooSlow => Duration::from_mins(3),
+            PageCause::PostsUnstaffed => Duration::from_mins(1),
+            _ => CALM,
+        }
+    }
+
+    fn is_persona_blocked_by(self, reasons: &[Reason]) -> bool {
+        self.is_persona && self.detail.and_then(Reason::from_word).is_some_and(|it| reasons.contains(&it))
+    }
+
+    fn row(self, fleet_wait: Duration) -> Row {
+        use End::{Checked, Staffed, SubjectWorks, Unlisted, Warden};
+        use Repeat::{Daily, Hourly};
+        use Severity::{Critical, Warning};
+
+        const AT_ONCE: Duration = Duration::ZERO;
+        const OUTAGES: &[Reason] = &[Reason::VendorDown, Reason::VendorSilent];
+        let seconds = Duration::from_secs;
+        let minutes = Duration::from_mins;
+        let of_subject = |severity, wait| Row(severity, wait, Hourly, SubjectWorks);
+
+        match self.cause {
+            // The node.
+            PageCause::ConfigInvalid if self.detail == Some(AWAITS_APPLY) => {
+                Row(Warning, minutes(10), Hourly, Unlisted)
+            }
+            PageCause::ConfigInvalid => Row(Warning, seconds(10), Hourly, Unlisted),
+            PageCause::DiskFull | PageCause::JournalLost => Row(Critical, seconds(10), Hourly, Unlisted),
+            // The warden is checked once a minute, so this takes three failed checks in a row.
+            PageCause::WardenDown => Row(Critical, seconds(90), Hourly, Unlisted),
+            PageCause::ExecutorDown | PageCause::CollectorDown => Row(Critical, minutes(2), Hourly, Unlisted),
+            PageCause::NoQuorum if !self.has_subject => Row(Critical, ERROR_WAIT, Hourly, Unlisted),
+            PageCause::PagesUndelivered | PageCause::Other => Row(Critical, ERROR_WAIT, Hourly, Unlisted),
+            PageCause::TooSlow => Row(Warning, minutes(3), Daily, Unlisted),
+            PageCause::Journal | PageCause::JournalWaits => Row(Critical, AT_ONCE, Hourly, Warden),
+            PageCause::MassAccusation | PageCause::MutualAccusation => Row(Warning, AT_ONCE, Hourly, Warden),
+
+            // What the agents find on a node that still works.
+            PageCause::Credential | PageCause::K3sConfig => Row(Warning, minutes(1), Daily, Checked),
+            PageCause::CheckFails => Row(Warning, ERROR_WAIT, Daily, Checked),
+            PageCause::NodeCondition => Row(Critical, AT_ONCE, Daily, Checked),
+            PageCause::EvictionNear | PageCause::Workload | PageCause::PodsUnreadable => {
+                Row(Warning, AT_ONCE, Daily, Checked)
+            }
+
+            // Personas and guard posts.
+            PageCause::TicksFail => Row(Critical, ERROR_WAIT, Hourly, Unlisted),
+            PageCause::Stalled | PageCause::Settings => Row(Warning, AT_ONCE, Daily, Unlisted),
+            PageCause::PostsUnstaffed if self.is_error => Row(Critical, seconds(10), Hourly, Staffed),
+            PageCause::PostsUnstaffed => Row(Warning, VENDOR_WAIT, Hourly, Staffed),
+            // After even a brief outage, a persona stays with the other vendor for `min_stay`.
+            PageCause::FewVendors => Row(Warning, minutes(15), Daily, Staffed),
+            PageCause::Environment if self.is_persona_blocked_by(OUTAGES) => of_subject(Warning, VENDOR_WAIT),
+            PageCause::Environment if self.is_persona_blocked_by(&[Reason::Quota]) => of_subject(Warning, AT_ONCE),
+            PageCause::Environment if self.is_persona_blocked_by(&[Reason::NetworkDown]) => {
+                of_subject(Critical, VENDOR_WAIT)
+            }
+            // Its tool calls all fail, as they also do during a brief outage of something that they use.
+            PageCause::Environment if self.is_persona_blocked_by(&[Reason::TickFailed]) => {
+                of_subject(Critical, minutes(2))
+            }
+            // If the warden sees the full disk too, its one page comes first and names every persona.
+            PageCause::Environment if self.is_persona_blocked_by(&[Reason::DiskFull]) => {
+                of_subject(Critical, seconds(15))
+            }
+
+            // A subject is down.
+            PageCause::Environment
+            | PageCause::Failing
+            | PageCause::WantsHuman
+            | PageCause::StillDown
+            | PageCause::CrashLoop
+            | PageCause::LadderPage
+            | PageCause::LadderSpent
+            | PageCause::BudgetSpent
+            | PageCause::ApprovalWanted
+            | PageCause::LeftStopped
+            | PageCause::CopiedAside
+            | PageCause::NotAsked
+            | PageCause::CpuTimeUnknown
+            | PageCause::KeptFromAnswering
+            | PageCause::Equivocation => of_subject(Critical, AT_ONCE),
+            PageCause::NoQuorum | PageCause::Unheard | PageCause::Aborted => of_subject(Critical, MAX_DISAGREEMENT),
+            PageCause::NoVote => of_subject(Critical, ERROR_WAIT),
+            // The agents cannot see any unit while systemd reloads.
+            PageCause::Unconfirmed => of_subject(Warning, minutes(1)),
+            PageCause::StillStopped => Row(Warning, STOP_LIFE, Daily, Warden),
+
+            // Runbooks.
+            PageCause::RunbookApproval | PageCause::RunbookFailed | PageCause::RunbookUndoFailed => {
+                of_subject(Critical, AT_ONCE)
+            }
+            PageCause::K3sConfigRolledBack => Row(Warning, AT_ONCE, Daily, Unlisted),
+
+            // The fleet.
+            PageCause::FleetWait => of_subject(Critical, fleet_wait),
+            PageCause::FleetCertificate => of_subject(Warning, fleet_wait),
+            PageCause::FleetBreaker
+            | PageCause::FleetStale
+            | PageCause::FleetSlotStuck
+            | PageCause::FleetEtcdAlarm
+            | PageCause::FleetProcess
+            | PageCause::FleetUnreachable => Row(Critical, AT_ONCE, Hourly, Warden),
+            PageCause::FleetEtcdMember => Row(Warning, AT_ONCE, Hourly, Warden),
+            PageCause::FleetCredential => Row(Warning, AT_ONCE, Daily, Warden),
+        }
+    }
+}

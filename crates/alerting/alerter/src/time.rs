@@ -1,0 +1,45 @@
+//! The two clocks. Waits use the one that never jumps, and Unix time is for display and for the next warden.
+
+use std::time::Duration;
+use zeta_bft_core::protocol::types::Timestamp;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Now {
+    pub boot: Timestamp,
+    pub unix_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Moment {
+    /// Negative for a time before this boot.
+    boot_ns: i128,
+    pub(super) unix_ms: u64,
+}
+
+impl From<Now> for Moment {
+    fn from(now: Now) -> Self {
+        Self { boot_ns: now.boot.as_nanos().into(), unix_ms: now.unix_ms }
+    }
+}
+
+impl Moment {
+    /// The time from `earlier` until this moment. Zero if `earlier` is later.
+    pub(super) fn since(self, earlier: Self) -> Duration {
+        Duration::from_nanos(u64::try_from((self.boot_ns - earlier.boot_ns).max(0)).unwrap_or(u64::MAX))
+    }
+
+    /// The same for a time of this boot.
+    pub(super) fn since_boot_time(self, earlier: Timestamp) -> Duration {
+        self.since(Now { boot: earlier, unix_ms: 0 }.into())
+    }
+
+    /// The earlier moment that had this Unix time. A time in the future counts as this moment.
+    pub(super) fn at_unix_ms(self, unix_ms: u64) -> Self {
+        let age_ms = self.unix_ms.saturating_sub(unix_ms);
+        Self { boot_ns: self.boot_ns - i128::from(age_ms) * 1_000_000, unix_ms: self.unix_ms - age_ms }
+    }
+
+    pub(super) fn earlier(self, other: Self) -> Self {
+        if other.boot_ns < self.boot_ns { other } else { self }
+    }
+}

@@ -1,0 +1,199 @@
+//! What the operator has been told of one problem, and so what would be news.
+//!
+//! A change in zeta-bft's own state is no news, unless a person must now act. Pages about a changed cause are bounded,
+//! so that a subject which alternates between faults cannot flood the operator.
+
+use super::conditions::{Condition, Context};
+use super::facts::ErrorDigest;
+use super::notice::Why;
+use super::time::Moment;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::warden::facts::Fault;
+
+/// A fault must last this long to be news. A subject passes through other symptoms whenever it stops or starts.
+pub(super) const MIN_FAULT: Duration = Duration::from_secs(3);
+/// The same for the need of a person, which can come and go with the runs of a crash loop.
+const MIN_NEED: Duration = Duration::from_secs(10);
+/// The most pages about changes: in one outage, and within `page_interval` for one fault and for all.
+const MAX_PER_OUTAGE: usize = 5;
+const MAX_PER_FAULT: usize = 2;
+const MAX_PER_INTERVAL: usize = 24;
+/// Beyond those bounds, a change still pages this often per `page_interval`.
+const PAGES_BEYOND_BOUNDS: u32 = 4;
+/// The most pages about a changed error line in one outage.
+const MAX_LINES: usize = 3;
+/// Beyond this many, the requests and parts that no longer hold are forgotten.
+const MAX_REMEMBERED: usize = 256;
+
+/// What is wrong with a subject.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Trouble {
+    /// False if it works, and only needs attention.
+    pub(super) is_outage: bool,
+    pub(super) fault: Option<Fault>,
+}
+
+impl Trouble {
+    fn is_news_after(self, earlier: Self) -> bool {
+        let is_other_fault = self.fault.zip(earlier.fault).is_some_and(|(one, other)| one.differs_from(other));
+        is_other_fault || (self.is_outage && !earlier.is_outage)
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Told {
+    /// What the last page was about.
+    pub(super) trouble: Trouble,
+    /// Whether the subject has recovered since that page.
+    is_over: bool,
+    /// The round in which the last page said that a person must act, if it did.
+    pub(super) asked_in: Option<u32>,
+    pub(super) requests: BTreeSet<String>,
+    pub(super) parts: BTreeSet<String>,
+    pub(super) diagnosis: Option<u64>,
+    lines: Lines,
+    /// The recent first pages and pages about a change, oldest first.
+    changes: Vec<(Option<Fault>, Moment)>,
+    changes_in_outage: usize,
+    /// The present trouble, and since when it has been the same.
+    seen: Option<(Trouble, Moment)>,
+    needs_person_since: Option<Moment>,
+}
+
+/// The error lines of one outage. Most programs exit with 1 whatever the cause, so only these tell their faults apart.
+#[derive(Clone, Debug, Default)]
+struct Lines {
+    /// When the last page went out that was not a repeat. The first line that is read after it is the one it quoted.
+    paged_at: Option<Moment>,
+    has_first: bool,
+    quoted: BTreeSet<u64>,
+    latest: Option<ErrorDigest>,
+    /// A line that no page has quoted, and that two reads in a row have found.
+    unquoted: Option<u64>,
+    pages: usize,
+}
+
+impl Lines {
+    fn observe(&mut self, read: ErrorDigest) {
+        let is_after_page = |at: Moment| at.since_boot_time(Timestamp::from_nanos(read.read_ns)).is_zero();
+        if self.latest == Some(read) || !self.paged_at.is_some_and(is_after_page) {
+            return;
+        }
+
+        let is_steady = self.latest.replace(read).is_some_and(|previous| previous.digest == read.digest);
+        if !std::mem::replace(&mut self.has_first, true) {
+            self.quoted.insert(read.digest);
+        }
+        self.unquoted = Some(read.digest).filter(|digest| is_steady && !self.quoted.contains(digest));
+    }
+}
+
+impl Told {
+    /// Continues after a page of an earlier warden.
+    pub(super) fn resume(&mut self, now: Moment) {
+        self.lines.paged_at = Some(now);
+    }
+
+    pub(super) fn observe(&mut self, now: Moment, trouble: Trouble, needs_person: bool, line: Option<ErrorDigest>) {
+        let same = self
+            .seen
+            .filter(|(seen, _)| !trouble.is_news_after(*seen) && seen.fault.is_some() == trouble.fault.is_some());
+        self.seen = Some((trouble, same.map_or(now, |(_, since)| since)));
+        self.needs_person_since = needs_person.then(|| self.needs_person_since.unwrap_or(now));
+
+        // A fault, or its detail, may be learned after its page.
+        if trouble.is_outage && !self.has_changed(trouble) {
+            self.trouble.fault = trouble.fault.or(self.trouble.fault);
+            self.is_over = false;
+        }
+        line.into_iter().for_each(|read| self.lines.observe(read));
+    }
+
+    pub(super) fn end_outage(&mut self) {
+        self.is_over = self.trouble.is_outage;
+        self.changes_in_outage = 0;
+        self.lines = Lines::default();
+    }
+
+    /// Forgets what matters only while an alert is open. An event stays told, because the facts may still have it.
+    pub(super) fn close(&mut self, present: &[Condition]) {
+        self.end_outage();
+        self.requests.retain(|request| present.iter().any(|it| it.is_event && it.request.as_ref() == Some(request)));
+        self.parts.clear();
+        self.diagnosis = None;
+    }
+
+    /// After a recovery, a fault counts as the same only if all that is known of it is.
+    fn has_changed(&self, trouble: Trouble) -> bool {
+        if self.is_over { trouble != self.trouble } else { trouble.is_news_after(self.trouble) }
+    }
+
+    pub(super) fn is_new_request(&self, condition: &Condition) -> bool {
+        condition.request.as_ref().is_some_and(|request| !self.requests.contains(request))
+    }
+
+    /// Why a condition that is due is worth a page although an alert is open, if it is. Severity is not judged here.
+    pub(super) fn news(&self, context: Context<'_>, condition: &Condition) -> Option<Why> {
+        if self.is_new_request(condition) {
+            return Some(Why::Request);
+        }
+
+        let has_lasted = |since, time| context.now.since(since) >= context.limit(time);
+        let (trouble, since) = self.seen?;
+        let is_other_fault = self.has_changed(trouble) && has_lasted(since, MIN_FAULT);
+        let has_new_part = condition.parts.iter().any(|part| !self.parts.contains(part));
+        let is_new_need = condition.needs_person
+            && self.asked_in.is_none_or(|round| round < condition.round)
+            && self.needs_person_since.is_some_and(|since| has_lasted(since, MIN_NEED));
+
+        if (is_other_fault || has_new_part) && self.is_within_bounds(context, trouble.fault) {
+            Some(Why::Changed)
+        } else if is_new_need {
+            Some(Why::Request)
+        } else {
+            (self.lines.unquoted.is_some() && self.lines.pages < MAX_LINES).then_some(Why::ErrorLine)
+        }
+    }
+
+    fn is_within_bounds(&self, context: Context<'_>, fault: Option<Fault>) -> bool {
+        let age = |at: &Moment| context.now.since(*at);
+        let recent = || self.changes.iter().filter(|(_, at)| age(at) < context.interval());
+        let is_same = |paged: &Option<Fault>| paged.zip(fault).is_some_and(|(one, other)| !one.differs_from(other));
+
+        let is_within = self.changes_in_outage < MAX_PER_OUTAGE
+            && recent().filter(|(paged, _)| is_same(paged)).count() < MAX_PER_FAULT
+            && recent().count() < MAX_PER_INTERVAL;
+        is_within || self.changes.last().is_none_or(|(_, at)| age(at) >= context.interval() / PAGES_BEYOND_BOUNDS)
+    }
+
+    /// Records a page for `paged`. Its text covers all conditions that are `present`.
+    pub(super) fn note(&mut self, context: Context<'_>, why: Why, paged: &Condition, present: &[Condition]) {
+        let now = context.now;
+        let trouble = self.seen.map(|(trouble, _)| trouble).unwrap_or_default();
+        if why == Why::First || why == Why::Changed || self.has_changed(trouble) {
+            self.changes.retain(|(_, at)| now.since(*at) < context.interval());
+            self.changes.push((trouble.fault, now));
+            self.changes_in_outage += 1;
+            self.trouble = trouble;
+            self.is_over = false;
+        }
+        self.asked_in = paged.needs_person.then(|| present.iter().map(|it| it.round).max().unwrap_or_default());
+
+        for remembered in [&mut self.requests, &mut self.parts] {
+            if remembered.len() > MAX_REMEMBERED {
+                remembered.clear();
+            }
+        }
+        self.requests.extend(present.iter().filter_map(|condition| condition.request.clone()));
+        self.parts.extend(paged.parts.iter().cloned());
+
+        self.lines.quoted.extend(self.lines.unquoted.take());
+        self.lines.pages += usize::from(why == Why::ErrorLine);
+        if why != Why::Repeat || self.lines.paged_at.is_none() {
+            self.lines.paged_at = Some(now);
+            self.lines.has_first = why == Why::ErrorLine;
+        }
+    }
+}

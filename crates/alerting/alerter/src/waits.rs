@@ -1,0 +1,90 @@
+//! Counts down the wait of each condition of one group.
+//!
+//! A wait runs while its condition holds, and runs backwards while it does not. So a condition that comes and goes pages
+//! only if it is there most of the time.
+
+use super::conditions::{self, Condition, Context};
+use super::notice::Topic;
+use super::rules::End;
+use super::time::Moment;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A longer time between two steps, such as a suspend, counts as this long.
+const MAX_STEP: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug)]
+struct Wait {
+    whole: Duration,
+    left: Duration,
+    end: End,
+    /// Since when the condition has held without a break. `None` while it does not.
+    steady_since: Option<Moment>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Waits {
+    all: BTreeMap<Topic, Wait>,
+    /// When the first of them began.
+    pub(super) began: Moment,
+    pub(super) counted_at: Moment,
+}
+
+impl Waits {
+    pub(super) fn new(now: Moment) -> Self {
+        Self { all: BTreeMap::new(), began: now, counted_at: now }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// `done` is the part of a new condition's wait that has passed already.
+    pub(super) fn count(&mut self, context: Context<'_>, present: &[Condition], done: impl Fn(&Condition) -> Duration) {
+        let now = context.now;
+        let passed = now.since(std::mem::replace(&mut self.counted_at, now)).min(MAX_STEP);
+
+        self.all.retain(|topic, wait| {
+            if present.iter().any(|condition| condition.topic == *topic) {
+                return true;
+            }
+            wait.left += passed;
+            wait.steady_since = None;
+
+            // A listed problem that is gone may be back at the next look. The end of any other is certain.
+            let has_ended =
+                matches!(wait.end, End::SubjectWorks | End::Warden) && conditions::has_ended(context, topic);
+            wait.left < wait.whole && !has_ended
+        });
+        if self.all.is_empty() {
+            self.began = now;
+        }
+
+        for condition in present {
+            let whole = condition.rule.wait;
+            let known = self.all.get(&condition.topic);
+            let left = match known {
+                _ if condition.is_silenced => whole,
+                Some(wait) => wait.left.saturating_sub(passed).min(whole),
+                None => whole.saturating_sub(done(condition)),
+            };
+
+            let steady_since = known.and_then(|wait| wait.steady_since).or(Some(now));
+            self.all.insert(condition.topic.clone(), Wait { whole, left, end: condition.rule.end, steady_since });
+        }
+    }
+
+    pub(super) fn is_over(&self, topic: &Topic) -> bool {
+        self.all.get(topic).is_some_and(|wait| wait.left.is_zero())
+    }
+
+    /// How long the condition has held without a break.
+    pub(super) fn steady_for(&self, topic: &Topic) -> Duration {
+        self.all.get(topic).and_then(|wait| wait.steady_since).map_or(Duration::ZERO, |at| self.counted_at.since(at))
+    }
+
+    /// Gives a recurrence of these problems its whole wait.
+    pub(super) fn forget(&mut self, topics: &[Topic]) {
+        self.all.retain(|topic, _| !topics.contains(topic));
+    }
+}

@@ -1,0 +1,161 @@
+//! The texts of the alerts that were sent. A resolved notice quotes them, and Alertmanager must hear them again.
+
+use crate::notice::Topic;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use zeta_bft_alerter::{OpenAlert, Severity};
+use zeta_bft_core::protocol::types::{Digest, Timestamp};
+use zeta_bft_status::page_text::PageText;
+
+/// Alertmanager keeps alerts in memory only, so open ones are sent again this often.
+const REFRESH: Duration = Duration::from_secs(300);
+/// A resolved notice is repeated to Alertmanager for this long, so that it reaches each instance behind a load balancer.
+const RESOLVED_REPEATS: Duration = Duration::from_secs(15 * 60);
+/// The most alerts that are read from a saved file.
+const MAX_RESTORED: usize = 4096;
+
+/// A page, or a notice that its problem is resolved, before destinations are assigned. Unresolved pages are also saved
+/// to disk in this form.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Message {
+    pub(super) topic: Topic,
+    #[serde(flatten)]
+    pub(super) text: PageText,
+    pub(super) started_ms: u64,
+    pub(super) ended_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_warning: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) diagnosis: Option<String>,
+    /// When the page was last raised, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) raised_ms: Option<u64>,
+    /// Release 0.4.0 also saved the pages that it had not sent, because another reported the same full disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_covered: bool,
+}
+
+impl Message {
+    /// A critical page.
+    pub(super) fn new(topic: Topic, text: PageText, started_ms: u64) -> Self {
+        Self {
+            topic,
+            text,
+            started_ms,
+            ended_ms: None,
+            is_warning: false,
+            diagnosis: None,
+            raised_ms: None,
+            is_covered: false,
+        }
+    }
+
+    fn outage_since_ms(&self) -> Option<u64> {
+        self.text.outage.as_ref()?.since_ms
+    }
+
+    fn diagnosis_digest(&self) -> Option<u64> {
+        let Digest(bytes) = Digest::of(self.diagnosis.as_ref()?.as_bytes());
+        bytes.first_chunk().copied().map(u64::from_be_bytes)
+    }
+}
+
+#[derive(Debug)]
+struct Alert {
+    message: Message,
+    refreshed_at: Timestamp,
+    resolved_at: Option<Timestamp>,
+}
+
+impl Alert {
+    /// Whether to resend to Alertmanager now. For a resolved notice, the interval doubles from 2 s to a minute.
+    fn needs_refresh(&self, now: Timestamp) -> bool {
+        let wait = self.resolved_at.map_or(REFRESH, |at| {
+            self.refreshed_at.saturating_since(at).clamp(Duration::from_secs(2), Duration::from_secs(60))
+        });
+        now.saturating_since(self.refreshed_at) >= wait
+    }
+}
+
+/// Sorted by the time of their last page, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Sent(Vec<Alert>);
+
+impl Sent {
+    pub(super) fn open(&self) -> impl Iterator<Item = &Message> {
+        self.0.iter().filter(|alert| alert.resolved_at.is_none()).map(|alert| &alert.message)
+    }
+
+    pub(super) fn find(&self, topic: &Topic) -> Option<&Message> {
+        self.open().find(|message| message.topic == *topic)
+    }
+
+    /// Records a page, and returns it as it is sent. A page on an open topic continues that alert, unless it is about a
+    /// later outage.
+    pub(super) fn raise(&mut self, now: Timestamp, mut page: Message) -> Message {
+        if let Some(open) = self.find(&page.topic) {
+            let is_later = open.outage_since_ms().zip(page.outage_since_ms()).is_some_and(|(old, new)| old < new);
+            page.started_ms = if is_later { page.started_ms } else { open.started_ms };
+            page.is_warning &= open.is_warning;
+            page.diagnosis.clone_from(&open.diagnosis);
+        }
+
+        self.0.retain(|alert| alert.message.topic != page.topic);
+        self.0.push(Alert { message: page.clone(), refreshed_at: now, resolved_at: None });
+        page
+    }
+
+    /// Marks the open alert on `topic` as resolved, and returns its notice.
+    pub(super) fn resolve(&mut self, now: Timestamp, topic: &Topic, ended_ms: u64) -> Option<Message> {
+        let alert = self.0.iter_mut().find(|alert| alert.message.topic == *topic && alert.resolved_at.is_none())?;
+        alert.resolved_at = Some(now);
+        alert.refreshed_at = now;
+        alert.message.ended_ms = Some(ended_ms.max(alert.message.started_ms));
+        Some(alert.message.clone())
+    }
+
+    pub(super) fn set_diagnosis(&mut self, topics: &BTreeSet<Topic>, diagnosis: Option<&str>) {
+        let open = self.0.iter_mut().filter(|alert| alert.resolved_at.is_none());
+        for alert in open.filter(|alert| topics.contains(&alert.message.topic)) {
+            alert.message.diagnosis = diagnosis.map(str::to_owned);
+        }
+    }
+
+    pub(super) fn diagnoses(&self) -> BTreeMap<Topic, u64> {
+        self.open().filter_map(|message| Some((message.topic.clone(), message.diagnosis_digest()?))).collect()
+    }
+
+    /// Returns the messages that are due to be resent to Alertmanager, and forgets the resolved ones that never will be.
+    pub(super) fn take_refreshes(&mut self, now: Timestamp) -> Vec<Message> {
+        self.0.retain(|alert| alert.resolved_at.is_none_or(|at| now.saturating_since(at) <= RESOLVED_REPEATS));
+        let refresh = |alert: &mut Alert| {
+            alert.refreshed_at = now;
+            alert.message.clone()
+        };
+        self.0.iter_mut().filter(|alert| alert.needs_refresh(now)).map(refresh).collect()
+    }
+
+    /// Puts the alerts that an earlier warden has sent before this one's.
+    pub(super) fn restore(&mut self, now: Timestamp, saved: Vec<Message>) {
+        let mut topics: BTreeSet<_> = self.0.iter().map(|alert| alert.message.topic.clone()).collect();
+        let sent = saved.into_iter().filter(|message| !message.is_covered && topics.insert(message.topic.clone()));
+
+        let restored = sent.take(MAX_RESTORED).map(|message| Alert { message, refreshed_at: now, resolved_at: None });
+        self.0.splice(..0, restored);
+    }
+
+    /// What the alerter must know of the open alerts after a restart.
+    pub(super) fn for_alerter(&self, now_ms: u64) -> Vec<OpenAlert> {
+        let describe = |message: &Message| OpenAlert {
+            topic: message.topic.clone(),
+            severity: if message.is_warning { Severity::Warning } else { Severity::Critical },
+            paged_ms: message.raised_ms.unwrap_or(now_ms),
+            since_ms: message.outage_since_ms().or(message.text.since_ms).or(Some(message.started_ms)),
+            is_outage: message.text.outage.as_ref().is_none_or(|outage| outage.since_ms.is_some()),
+            needs_person: message.text.outage.as_ref().is_none_or(|outage| outage.needs_person),
+            diagnosis: message.diagnosis_digest(),
+        };
+        self.open().map(describe).collect()
+    }
+}

@@ -1,0 +1,57 @@
+//! One moment of the node, and what the alerter needs of it.
+
+use super::sent::Sent;
+use crate::error_digests;
+use crate::notice::Topic;
+use std::collections::BTreeMap;
+use zeta_bft_alerter::NodeFacts;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::Facts;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_status::overview::Overview;
+use zeta_bft_status::problems::{Kind, Problem};
+use zeta_bft_status::warnings::{self, Reports};
+
+/// The protocol core's facts, and the problem list that was built from them.
+pub struct Survey {
+    pub facts: Facts,
+    pub overview: Overview,
+    /// Whether the problems outside the core have been collected at least once.
+    pub is_complete: bool,
+}
+
+impl Survey {
+    /// `reports` are the agents' warnings by subject, once they have been read.
+    pub(super) fn node_facts(
+        &self,
+        paths: &Paths,
+        sent: &Sent,
+        reports: Option<&BTreeMap<String, Reports>>,
+    ) -> NodeFacts {
+        let problems = &self.overview.problems;
+        let is_starting = problems.iter().any(|problem| problem.kind == Kind::Starting && problem.subject.is_none());
+        let unchecked = sent.open().map(|open| &open.topic).filter(|topic| !self.is_ruled_out(topic, reports));
+        let has_outage = sent.open().any(|open| open.text.outage.is_some());
+
+        NodeFacts {
+            listed: problems.iter().filter_map(Problem::listed).collect(),
+            is_starting: is_starting || !self.is_complete,
+            unchecked: unchecked.cloned().collect(),
+            error_lines: if has_outage { error_digests::load(paths) } else { BTreeMap::new() },
+            diagnoses: sent.diagnoses(),
+        }
+    }
+
+    /// Whether a quorum of agents has checked for a warning without finding it. True for any other topic.
+    fn is_ruled_out(&self, topic: &Topic, reports: Option<&BTreeMap<String, Reports>>) -> bool {
+        let cause = topic.known_cause().filter(|cause| PageCause::WARNINGS.contains(cause));
+        let Some((cause, key)) = cause.zip(topic.reason.as_ref()) else { return true };
+        let Some(reports) = reports else { return false };
+
+        let sources = self.overview.view.subjects.iter().filter(|subject| match &topic.subject {
+            Some(name) => subject.name == *name,
+            None => warnings::kind(cause).is_node_warning() && subject.kind == "k3s",
+        });
+        sources.filter_map(|subject| reports.get(&subject.name)).all(|reports| reports.has_ended(cause, key))
+    }
+}

@@ -1,0 +1,351 @@
+//! What the warden knows of its subjects and of itself, as values.
+//!
+//! The alerter decides from these facts when to page, and the status crate puts them into words. No vote or repair
+//! depends on this module, and nothing here has a time limit for a page.
+//!
+//! * [`health`] computes each subject's [`Health`] once in each step, and dates its [`Outage`].
+//! * [`next`] says what will happen to the subject.
+//! * [`setbacks`] keeps what has gone wrong during its repair.
+//! * [`node`] adds the facts about the whole node.
+
+pub(super) mod health;
+mod next;
+mod node;
+mod setbacks;
+
+pub use super::fault::Fault;
+pub use super::restraints::Restraint;
+pub use super::retries::Outlook;
+
+use super::gate::FleetAlert;
+use crate::protocol::cpu::Kept;
+use crate::protocol::evidence::{DownCause, FaultClass, LastExit, Reason};
+use crate::protocol::policy::SubjectKind;
+use crate::protocol::statement::{ActionKind, Outcome};
+use crate::protocol::types::{Rung, SubjectName, Timestamp, VendorId, WardenInstance};
+use crate::protocol::view::HeldBy;
+use crate::protocol::warden::PageCause;
+use std::time::Duration;
+
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// The time of the warden's last step.
+    pub at: Timestamp,
+    pub instance: WardenInstance,
+    /// No repair runs while there is one.
+    pub journal: Option<JournalFault>,
+    /// Why no subject can be judged, if none can.
+    pub blindness: Option<Blindness>,
+    /// Whether HANG and BROKEN reports are still ignored after a start or a resume.
+    pub is_in_grace: bool,
+    /// Whether a quorum has recently reported most subjects down at once.
+    pub is_mass_accused: bool,
+    /// The pairs of vendors that report each other as BROKEN, or whose repairs are still delayed for that.
+    pub disputes: Vec<(VendorId, VendorId)>,
+    /// Whether the operator holds every subject of this node.
+    pub is_all_held: bool,
+    pub fleet: Option<Fleet>,
+    pub subjects: Vec<SubjectFacts>,
+}
+
+impl Facts {
+    pub fn subject(&self, name: &str) -> Option<&SubjectFacts> {
+        self.subjects.iter().find(|subject| subject.name.as_str() == name)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JournalFault {
+    Damaged(String),
+    /// A write has been pending for this long, without an error.
+    Stalled(Duration),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blindness {
+    /// The warden's BOOT record is not on disk.
+    Starting,
+    TooFewVoters,
+    /// The service manager reports on no unit.
+    NoUnitStates,
+}
+
+/// The fleet process's latest report.
+#[derive(Clone, Debug, Default)]
+pub struct Fleet {
+    /// Before the first report, this is when the warden started.
+    pub reported_at: Timestamp,
+    /// When the fleet process last reported that etcd is reachable.
+    pub reachable_at: Timestamp,
+    pub alerts: Vec<FleetAlert>,
+    /// The alerts that were checked and do not apply. `None` before the first report.
+    pub cleared: Option<Vec<PageCause>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct SubjectFacts {
+    pub name: SubjectName,
+    pub kind: SubjectKind,
+    pub health: Health,
+    /// Whether the operator of this node holds it. A fleet hold is unsigned, so it is only an [`Obstacle`].
+    pub is_held: bool,
+    /// `None` while the subject is shown to work, stopped or held.
+    pub outage: Option<Outage>,
+    /// How often it has worked again after a fault, since the warden started.
+    pub recoveries: u32,
+    /// The last fault of this outage, which stays known while the unit restarts. A subject that works can have one too.
+    pub fault: Option<Fault>,
+    pub next: Next,
+    pub setbacks: Vec<Setback>,
+    /// How often the operator has resumed or approved its repairs, since the warden started.
+    pub orders: u32,
+    /// systemd's own restarts during this outage.
+    pub restarts: Option<Restarts>,
+    /// The `grace` that the operator wrote, while the unit is within it.
+    pub start_grace: Option<Duration>,
+    /// Whether a preventive runbook's problem may still exist, such as a disk that fills up.
+    pub needs_runbook: bool,
+    /// `None` unless the subject is an agent.
+    pub vote: Option<Vote>,
+}
+
+impl SubjectFacts {
+    /// Whether nothing will get better without a person. Every "a person must act" rests on this.
+    pub fn needs_person(&self) -> bool {
+        self.next.needs_person() || self.setbacks.iter().any(|setback| setback.needs_person(self))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// It is shown to work: q vendors report its current run UP, and it has recovered from any fault. Its own vendor
+    /// counts here, because any q vendors include a correct one.
+    Works,
+    /// As for `Works` or `Recovering`, but it is a persona without a good tick yet.
+    Runs,
+    /// A quorum of other vendors has seen it work since its fault, but not for long enough.
+    Recovering,
+    /// A quorum of other vendors or systemd has shown a fault, and it has not recovered.
+    Down,
+    /// It is not shown to work, although no quorum has reported a fault.
+    Unproven,
+    /// As for `Unproven`, but the node's [`Blindness`] explains that.
+    Unseen,
+    /// Its unit shows that it is meant to be stopped, disabled, masked or frozen.
+    Stopped {
+        /// Whether the unit starts at boot, and the stop was of this very unit.
+        is_own_stop: bool,
+    },
+}
+
+impl Health {
+    pub const fn is_up(self) -> bool {
+        matches!(self, Self::Works | Self::Runs | Self::Recovering)
+    }
+}
+
+/// The time in which a subject is neither shown to work nor left to the operator. No change of state restarts it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Outage {
+    pub since: Timestamp,
+    /// The same moment in Unix milliseconds.
+    pub since_ms: u64,
+    /// Whether it has lasted since the warden started, and so may be older.
+    pub is_inherited: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Restarts {
+    /// systemd's `NRestarts`.
+    pub count: u32,
+    /// When the latest one ran, if any has.
+    pub latest: Option<Timestamp>,
+    pub is_crash_loop: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Vote {
+    Counts,
+    /// The agent is silent, or has loaded another policy.
+    Missing,
+    Quarantined,
+}
+
+/// What will happen to a subject.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// No repair is due.
+    Nothing,
+    /// Some agent reports a fault, but no quorum has voted for one repair.
+    Votes {
+        /// How long the agents may take for that: the cool-down, and a running tick if only ticks fail.
+        delay: Duration,
+        /// Whether too few agents can vote for there to be a quorum.
+        lacks_voters: bool,
+    },
+    /// A ladder step is about to run, is running, or is being judged.
+    Step,
+    /// A step ran, and no quorum can tell whether it helped.
+    Unconfirmed,
+    /// The repair waits for a fleet slot. `blocker` is the fleet process's reason.
+    Slot {
+        blocker: Option<String>,
+    },
+    /// A runbook is under way, or may be about to start.
+    Runbook,
+    /// This step waits for the operator's approval.
+    Approval(Rung),
+    /// These runbooks apply, but will not start by themselves.
+    RunbookApproval {
+        names: Vec<String>,
+        because: Option<String>,
+    },
+    /// The ladder or the budget is spent.
+    Paused {
+        by: HeldBy,
+        outlook: Outlook,
+    },
+    NoRepair(Obstacle),
+}
+
+impl Next {
+    pub fn needs_person(&self) -> bool {
+        match self {
+            Self::Nothing | Self::Step | Self::Unconfirmed | Self::Slot { .. } | Self::Runbook => false,
+            Self::Votes { lacks_voters, .. } => *lacks_voters,
+            Self::Approval(_) | Self::RunbookApproval { .. } => true,
+            Self::Paused { outlook, .. } => outlook.next_attempt().is_none(),
+            Self::NoRepair(obstacle) => !obstacle.may_pass(),
+        }
+    }
+
+    /// Whether zeta-bft is repairing the subject.
+    pub const fn is_repair(&self) -> bool {
+        matches!(self, Self::Step | Self::Runbook)
+    }
+}
+
+/// Why a subject gets no repair.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// A restart would not remove the cause.
+    Environment {
+        /// `None` unless a quorum agrees on one.
+        reason: Option<Reason>,
+        /// Whether the unit has exited, and nothing will start it.
+        stays_down: bool,
+    },
+    /// The agents ask for a person, or the one restart for an unexplained fault is used.
+    NoStep(Reason),
+    ObserveMode {
+        /// Whether the fault would have been repaired by now.
+        is_confirmed: bool,
+    },
+    Hold,
+    FleetHold,
+    Journal,
+    /// HANG and BROKEN reports are ignored, because the host or the agents may be at fault.
+    Freeze,
+    /// A repair would do harm. `exit` is set if the unit has crashed.
+    Restrained {
+        restraint: Restraint,
+        exit: Option<LastExit>,
+    },
+    /// It is down without a crash, although the operator did not ask for that.
+    LeftDown {
+        cause: Option<DownCause>,
+        is_job: bool,
+        is_forgotten: bool,
+    },
+    UnitNotFound,
+    /// A timer's job without a time limit has run for too long.
+    JobRuns,
+    /// The host is too busy for it to answer its probe.
+    Starved,
+    /// The systemd job of a step has outlasted the time for a step.
+    StepHangs {
+        step: ActionKind,
+        class: FaultClass,
+        is_stopping: bool,
+    },
+    /// This step has stopped the unit on purpose.
+    StoppedByStep(ActionKind),
+    /// The executor could not be reached, with this error.
+    NoExecutor(String),
+    /// Several authorised repairs in a row were aborted.
+    Aborted,
+    /// It answers the warden's challenges, but not the agents.
+    Unheard,
+    /// It could not answer a challenge, because the warden had refused its connection.
+    ConnectionRefused,
+    /// It did not answer a challenge, and its CPU time cannot be read.
+    CpuTimeUnknown,
+    /// It has missed many challenges in a row while it was unable to run.
+    KeptFromAnswering(Kept),
+}
+
+impl Obstacle {
+    /// Whether the subject may work again without a person.
+    pub fn may_pass(&self) -> bool {
+        match self {
+            Self::Environment { reason, .. } => {
+                matches!(reason, Some(Reason::Quota | Reason::VendorDown | Reason::VendorSilent))
+            }
+            Self::Restrained { restraint, .. } => restraint.until().is_some(),
+            Self::Freeze | Self::StepHangs { .. } => true,
+            _ => false,
+        }
+    }
+}
+
+/// An event of a repair that the operator should hear of. It is published until the subject works again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Setback {
+    /// The journal's position at the time, which tells two events of one kind apart.
+    pub serial: u64,
+    pub at: Timestamp,
+    pub kind: SetbackKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SetbackKind {
+    /// The ladder has passed a `page` step that is not its last.
+    PageStep,
+    /// A `stop` step has run.
+    Stopped,
+    /// A `copy-aside` step has ended. `detail` is the copy's path or the error.
+    Copied {
+        outcome: Outcome,
+        detail: String,
+    },
+    RunbookFailed {
+        name: String,
+        why: String,
+        undo: Undo,
+    },
+}
+
+/// What became of a failed runbook's step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Undo {
+    Done,
+    /// It was not undone, for this reason.
+    Skipped(String),
+    /// Its undo was interrupted, and is not run again for this reason.
+    Interrupted(String),
+    /// Its undo failed with this quoted error, so the subject is held.
+    Failed(String),
+}
+
+impl Setback {
+    fn needs_person(&self, subject: &SubjectFacts) -> bool {
+        match self.kind {
+            SetbackKind::PageStep => false,
+            SetbackKind::RunbookFailed { undo: Undo::Failed(_), .. } => subject.is_held,
+            SetbackKind::Stopped | SetbackKind::Copied { .. } => !subject.health.is_up(),
+            SetbackKind::RunbookFailed { .. } => {
+                !subject.next.is_repair() && (subject.needs_runbook || !subject.health.is_up())
+            }
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Computes each subject's [`Health`], and keeps the one start of its [`Outage`].
+//!
+//! An outage does not ask why the subject is not working, so it needs no list of bad states. That is what rule L5 in
+//! docs/protocol.md rests on.
+
+use super::super::quorum::count_distinct;
+use super::super::{Subject, Warden};
+use super::{Blindness, Health, Obstacle, Outage, Setback};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::{Activity, Reason, UnitReading, is_intended};
+use crate::protocol::types::{SubjectName, Timestamp, VendorId};
+use std::time::Duration;
+
+/// An outage that began at most this long before the voters went missing may have no other cause.
+const BLINDNESS_LAG: Duration = Duration::from_secs(10);
+
+/// What the warden keeps of a subject only to publish it.
+#[derive(Clone, Debug)]
+pub(in super::super) struct Observed {
+    pub(super) health: Health,
+    pub(super) outage: Option<Outage>,
+    /// Whether it has been down since it last worked.
+    was_down: bool,
+    pub(super) recoveries: u32,
+    pub(super) orders: u32,
+    /// What stopped the last attempt at a repair.
+    pub(super) obstacle: Option<Obstacle>,
+    pub(super) setbacks: Vec<Setback>,
+}
+
+impl Observed {
+    pub(in super::super) fn new(now: Timestamp, wall_ms: u64) -> Self {
+        Self {
+            health: Health::Unseen,
+            outage: Some(Outage { since: now, since_ms: wall_ms, is_inherited: true }),
+            was_down: false,
+            recoveries: 0,
+            orders: 0,
+            obstacle: None,
+            setbacks: Vec::new(),
+        }
+    }
+}
+
+impl<C: StatementCodec> Warden<C> {
+    pub(super) fn observed_mut(&mut self, name: &SubjectName) -> &mut Observed {
+        self.observed.get_mut(name).expect("callers pass a configured subject")
+    }
+
+    /// Updates every subject's health and outage. It is the last thing that a step does to them.
+    pub(in super::super) fn track_health(&mut self) {
+        self.blind_since = self.blindness().map(|_| self.blind_since.unwrap_or(self.now));
+
+        let mut all = std::mem::take(&mut self.observed);
+        for (subject, observed) in self.subjects.values().zip(all.values_mut()) {
+            let outage = self.continued_outage(subject, observed.outage);
+            observed.health = self.judge_health(subject, outage);
+
+            let is_shown = observed.health.is_up() && !self.is_recovering(subject);
+            observed.outage = (!is_shown && !self.is_excused(subject)).then_some(outage);
+
+            observed.was_down |= observed.health == Health::Down;
+            if observed.health == Health::Works {
+                observed.recoveries += u32::from(std::mem::take(&mut observed.was_down));
+                self.end_setbacks(subject, observed);
+            }
+        }
+        self.observed = all;
+    }
+
+    /// The subject's outage, if it does not work now.
+    fn continued_outage(&self, subject: &Subject, earlier: Option<Outage>) -> Outage {
+        earlier.unwrap_or_else(|| {
+            // A timer's job shows as starting only once it has run for too long.
+            let job = subject.unit.filter(|_| subject.is_activating() && self.context(&subject.name).is_job);
+            let since = job.and_then(|unit| unit.began_at).map_or(self.now, |began| began.min(self.now));
+
+            let age_ms = u64::try_from(self.now.saturating_since(since).as_millis()).unwrap_or(u64::MAX);
+            Outage { since, since_ms: self.wall_ms.saturating_sub(age_ms), is_inherited: false }
+        })
+    }
+
+    fn judge_health(&self, subject: &Subject, outage: Outage) -> Health {
+        let reading = self.reading(subject);
+        if reading.is_some_and(is_intended) {
+            let is_stop = reading == Some(UnitReading::Operator(Reason::Stopped));
+            return Health::Stopped { is_own_stop: is_stop && self.context(&subject.name).is_own_stop };
+        }
+        if self.has_crashed(subject) || self.is_down(subject) {
+            return Health::Down;
+        }
+
+        // Without a quorum of other vendors there can be no recovery, so being seen up must do.
+        let awaits_recovery = self.downtimes[&subject.name].since.is_some();
+        let is_shown = reading == Some(UnitReading::Running)
+            && self.is_seen_up(subject)
+            && (!awaits_recovery || self.lacks_voters(subject));
+
+        if is_shown || self.is_recovering(subject) {
+            match self.is_seen(subject, |verdict| subject.policy.says_it_works(verdict)) {
+                true if is_shown => Health::Works,
+                true => Health::Recovering,
+                false => Health::Runs,
+            }
+        } else if awaits_recovery {
+            Health::Down
+        } else if self.blind_since.is_some_and(|since| since <= outage.since + BLINDNESS_LAG) {
+            Health::Unseen
+        } else {
+            Health::Unproven
+        }
+    }
+
+    pub(super) fn blindness(&self) -> Option<Blindness> {
+        if !self.booted {
+            Some(Blindness::Starting)
+        } else if count_distinct(self.voting_vendors()) < self.roster.q() {
+            Some(Blindness::TooFewVoters)
+        } else {
+            self.subjects.values().all(|subject| subject.unit.is_none()).then_some(Blindness::NoUnitStates)
+        }
+    }
+
+    /// Whether too few other vendors can vote for the subject to be repaired.
+    pub(super) fn lacks_voters(&self, subject: &Subject) -> bool {
+        let others = self.voting_vendors().filter(|vendor| subject.policy.vendor.as_ref() != Some(*vendor));
+        count_distinct(others) < self.roster.q()
+    }
+
+    fn voting_vendors(&self) -> impl Iterator<Item = &VendorId> + Clone {
+        self.agents.values().filter(|agent| self.can_vote(agent, self.now)).map(|agent| &agent.vendor)
+    }
+}
+
+impl Subject {
+    pub(super) fn is_activating(&self) -> bool {
+        self.unit.is_some_and(|unit| unit.activity == Activity::Activating)
+    }
+}

@@ -1,0 +1,54 @@
+//! Keeps the events of a repair that the subject's state does not show afterwards.
+
+use super::super::{Subject, Warden};
+use super::health::Observed;
+use super::{Obstacle, Setback, SetbackKind, Undo};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::types::SubjectName;
+use std::time::Duration;
+
+/// A setback is published for at least this long, so that a reader who polls does not miss it.
+const MIN_LIFE: Duration = Duration::from_secs(10);
+/// Older setbacks are dropped. A chain of runbooks can fail several times in one step.
+const MAX_SETBACKS: usize = 4;
+
+impl<C: StatementCodec> Warden<C> {
+    pub(in super::super) fn note_setback(&mut self, name: &SubjectName, kind: SetbackKind) {
+        let setback = Setback { serial: self.head.seq, at: self.now, kind };
+        let Some(observed) = self.observed.get_mut(name) else { return };
+
+        observed.setbacks.push(setback);
+        if observed.setbacks.len() > MAX_SETBACKS {
+            observed.setbacks.remove(0);
+        }
+    }
+
+    /// Records what has stopped an attempt at a repair. `None` says that an attempt got through.
+    pub(in super::super) fn note_obstacle(&mut self, name: &SubjectName, obstacle: Option<Obstacle>) {
+        self.observed_mut(name).obstacle = obstacle;
+    }
+
+    pub(in super::super) fn forget_missing_executor(&mut self) {
+        for observed in self.observed.values_mut() {
+            observed.obstacle.take_if(|obstacle| matches!(obstacle, Obstacle::NoExecutor(_)));
+        }
+    }
+
+    /// Records that the operator has resumed or approved the subject's repairs.
+    pub(in super::super) fn note_order(&mut self, name: &SubjectName) {
+        self.observed_mut(name).orders += 1;
+    }
+
+    /// Forgets what no longer matters for a subject that works.
+    pub(super) fn end_setbacks(&self, subject: &Subject, observed: &mut Observed) {
+        observed.obstacle = None;
+        observed.setbacks.retain(|setback| {
+            let lasts = match setback.kind {
+                SetbackKind::RunbookFailed { undo: Undo::Failed(_), .. } => self.local_hold_on(&subject.name).is_some(),
+                SetbackKind::RunbookFailed { .. } => self.needs_preventive_runbook(&subject.name),
+                _ => false,
+            };
+            lasts || self.now < setback.at + MIN_LIFE
+        });
+    }
+}

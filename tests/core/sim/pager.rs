@@ -1,0 +1,199 @@
+//! Runs the real alerter, keeps what a receiver has open, and checks the rules for pages on every notice.
+//!
+//! * **P1** An outage gets one page. Another needs a changed fault, a higher severity, a new request, or the interval.
+//! * **P2** One resolved notice closes all alerts of an outage, and only while the subject works.
+//! * **P3** All pages of one outage give the same start, which is not in the future.
+//!
+//! The receiver's state outlasts a restart of the warden, so the rules hold across restarts too.
+
+use std::time::Duration;
+use zeta_bft_alerter::rules::{Case, End};
+use zeta_bft_alerter::{Alerter, Facts, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Topic};
+use zeta_bft_core::protocol::policy::Timing;
+use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::{self, Health, SubjectFacts};
+
+const CALM: Duration = Duration::from_secs(10);
+/// Each page with one of these causes asks for something of its own.
+const REQUESTS: [PageCause; 8] = [
+    PageCause::ApprovalWanted,
+    PageCause::RunbookApproval,
+    PageCause::RunbookFailed,
+    PageCause::RunbookUndoFailed,
+    PageCause::LadderPage,
+    PageCause::LeftStopped,
+    PageCause::CopiedAside,
+    PageCause::Equivocation,
+];
+
+/// A page, with the facts from which the daemon would write its text.
+#[derive(Clone, Debug)]
+pub struct Sent {
+    pub page: Page,
+    pub cause: PageCause,
+    pub subject: Option<SubjectFacts>,
+    /// Whether an alert about another fault of the subject was open.
+    pub is_other_fault: bool,
+    /// The longest that the alerter may wait with its resolution, because the problem has flapped.
+    pub calm: Duration,
+    at_ms: u64,
+    /// The time on a clock that a reboot does not reset, and that nothing sets.
+    elapsed: Duration,
+    instance: u32,
+}
+
+impl Sent {
+    fn is_of_outage(&self) -> bool {
+        self.subject.is_some() && Case::of(self.cause, true).end() == End::SubjectWorks
+    }
+
+    fn is_in_group_of(&self, topic: &Topic, is_of_outage: bool) -> bool {
+        self.page.topic == *topic || (is_of_outage && self.is_of_outage() && self.page.topic.subject == topic.subject)
+    }
+}
+
+#[derive(Clone)]
+pub struct Pager {
+    settings: Settings,
+    alerter: Alerter,
+    /// The newest page of each open alert, oldest first.
+    open: Vec<Sent>,
+    /// The last page of each recently resolved problem, and when that was resolved.
+    resolved: Vec<(Sent, Duration)>,
+    pub resolutions: u64,
+    pub violation: Option<String>,
+}
+
+impl Pager {
+    pub fn new(timing: Timing, fleet_wait: Duration, now: Now) -> Self {
+        let settings = Settings { timing, fleet_wait, ..Settings::default() };
+        let alerter = Alerter::new(settings.clone(), now);
+        Self { settings, alerter, open: Vec::new(), resolved: Vec::new(), resolutions: 0, violation: None }
+    }
+
+    /// Starts a new alerter from what the daemon would have saved.
+    pub fn restart(&mut self, now: Now, is_reboot: bool) {
+        let saved = |sent: &Sent| OpenAlert {
+            topic: sent.page.topic.clone(),
+            severity: sent.page.severity,
+            paged_ms: sent.at_ms,
+            since_ms: Some(sent.page.since_ms),
+            is_outage: true,
+            needs_person: sent.page.needs_person,
+            diagnosis: None,
+        };
+
+        let mut memory = self.alerter.memory();
+        if is_reboot {
+            memory.forget_waits();
+        }
+        self.alerter = Alerter::resume(self.settings.clone(), now, self.open.iter().map(saved).collect(), memory);
+    }
+
+    pub fn open(&self, subject: &SubjectName) -> impl Iterator<Item = &Sent> {
+        self.open.iter().filter(move |sent| sent.page.topic.subject.as_deref() == Some(subject.as_str()))
+    }
+
+    pub fn is_open_for_node(&self, cause: PageCause) -> bool {
+        self.open.iter().any(|sent| sent.page.topic == Topic::of_node(cause.as_str()))
+    }
+
+    /// Whether the subject's last page says that zeta-bft will do nothing more for it.
+    pub fn asks_for_person(&self, subject: &SubjectName) -> bool {
+        self.open(subject).last().is_some_and(|sent| sent.page.needs_person)
+    }
+
+    /// Steps the alerter, and returns its pages.
+    pub fn poll(&mut self, now: Now, elapsed: Duration, warden: &facts::Facts) -> Vec<Sent> {
+        let mut pages = Vec::new();
+        for notice in self.alerter.step(now, Facts { warden, node: &NodeFacts::default() }) {
+            let checked = match notice {
+                Notice::Page(page) => self.receive(page, now, elapsed, warden).map(|sent| pages.push(sent)),
+                Notice::Resolved { topics, .. } => self.resolve(&topics, elapsed, warden),
+                Notice::Diagnosis(topic) => Err(format!("an update without a diagnosis, for {topic:?}")),
+            };
+            self.violation = self.violation.take().or(checked.err());
+        }
+        pages
+    }
+
+    fn receive(&mut self, page: Page, now: Now, elapsed: Duration, warden: &facts::Facts) -> Result<Sent, String> {
+        let mut new = Sent {
+            cause: page.topic.known_cause().expect("the alerter has paged with it"),
+            subject: page.topic.subject.as_ref().and_then(|name| warden.subject(name)).cloned(),
+            is_other_fault: false,
+            calm: CALM,
+            at_ms: now.unix_ms,
+            elapsed,
+            instance: warden.instance.0,
+            page,
+        };
+
+        let interval = self.settings.timing.page_interval;
+        let is_related = |sent: &Sent| sent.is_in_group_of(&new.page.topic, new.is_of_outage());
+        let last = self.open.iter().rfind(|sent| is_related(sent)).cloned();
+        let flapped = self.resolved.iter().rfind(|(sent, at)| is_related(sent) && elapsed - *at < interval);
+        new.calm = flapped.map_or(CALM, |(sent, _)| (sent.calm * 6).min(interval.max(CALM)));
+
+        let checked = last.as_ref().map_or(Ok(()), |last| check_further_page(last, &new, interval));
+        if let Some(last) = last {
+            let fault = |sent: &Sent| sent.subject.as_ref()?.fault;
+            new.is_other_fault = fault(&last).zip(fault(&new)).is_some_and(|(old, new)| old.differs_from(new));
+            new.calm = last.calm;
+        }
+
+        self.open.retain(|sent| sent.page.topic != new.page.topic);
+        self.open.push(new.clone());
+        checked.map(|()| new)
+    }
+
+    fn resolve(&mut self, topics: &[Topic], elapsed: Duration, warden: &facts::Facts) -> Result<(), String> {
+        let closed: Vec<_> = self.open.extract_if(.., |sent| topics.contains(&sent.page.topic)).collect();
+        let last = closed.last().filter(|_| closed.len() == topics.len());
+        let last = last.ok_or_else(|| format!("P2: {topics:?} are resolved, but were not all open"))?.clone();
+        self.resolutions += 1;
+        self.resolved.retain(|(_, at)| elapsed - *at < self.settings.timing.page_interval);
+        self.resolved.push((last.clone(), elapsed));
+
+        let Some(subject) = last.subject.as_ref().filter(|_| last.is_of_outage()) else { return Ok(()) };
+        let subject = warden.subject(subject.name.as_str()).expect("the policy does not change");
+        if subject.health != Health::Works {
+            return Err(format!("P2: {topics:?} are resolved while {subject:?}"));
+        }
+
+        let was_down = |sent: &&Sent| sent.subject.as_ref().is_some_and(|it| it.health == Health::Down);
+        let may_outlast = |sent: &Sent| REQUESTS.contains(&sent.cause) || subject.next != facts::Next::Nothing;
+        match self
+            .open(&subject.name)
+            .filter(was_down)
+            .find(|sent| !may_outlast(sent) && sent.cause != PageCause::NoVote)
+        {
+            Some(left) => Err(format!("P2: {topics:?} are resolved, but {:?} is not", left.page)),
+            None => Ok(()),
+        }
+    }
+}
+
+fn check_further_page(last: &Sent, new: &Sent, interval: Duration) -> Result<(), String> {
+    // The next warden dates the last page by the wall clock, which the simulation may set.
+    let is_due = new.elapsed - last.elapsed >= interval
+        || (new.instance != last.instance && Duration::from_millis(new.at_ms.saturating_sub(last.at_ms)) >= interval);
+    let is_worse = new.page.severity > last.page.severity;
+    let Some((before, now)) = last.subject.as_ref().zip(new.subject.as_ref()) else {
+        return if is_due || is_worse { Ok(()) } else { Err(format!("P1: {:?} follows {:?}", new.page, last.page)) };
+    };
+
+    let is_same_warden = new.instance == last.instance;
+    let may_have_recovered = !is_same_warden || now.recoveries != before.recoveries || before.health != Health::Down;
+    let is_other_fault = now.fault != before.fault || (before.health != Health::Down && now.outage.is_some());
+    let is_asked_for_more = new.page.needs_person && (!last.page.needs_person || now.orders != before.orders);
+    if !(is_due || is_worse || is_other_fault || is_asked_for_more || REQUESTS.contains(&new.cause)) {
+        return Err(format!("P1: {:?} follows {:?} with no news: {now:?}, and before {before:?}", new.page, last.page));
+    }
+
+    if !may_have_recovered && new.page.since_ms != last.page.since_ms {
+        return Err(format!("P3: {:?} has another start than {:?}", new.page, last.page));
+    }
+    Ok(())
+}
