@@ -1,19 +1,16 @@
-//! Reads the conditions from the facts, and sorts them into groups. It keeps no state.
+//! Reads the conditions from the facts. It keeps no state.
 
 mod node;
 mod subject;
 
-pub(super) use node::has_ended;
+pub(super) use node::{has_ended, of_node};
 pub(super) use subject::of_subject;
 
 use super::facts::{Facts, Settings};
-use super::group::{Group, Key};
 use super::notice::Topic;
 use super::rules::Rule;
 use super::time::Moment;
-use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft_core::protocol::warden::facts::{Health, SubjectFacts};
 
 /// Everything that one step knows.
 #[derive(Clone, Copy)]
@@ -89,37 +86,4 @@ impl Condition {
             parts: Vec::new(),
         }
     }
-}
-
-/// One group's part of the facts.
-pub(super) struct Observation<'a> {
-    pub(super) key: Key,
-    /// In order of preference.
-    pub(super) conditions: Vec<Condition>,
-    /// Set for a subject's group, unless that subject is no longer configured.
-    pub(super) subject: Option<&'a SubjectFacts>,
-}
-
-/// One observation for each group that exists, or that the facts begin.
-pub(super) fn observe<'a>(context: Context<'a>, groups: &BTreeMap<Key, Group>) -> Vec<Observation<'a>> {
-    let mut all: BTreeMap<_, _> = groups.keys().map(|key| (key.clone(), (Vec::new(), None))).collect();
-    for condition in node::conditions(context) {
-        let (conditions, _) = all.entry(Key::Problem(condition.topic.clone())).or_default();
-        if conditions.is_empty() {
-            conditions.push(condition);
-        }
-    }
-
-    for subject in &context.facts.warden.subjects {
-        let key = Key::Subject(subject.name.to_string());
-        let group = groups.get(&key);
-        let is_overdue = group.is_some_and(|group| group.is_overdue(context, subject));
-
-        let conditions = of_subject(context, subject, is_overdue);
-        let is_quiet = conditions.is_empty() && (subject.outage.is_none() || subject.health == Health::Works);
-        if group.is_some() || !is_quiet {
-            all.insert(key, (conditions, Some(subject)));
-        }
-    }
-    all.into_iter().map(|(key, (conditions, subject))| Observation { key, conditions, subject }).collect()
 }

@@ -2,9 +2,10 @@
 //!
 //! An inhibited condition sends no first page. It does once it outlasts the other problem.
 
-use super::conditions::{Condition, Context, Observation};
+use super::conditions::{Condition, Context};
 use super::group::{Group, Key};
 use super::notice::Topic;
+use super::observation::Observation;
 use super::rules::{Case, End};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;

@@ -23,6 +23,7 @@ mod group;
 mod inhibition;
 mod memory;
 mod notice;
+mod observation;
 pub mod rules;
 mod time;
 mod told;
@@ -33,8 +34,8 @@ pub use memory::{Memory, OpenAlert};
 pub use notice::{Notice, Page, Severity, Topic, Why};
 pub use time::Now;
 
-use conditions::Observation;
 use group::{Group, Key};
+use observation::Observation;
 use std::collections::BTreeMap;
 use time::Moment;
 
@@ -55,7 +56,7 @@ impl Alerter {
     pub fn step(&mut self, now: Now, facts: Facts<'_>) -> Vec<Notice> {
         let now = Moment::from(now);
         let context = conditions::Context { now, started: self.started, settings: &self.settings, facts };
-        let mut observations = conditions::observe(context, &self.groups);
+        let mut observations = observation::observe(context, &self.groups);
         observations.sort_by_key(inhibition::rank);
 
         let mut notices = Vec::new();

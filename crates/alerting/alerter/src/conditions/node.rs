@@ -17,7 +17,7 @@ const FREQUENT_ABSENCES: u32 = 3;
 const APPROVAL_WAIT: Duration = Duration::from_secs(45);
 
 /// If two have the same topic, the first counts.
-pub(super) fn conditions(context: Context<'_>) -> Vec<Condition> {
+pub(in super::super) fn of_node(context: Context<'_>) -> Vec<Condition> {
     let warden = context.facts.warden;
     let mut all = of_warden(context);
     all.extend(warden.subjects.iter().filter_map(|subject| of_stop(context, subject)));

@@ -14,17 +14,16 @@ mod node;
 mod setbacks;
 
 pub use super::fault::Fault;
+pub use super::gate::Fleet;
 pub use super::restraints::Restraint;
 pub use super::retries::Outlook;
 
-use super::gate::FleetAlert;
 use crate::protocol::cpu::Kept;
 use crate::protocol::evidence::{DownCause, FaultClass, LastExit, Reason};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::statement::{ActionKind, Outcome};
 use crate::protocol::types::{Rung, SubjectName, Timestamp, VendorId, WardenInstance};
 use crate::protocol::view::HeldBy;
-use crate::protocol::warden::PageCause;
 use std::time::Duration;
 
 #[derive(Clone, Debug, Default)]
@@ -68,18 +67,6 @@ pub enum Blindness {
     TooFewVoters,
     /// The service manager reports on no unit.
     NoUnitStates,
-}
-
-/// The fleet process's latest report.
-#[derive(Clone, Debug, Default)]
-pub struct Fleet {
-    /// Before the first report, this is when the warden started.
-    pub reported_at: Timestamp,
-    /// When the fleet process last reported that etcd is reachable.
-    pub reachable_at: Timestamp,
-    pub alerts: Vec<FleetAlert>,
-    /// The alerts that were checked and do not apply. `None` before the first report.
-    pub cleared: Option<Vec<PageCause>>,
 }
 
 #[derive(Clone, Debug)]

@@ -8,7 +8,6 @@
 //! * A crashed k3s and all other subjects bypass the gate, and never queue behind a k3s that waits for a slot.
 //! * Only the operator can open the gate without a slot. That override is journaled.
 
-use super::facts::Fleet;
 use super::moves::Move;
 use super::orders::Hold;
 use super::{PageCause, Recovered, State, Subject, VOTABLE, Warden};
@@ -63,6 +62,18 @@ pub struct FleetReport {
     pub alerts: Vec<FleetAlert>,
     /// Alerts whose condition the fleet process has checked and found absent.
     pub cleared: Vec<PageCause>,
+}
+
+/// The fleet process's latest report.
+#[derive(Clone, Debug, Default)]
+pub struct Fleet {
+    /// Before the first report, this is when the warden started.
+    pub reported_at: Timestamp,
+    /// When the fleet process last reported that etcd is reachable.
+    pub reachable_at: Timestamp,
+    pub alerts: Vec<FleetAlert>,
+    /// The alerts that were checked and do not apply. `None` before the first report.
+    pub cleared: Option<Vec<PageCause>>,
 }
 
 /// A problem of the fleet that this node should page for.

@@ -7,7 +7,6 @@
 //! [`super::challenge`], unit restarts and resumes in [`super`], operator commands in [`super::orders`], and the stages
 //! of an action in [`super::action`].
 
-use super::facts::SetbackKind;
 use super::{State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Attempt, Certified, Phase};
@@ -427,7 +426,7 @@ impl<C: StatementCodec> Warden<C> {
                 subject.ledger.try_rung(rung);
                 let next = rung.0 as usize + 1;
                 if next < subject.policy.ladder.len() {
-                    self.note_setback(name, SetbackKind::PageStep);
+                    self.note_page_step(name);
                 }
                 self.go_to_step(name, next, "called_human");
             }

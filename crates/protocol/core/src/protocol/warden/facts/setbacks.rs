@@ -23,6 +23,10 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
+    pub(in super::super) fn note_page_step(&mut self, name: &SubjectName) {
+        self.note_setback(name, SetbackKind::PageStep);
+    }
+
     /// Records what has stopped an attempt at a repair. `None` says that an attempt got through.
     pub(in super::super) fn note_obstacle(&mut self, name: &SubjectName, obstacle: Option<Obstacle>) {
         self.observed_mut(name).obstacle = obstacle;

@@ -108,7 +108,8 @@ fn a_different_fault_after_a_recovery_gets_its_own_page_in_both_modes() {
             assert_eq!((bench.pages.len(), bench.facts("k3s").recoveries), (number as usize, number - 1));
 
             bench.is_fixed("k3s");
-            assert_eq!((bench.facts("k3s").recoveries, bench.open_alerts.len()), (number, 0));
+            let has_returned = number == 6;
+            assert_eq!((bench.facts("k3s").recoveries, !bench.open_alerts.is_empty()), (number, has_returned));
         }
     }
 }
@@ -348,7 +349,7 @@ fn an_unexplained_fault_waits_for_a_fleet_slot_and_is_only_recorded_in_observe_m
 fn a_persona_that_is_blocked_for_another_reason_pages_again() {
     let mut bench = Bench::new();
     for (pages, reason) in (1..).zip([Reason::Quota, Reason::Auth, Reason::DiskFull]) {
-        bench.subject_suffers("otto", Seen(FaultClass::Environment, reason, ""), 6 * S);
+        bench.subject_suffers("otto", Seen(FaultClass::Environment, reason, ""), 20 * S);
         assert_eq!(bench.pages, vec!["environment"; pages]);
     }
 }

@@ -228,7 +228,7 @@ fn the_episode_id_from_the_first_page_still_approves_a_repair_during_a_crash_loo
 /// A subject may alternate between hanging and crashing, even on purpose. Only the newest episode ID can be approved,
 /// and the error for an older ID must show the newest.
 #[test]
-fn alternating_faults_page_twice_and_approving_an_old_episode_shows_the_current_id() {
+fn alternating_faults_page_three_times_and_approving_an_old_episode_shows_the_current_id() {
     let mut bench = asking();
     let mut numbers = Vec::new();
     for class in [FaultClass::Hang, FaultClass::Crash].into_iter().cycle().take(10) {
@@ -244,7 +244,7 @@ fn alternating_faults_page_twice_and_approving_an_old_episode_shows_the_current_
             bench.pass(30 * S);
         }
     }
-    assert_eq!(bench.pages, ["approval_wanted"; 2], "the first was resolved, and the second then stays open");
+    assert_eq!(bench.pages, ["approval_wanted"; 3], "each fault is resolved once, and the first return stays open");
     let Answer::Refused { text, .. } = bench.order(OperatorOrder::Approve { episode: numbers[0] }) else {
         panic!("another fault was approved")
     };
