@@ -1,7 +1,8 @@
 //! Checks rule L6: each outage is its own incident.
 //!
 //! The real warden guards a k3s that suffers random sequences of faults, with little or no time between them. Two agents
-//! report what happens, and the third reports other faults. The [`judge`] knows only the faults, the steps and the pages.
+//! report what happens, and the third reports other faults. The warden is killed during and between outages. The
+//! [`judge`] knows only the faults, the steps and the pages.
 
 mod judge;
 
@@ -103,6 +104,10 @@ impl Run {
             if fault.class == FaultClass::Crash && unit.is_running() {
                 let last_exit = LastExit::Code(1);
                 self.node.set_unit(UnitState { activity: Activity::Failed, main_pid: None, last_exit, ..unit });
+            }
+
+            if second == 100 && self.rng.chance(30) {
+                self.node.play(&[Move::KillWarden]);
             }
 
             match self.pass_a_second(Some(fault))? {

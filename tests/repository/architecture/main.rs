@@ -91,7 +91,11 @@ fn the_protocol_code_and_the_alerter_use_no_io_clock_or_randomness() {
         "std::time::Instant",
         "std::time::SystemTime",
     ];
-    let mut pure = all_sources(&["crates/protocol/core/src/protocol", "crates/protocol/policy/src", "crates/alerting/alerter/src"]);
+    let mut pure = all_sources(&[
+        "crates/protocol/core/src/protocol",
+        "crates/protocol/policy/src",
+        "crates/alerting/alerter/src",
+    ]);
     pure.retain(|source| !source.name.ends_with("tests.rs"));
     refuse(&pure, &everything_outside);
     refuse(&sources("crates/protocol/core/src"), &["tokio", "tonic"]);

@@ -12,13 +12,9 @@ fn firing(webhook: &Webhook, cause: &str) -> Vec<Value> {
     webhook.accepted().into_iter().filter(|page| page["cause"] == cause && page["status"] == "firing").collect()
 }
 
-pub fn a_brief_vendor_outage_and_a_release_send_no_page_but_a_lost_login_does() {
+pub fn a_lost_login_pages_with_its_error_and_what_to_do() {
     let webhook = Webhook::new(None);
     let node = start(&format!("webhook = '{}'\n", webhook.url("/")));
-    write(&node, "error", OVERLOADED);
-    wait_until("otto is blocked", || node.run(&["status"]).text.contains("the vendor's API is failing"));
-    stays_true(9, "the outage does not page", || webhook.accepted().is_empty());
-
     write(&node, "error", LOGIN);
     let login = || firing(&webhook, "environment").into_iter().find(|page| page["reason"] == "auth");
     wait_until("the login pages", || login().is_some());
@@ -26,10 +22,6 @@ pub fn a_brief_vendor_outage_and_a_release_send_no_page_but_a_lost_login_does() 
     for field in ["not logged in", "| Since: 2", "| Tried: nothing |", "| Action: a person must act | Next step: "] {
         assert!(text.contains(field), "{text}");
     }
-
-    let sent = webhook.accepted().len();
-    node.ask(&["release", "--all", "--reason", "test"]);
-    stays_true(4, "the release does not repeat it", || webhook.accepted().len() == sent);
 }
 
 pub fn lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat() {

@@ -46,8 +46,10 @@ pub(super) struct Condition {
     /// Whether it sends no page now. It still keeps an earlier one open.
     pub(super) is_silenced: bool,
     pub(super) needs_person: bool,
-    /// Grows whenever the operator has answered it, so that a person can be asked again.
+    /// How often the operator has resumed or approved the subject's repairs.
     pub(super) round: u32,
+    /// Whether such an order answers it, so that a person is asked again in the next round.
+    pub(super) is_answered_by_order: bool,
     /// Identifies what a person is asked for, if that is more than to fix the problem.
     pub(super) request: Option<String>,
     /// Whether it reports an event. It then pages only for its `request`.
@@ -81,6 +83,7 @@ impl Condition {
             is_silenced: false,
             needs_person: false,
             round: 0,
+            is_answered_by_order: false,
             request: None,
             is_event: false,
             parts: Vec::new(),

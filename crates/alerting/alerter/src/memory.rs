@@ -51,6 +51,9 @@ struct SavedPages {
     needs_person: bool,
     requests: BTreeSet<String>,
     parts: BTreeSet<String>,
+    /// The fault and the time of each page that counts towards the bounds, in Unix milliseconds.
+    changes: Vec<(Option<String>, u64)>,
+    changes_in_outage: usize,
 }
 
 impl Memory {
@@ -69,6 +72,7 @@ impl Alerter {
         let is_saved = |group: &Group| {
             group.is_open() || group.inherited.is_some() || group.age().is_some_and(|age| age >= MIN_SAVED)
         };
+        let save_change = |(fault, at): &(Option<Fault>, Moment)| (fault.map(|fault| fault.to_string()), at.unix_ms);
         let save = |(key, group): (&Key, &Group)| {
             let told = group.is_open().then(|| SavedPages {
                 is_outage: group.told.trouble.is_outage,
@@ -76,6 +80,8 @@ impl Alerter {
                 needs_person: group.told.asked_in.is_some(),
                 requests: group.told.requests.clone(),
                 parts: group.told.parts.clone(),
+                changes: group.told.changes.iter().map(save_change).collect(),
+                changes_in_outage: group.told.changes_in_outage,
             });
             Saved { group: key.clone(), since_ms: group.since.map(|since| since.unix_ms), told }
         };
@@ -126,5 +132,10 @@ impl Group {
         self.told.asked_in = told.needs_person.then_some(0);
         self.told.requests = told.requests;
         self.told.parts = told.parts;
+
+        let change =
+            |(fault, at_ms): (Option<String>, u64)| (fault.as_deref().and_then(Fault::parse), now.at_unix_ms(at_ms));
+        self.told.changes = told.changes.into_iter().map(change).collect();
+        self.told.changes_in_outage = told.changes_in_outage;
     }
 }

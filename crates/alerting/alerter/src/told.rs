@@ -55,8 +55,8 @@ pub(super) struct Told {
     pub(super) diagnosis: Option<u64>,
     lines: Lines,
     /// The recent first pages and pages about a change, oldest first.
-    changes: Vec<(Option<Fault>, Moment)>,
-    changes_in_outage: usize,
+    pub(super) changes: Vec<(Option<Fault>, Moment)>,
+    pub(super) changes_in_outage: usize,
     /// The present trouble, and since when it has been the same.
     seen: Option<(Trouble, Moment)>,
     needs_person_since: Option<Moment>,
@@ -145,7 +145,7 @@ impl Told {
         let is_other_fault = self.has_changed(trouble) && has_lasted(since, MIN_FAULT);
         let has_new_part = condition.parts.iter().any(|part| !self.parts.contains(part));
         let is_new_need = condition.needs_person
-            && self.asked_in.is_none_or(|round| round < condition.round)
+            && self.asked_in.is_none_or(|round| condition.is_answered_by_order && round < condition.round)
             && self.needs_person_since.is_some_and(|since| has_lasted(since, MIN_NEED));
 
         if (is_other_fault || has_new_part) && self.is_within_bounds(context, trouble.fault) {
@@ -175,11 +175,11 @@ impl Told {
         if why == Why::First || why == Why::Changed || self.has_changed(trouble) {
             self.changes.retain(|(_, at)| now.since(*at) < context.interval());
             self.changes.push((trouble.fault, now));
-            self.changes_in_outage += 1;
+            self.changes_in_outage = self.changes_in_outage.saturating_add(1);
             self.trouble = trouble;
             self.is_over = false;
         }
-        self.asked_in = paged.needs_person.then(|| present.iter().map(|it| it.round).max().unwrap_or_default());
+        self.asked_in = paged.needs_person.then_some(paged.round);
 
         for remembered in [&mut self.requests, &mut self.parts] {
             if remembered.len() > MAX_REMEMBERED {

@@ -243,6 +243,15 @@ fn a_fault_that_needs_a_person_from_the_start_is_one_page_whatever_the_ladder_do
 }
 
 #[test]
+fn after_a_release_a_person_is_asked_again_only_if_the_ladder_is_spent_again() {
+    for ((fault, next), pages) in [(blocked(Reason::Auth), 1), ((EXIT_1.to_owned(), GIVEN_UP), 2)] {
+        let mut bench = Bench::new();
+        bench.fails("otto", &fault, next).run(100).with("otto", |otto| otto.orders += 1).run(600);
+        assert_eq!(bench.sent.len(), pages);
+    }
+}
+
+#[test]
 fn a_blocked_persona_stays_a_warning_while_no_quorum_reports_and_pages_again_if_it_gets_worse() {
     let mut bench = Bench::new();
     bench.is_blocked("otto", Reason::Quota).run(400).with("otto", |otto| otto.next = Next::Nothing).run(100);

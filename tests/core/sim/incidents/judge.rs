@@ -34,7 +34,7 @@ pub struct Judge {
     /// When the present fault began.
     began: u64,
     restarts: Vec<(Fault, u64)>,
-    /// Whether every step had been used before the last restart. A recovery then renews them for any fault.
+    /// Whether every step had been used, before the last restart or by it. A recovery then renews them for any fault.
     was_ladder_spent: bool,
     pages: Vec<(Fault, u64)>,
 }
@@ -130,6 +130,7 @@ impl Judge {
         }
         self.pages.push((self.fault(), self.now));
         self.outage.pages.push(cause);
+        self.was_ladder_spent |= cause == PageCause::LadderSpent;
 
         // Five changes and one more each quarter of an hour, besides the first page of each cause.
         let causes = self.outage.pages.iter().collect::<BTreeSet<_>>().len() as u64;

@@ -143,7 +143,7 @@ fn preventive_runbooks_have_their_own_budget_unless_the_daily_limit_is_written()
         setup.default_limits.per_day.retain(|_| !is_written);
         let mut node = Node::new(setup);
         node.expect(&[Break, Run(25), PowerCut].repeat(4), &vec!["run r0"; runs]);
-        assert!(node.page("runbook_approval").contains(why));
+        assert!(node.expect(&[Run(40)], &[]).page("runbook_approval").contains(why));
 
         Arc::make_mut(&mut node.setup).fault = Some(FaultClass::Environment);
         assert!(!node.play(&[Run(10)]).truth.is_broken, "a repair is left for a fault");

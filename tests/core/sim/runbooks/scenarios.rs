@@ -59,7 +59,8 @@ fn at_most_three_runbooks_are_tried_once_each_even_across_reboots() {
     let mut node = Node::new(setup);
     node.expect(&[Break, Run(60)], &["run r0", "run r1", "undo r1", "run r2", "undo r2", "undo r0"]);
     node.expect(&[PowerCut, Run(90)], &[]);
-    assert!(node.page("runbook_approval").contains(r#"names: ["r3"]"#));
+    assert_eq!(node.pages.len(), 1, "the page about the failures also offers the fourth runbook");
+    assert!(node.page("runbook_failed").contains(r#"RunbookApproval { names: ["r3"]"#));
     node.expect(&[OrderRun(3), Run(10)], &["run r3"]);
 }
 

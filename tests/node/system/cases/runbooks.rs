@@ -8,7 +8,7 @@ use crate::driver;
 use crate::lab::Unavailable;
 use crate::node::{Config, Node};
 use crate::stage::Stage;
-use crash_loops::a_unit_in_a_crash_loop_gets_its_runbook_or_a_page_that_resolves;
+use crash_loops::a_unit_in_a_crash_loop_gets_its_runbook;
 use lost_results::{
     a_ladder_starts_the_crashed_unit_if_dbus_restarts_during_its_step,
     a_runbook_that_worked_is_kept_if_dbus_restarts_during_its_step,
@@ -17,7 +17,7 @@ use lost_results::{
 };
 
 super::tests! {
-    a_unit_in_a_crash_loop_gets_its_runbook_or_a_page_that_resolves,
+    a_unit_in_a_crash_loop_gets_its_runbook,
     a_runbook_fixes_the_same_fault_twice_and_is_undone_when_it_does_not_help,
     the_executor_checks_a_runbook_again_runs_one_at_a_time_and_yields_to_the_operator,
     a_runbook_that_worked_is_kept_if_dbus_restarts_during_its_step,

@@ -88,7 +88,8 @@ pub struct Page {
 
 impl Page {
     pub fn asks_for_a_person(&self) -> bool {
-        CAUSES_FOR_A_PERSON.contains(&self.cause.as_str()) || self.text.contains("A person must act")
+        let says_so = self.text.split(" | ").any(|field| field == "Action: a person must act");
+        says_so || CAUSES_FOR_A_PERSON.contains(&self.cause.as_str())
     }
 
     /// Whether the page tells of a finished repair, not of an outage.

@@ -49,6 +49,7 @@ impl Reader<'_> {
         let topic = Topic { cause: cause.to_string(), subject, reason: reason.map(|reason| reason.to_string()) };
         Condition {
             needs_person: self.subject.needs_person(),
+            round: self.subject.orders,
             ..Condition::new(topic, case.rule(self.context.settings))
         }
     }
@@ -122,7 +123,7 @@ impl Reader<'_> {
         let readiness = Readiness::due_if(has_fault && !awaits_systemd);
         (has_fault || !subject.health.is_up()).then(|| Condition {
             readiness,
-            round: subject.orders,
+            is_answered_by_order: true,
             ..self.plain(cause)
         })
     }
