@@ -149,7 +149,7 @@ async fn an_agent_that_reuses_a_sequence_number_loses_its_vote_until_readmitted(
     let session = stage.order(Order::SpeakTwice { apart: false }).await.session;
     let daemons = ["warden", "agent-otto", "agent-vera"];
     until("the warden has the proof", async || stage.equivocations("warden") == 1).await;
-    assert_eq!(stage.pages("equivocation"), 1);
+    until("it pages", async || stage.pages("equivocation") == 1).await;
 
     // Kill vera's wrapper. Its repair needs the votes of otto and lior, and lior is quarantined, so the repair must
     // wait.

@@ -123,7 +123,10 @@ fn a_runbook_that_does_not_help_is_undone_and_no_output_says_that_it_helped() {
     let undo = await_event(&node, "undo", 1);
     assert_eq!([&undo["outcome"], &undo["runbook"]["undone_because"]], ["ok", "lior did not recover"]);
     assert!(!exists(&node, "changed"));
-    assert_has(&await_page(&node, "runbook_failed"), &["It was undone", "Next step: See `zeta-bft history lior`"]);
+    assert_has(
+        &await_page(&node, "runbook_failed"),
+        &["It was undone", "See `zeta-bft history lior` for the runbook's"],
+    );
     await_output(&node, "runbooks", &["chosen by check): tried"]);
     assert_eq!(node.metric("zeta_bft_repairs_total", &["\"lior\"", "\"run\""]), 1.0);
 

@@ -77,7 +77,15 @@ impl Node {
 
     /// A copy of the fifth release's node. A restart has not helped lior, and the page about that is undelivered.
     pub fn with_outage() -> Self {
-        Self { dir: unpack(FIFTH), up: None, _etcd: None }
+        let node = Self { dir: unpack(FIFTH), up: None, _etcd: None };
+
+        // The page is as if queued just now, so that no repeat can stand in for it.
+        let file = "state/warden/pages.json";
+        let mut stored: Value = serde_json::from_str(&node.read(file)).unwrap();
+        let queued_ms = stored["queue"][0]["queued_ms"].as_u64().unwrap();
+        postpone(&mut stored, zeta_bft_host::clock::unix_ms().saturating_sub(queued_ms));
+        fs::write(node.path(file), stored.to_string()).unwrap();
+        node
     }
 
     pub fn read(&self, name: &str) -> String {

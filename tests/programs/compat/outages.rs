@@ -39,7 +39,9 @@ fn an_upgraded_node_delivers_the_page_about_an_outage_and_keeps_its_history() {
 
     let started = jiff::Timestamp::from_millisecond(notice.started_ms.try_into().unwrap()).unwrap();
     let start = format!("firing ladder_spent {}", started.strftime("%FT%T"));
-    let is_the_page = |page: &str| page.starts_with(&start) && page.contains(&notice.fields[0].text);
+    // The repair is described as it is at delivery.
+    let repair = notice.fields[0].text.strip_suffix(". See `zeta-bft explain lior`").unwrap();
+    let is_the_page = |page: &str| page.starts_with(&start) && page.contains(repair);
     node.wait_for(&start, |_| node.read("pages").lines().any(is_the_page));
 
     // The posts write their whole state for each tick.
@@ -48,6 +50,7 @@ fn an_upgraded_node_delivers_the_page_about_an_outage_and_keeps_its_history() {
     assert_eq!(lior(&node)["prompted_repair"].as_str().unwrap(), released["prompted_repair"]);
 
     node.stop();
+    assert_eq!(node.read("pages").matches("firing ladder_spent").count(), 1);
     fs::write(node.path("history.jsonl"), FIFTH.read("history.jsonl")).unwrap();
     node.stdout(&format!("verify {JOURNAL} history.jsonl state/agent-vera/last.receipt"));
 }

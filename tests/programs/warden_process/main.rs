@@ -16,6 +16,11 @@ use tokio::io::AsyncReadExt as _;
 use tonic::Code;
 use zeta_bft::wire::v1;
 
+async fn await_journal_page(node: &Node) {
+    let series = "zeta_bft_pages_total{cause=\"journal\"} 1";
+    until(async || node.http("/metrics").await.unwrap().1.contains(series)).await;
+}
+
 #[tokio::test]
 async fn a_warden_without_agents_reports_what_is_missing_and_exits_on_sigterm() {
     let node = Node::new();
@@ -137,8 +142,7 @@ async fn a_failed_journal_write_pauses_all_repairs_until_its_marker_file_is_remo
         assert!(view.notes[0].contains("cannot write the journal"), "{:?}", view.notes);
         assert!(view.notes[0].contains(node.paths.journal_failure().to_str().unwrap()), "{:?}", view.notes);
         assert!(!view.notes.iter().any(|note| note.contains("restore the journal")), "{:?}", view.notes);
-        let metrics = node.http("/metrics").await.unwrap().1;
-        assert!(metrics.contains("zeta_bft_pages_total{cause=\"journal\"} 1"), "{metrics}");
+        await_journal_page(&node).await;
         assert!(next.drained().await.success());
     }
     assert_eq!(std::fs::read(node.paths.journal()).unwrap(), left);
@@ -169,8 +173,7 @@ async fn a_full_disk_pauses_all_repairs_until_space_is_freed() {
     assert!(view.subjects.iter().all(|subject| subject.held_by.as_deref() == Some("journal")));
     assert!(view.notes[0].contains("no disk space for"), "{:?}", view.notes);
     assert!(!view.notes.iter().any(|note| note.contains("restore the journal")), "{:?}", view.notes);
-    let metrics = node.http("/metrics").await.unwrap().1;
-    assert!(metrics.contains("zeta_bft_pages_total{cause=\"journal\"} 1"), "{metrics}");
+    await_journal_page(&node).await;
     assert_eq!(disk.starts(), 1);
 
     disk.free_space();

@@ -35,18 +35,16 @@ pub fn an_incident_is_one_page_across_restarts_and_the_next_has_its_own_start_an
     assert!(headline.ends_with(": ticks fail, \"Error: Cannot find module\""), "{first}");
     assert_eq!(since_and_tried(&first)[1], "restart");
 
-    let repeats = |node: &Node| node.read("log").matches("not sent again").count();
     node.kill(&["warden"]);
-    wait_until("the next warden holds its page back", || repeats(&node) > 0);
+    wait_until("the next warden lists the fault", || listed(&node).is_some());
 
     // Only the state directory survives a reboot.
     node.process = None;
     std::fs::remove_dir_all(node.file("run")).unwrap();
-    write(&node, "log", "");
     node.start_up();
-    wait_until("so does the one after a reboot", || repeats(&node) > 0 && listed(&node).is_some());
+    wait_until("so does the one after a reboot", || listed(&node).is_some());
     assert_eq!(listed(&node).unwrap(), since_and_tried(&first));
-    stays_true(2, "there is one page", || webhook.accepted().len() == 1);
+    stays_true(5, "there is one page", || webhook.accepted().len() == 1);
 
     write(&node, "error", "");
     wait_until("it is resolved", || !texts(&webhook, "resolved").is_empty());

@@ -96,7 +96,9 @@ pub fn a_page_that_names_every_subject_is_cut_and_keeps_its_next_step() {
     let queued = || {
         let spool: Value = serde_json::from_str(&node.read(SPOOL)).ok()?;
         let mut notices = spool["queue"].as_array()?.iter().map(|delivery| &delivery["notice"]);
-        notices.find(|notice| notice["topic"]["cause"] == "no_quorum").cloned()
+        notices
+            .find(|notice| notice["text"].as_str().is_some_and(|text| text.starts_with("no quorum: 0 of 3")))
+            .cloned()
     };
     wait_until("the lost quorum is paged", || queued().is_some());
     let notice = queued().unwrap();

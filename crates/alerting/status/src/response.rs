@@ -47,6 +47,10 @@ impl Response {
 
         let mut response = Self { attention: Some(attention(scene, facts)), ..shown.with_next(scene, facts) };
         facts.setbacks.iter().for_each(|setback| response.add_setback(facts, &setback.kind));
+
+        if facts.setbacks.iter().any(|setback| matches!(setback.kind, SetbackKind::RunbookFailed { .. })) {
+            return response.adding_step(&format!("See `zeta-bft history {}` for the runbook's output.", facts.name));
+        }
         response
     }
 
@@ -158,14 +162,8 @@ impl Response {
         };
         self.repair = Some(self.repair.take().map_or(event.clone(), |repair| format!("{event}; {repair}")));
 
-        match setback {
-            SetbackKind::Copied { .. } if !facts.health.is_up() => self.next_step = Some(RECOVER_DATASTORE.to_owned()),
-            SetbackKind::RunbookFailed { .. } if self.next_step.is_none() => {
-                self.next_step = Some(format!(
-                    "See `zeta-bft history {subject}` for the step's output, and `zeta-bft runbooks` for what is left."
-                ));
-            }
-            _ => {}
+        if matches!(setback, SetbackKind::Copied { .. }) && !facts.health.is_up() {
+            self.next_step = Some(RECOVER_DATASTORE.to_owned());
         }
     }
 

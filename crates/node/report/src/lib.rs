@@ -182,12 +182,15 @@ impl Report {
             if is_down || is_looping { crash } else { crash.and_then(|it| of_earlier_run(it, subject)) },
         );
 
-        let mut problems = overview.map(|overview| overview.problems);
-        problems.iter_mut().for_each(|all| all.retain(|problem| problem.subject.as_ref() == Some(&subject.name)));
+        let mut problems = overview.unwrap_or_default().problems;
+        problems.retain(|problem| problem.subject.as_ref() == Some(&subject.name));
         let site = Site::read(paths, policy.as_deref());
-        let problems = problems.unwrap_or_else(|| committee::of_subject(view, subject, &site).into_iter().collect());
-        if let Some(problem) = problems.iter().find(|problem| problem.kind.is_of_state()) {
-            report.add_response(problem);
+
+        // No subject is listed without a quorum, or while the node starts. One that works may still be held.
+        let listed = problems.iter().find(|problem| problem.kind.is_of_state()).cloned();
+        match listed.or_else(|| committee::of_subject(view, subject, &site)) {
+            Some(problem) => report.add_response(&problem),
+            None => report.repair = wording::repair_at(view, subject, &site),
         }
 
         let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona" && subject.pid.is_some());
