@@ -89,19 +89,17 @@ fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(
     assert!(!units.is_empty(), "no page unit was started");
 
     // The cause changes, and the exit status stays. The label tells this page from a repeat.
-    let log = || node.ask(&["journalctl", "-u", "zeta-bft-warden", "--no-pager", "-o", "cat"]);
-    let is_watched = |line: &str| line.contains("watching for a change of the error line") && line.contains("looping");
-    node.await_until("the warden has the first digest", || log().lines().any(is_watched));
+    let digests = || node.sh("cat /run/zeta-bft/page/error-digests.json").out;
+    node.await_until("the first digest is saved", || digests().contains("looping"));
     node.sh("echo bad configuration >/etc/looping-error").expect_ok();
 
     let updates = || Vec::from_iter(pages().lines().filter(|page| page.contains("| Update: ")).map(str::to_owned));
     node.await_until("a page about the new cause", || !updates().is_empty());
     let updates = updates();
     assert!(updates.len() == 1 && updates[0].contains("exit status 4, \"bad configuration\""), "{updates:?}");
-    let digests = node.sh("cat /run/zeta-bft/page/error-digests.json").out;
-    assert!(digests.contains("looping") && !digests.contains("configuration"), "{digests}");
+    assert!(!digests().contains("configuration"), "{}", digests());
 
-    let log = log();
+    let log = node.ask(&["journalctl", "-u", "zeta-bft-warden", "--no-pager", "-o", "cat"]);
     assert!(!log.contains("bad configuration"), "the warden got log text: {log}");
     assert!(!log.lines().any(|line| line.contains("page resolved") && line.contains("looping")), "{log}");
     Ok(())
