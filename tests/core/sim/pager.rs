@@ -188,6 +188,8 @@ fn check_further_page(last: &Sent, new: &Sent, interval: Duration) -> Result<(),
     let may_have_recovered = !is_same_warden || now.recoveries != before.recoveries || before.health != Health::Down;
     let is_other_fault = now.fault != before.fault || (before.health != Health::Down && now.outage.is_some());
     let is_asked_for_more = new.page.needs_person && (!last.page.needs_person || now.orders != before.orders);
+    let is_halted = matches!(now.next, facts::Next::Paused { .. } | facts::Next::NoRepair(_));
+    let is_asked_for_more = is_asked_for_more || (before.next.is_repair() && is_halted);
     if !(is_due || is_worse || is_other_fault || is_asked_for_more || REQUESTS.contains(&new.cause)) {
         return Err(format!("P1: {:?} follows {:?} with no news: {now:?}, and before {before:?}", new.page, last.page));
     }

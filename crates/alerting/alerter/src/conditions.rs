@@ -46,6 +46,7 @@ pub(super) struct Condition {
     /// Whether it sends no page now. It still keeps an earlier one open.
     pub(super) is_silenced: bool,
     pub(super) needs_person: bool,
+    pub(super) repair: Repair,
     /// How often the operator has resumed or approved the subject's repairs.
     pub(super) round: u32,
     /// Whether such an order answers it, so that a person is asked again in the next round.
@@ -56,6 +57,15 @@ pub(super) struct Condition {
     pub(super) is_event: bool,
     /// The parts of the problem, of which a further one is a change.
     pub(super) parts: Vec<String>,
+}
+
+/// What a page would say of the subject's repair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Repair {
+    UnderWay,
+    /// The steps are spent or held back, although a retry may follow.
+    Halted,
+    Undecided,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +92,7 @@ impl Condition {
             since: None,
             is_silenced: false,
             needs_person: false,
+            repair: Repair::Undecided,
             round: 0,
             is_answered_by_order: false,
             request: None,

@@ -108,7 +108,7 @@ impl Group {
     }
 
     /// The start of the subject's present outage.
-    fn outage_start(&self, subject: &SubjectFacts) -> Option<Moment> {
+    pub(super) fn outage_start(&self, subject: &SubjectFacts) -> Option<Moment> {
         let outage = subject.outage?;
         let start = Now { boot: outage.since, unix_ms: outage.since_ms }.into();
         Some(self.inherited.filter(|_| outage.is_inherited).unwrap_or(start))
@@ -145,7 +145,7 @@ impl Group {
         let is_outage = subject.is_some_and(|it| it.health == Health::Down || self.is_overdue(context, it));
         let trouble = Trouble { is_outage, fault: subject.and_then(|subject| subject.fault) };
         let line = subject.and_then(|subject| context.facts.node.error_lines.get(subject.name.as_str()));
-        let needs_person = conditions.iter().any(|condition| condition.needs_person);
+        let needs_person = conditions.iter().any(|condition| self.told.would_ask(condition));
         self.told.observe(context.now, trouble, needs_person, line.copied().filter(|_| is_outage));
 
         notices.extend(self.resolve(context, conditions, subject));

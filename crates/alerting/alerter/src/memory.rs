@@ -49,11 +49,14 @@ struct SavedPages {
     is_outage: bool,
     fault: Option<String>,
     needs_person: bool,
+    was_repairing: bool,
     requests: BTreeSet<String>,
     parts: BTreeSet<String>,
     /// The fault and the time of each page that counts towards the bounds, in Unix milliseconds.
     changes: Vec<(Option<String>, u64)>,
     changes_in_outage: usize,
+    quoted_lines: BTreeSet<u64>,
+    line_pages: usize,
 }
 
 impl Memory {
@@ -78,10 +81,13 @@ impl Alerter {
                 is_outage: group.told.trouble.is_outage,
                 fault: group.told.trouble.fault.map(|fault| fault.to_string()),
                 needs_person: group.told.asked_in.is_some(),
+                was_repairing: group.told.was_repairing,
                 requests: group.told.requests.clone(),
                 parts: group.told.parts.clone(),
                 changes: group.told.changes.iter().map(save_change).collect(),
                 changes_in_outage: group.told.changes_in_outage,
+                quoted_lines: group.told.lines.quoted.clone(),
+                line_pages: group.told.lines.pages,
             });
             Saved { group: key.clone(), since_ms: group.since.map(|since| since.unix_ms), told }
         };
@@ -130,6 +136,8 @@ impl Group {
 
         self.told.trouble = Trouble { is_outage: told.is_outage, fault: told.fault.as_deref().and_then(Fault::parse) };
         self.told.asked_in = told.needs_person.then_some(0);
+        self.told.was_repairing = told.was_repairing;
+        self.told.lines.recall(told.quoted_lines, told.line_pages);
         self.told.requests = told.requests;
         self.told.parts = told.parts;
 

@@ -29,7 +29,8 @@ pub(super) fn observe<'a>(context: Context<'a>, groups: &BTreeMap<Key, Group>) -
         let group = groups.get(&key);
         let is_overdue = group.is_some_and(|group| group.is_overdue(context, subject));
 
-        let conditions = of_subject(context, subject, is_overdue);
+        let start = group.and_then(|group| group.outage_start(subject));
+        let conditions = of_subject(context, subject, start, is_overdue);
         let is_quiet = conditions.is_empty() && (subject.outage.is_none() || subject.health == Health::Works);
         if group.is_some() || !is_quiet {
             all.insert(key, (conditions, Some(subject)));

@@ -3,7 +3,7 @@
 //! A change in zeta-bft's own state is no news, unless a person must now act. Pages about a changed cause are bounded,
 //! so that a subject which alternates between faults cannot flood the operator.
 
-use super::conditions::{Condition, Context};
+use super::conditions::{Condition, Context, Repair};
 use super::facts::ErrorDigest;
 use super::notice::Why;
 use super::time::Moment;
@@ -50,10 +50,12 @@ pub(super) struct Told {
     is_over: bool,
     /// The round in which the last page said that a person must act, if it did.
     pub(super) asked_in: Option<u32>,
+    /// Whether the last page said that zeta-bft is repairing the subject.
+    pub(super) was_repairing: bool,
     pub(super) requests: BTreeSet<String>,
     pub(super) parts: BTreeSet<String>,
     pub(super) diagnosis: Option<u64>,
-    lines: Lines,
+    pub(super) lines: Lines,
     /// The recent first pages and pages about a change, oldest first.
     pub(super) changes: Vec<(Option<Fault>, Moment)>,
     pub(super) changes_in_outage: usize,
@@ -64,18 +66,24 @@ pub(super) struct Told {
 
 /// The error lines of one outage. Most programs exit with 1 whatever the cause, so only these tell their faults apart.
 #[derive(Clone, Debug, Default)]
-struct Lines {
+pub(super) struct Lines {
     /// When the last page went out that was not a repeat. The first line that is read after it is the one it quoted.
     paged_at: Option<Moment>,
     has_first: bool,
-    quoted: BTreeSet<u64>,
+    pub(super) quoted: BTreeSet<u64>,
     latest: Option<ErrorDigest>,
     /// A line that no page has quoted, and that two reads in a row have found.
     unquoted: Option<u64>,
-    pages: usize,
+    pub(super) pages: usize,
 }
 
 impl Lines {
+    pub(super) fn recall(&mut self, quoted: BTreeSet<u64>, pages: usize) {
+        self.has_first = !quoted.is_empty();
+        self.quoted = quoted;
+        self.pages = pages;
+    }
+
     fn observe(&mut self, read: ErrorDigest) {
         let is_after_page = |at: Moment| at.since_boot_time(Timestamp::from_nanos(read.read_ns)).is_zero();
         if self.latest == Some(read) || !self.paged_at.is_some_and(is_after_page) {
@@ -134,6 +142,11 @@ impl Told {
         condition.request.as_ref().is_some_and(|request| !self.requests.contains(request))
     }
 
+    /// Whether a page for this condition would ask for a person, or take back that zeta-bft is repairing the subject.
+    pub(super) fn would_ask(&self, condition: &Condition) -> bool {
+        condition.needs_person || (self.was_repairing && condition.repair == Repair::Halted)
+    }
+
     /// Why a condition that is due is worth a page although an alert is open, if it is. Severity is not judged here.
     pub(super) fn news(&self, context: Context<'_>, condition: &Condition) -> Option<Why> {
         if self.is_new_request(condition) {
@@ -144,7 +157,9 @@ impl Told {
         let (trouble, since) = self.seen?;
         let is_other_fault = self.has_changed(trouble) && has_lasted(since, MIN_FAULT);
         let has_new_part = condition.parts.iter().any(|part| !self.parts.contains(part));
-        let is_new_need = condition.needs_person
+        // While no subject can be judged, the node's own page asks for a person.
+        let is_new_need = self.would_ask(condition)
+            && context.facts.warden.blindness.is_none()
             && self.asked_in.is_none_or(|round| condition.is_answered_by_order && round < condition.round)
             && self.needs_person_since.is_some_and(|since| has_lasted(since, MIN_NEED));
 
@@ -180,6 +195,7 @@ impl Told {
             self.is_over = false;
         }
         self.asked_in = paged.needs_person.then_some(paged.round);
+        self.was_repairing = paged.repair == Repair::UnderWay && !paged.needs_person;
 
         for remembered in [&mut self.requests, &mut self.parts] {
             if remembered.len() > MAX_REMEMBERED {

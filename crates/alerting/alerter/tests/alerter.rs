@@ -213,22 +213,40 @@ impl Bench {
 fn a_crash_loop_that_then_spends_the_ladder_is_one_page_with_one_repeat_and_one_end() {
     let looping = |second| Some(Restarts { count: 20, latest: Some(at(second).boot), is_crash_loop: true });
     let mut bench = Bench::new();
-    bench.fails("db", EXIT_1, Next::Step).run(61).with("db", |db| db.restarts = looping(61)).run(1);
-    bench.fails("db", EXIT_1, RETRYING).run(HOUR + 38).recovers("db").run(60);
+    bench.fails("db", EXIT_1, Next::Nothing).run(61).with("db", |db| db.restarts = looping(61)).run(1);
+    bench.fails("db", EXIT_1, Next::Step).run(1).fails("db", EXIT_1, RETRYING).run(HOUR + 37).recovers("db").run(60);
     assert_eq!(bench.sent, ["61 crash_loop", "3661 crash_loop", "3710 end of crash_loop"]);
 }
 
 #[test]
-fn a_repair_that_turns_into_a_need_for_a_person_is_one_update() {
+fn a_crash_loop_waits_for_the_result_of_its_step_and_keeps_its_wait_across_a_restart() {
+    let looping = Some(Restarts { count: 20, latest: Some(at(61).boot), is_crash_loop: true });
     let mut bench = Bench::new();
-    bench.fails("db", EXIT_1, Next::Step).run(400).fails("db", EXIT_1, RETRYING).run(100);
-    for _ in 0..5 {
-        bench.fails("db", EXIT_1, GIVEN_UP).run(50).fails("db", EXIT_1, Next::Step).run(50);
-    }
-    assert_eq!(bench.last_since(), 0);
+    bench.fails("db", EXIT_1, Next::Step).run(61).with("db", |db| db.restarts = looping).run(9).restart_warden();
+    assert_eq!(bench.fails("db", EXIT_1, RETRYING).run(600).sent, ["80 ladder_spent"]);
+}
 
-    bench.recovers("db").run(60);
-    assert_eq!(bench.sent, ["300 still_down", "510 ladder_spent", "1010 end of still_down and ladder_spent"]);
+#[test]
+fn a_repair_that_turns_into_a_need_for_a_person_is_one_update() {
+    for halted in [RETRYING, GIVEN_UP] {
+        let mut bench = Bench::new();
+        bench.fails("db", EXIT_1, Next::Step).run(500).restart_warden();
+        for _ in 0..5 {
+            bench.fails("db", EXIT_1, halted.clone()).run(50).fails("db", EXIT_1, Next::Step).run(50);
+        }
+        assert_eq!(bench.last_since(), 0);
+
+        bench.recovers("db").run(60);
+        assert_eq!(bench.sent, ["300 still_down", "510 ladder_spent", "1010 end of still_down and ladder_spent"]);
+    }
+}
+
+#[test]
+fn a_lost_quorum_is_no_news_for_an_outage_that_has_paged() {
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, RETRYING).run(100).warden.blindness = Some(Blindness::TooFewVoters);
+    bench.fails("db", EXIT_1, Next::Votes { delay: Duration::ZERO, lacks_voters: true }).run(600);
+    assert_eq!(bench.sent, ["0 ladder_spent", "400 no_quorum"]);
 }
 
 #[test]
@@ -275,7 +293,7 @@ fn a_vendors_outage_pages_only_if_it_lasts_and_is_not_held() {
 fn a_restarted_warden_continues_the_wait_and_repeats_a_page_only_when_that_is_due() {
     let mut bench = Bench::new();
     bench.fails("db", EXIT_1, Next::Step).run(200).restart_warden().run(200);
-    bench.restart_warden().fails("db", EXIT_1, RETRYING).run(HOUR);
+    bench.restart_warden().run(HOUR);
     assert_eq!(bench.sent, ["300 still_down", "3900 still_down"]);
     assert_eq!(bench.last_since(), 0);
 }
@@ -371,6 +389,14 @@ fn a_new_error_line_pages_after_two_reads_in_a_row_and_three_times_at_most() {
         bench.reads_line(digest);
     }
     assert_eq!(bench.sent.len(), 4);
+}
+
+#[test]
+fn a_line_that_was_quoted_before_a_restart_is_no_news() {
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, RETRYING).run(1).reads_line(1).restart_warden();
+    bench.reads_line(2).reads_line(1).reads_line(1);
+    assert_eq!(bench.sent, ["0 ladder_spent"]);
 }
 
 #[test]

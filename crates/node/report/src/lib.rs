@@ -183,6 +183,7 @@ impl Report {
         );
 
         let mut problems = overview.unwrap_or_default().problems;
+        let no_quorum = problems.iter().find(|problem| problem.kind == Kind::NoQuorum).cloned();
         problems.retain(|problem| problem.subject.as_ref() == Some(&subject.name));
         let site = Site::read(paths, policy.as_deref());
 
@@ -191,6 +192,10 @@ impl Report {
         match listed.or_else(|| committee::of_subject(view, subject, &site)) {
             Some(problem) => report.add_response(&problem),
             None => report.repair = wording::repair_at(view, subject, &site),
+        }
+        if let Some(no_quorum) = no_quorum.filter(|_| found.health == Health::Unknown) {
+            report.attention = Some(no_quorum.attention());
+            report.next_step = no_quorum.next_step;
         }
 
         let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona" && subject.pid.is_some());

@@ -2,7 +2,8 @@
 
 use super::super::notice::Topic;
 use super::super::rules::Case;
-use super::{Condition, Context, Readiness};
+use super::super::time::Moment;
+use super::{Condition, Context, Readiness, Repair};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -20,9 +21,15 @@ const AUTO_RESTART_CONFIRMED: Duration = Duration::from_secs(80);
 /// A warning about k3s takes a few seconds to be listed, and belongs in the request to approve its runbook.
 const WARNING_LAG: Duration = Duration::from_secs(10);
 
-/// `is_overdue` says that the subject has not been shown to work for too long. It then has a condition that is due.
-pub(in super::super) fn of_subject(context: Context<'_>, subject: &SubjectFacts, is_overdue: bool) -> Vec<Condition> {
-    let reader = Reader { context, subject };
+/// `start` is that of the subject's outage. `is_overdue` says that it has lasted too long, so a condition is due.
+pub(in super::super) fn of_subject(
+    context: Context<'_>,
+    subject: &SubjectFacts,
+    start: Option<Moment>,
+    is_overdue: bool,
+) -> Vec<Condition> {
+    let outage_age = start.map_or(Duration::ZERO, |start| context.now.since(start));
+    let reader = Reader { context, subject, outage_age };
     let mut states: Vec<_> = reader.of_vote().into_iter().chain(reader.of_next()).chain(reader.of_fault()).collect();
     if is_overdue {
         if states.is_empty() {
@@ -38,6 +45,7 @@ pub(in super::super) fn of_subject(context: Context<'_>, subject: &SubjectFacts,
 struct Reader<'a> {
     context: Context<'a>,
     subject: &'a SubjectFacts,
+    outage_age: Duration,
 }
 
 impl Reader<'_> {
@@ -49,6 +57,11 @@ impl Reader<'_> {
         let topic = Topic { cause: cause.to_string(), subject, reason: reason.map(|reason| reason.to_string()) };
         Condition {
             needs_person: self.subject.needs_person(),
+            repair: match &self.subject.next {
+                next if next.is_repair() => Repair::UnderWay,
+                Next::Paused { .. } | Next::NoRepair(_) => Repair::Halted,
+                _ => Repair::Undecided,
+            },
             round: self.subject.orders,
             ..Condition::new(topic, case.rule(self.context.settings))
         }
@@ -116,8 +129,7 @@ impl Reader<'_> {
     fn of_pause(&self, by: HeldBy) -> Option<Condition> {
         let subject = self.subject;
         let has_fault = subject.health == Health::Down || (subject.health == Health::Works && subject.fault.is_some());
-        let awaits_systemd =
-            subject.restarts.is_some() && self.outage_age() < self.context.limit(AUTO_RESTART_CONFIRMED);
+        let awaits_systemd = subject.restarts.is_some() && self.outage_age < self.context.limit(AUTO_RESTART_CONFIRMED);
 
         let cause = if by == HeldBy::Budget { PageCause::BudgetSpent } else { PageCause::LadderSpent };
         let readiness = Readiness::due_if(has_fault && !awaits_systemd);
@@ -177,8 +189,13 @@ impl Reader<'_> {
         }
 
         let latest = subject.restarts.filter(|restarts| restarts.is_crash_loop)?.latest?;
-        let has_lasted = latest >= subject.outage?.since + AUTO_RESTART_WAIT;
-        Some(Condition { readiness: Readiness::due_if(has_lasted), ..self.plain(PageCause::CrashLoop) })
+        let has_lasted = self.outage_age >= self.context.now.since_boot_time(latest) + AUTO_RESTART_WAIT;
+
+        // The result of a running step is seconds away, and would need a second page.
+        Some(Condition {
+            readiness: Readiness::due_if(has_lasted && !subject.next.is_repair()),
+            ..self.plain(PageCause::CrashLoop)
+        })
     }
 
     /// A blocked subject keeps its cause and severity while no quorum reports on it.
@@ -189,9 +206,5 @@ impl Reader<'_> {
 
     fn blocked_by(&self) -> Option<Reason> {
         self.subject.fault.filter(|fault| fault.class == Some(FaultClass::Environment)).map(|fault| fault.reason)
-    }
-
-    fn outage_age(&self) -> Duration {
-        self.subject.outage.map_or(Duration::ZERO, |outage| self.context.now.since_boot_time(outage.since))
     }
 }

@@ -52,7 +52,9 @@ impl PageText {
 /// The problem that lists the subject's health and repair. Without a quorum no subject is listed.
 fn of_subject(overview: &Overview, name: &str) -> Problem {
     let unlisted = || {
-        let next_step = format!("See `zeta-bft explain {name}`.");
+        let no_quorum = overview.problems.iter().find(|problem| problem.kind == Kind::NoQuorum);
+        let next_step = no_quorum.and_then(|problem| problem.next_step.clone());
+        let next_step = next_step.unwrap_or_else(|| format!("See `zeta-bft explain {name}`."));
         Problem::new(Kind::Unknown, Severity::Warning, format!("{name} is not shown to work"), next_step).about(name)
     };
     overview.of_subject(name).cloned().unwrap_or_else(unlisted)

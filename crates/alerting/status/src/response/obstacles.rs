@@ -144,8 +144,11 @@ fn left_down(scene: Scene<'_>, cause: &DownCause, is_job: bool, is_forgotten: bo
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let start = format!("To start it, run `systemctl start {unit}`.");
-    let keep_down =
-        if is_forgotten { format!("zeta-bft hold {name} --reason TEXT") } else { format!("systemctl stop {unit}") };
+    let keep_down = if is_forgotten {
+        format!("zeta-bft hold {name} --reason TEXT")
+    } else {
+        format!("systemctl disable --now {unit}")
+    };
     let start_or_stop = format!("{start} If it should stay down, run `{keep_down}`.");
 
     let (text, next_step) = match cause {

@@ -135,7 +135,7 @@ impl Health {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
     pub since: Timestamp,
-    /// The same moment in Unix milliseconds.
+    /// The same moment in Unix milliseconds, or that of the first failed tick if failing ticks led to the outage.
     pub since_ms: u64,
     /// Whether it has lasted since the warden started, and so may be older.
     pub is_inherited: bool,

@@ -19,6 +19,8 @@ const BLINDNESS_LAG: Duration = Duration::from_secs(10);
 pub(in super::super) struct Observed {
     pub(super) health: Health,
     pub(super) outage: Option<Outage>,
+    /// When a persona that still runs had its first failed tick after a good one, in Unix milliseconds.
+    failing_since_ms: Option<u64>,
     /// Whether it has been down since it last worked.
     was_down: bool,
     pub(super) recoveries: u32,
@@ -33,6 +35,7 @@ impl Observed {
         Self {
             health: Health::Unseen,
             outage: Some(Outage { since: now, since_ms: wall_ms, is_inherited: true }),
+            failing_since_ms: None,
             was_down: false,
             recoveries: 0,
             orders: 0,
@@ -53,8 +56,13 @@ impl<C: StatementCodec> Warden<C> {
 
         let mut all = std::mem::take(&mut self.observed);
         for (subject, observed) in self.subjects.values().zip(all.values_mut()) {
-            let outage = self.continued_outage(subject, observed.outage);
-            observed.health = self.judge_health(subject, outage);
+            let outage = self.continued_outage(subject, observed);
+            let health = self.judge_health(subject, outage);
+            observed.failing_since_ms = match (std::mem::replace(&mut observed.health, health), health) {
+                (Health::Works, Health::Runs) => Some(self.wall_ms),
+                (Health::Runs, Health::Runs) => observed.failing_since_ms,
+                _ => None,
+            };
 
             let is_shown = observed.health.is_up() && !self.is_recovering(subject);
             observed.outage = (!is_shown && !self.is_excused(subject)).then_some(outage);
@@ -69,14 +77,16 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// The subject's outage, if it does not work now.
-    fn continued_outage(&self, subject: &Subject, earlier: Option<Outage>) -> Outage {
-        earlier.unwrap_or_else(|| {
+    fn continued_outage(&self, subject: &Subject, observed: &Observed) -> Outage {
+        observed.outage.unwrap_or_else(|| {
             // A timer's job shows as starting only once it has run for too long.
             let job = subject.unit.filter(|_| subject.is_activating() && self.context(&subject.name).is_job);
             let since = job.and_then(|unit| unit.began_at).map_or(self.now, |began| began.min(self.now));
 
             let age_ms = u64::try_from(self.now.saturating_since(since).as_millis()).unwrap_or(u64::MAX);
-            Outage { since, since_ms: self.wall_ms.saturating_sub(age_ms), is_inherited: false }
+            let first_failure_ms = observed.failing_since_ms.filter(|_| subject.unit.is_some_and(|it| it.is_running()));
+            let since_ms = first_failure_ms.unwrap_or(self.wall_ms.saturating_sub(age_ms));
+            Outage { since, since_ms, is_inherited: false }
         })
     }
 

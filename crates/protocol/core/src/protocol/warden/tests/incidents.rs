@@ -354,6 +354,25 @@ fn a_persona_that_is_blocked_for_another_reason_pages_again() {
     }
 }
 
+#[test]
+fn an_outage_of_failing_ticks_is_dated_from_the_first_unless_the_wrapper_crashes() {
+    for (seen, has_earlier_start) in [(Seen(FaultClass::Broken, Reason::TickFailed, ""), true), (PANIC, false)] {
+        let mut bench = Bench::new();
+        bench.pass(5 * S);
+        let first_failure_ms = bench.wall_ms + 1000;
+        for _ in 0..120 {
+            bench.tick(S);
+            for agent in ["lior", "otto", "vera"] {
+                bench.send_verdicts(agent, &[("otto", Verdict::Up, None, Reason::Running)]);
+            }
+        }
+        assert_eq!(bench.facts("otto").outage, None);
+
+        bench.subject_suffers("otto", seen, 2 * S);
+        assert_eq!(bench.facts("otto").outage.unwrap().since_ms == first_failure_ms, has_earlier_start);
+    }
+}
+
 fn with_tunnel() -> Bench {
     Bench::with(|policy| {
         let unit = SubjectPolicy { kind: SubjectKind::Unit, vendor: None, ..policy.subjects[&subject("otto")].clone() };
