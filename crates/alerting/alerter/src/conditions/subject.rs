@@ -148,6 +148,12 @@ impl Reader<'_> {
                 return Some(self.condition(PageCause::Environment, reason.or(self.blocked_by())));
             }
             Obstacle::NoStep(reason) => return Some(self.condition(PageCause::WantsHuman, Some(*reason))),
+            // k3s's fault table may ask for a person at once.
+            Obstacle::LeftDown { .. } => {
+                let is_k3s = self.subject.kind == SubjectKind::K3s;
+                let fault = self.subject.fault.filter(|fault| is_k3s && fault.reason.calls_human())?;
+                return Some(self.condition(PageCause::WantsHuman, Some(fault.reason)));
+            }
             // systemd restarts an agent, and one that stays down has no vote.
             Obstacle::ObserveMode { is_confirmed: true } if self.subject.vote.is_none() => PageCause::Failing,
             Obstacle::Restrained { restraint, .. } => match restraint {
@@ -166,7 +172,6 @@ impl Reader<'_> {
             | Obstacle::FleetHold
             | Obstacle::Journal
             | Obstacle::Freeze
-            | Obstacle::LeftDown { .. }
             | Obstacle::UnitNotFound
             | Obstacle::JobRuns
             | Obstacle::Starved

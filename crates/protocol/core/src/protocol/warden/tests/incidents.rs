@@ -373,6 +373,19 @@ fn an_outage_of_failing_ticks_is_dated_from_the_first_unless_the_wrapper_crashes
     }
 }
 
+#[test]
+fn a_k3s_that_a_failed_dependency_keeps_down_pages_at_once() {
+    let mut bench = with_k3s();
+    bench.kill("k3s");
+    bench.set("k3s", |unit| unit.last_exit = LastExit::Dependency);
+    for agent in ["lior", "vera"] {
+        bench.send_verdicts(agent, &[("k3s", Verdict::Unknown, Some(FaultClass::Operator), Reason::Dependency)]);
+    }
+    bench.tick(S);
+    assert_eq!(bench.pages, ["wants_human"]);
+    assert!(matches!(bench.paged().next, Next::NoRepair(Obstacle::LeftDown { .. })));
+}
+
 fn with_tunnel() -> Bench {
     Bench::with(|policy| {
         let unit = SubjectPolicy { kind: SubjectKind::Unit, vendor: None, ..policy.subjects[&subject("otto")].clone() };
