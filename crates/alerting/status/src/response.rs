@@ -67,7 +67,7 @@ impl Response {
     fn with_next(self, scene: Scene<'_>, facts: &SubjectFacts) -> Self {
         let name = &facts.name;
         match &facts.next {
-            Next::Nothing => self.without_repair(scene, facts),
+            Next::Nothing => self.without_repair(facts),
             Next::Step | Next::Approval(_) | Next::Votes { lacks_voters: true, .. } => self,
             Next::Votes { .. } => self.with_step(format!(
                 "If this lasts, compare the agents' reports in `zeta-bft explain {name}`, and repair it yourself."
@@ -95,7 +95,7 @@ impl Response {
         }
     }
 
-    fn without_repair(self, scene: Scene<'_>, facts: &SubjectFacts) -> Self {
+    fn without_repair(self, facts: &SubjectFacts) -> Self {
         if let Some(restarts) = facts.restarts.filter(|restarts| restarts.is_crash_loop) {
             return self.with_repair(format!("systemd has restarted it {} times", restarts.count));
         }
@@ -103,12 +103,7 @@ impl Response {
             return self;
         }
 
-        let name = &facts.name;
-        let unit = scene.site.unit(name.as_str()).unwrap_or_default();
-        self.adding_step(&format!(
-            "If it should stay down, run `zeta-bft hold {name} --reason TEXT`, or disable {unit}. Otherwise a warning is \
-             paged after an hour."
-        ))
+        self.adding_step("If it should stay down for over an hour, hold it or disable its unit.")
     }
 
     fn with_offer(self, scene: Scene<'_>, names: &[String], because: Option<&str>) -> Self {
