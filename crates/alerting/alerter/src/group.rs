@@ -253,8 +253,12 @@ impl Group {
         let severity = earlier.map_or(condition.rule.severity, |alert| alert.severity.max(condition.rule.severity));
         self.alerts.push(Alert { topic: topic.clone(), severity, paged_at: now, over_since: None });
 
-        let since_ms = self.since.unwrap_or(self.waits.began).unix_ms;
-        Some(Page { topic, why, severity, since_ms, needs_person: condition.needs_person })
+        // A subject that a step has stopped or held has no outage, but its later pages must give the same start.
+        let since = self.since.unwrap_or(self.waits.began);
+        if self.working_since.is_none() {
+            self.since = Some(since);
+        }
+        Some(Page { topic, why, severity, since_ms: since.unix_ms, needs_person: condition.needs_person })
     }
 
     /// The condition that pages now, if any, and why.
