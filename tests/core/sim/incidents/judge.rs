@@ -130,7 +130,7 @@ impl Judge {
         }
         self.pages.push((self.fault(), self.now));
         self.outage.pages.push(cause);
-        self.was_ladder_spent |= cause == PageCause::LadderSpent;
+        self.was_ladder_spent |= cause == PageCause::LadderSpent && !self.outage.restarts.is_empty();
 
         // Five changes and one more each quarter of an hour, besides the first page of each cause.
         let causes = self.outage.pages.iter().collect::<BTreeSet<_>>().len() as u64;
