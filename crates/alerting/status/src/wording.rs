@@ -137,7 +137,7 @@ pub const fn cause(reason: Reason) -> &'static str {
 }
 
 /// Describes the warden's repair activity for a subject; `None` if there is none.
-pub(crate) fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<String> {
+pub fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<String> {
     let is_waiting = subject.state == StateName::Certified.as_str() && view.mode == Mode::Act.as_str();
     if is_waiting && site.executor_down.is_some() {
         return Some("its repair is waiting for the executor".to_owned());
