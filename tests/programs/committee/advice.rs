@@ -82,12 +82,12 @@ fn following_the_advice_resolves_each_kind_of_problem() {
     await_problem(&node, "failing", "release lior");
     let history = node.ask(&["history", "lior"]);
     assert!(history.contains("restart of lior after BROKEN: ran but did not help"), "{history}");
+    await_problem(&node, "pages_undelivered", "test-page");
     node.ask(&["hold", "lior", "--reason", "test"]);
     kill(node.pid("lior"), Signal::KILL);
     std::fs::remove_file(&broken).unwrap();
     follow(&node, "failing", "release lior");
 
-    await_problem(&node, "pages_undelivered", "test-page");
     assert!(node.quorum().notes().contains("undelivered"));
     std::fs::write(&pager, "").unwrap();
     follow(&node, "pages_undelivered", "test-page");
