@@ -1,7 +1,9 @@
 //! Puts into words why a subject gets no repair. The agents' verdicts have no room for that, or for other units' names.
 
 use super::{RECOVER_DATASTORE, Response, Scene};
-use zeta_bft_core::protocol::evidence::{DownCause, FaultClass, LastExit};
+use crate::advice;
+use crate::health::{Assessment, Health};
+use zeta_bft_core::protocol::evidence::{DownCause, FaultClass, LastExit, Reason};
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{Obstacle, Restraint};
@@ -24,7 +26,12 @@ pub(super) fn describe(shown: Response, scene: Scene<'_>, obstacle: &Obstacle) -
         Obstacle::Environment { .. } | Obstacle::NoStep(_) => shown.with_repair(NO_STEP),
         Obstacle::ObserveMode { .. } => shown.with_repair("none, because this node is in observe mode"),
         Obstacle::FleetHold => shown.with_repair("none, because the fleet is on hold"),
-        Obstacle::Hold | Obstacle::Journal | Obstacle::Freeze | Obstacle::UnitNotFound => shown,
+        Obstacle::Hold | Obstacle::Journal | Obstacle::Freeze => shown,
+        // The agents may still judge the unit by its earlier definition.
+        Obstacle::UnitNotFound => {
+            let found = Assessment { health: Health::Unknown, reason: Some(Reason::NotFound), ..scene.found };
+            Response { next_step: advice::next_step(scene.view, scene.subject, found, scene.site), ..shown }
+        }
         Obstacle::LeftDown { cause: None, .. } => shown,
 
         Obstacle::Restrained { restraint, exit } => restrained(scene, restraint, *exit),

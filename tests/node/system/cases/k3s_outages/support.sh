@@ -71,10 +71,10 @@ repairs_are() { [[ $(repairs) == "${*:+$* }" ]]; }
 
 is_healthy() { [[ $(zeta-bft quorum k3s --json) == *'"health":"ok"'* ]] && unit_has ActiveState=active; }
 
-# Whether every page about k3s has been resolved.
+# Whether the pages about k3s have been resolved. A command gets one notice for all pages of an outage.
 is_resolved() {
     journalctl --quiet --identifier paged --output cat |
-        awk '$1 == "k3s" { status[$3] = $2 } END { for (cause in status) if (status[cause] == "firing") exit 1 }'
+        awk '$1 == "k3s" { status = $2 } END { exit status == "firing" }'
 }
 
 has_passed() { ((SECONDS >= $1)); }
