@@ -111,16 +111,19 @@ record_health() {
 
 # Sets `worse` to the text of each problem that makes the node's health worse than before, and fails if there is one: a subject
 # that worked and no longer does, a new error of the whole node, or a lost quorum. Problems of kind $1 count for a subject too.
+# The agents may notice a disk that was already full only later, so a subject that it blocks does not count.
 is_no_worse() {
-    local status
+    local status view
     worse="the warden does not answer"
-    status=$(ask status) || return 1
+    status=$(ask status) && view=$(ask quorum) || return 1
 
-    worse=$(jq -r --argjson before "$status_before" --argjson quorum "$quorum_before" --arg also "${1-}" \
-        --arg loops "${replaced_loops[*]}" '
+    worse=$(jq -r --argjson before "$status_before" --argjson quorum "$quorum_before" --argjson view "$view" \
+        --arg also "${1-}" --arg loops "${replaced_loops[*]}" '
         [$before.problems[]? | select(.severity != "notice")] as $known
         | [$known[] | select(.kind == "ticks_fail").subject] as $unsteady
-        | ([$quorum.subjects[]? | select(.health == "ok").name] - $unsteady + ($loops | split(" "))) as $worked
+        | [$view.subjects[] | select(.health == "blocked" and any(.verdicts[]?; .reason == "disk_full")).name] as $lack_space
+        | (if IN("disk_full"; $known[].kind) then $lack_space else [] end) as $explained
+        | ([$quorum.subjects[]? | select(.health == "ok").name] - $unsteady - $explained + ($loops | split(" "))) as $worked
         | def stopped_working: IN(.subject; $worked[]) and IN(.kind; "failing", "no_good_tick", "blocked", "unknown", $also);
           def is_new_error: $before and .subject == null and .severity == "error" and (IN(.kind; "agent", $known[].kind) | not);
           [.problems[] | select(stopped_working or is_new_error or .kind == "no_quorum").text] | join("; ")

@@ -13,6 +13,7 @@ tests! {
     a_rollout_starts_nothing_that_was_stopped,
     a_degraded_committee_at_boot_does_not_fail_the_rollout,
     only_worse_health_than_before_fails_the_rollout,
+    a_disk_that_was_full_before_may_block_a_subject_during_the_rollout,
     a_rollout_waits_for_a_running_repair_step,
     a_daemon_that_does_not_come_back_ends_the_rollout,
     a_committee_that_gets_worse_ends_the_rollout,
@@ -81,7 +82,8 @@ esac
 "#;
 
 /// A stub `zeta-bft` that exits with the code in the file named after the subcommand. `quorum` shows agents as live
-/// unless they have a file in `unheard`. otto works, and lior is blocked. `status` lists the file `problems`.
+/// unless they have a file in `unheard`. otto works unless the file `blocker` has a reason, and lior is blocked.
+/// `status` lists the file `problems`.
 const ZETA: &str = r#"#!/bin/sh
 agent() {
     live=true
@@ -95,7 +97,9 @@ status)
     ;;
 quorum)
     printf '{"roster_epoch":7,"personas":[%s,%s,%s],' "$(agent otto)" "$(agent lior)" "$(agent riven)"
-    echo '"subjects":[{"name":"otto","health":"ok"},{"name":"lior","health":"blocked"},'
+    otto='"health":"ok"'
+    [ ! -e "$NODE/blocker" ] || otto='"health":"blocked","verdicts":[{"reason":"'$(cat "$NODE/blocker")'"}]'
+    echo '"subjects":[{"name":"otto",'"$otto"'},{"name":"lior","health":"blocked"},'
     echo '{"name":"otto/agent"},{"name":"lior/agent"}]}'
     ;;
 esac
@@ -295,6 +299,19 @@ fn only_worse_health_than_before_fails_the_rollout() {
             None => assert!(output.status.success(), "{output:?}"),
         }
         assert_eq!(node.restarted(), ALL);
+    }
+}
+
+fn a_disk_that_was_full_before_may_block_a_subject_during_the_rollout() {
+    let disk = problem("disk_full", "error", None);
+    for (reason, succeeds) in [("disk_full", true), ("auth", false)] {
+        let node = Node::new();
+        node.write("problems", &json!([disk]).to_string());
+        node.set_problems_after(WARDEN, &[disk.clone(), problem("blocked", "warning", Some("otto"))]);
+        node.write(&format!("{HAND}/on-restart"), &format!("echo {reason} >\"$NODE/blocker\"\n"));
+
+        let output = node.roll_out();
+        assert_eq!(output.status.success(), succeeds, "{output:?}");
     }
 }
 
