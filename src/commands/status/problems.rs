@@ -4,15 +4,14 @@ use super::since;
 use crate::commands::ask::{PATIENCE, Silence, ask_quorum};
 use std::sync::Arc;
 use zeta_bft_config::{ConfigError, Settings};
-use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_doctor::start::StartAdvice;
 use zeta_bft_fleet::view::trouble::Trouble;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::ConnectError;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_posts as posts;
-use zeta_bft_report::Report;
+use zeta_bft_report::{Report, unit_down_since};
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
@@ -25,8 +24,8 @@ const CHECK_CONFIG: &str = "Run `zeta-bft check-config` and fix the error.";
 /// Adds error lines and more exact start times to the overview's problems, keeping their order.
 pub(super) async fn with_details(paths: &Paths, settings: Option<&Settings>, overview: &Overview) -> Vec<Problem> {
     let view = Arc::new(overview.view.clone());
-    let policy = settings.map(|settings| &settings.policy);
-    let details = |problem: &Problem| add_details(paths.clone(), policy.cloned(), Arc::clone(&view), problem.clone());
+    let details =
+        |problem: &Problem| add_details(paths.clone(), settings.is_some(), Arc::clone(&view), problem.clone());
     let tasks: Vec<_> = overview.problems.iter().map(details).map(tokio::spawn).collect();
     let mut detailed = Vec::new();
     for (task, plain) in tasks.into_iter().zip(&overview.problems) {
@@ -35,15 +34,13 @@ pub(super) async fn with_details(paths: &Paths, settings: Option<&Settings>, ove
     detailed
 }
 
-/// Adds the error line, start time and next step to one problem. `policy` is `None` if the configuration cannot be
-/// loaded.
-async fn add_details(paths: Paths, policy: Option<Arc<Policy>>, view: Arc<QuorumView>, problem: Problem) -> Problem {
+/// Adds the error line, start time and next step to one problem.
+async fn add_details(paths: Paths, is_config_valid: bool, view: Arc<QuorumView>, problem: Problem) -> Problem {
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());
     match (problem.kind, subject) {
         (Kind::Failing | Kind::NoGoodTick | Kind::Blocked | Kind::Stopped | Kind::Unknown, Some(subject)) => {
-            let down_since = since::subject_down(&paths, policy.as_deref(), subject);
-            let (report, down_since) = tokio::join!(Report::collect(&paths, &view, subject, PATIENCE), down_since);
-            let problem = problem.since(down_since).since(report.since_ms);
+            let report = Report::collect(&paths, &view, subject, PATIENCE).await;
+            let problem = problem.since(report.since_ms);
 
             let text = match &report.changes {
                 Some(changes) => format!("{}. {changes}", problem.text.trim_end_matches('.')),
@@ -67,9 +64,8 @@ async fn add_details(paths: Paths, policy: Option<Arc<Policy>>, view: Arc<Quorum
             let placed = since::hold(&paths, problem.subject.as_deref()).filter(|_| !is_fleet_hold);
             problem.since(placed)
         }
-        // No `policy` means that the configuration is invalid. That makes every page fail even if the destination is
-        // fine, so tell the operator to check the configuration.
-        (Kind::PagesUndelivered, _) if policy.is_none() => {
+        // An invalid configuration makes every page fail, even if the destination is fine.
+        (Kind::PagesUndelivered, _) if !is_config_valid => {
             Problem { next_step: Some(CHECK_CONFIG.to_owned()), ..problem }
         }
         _ => problem,
@@ -144,11 +140,7 @@ pub(super) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -
     let config_error = bad_config.and_then(|error| error.to_string().lines().next().map(str::to_owned));
     let text = format!("the warden {text}, so nothing is repaired");
     Problem {
-        since_ms: if Manager::of(paths) == Manager::Systemd {
-            since::unit_down("zeta-bft-warden.service").await
-        } else {
-            None
-        },
+        since_ms: unit_down_since(paths, "zeta-bft-warden.service", PATIENCE).await,
         error: config_error.or_else(|| LastError::read(paths).map(|error| error.line)),
         ..Problem::new(Kind::WardenDown, Severity::Error, text, next_step)
     }

@@ -43,6 +43,8 @@ pub(super) struct Condition {
     pub(super) about: Option<String>,
     /// When it began, if the facts say so.
     pub(super) since: Option<Moment>,
+    /// The part of its wait that has passed by the time that it appears.
+    pub(super) head_start: Duration,
     /// Whether it sends no page now. It still keeps an earlier one open.
     pub(super) is_silenced: bool,
     pub(super) needs_person: bool,
@@ -90,6 +92,7 @@ impl Condition {
             rule,
             readiness: Readiness::AfterWait,
             since: None,
+            head_start: Duration::ZERO,
             is_silenced: false,
             needs_person: false,
             repair: Repair::Undecided,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::page_after;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{Health, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{Health, Next, SubjectFacts};
 
 /// How long agents get to report, after the warden has started or the missing voters have returned.
 const CATCH_UP: Duration = Duration::from_secs(60);
@@ -102,6 +102,11 @@ impl Group {
         Some(self.waits.counted_at.since(self.since?))
     }
 
+    /// When the problem was first noticed.
+    pub(super) fn began(&self) -> Moment {
+        self.since.unwrap_or(self.waits.began)
+    }
+
     pub(super) fn is_worth_keeping(&self, context: Context<'_>) -> bool {
         let may_flap = self.resolved.as_ref().is_some_and(|(at, _)| context.now.since(*at) < context.interval());
         self.is_open() || self.since.is_some() || !self.waits.is_empty() || may_flap
@@ -171,7 +176,8 @@ impl Group {
             self.since = None;
             self.told.end_outage();
         }
-        self.since = if self.is_open() { self.since.or(start) } else { start };
+        let is_stopped_by_repair = matches!(subject.health, Health::Stopped { .. }) && subject.next != Next::Nothing;
+        self.since = if self.is_open() || is_stopped_by_repair { self.since.or(start) } else { start };
         self.inherited.take_if(|_| subject.outage.is_none_or(|outage| !outage.is_inherited));
     }
 
@@ -254,7 +260,7 @@ impl Group {
         self.alerts.push(Alert { topic: topic.clone(), severity, paged_at: now, over_since: None });
 
         // A subject that a step has stopped or held has no outage, but its later pages must give the same start.
-        let since = self.since.unwrap_or(self.waits.began);
+        let since = self.began();
         if self.working_since.is_none() {
             self.since = Some(since);
         }

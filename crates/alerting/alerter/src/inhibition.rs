@@ -1,12 +1,14 @@
 //! Says when one problem's page already stands for another, as an inhibition rule does in Alertmanager.
 //!
-//! An inhibited condition sends no first page. It does once it outlasts the other problem.
+//! An inhibited condition sends no first page. It does once it outlasts the other problem. A cause that is
+//! noticed after its effect takes over the effect's wait, so that its page still comes first.
 
 use super::conditions::{Condition, Context};
 use super::group::{Group, Key};
 use super::notice::Topic;
 use super::observation::Observation;
-use super::rules::{Case, End};
+use super::rules::{CALM, Case, End};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -25,6 +27,24 @@ pub(super) fn rank(observation: &Observation<'_>) -> u8 {
             _ => 3,
         },
         Key::Subject(_) => 2,
+    }
+}
+
+/// Gives each of the node's problems a head start: the time for which its effects have waited for their first pages.
+pub(super) fn share_waits(context: Context<'_>, observations: &mut [Observation<'_>], groups: &BTreeMap<Key, Group>) {
+    let mut waiting = Vec::new();
+    for Observation { key, conditions, .. } in observations.iter() {
+        let Some(group) = groups.get(key).filter(|group| !group.is_open()) else { continue };
+        let age = context.now.since(group.began());
+        waiting.extend(conditions.iter().filter(|it| !it.is_silenced).map(|effect| (effect.clone(), age)));
+    }
+
+    let unpaged = Group::new(context.now);
+    let problems = observations.iter_mut().filter(|observation| matches!(observation.key, Key::Problem(_)));
+    for cause in problems.flat_map(|problem| &mut problem.conditions) {
+        let effects = waiting.iter().filter(|(effect, _)| aftermath(context, &unpaged, &cause.topic, effect).is_some());
+        let longest = effects.map(|(_, age)| *age).max().unwrap_or_default();
+        cause.head_start = longest.min(cause.rule.wait.saturating_sub(CALM));
     }
 }
 

@@ -38,6 +38,7 @@ use group::{Group, Key};
 use observation::Observation;
 use std::collections::BTreeMap;
 use time::Moment;
+use zeta_bft_core::protocol::warden::PageCause;
 
 #[derive(Clone, Debug)]
 pub struct Alerter {
@@ -58,6 +59,7 @@ impl Alerter {
         let context = conditions::Context { now, started: self.started, settings: &self.settings, facts };
         let mut observations = observation::observe(context, &self.groups);
         observations.sort_by_key(inhibition::rank);
+        inhibition::share_waits(context, &mut observations, &self.groups);
 
         let mut notices = Vec::new();
         for Observation { key, mut conditions, subject } in observations {
@@ -76,12 +78,20 @@ impl Alerter {
         notices
     }
 
-    /// When each subject's outage began, in Unix milliseconds. That may be before the warden started.
-    pub fn outage_starts(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.groups.iter().filter_map(|(key, group)| match key {
-            Key::Subject(name) => Some((name.as_str(), group.since?.unix_ms)),
-            Key::Problem(_) => None,
-        })
+    /// When each subject's outage or stop began, in Unix milliseconds. That may be before the warden started.
+    pub fn outage_starts(&self) -> BTreeMap<String, u64> {
+        let mut starts = BTreeMap::new();
+        for (key, group) in &self.groups {
+            let name = match key {
+                Key::Subject(name) => Some(name),
+                Key::Problem(topic) if topic.known_cause() == Some(PageCause::StillStopped) => topic.subject.as_ref(),
+                Key::Problem(_) => None,
+            };
+            if let Some((name, since)) = name.zip(group.since) {
+                starts.entry(name.clone()).or_insert(since.unix_ms);
+            }
+        }
+        starts
     }
 
     /// When the problem behind an open alert ended, in Unix milliseconds. `None` while it may last.

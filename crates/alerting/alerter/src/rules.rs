@@ -161,6 +161,11 @@ impl Case<'_> {
                 of_subject(Critical, seconds(15))
             }
 
+            // k3s is about to exit. The page for the copy of its datastore then says all of this.
+            PageCause::Environment if self.detail == Some(Reason::Datastore.as_str()) => {
+                of_subject(Critical, seconds(30))
+            }
+
             // A subject is down.
             PageCause::Environment
             | PageCause::Failing

@@ -66,7 +66,7 @@ impl Waits {
             let left = match known {
                 _ if condition.is_silenced => whole,
                 Some(wait) => wait.left.saturating_sub(passed).min(whole),
-                None => whole.saturating_sub(done(condition)),
+                None => whole.saturating_sub(done(condition).max(condition.head_start)),
             };
 
             let steady_since = known.and_then(|wait| wait.steady_since).or(Some(now));

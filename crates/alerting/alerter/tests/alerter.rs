@@ -540,6 +540,50 @@ fn a_lost_quorum_is_one_page_for_its_agents_and_for_the_subjects_that_they_canno
 }
 
 #[test]
+fn agents_that_fail_one_after_the_other_are_one_page_unless_the_first_has_paged() {
+    let expected = [
+        (1, &["300 no_quorum"][..]),
+        (200, &["300 no_quorum"]),
+        (289, &["300 no_quorum"]),
+        (400, &["300 no_vote", "700 no_quorum"]),
+    ];
+    for (gap, pages) in expected {
+        let mut bench = Bench::new();
+        bench.fails("otto/agent", EXIT_1, Next::Nothing).run(1);
+        bench.with("otto/agent", |agent| agent.vote = Some(Vote::Missing)).run(gap - 1);
+
+        bench.warden.blindness = Some(Blindness::TooFewVoters);
+        assert_eq!(bench.run(1000).sent, pages, "{gap} s apart");
+        assert_eq!(bench.last_since(), gap);
+    }
+}
+
+#[test]
+fn a_damaged_datastore_is_one_page_whether_or_not_k3s_exits() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.is_blocked("k3s", Reason::Datastore).run(600).sent, ["30 environment"]);
+
+    let kind = SetbackKind::Copied { outcome: Outcome::Ok, detail: "/copy".into() };
+    let mut bench = Bench::new();
+    bench.is_blocked("k3s", Reason::Datastore).run(3).fails("k3s", "CRASH datastore", Next::Step).run(2);
+    bench.with("k3s", |k3s| {
+        k3s.health = Health::Stopped { is_own_stop: true };
+        k3s.outage = None;
+        k3s.next = Next::NoRepair(Obstacle::StoppedByStep(ActionKind::CopyAside));
+        k3s.setbacks.push(Setback { serial: 7, at: Timestamp::ZERO, kind });
+    });
+    assert_eq!(bench.run(600).sent, ["5 copied_aside"]);
+    assert_eq!(bench.last_since(), 0);
+}
+
+#[test]
+fn a_stop_keeps_its_start_across_a_restart() {
+    let mut bench = Bench::new();
+    bench.run(50).with("db", |db| db.health = Health::Stopped { is_own_stop: true }).run(100).restart_warden().run(5);
+    assert_eq!(bench.alerter.outage_starts()["db"], 50_000);
+}
+
+#[test]
 fn a_node_of_the_fleet_that_is_back_soon_pages_only_if_that_keeps_happening() {
     let mut bench = Bench::new();
     bench.misses(&[("a", 0, 1)]).run(290).misses(&[("b", 280, 1)]).run(280).misses(&[("a", 560, 2)]).run(200);

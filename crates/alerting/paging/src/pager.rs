@@ -305,8 +305,7 @@ impl<W: WardenLink> Task<W> {
     }
 
     fn announce_outages(&self) {
-        let starts = self.alerter.outage_starts().map(|(subject, since_ms)| (subject.to_owned(), since_ms));
-        self.warden.set_outage_starts(starts.collect());
+        self.warden.set_outage_starts(self.alerter.outage_starts());
     }
 
     async fn reload(&mut self) -> Result<(), String> {

@@ -23,6 +23,10 @@ pub(crate) fn release_command(hold: &HoldView) -> String {
     }
 }
 
+pub(crate) fn for_stopped_agent(persona: &str, site: &Site) -> String {
+    format!("To start the agent of {persona}, {}.", systemctl("start", &format!("{persona}/agent"), site))
+}
+
 pub(crate) fn for_silent_agent(persona: &str, site: &Site) -> String {
     let subject = format!("{persona}/agent");
     format!(

@@ -12,6 +12,8 @@ pub mod page;
 mod sources;
 mod tried;
 
+pub use sources::unit_down_since;
+
 use crash::Crash;
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,14 +160,20 @@ impl Report {
             matches!(StateName::from_word(&subject.state), Some(StateName::Acting | StateName::Reconciling));
         let has_steps = has_fault || paged_since_ms.is_some() || is_under_repair;
         let receipts = async { if has_steps { sources::receipts(paths, subject, limit).await } else { None } };
-        let (overview, receipts, ticks, observations, exit, crash, is_frozen) = tokio::join!(
+        // The unit may have gone down while no warden ran.
+        let down_since = async {
+            let policy = policy.as_ref().filter(|_| reader == Reader::Operator && found.health != Health::Ok)?;
+            sources::down_since(paths, policy, subject, limit).await
+        };
+        let (overview, receipts, ticks, observations, exit, crash, is_frozen, down_since) = tokio::join!(
             client::within(limit, client::overview(paths)),
             receipts,
             sources::ticks(paths, subject, limit),
             sources::observations(paths, subject, limit),
             exit,
             crash,
-            is_frozen
+            is_frozen,
+            down_since
         );
 
         let looks: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
@@ -223,6 +231,7 @@ impl Report {
         let since_ms = paged_since_ms.or(report.since_ms).unwrap_or(u64::MAX);
         let running = site.steps.running(subject);
         report.tried = receipts.map(|receipts| tried::summary(&receipts, since_ms..u64::MAX, running, &site));
+        report.since_ms = report.since_ms.into_iter().chain(down_since).min();
         report
     }
 

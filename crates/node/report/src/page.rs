@@ -42,17 +42,15 @@ pub fn headline(notice: &Notice) -> String {
 /// What a resolved notice says. For an outage it names no cause, because the page got its own only at delivery.
 /// `is_guarded` says whether the subject is still configured: removing it resolves its pages too.
 pub fn resolution(notice: &Notice, ended_ms: u64, is_guarded: bool) -> String {
+    let lasted = span(Duration::from_secs(ended_ms.saturating_sub(since_ms(notice)).div_ceil(1000)));
     let Some((name, outage)) = notice.topic.subject.as_ref().zip(notice.outage.as_ref()) else {
-        return headline(notice);
+        return format!("{} (ended after {lasted})", headline(notice).trim_end_matches('.'));
     };
 
     match outage.since_ms {
         _ if !is_guarded => format!("{name} is no longer guarded"),
         None => format!("{name} no longer needs attention"),
-        Some(since_ms) => {
-            let lasted = Duration::from_secs(ended_ms.saturating_sub(since_ms).div_ceil(1000));
-            format!("{name} works again after {}", span(lasted))
-        }
+        Some(_) => format!("{name} works again after {lasted}"),
     }
 }
 
@@ -207,7 +205,11 @@ mod tests {
     fn the_resolved_notice_of_an_outage_gives_its_length_and_no_cause() {
         let mut notice = Notice::once(Destination::Webhook, "environment", "k3s is not ready: health checks fail", 0);
         notice.topic.subject = Some("k3s".to_owned());
-        assert_eq!(resolution(&notice, 181_000, true), notice.text, "a page that is not about an outage");
+        assert_eq!(
+            resolution(&notice, 181_000, true),
+            format!("{} (ended after 3 min)", notice.text),
+            "a page that is not about an outage"
+        );
 
         notice.outage = Some(Outage::default());
         assert_eq!(resolution(&notice, 181_000, true), "k3s no longer needs attention");

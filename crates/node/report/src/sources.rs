@@ -15,6 +15,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_diagnosis::fingerprint;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::tools::systemctl;
 use zeta_bft_k3s::observation::Observation;
 use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
@@ -115,6 +116,21 @@ pub(super) async fn crash(
         }
         Reader::Brief => None,
     }
+}
+
+/// When the unit of a subject without a process went down, in Unix milliseconds.
+pub(super) async fn down_since(paths: &Paths, policy: &Policy, subject: &SubjectView, limit: Duration) -> Option<u64> {
+    let name = policy.named(&subject.name).ok().filter(|_| subject.pid.is_none())?;
+    unit_down_since(paths, &policy.subject(&name)?.unit, limit).await
+}
+
+/// When a unit stopped being active, in Unix milliseconds, according to systemd. `None` if it is active now.
+pub async fn unit_down_since(paths: &Paths, unit: &str, limit: Duration) -> Option<u64> {
+    if Manager::of(paths) != Manager::Systemd {
+        return None;
+    }
+    let shown = systemctl::show(&[unit], "ActiveState,ActiveExitTimestamp", limit).await.ok()?;
+    shown.unix_ms("ActiveExitTimestamp").filter(|_| shown.get("ActiveState") != Some("active"))
 }
 
 pub(super) async fn is_frozen(paths: &Paths, policy: &Arc<Policy>, subject: &SubjectView, limit: Duration) -> bool {

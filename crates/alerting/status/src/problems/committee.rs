@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::ladder::BudgetSpent;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_core::protocol::warden::facts::{Facts, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{self, Facts, SubjectFacts};
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView};
 use zeta_bft_settings::duration::span;
 use zeta_bft_settings::platform::platform;
@@ -43,18 +43,19 @@ pub fn problems(
     if let Some((until, cause)) = state.frozen_until {
         problems.push(freeze(until.saturating_since(background.now), cause));
     }
-    problems.extend(view.personas.iter().flat_map(|persona| of_agent(persona, site)));
+    let agents: Vec<_> = view.personas.iter().flat_map(|persona| of_agent(persona, facts, site)).collect();
+    problems.extend_from_slice(&agents);
     problems.extend(view.holds.iter().map(of_hold));
     if view.vendors_live < view.threshold {
         // Without a quorum every subject's health is unknown, so no subject is listed.
-        problems.push(no_quorum(view, site));
+        problems.push(no_quorum(view, &agents));
         return problems;
     }
     for subject in &view.subjects {
         let scene = Scene { view, subject, found: health::assess(view, subject), site, now: background.now };
         problems.extend(of_scene(scene, facts.subject(&subject.name)));
     }
-    problems.extend(too_few_votes(view, site));
+    problems.extend(too_few_votes(view, &agents));
     problems
 }
 
@@ -69,13 +70,18 @@ fn freeze(left: Duration, cause: &str) -> Problem {
         .normal_at_start(next_step.is_none())
 }
 
-/// Advice that begins with the next step for the first agent that cannot vote.
-fn bring_back_agents(view: &QuorumView, site: &Site) -> String {
-    let first = view.personas.iter().flat_map(|persona| of_agent(persona, site)).find_map(|problem| problem.next_step);
-    format!("Bring back each agent that cannot vote. {}", first.as_deref().unwrap_or("See `zeta-bft quorum`."))
+/// Names the agents that cannot vote, and gives the next step for the first.
+fn bring_back_agents(agents: &[Problem]) -> String {
+    let names: BTreeSet<_> = agents.iter().filter_map(|problem| problem.key.as_deref()).collect();
+    match agents.iter().find_map(|problem| problem.next_step.as_deref()) {
+        Some(first) => {
+            format!("Bring back each agent that cannot vote ({}). {first}", Vec::from_iter(names).join(", "))
+        }
+        None => "Bring back each agent that cannot vote. See `zeta-bft quorum`.".to_owned(),
+    }
 }
 
-fn no_quorum(view: &QuorumView, site: &Site) -> Problem {
+fn no_quorum(view: &QuorumView, agents: &[Problem]) -> Problem {
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
     let live = view.vendors_live;
     let threshold = view.threshold;
@@ -85,18 +91,18 @@ fn no_quorum(view: &QuorumView, site: &Site) -> Problem {
          is unknown",
         unseen.join(", ")
     );
-    Problem::new(Kind::NoQuorum, Severity::Error, text, bring_back_agents(view, site)).normal_at_start(true)
+    Problem::new(Kind::NoQuorum, Severity::Error, text, bring_back_agents(agents)).normal_at_start(true)
 }
 
-fn too_few_votes(view: &QuorumView, site: &Site) -> Option<Problem> {
+fn too_few_votes(view: &QuorumView, agents: &[Problem]) -> Option<Problem> {
     let names: Vec<_> = view.subjects.iter().filter(|s| s.margin < 0).map(|s| s.name.as_str()).collect();
     (!names.is_empty()).then(|| {
         let text = format!("{} cannot be repaired now: {}", names.join(", "), votes_missing(view.margin));
-        Problem::new(Kind::TooFewVotes, Severity::Warning, text, bring_back_agents(view, site)).normal_at_start(true)
+        Problem::new(Kind::TooFewVotes, Severity::Warning, text, bring_back_agents(agents)).normal_at_start(true)
     })
 }
 
-fn of_agent(persona: &PersonaView, site: &Site) -> Vec<Problem> {
+fn of_agent(persona: &PersonaView, facts: &Facts, site: &Site) -> Vec<Problem> {
     let name = &persona.persona;
     let mut problems = Vec::new();
     let problem = |text: String, next_step: String| Problem {
@@ -136,7 +142,11 @@ fn of_agent(persona: &PersonaView, site: &Site) -> Vec<Problem> {
         }
     };
     let was_never_heard = persona.heartbeat_age_ms.is_none();
-    problems.push(problem(silence, advice::for_silent_agent(name, site)).normal_at_start(was_never_heard));
+    let next_step = match facts.subject(&format!("{name}/agent")).map(|unit| unit.health) {
+        Some(facts::Health::Stopped { is_own_stop: true }) => advice::for_stopped_agent(name, site),
+        _ => advice::for_silent_agent(name, site),
+    };
+    problems.push(problem(silence, next_step).normal_at_start(was_never_heard));
     problems
 }
 

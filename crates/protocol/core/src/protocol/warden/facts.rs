@@ -135,7 +135,8 @@ impl Health {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
     pub since: Timestamp,
-    /// The same moment in Unix milliseconds, or that of the first failed tick if failing ticks led to the outage.
+    /// When the problem began, in Unix milliseconds. That is before `since` after a hold, or if failing ticks led to
+    /// the outage. It is later if the unit crashed while no subject could be judged.
     pub since_ms: u64,
     /// Whether it has lasted since the warden started, and so may be older.
     pub is_inherited: bool,

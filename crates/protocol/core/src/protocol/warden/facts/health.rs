@@ -18,7 +18,8 @@ const BLINDNESS_LAG: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(in super::super) struct Observed {
     pub(super) health: Health,
-    pub(super) outage: Option<Outage>,
+    /// It lasts through a hold, but is not published then.
+    outage: Option<Outage>,
     /// When a persona that still runs had its first failed tick after a good one, in Unix milliseconds.
     failing_since_ms: Option<u64>,
     /// Whether it has been down since it last worked.
@@ -56,8 +57,18 @@ impl<C: StatementCodec> Warden<C> {
 
         let mut all = std::mem::take(&mut self.observed);
         for (subject, observed) in self.subjects.values().zip(all.values_mut()) {
-            let outage = self.continued_outage(subject, observed);
+            let mut outage = self.continued_outage(subject, observed);
             let health = self.judge_health(subject, outage);
+
+            // Only systemd can show a fault now. Until it did, nothing was known to be wrong with the subject.
+            let was_only_unseen = observed.health == Health::Unseen && !observed.was_down;
+            if was_only_unseen && health == Health::Down && self.blind_since.is_some() {
+                outage.since_ms = self.wall_ms;
+            }
+            if self.local_hold_on(&subject.name).is_some() {
+                outage = Outage { since: self.now, is_inherited: false, ..outage };
+            }
+
             observed.failing_since_ms = match (std::mem::replace(&mut observed.health, health), health) {
                 (Health::Works, Health::Runs) => Some(self.wall_ms),
                 (Health::Runs, Health::Runs) => observed.failing_since_ms,
@@ -65,7 +76,8 @@ impl<C: StatementCodec> Warden<C> {
             };
 
             let is_shown = observed.health.is_up() && !self.is_recovering(subject);
-            observed.outage = (!is_shown && !self.is_excused(subject)).then_some(outage);
+            let is_stopped = matches!(observed.health, Health::Stopped { .. });
+            observed.outage = (!is_shown && !is_stopped).then_some(outage);
 
             observed.was_down |= observed.health == Health::Down;
             if observed.health == Health::Works {
@@ -74,6 +86,10 @@ impl<C: StatementCodec> Warden<C> {
             }
         }
         self.observed = all;
+    }
+
+    pub(super) fn published_outage(&self, subject: &Subject, observed: &Observed) -> Option<Outage> {
+        observed.outage.filter(|_| self.local_hold_on(&subject.name).is_none())
     }
 
     /// The subject's outage, if it does not work now.

@@ -37,7 +37,7 @@ impl<C: StatementCodec> Warden<C> {
             kind: subject.policy.kind.clone(),
             health: observed.health,
             is_held: self.local_hold_on(name).is_some(),
-            outage: observed.outage,
+            outage: self.published_outage(subject, observed),
             recoveries: observed.recoveries,
             fault: fault.filter(|_| !matches!(observed.health, Health::Stopped { .. })),
             next: self.next(subject, observed),
@@ -52,7 +52,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// `None` for k3s, whose crash loops are left to its fault table.
     fn restarts(&self, subject: &Subject, observed: &Observed) -> Option<Restarts> {
-        let outage = observed.outage.filter(|_| subject.policy.kind != SubjectKind::K3s)?;
+        let outage = self.published_outage(subject, observed).filter(|_| subject.policy.kind != SubjectKind::K3s)?;
         let latest = self.downtimes[&subject.name].crash_loop.last_restart().filter(|at| *at >= outage.since);
 
         let restarts =

@@ -355,6 +355,41 @@ fn a_persona_that_is_blocked_for_another_reason_pages_again() {
 }
 
 #[test]
+fn an_outage_is_dated_from_its_fault_although_the_subject_was_held() {
+    for crashes_first in [true, false] {
+        let mut bench = Bench::with(|policy| policy.mode = Mode::Observe);
+        let otto = Some(subject("otto"));
+        let crashed_ms = bench.wall_ms;
+        if crashes_first {
+            bench.kill("otto");
+        }
+        bench.order(OperatorOrder::Hold { subject: otto.clone(), until: None });
+        bench.kill("otto");
+
+        bench.pass_saying(20 * S, &[("otto", FaultClass::Crash)]);
+        assert_eq!(bench.facts("otto").outage, None);
+        bench.order(OperatorOrder::Release { subject: otto });
+        let outage = bench.facts("otto").outage.unwrap();
+        assert_eq!((outage.since_ms, outage.since), (crashed_ms, bench.now), "the page's wait starts again");
+    }
+}
+
+#[test]
+fn a_crash_without_a_quorum_is_dated_from_the_crash() {
+    let mut bench = Bench::new();
+    bench.tick(10 * S);
+    let unseen = bench.facts("otto").outage.unwrap();
+
+    bench.tick(100 * S);
+    bench.kill("otto");
+    let crashed_ms = bench.wall_ms;
+    bench.tick(10 * S);
+    bench.make_unreadable("otto");
+    let outage = bench.facts("otto").outage.unwrap();
+    assert_eq!((outage.since_ms, outage.since), (crashed_ms, unseen.since), "the page's wait goes on");
+}
+
+#[test]
 fn an_outage_of_failing_ticks_is_dated_from_the_first_unless_the_wrapper_crashes() {
     for (seen, has_earlier_start) in [(Seen(FaultClass::Broken, Reason::TickFailed, ""), true), (PANIC, false)] {
         let mut bench = Bench::new();
