@@ -11,7 +11,7 @@ released! {
         UnitReading, UnitState, Verdict, classify_unit};
     failure_detector = zeta_bft_core::protocol::failure_detector::{HangDetector, LONGEST, Liveness, MISSED, PROVEN,
         SelfHealth};
-    ladder = zeta_bft_core::protocol::ladder::{BudgetSpent, DAY, Ledger};
+    ladder = zeta_bft_core::protocol::kernel::ledger::{BudgetSpent, DAY, Ledger};
     record = zeta_bft_core::protocol::record::{CompactedHead, Forgiveness, LedgerEntry, OpenIntent, OperatorOrder,
         Record, chain_hash};
     rejection = zeta_bft_core::protocol::rejection::{Rejection};
@@ -23,7 +23,7 @@ released! {
         VendorId, WardenInstance};
     view = zeta_bft_core::protocol::view::{GuardianPeer, GuardianView, HeldBy, HoldStatus, PersonaStatus, SubjectStatus,
         WardenView};
-    vote_keeper = zeta_bft_core::protocol::vote_keeper::{Ballot, Tally, VoteKeeper, VoteRejection};
+    vote_keeper = zeta_bft_core::protocol::kernel::vote_keeper::{Ballot, Tally, VoteKeeper, VoteRejection};
 }
 
 pub mod statement {

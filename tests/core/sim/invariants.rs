@@ -104,6 +104,8 @@ pub struct Checker {
     /// If set, any action on this subject counts as a violation. This provokes a failure on purpose, to test the code
     /// that shrinks a failing run to a minimal one.
     pub untouchable: Option<SubjectName>,
+    /// If false, only the rules that the kernel enforces are checked.
+    pub judges_proposers: bool,
     pub violation: Option<String>,
 }
 
@@ -142,6 +144,7 @@ impl Checker {
             burnt: BTreeSet::new(),
             equivocators: BTreeSet::new(),
             untouchable: None,
+            judges_proposers: true,
             violation: None,
         }
     }

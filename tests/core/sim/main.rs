@@ -5,7 +5,7 @@
 //! failing seed prints its replay command and the smallest part of its schedule that still fails.
 //!
 //! [`outcomes`] runs the same world with default timings for hours or days. [`shown`] checks rule L5 over arbitrary states,
-//! and [`incidents`] rule L6 over sequences of faults.
+//! and [`incidents`] rule L6 over sequences of faults. [`seal`] checks the kernel against random proposals.
 //!
 //! Most seeds use cheap symbolic [`signatures`]; one in 16 of the first 10,000 uses Ed25519, and fewer after that.
 //! `./tests/run` builds the simulator with `--profile sim`, which optimises it.
@@ -32,6 +32,7 @@ mod probes;
 mod rng;
 mod runbooks;
 mod schedule;
+mod seal;
 mod shown;
 mod signatures;
 mod systemd;

@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 
-fn random_setup(rng: &mut Rng) -> Setup {
+pub fn random_setup(rng: &mut Rng) -> Setup {
     use Effect::*;
     let effects =
         [(); 4].map(|()| *rng.pick(&[Fixes, Nothing, Nothing, Half, Half, Fails, Harms, Sticks, Inapplicable]));
@@ -28,7 +28,7 @@ fn random_setup(rng: &mut Rng) -> Setup {
     setup
 }
 
-fn random_move(rng: &mut Rng) -> Move {
+pub fn random_move(rng: &mut Rng) -> Move {
     use Move::*;
     let index = rng.index(4);
     let seconds = rng.below(8) as u32;

@@ -40,7 +40,7 @@ use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{BootId, SubjectName, Timestamp};
-use zeta_bft_core::protocol::warden::Attempt;
+use zeta_bft_core::protocol::warden::{Attempt, Warden, WardenEffect, WardenInput};
 
 const MS: u64 = 1_000_000;
 const START: u64 = 10_000 * MS;
@@ -80,6 +80,8 @@ pub struct World {
     agents: Vec<Option<AgentProcess>>,
     receipts: Vec<Option<Envelope>>,
     warden: Option<WardenProcess>,
+    /// [`Warden::step`], unless a test has replaced the proposers.
+    pub step_machine: fn(&mut Warden<Scheme>, Timestamp, u64, WardenInput) -> Vec<WardenEffect>,
     runs: u32,
     waiting: BTreeMap<u64, Waiting>,
     asked: u64,
@@ -153,6 +155,7 @@ impl World {
             journal: VirtualJournal::new(salt),
             wrappers: BTreeMap::new(),
             warden: None,
+            step_machine: Warden::step,
             runs: 0,
             waiting: BTreeMap::new(),
             asked: 0,

@@ -64,6 +64,7 @@ impl Checker {
             FaultClass::Crash if !truth.systemd.ended.contains(&run) => {
                 return Err(format!("CRASH of {subject}, whose process never ended"));
             }
+            _ if !self.judges_proposers => return Ok(()),
             FaultClass::Hang if !self.silent.contains(&run) => {
                 return Err(format!("HANG of {subject}, which was not found silent"));
             }

@@ -180,6 +180,8 @@ impl Clone for Core {
 pub struct Node {
     pub setup: Arc<Setup>,
     pub warden: Core,
+    /// [`Warden::step`], unless a test has replaced the proposers.
+    pub step_machine: fn(&mut Warden<Scheme>, Timestamp, u64, WardenInput) -> Vec<WardenEffect>,
     pub now: Timestamp,
     pub truth: Truth,
     pub history: rules::History,
@@ -209,6 +211,7 @@ impl Node {
         let mut node = Self {
             setup,
             warden,
+            step_machine: Warden::step,
             now,
             truth,
             history,
@@ -308,7 +311,7 @@ impl Node {
                 let undo = matches!(next, Move::OrderUndo(_));
                 let order = Order { runbook: format!("r{index}"), undo, uid: 0, reason: "test".into() };
                 let input = WardenInput::RunbookOrdered { order, dry_run: false, reply: ReplyTo(0) };
-                let effects = self.warden.0.step(self.now, both_clocks(self.now).unix_ms, input);
+                let effects = (self.step_machine)(&mut self.warden.0, self.now, both_clocks(self.now).unix_ms, input);
 
                 // Count the order first, because the same step may already start its runbook.
                 let is_accepted =
@@ -341,7 +344,7 @@ impl Node {
     }
 
     pub fn step(&mut self, input: WardenInput) {
-        let effects = self.warden.0.step(self.now, both_clocks(self.now).unix_ms, input);
+        let effects = (self.step_machine)(&mut self.warden.0, self.now, both_clocks(self.now).unix_ms, input);
         self.carry_out(effects);
     }
 

@@ -168,8 +168,9 @@ impl World {
 
         let Some(process) = &mut self.warden else { return };
         let judged = if let WardenInput::CpuRead { nonce, .. } = input { Some(nonce) } else { None };
-        let effects = process.warden.step(now, wall, input);
-        if let Some(nonce) = judged {
+        let effects = (self.step_machine)(&mut process.warden, now, wall, input);
+        let judges_proposers = self.checker.judges_proposers;
+        if let Some(nonce) = judged.filter(|_| judges_proposers) {
             self.checker.check_silence(nonce, &effects, &self.systemd, self.now);
         }
         if let Some(actor) = via.and_then(|via| self.actor_at(via.from)) {
@@ -177,7 +178,7 @@ impl World {
         }
 
         let Some(process) = &mut self.warden else { return };
-        if timer {
+        if timer && judges_proposers {
             let view = process.warden.view(now);
             self.checked(|checker, truth| checker.deadlines(&view, truth));
             for subject in &view.subjects {
@@ -186,7 +187,9 @@ impl World {
         }
 
         self.warden_effects(effects);
-        self.poll_pager();
+        if judges_proposers {
+            self.poll_pager();
+        }
         self.rearm_warden();
     }
 

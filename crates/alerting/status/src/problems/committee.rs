@@ -10,7 +10,7 @@ use crate::{Background, advice};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::ladder::BudgetSpent;
+use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::WardenView;

@@ -1,12 +1,12 @@
-//! A subject's state, with the released policy type.
+//! A subject's state as it was released. The warden now divides it between the kernel and the proposers.
 
 use super::policy::SubjectPolicy;
-use crate::protocol::episode::{self as current, Accused, Approved, Asked, Attempt, Fruitless, State, Word};
+use crate::protocol::episode::{Accused, Approved, Asked, Attempt, Fruitless, State, Word};
 use crate::protocol::evidence::{Attestation, FaultClass, UnitState};
-use crate::protocol::ladder::Ledger;
+use crate::protocol::kernel::ledger::Ledger;
+use crate::protocol::kernel::vote_keeper::VoteKeeper;
 use crate::protocol::statement::{Envelope, EpisodeStatement};
-use crate::protocol::types::{Incarnation, Nonce, PersonaId, Rung, SubjectName, Timestamp, VendorId};
-use crate::protocol::vote_keeper::VoteKeeper;
+use crate::protocol::types::{Incarnation, Nonce, PersonaId, Round, Rung, SubjectName, Timestamp, VendorId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -37,23 +37,31 @@ pub struct Subject {
 
 impl Subject {
     pub fn follow(&mut self, incarnation: Incarnation, soft_from: Timestamp) {
-        self.change(|subject| subject.follow(incarnation, soft_from));
+        self.episode.incarnation = incarnation;
+        self.words.clear();
+        self.answered = 0;
+        self.kept = 0;
+        self.soft_from = soft_from;
     }
 
     pub fn came_to(&mut self, fruitless: Fruitless, now: Timestamp) {
-        self.change(|subject| subject.came_to(fruitless, now));
+        self.accused = self.accused.map(|accused| accused.came_to(fruitless, now));
     }
 
     pub fn would_have_acted(&mut self, class: FaultClass) {
-        self.change(|subject| subject.would_have_acted(class));
+        let run = self.episode.incarnation;
+        self.would_have.retain(|(of, _)| *of == run);
+        self.would_have.insert((run, class));
     }
 
     pub fn new_round(&mut self, nonce: Nonce) {
-        self.change(|subject| subject.new_round(nonce));
+        self.episode.round = Round(self.episode.round.0.saturating_add(1));
+        self.episode.nonce = nonce;
+        self.votes.clear();
     }
 
     pub fn attempt(&self) -> Attempt {
-        self.current().attempt()
+        Attempt { episode: self.episode.id, rung: self.episode.rung, round: self.episode.round }
     }
 
     pub fn vendors_saying(
@@ -62,72 +70,12 @@ impl Subject {
         fresh: Duration,
         test: impl Fn(&Attestation) -> bool,
     ) -> BTreeSet<&VendorId> {
-        let current = self.current();
-        let saying = current.vendors_saying(now, fresh, test);
-        self.words.values().map(|verdict| &verdict.vendor).filter(|vendor| saying.contains(vendor)).collect()
-    }
-
-    fn current(&self) -> current::Subject {
-        self.clone().into()
-    }
-
-    fn change(&mut self, change: impl FnOnce(&mut current::Subject)) {
-        let mut current = self.current();
-        change(&mut current);
-        *self = current.into();
-    }
-}
-
-impl From<Subject> for current::Subject {
-    fn from(it: Subject) -> Self {
-        Self {
-            name: it.name,
-            policy: it.policy.into(),
-            unit: it.unit,
-            ledger: it.ledger,
-            votes: it.votes,
-            words: it.words,
-            state: it.state,
-            since: it.since,
-            reason: it.reason,
-            episode: it.episode,
-            published: it.published,
-            approved: it.approved,
-            acted: it.acted,
-            unjudged: it.unjudged,
-            asked: it.asked,
-            accused: it.accused,
-            answered: it.answered,
-            kept: it.kept,
-            soft_from: it.soft_from,
-            would_have: it.would_have,
-        }
-    }
-}
-
-impl From<current::Subject> for Subject {
-    fn from(it: current::Subject) -> Self {
-        Self {
-            name: it.name,
-            policy: it.policy.into(),
-            unit: it.unit,
-            ledger: it.ledger,
-            votes: it.votes,
-            words: it.words,
-            state: it.state,
-            since: it.since,
-            reason: it.reason,
-            episode: it.episode,
-            published: it.published,
-            approved: it.approved,
-            acted: it.acted,
-            unjudged: it.unjudged,
-            asked: it.asked,
-            accused: it.accused,
-            answered: it.answered,
-            kept: it.kept,
-            soft_from: it.soft_from,
-            would_have: it.would_have,
-        }
+        let counts = |word: &&Word| {
+            word.attestation.incarnation == self.episode.incarnation
+                && test(&word.attestation)
+                && word.heard_at.age_at(now).is_some_and(|age| age <= fresh)
+                && self.policy.vendor.as_ref() != Some(&word.vendor)
+        };
+        self.words.values().filter(counts).map(|word| &word.vendor).collect()
     }
 }

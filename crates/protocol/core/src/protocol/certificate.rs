@@ -22,6 +22,7 @@ pub use sequence::{ReceiptSequence, SequenceError};
 
 use super::codec::StatementCodec;
 use super::evidence::FaultClass;
+use super::kernel::{Count, Voters};
 use super::roster::Roster;
 use super::runbook::entry::Entry;
 use super::session::{SessionError, VerifiedSession, verify_session};
@@ -219,9 +220,9 @@ fn count_vendors(
         let vendor = vote.vendor.clone();
         return Err(CertificateError::OwnVendor { persona, subject: receipt.subject.clone(), vendor });
     }
-    let required = roster.q();
-    if vendors.len() < required {
-        return Err(CertificateError::NotEnoughVendors { voted: vendors.len(), required, eligible });
+    let count @ Count { voted, required } = Voters::except(roster, own).count(&vendors);
+    if !count.is_quorum() {
+        return Err(CertificateError::NotEnoughVendors { voted, required, eligible });
     }
     Ok(CheckedCertificate { votes, vendors, required, eligible })
 }

@@ -19,14 +19,10 @@
 //! | Operator | a new incarnation, or the unit running again |
 
 use super::cpu::CpuReading;
-use super::evidence::{Attestation, FaultClass, UnitState};
-use super::ladder::Ledger;
-use super::policy::SubjectPolicy;
-use super::statement::{ActionKind, Envelope, EpisodeStatement, Outcome, StateName};
-use super::types::{EpisodeId, Incarnation, Nonce, PersonaId, Round, Rung, SubjectName, Timestamp, VendorId};
+use super::evidence::{Attestation, FaultClass};
+use super::statement::{ActionKind, Outcome, StateName};
+use super::types::{EpisodeId, Incarnation, Nonce, Round, Rung, Timestamp, VendorId};
 use super::view::HeldBy;
-use super::vote_keeper::VoteKeeper;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -307,105 +303,12 @@ pub struct Accused {
     pub until: Timestamp,
 }
 
-/// The warden's state for one subject.
-#[derive(Clone, Debug)]
-pub struct Subject {
-    pub name: SubjectName,
-    pub policy: SubjectPolicy,
-    /// The latest state from systemd; `None` if it cannot be read.
-    pub unit: Option<UnitState>,
-    /// The subject's repair budget, cool-down and next repair step.
-    pub ledger: Ledger,
-    /// The votes of this round.
-    pub votes: VoteKeeper,
-    /// Each agent's latest verdict.
-    pub words: BTreeMap<PersonaId, Word>,
-    pub state: State,
-    /// When the subject entered `state`.
-    pub since: Timestamp,
-    /// Why the subject entered `state`, as a label from a fixed set.
-    pub reason: &'static str,
-    /// The episode that votes must match. Its `state`, `challenge` and `budget` fields are set only in the copy that is
-    /// published to the agents.
-    pub episode: EpisodeStatement,
-    /// The episode as last published to the agents, and its signed envelope.
-    pub published: Option<(EpisodeStatement, Envelope)>,
-    /// The operator's approval of the current step, if any.
-    pub approved: Option<Approved>,
-    /// Whether a repair was started in this episode. If so, the next fault after recovery gets a new episode ID.
-    pub acted: bool,
-    /// The step that last ran to repair a BROKEN fault, if it is still unknown whether it helped. This happens when the
-    /// subject hangs before its next tick ends.
-    pub unjudged: Option<Rung>,
-    /// The last request for approval.
-    pub asked: Option<Asked>,
-    /// Set while the subject is reported down and no repair has followed.
-    pub accused: Option<Accused>,
-    /// How many challenges the current process has answered, up to 3. Each answer doubles the wait before the next
-    /// challenge.
-    pub answered: u32,
-    /// How many challenges in a row the process had no chance to answer, for example for lack of CPU time.
-    pub kept: u32,
-    /// The subject is not challenged for HANG or BROKEN before this time.
-    pub soft_from: Timestamp,
-    /// In observe mode, the faults already recorded in a WOULD_ACT receipt, by unit invocation and fault class. They
-    /// are not recorded again.
-    pub would_have: BTreeSet<(Incarnation, FaultClass)>,
-}
-
-impl Subject {
-    /// Switches to a new invocation of the unit. Drops the previous invocation's verdicts and challenge counts.
-    pub fn follow(&mut self, incarnation: Incarnation, soft_from: Timestamp) {
-        self.episode.incarnation = incarnation;
-        self.words.clear();
-        self.answered = 0;
-        self.kept = 0;
-        self.soft_from = soft_from;
-    }
-
-    /// Records that a quorum voted to repair this subject, but no repair followed.
-    pub fn came_to(&mut self, fruitless: Fruitless, now: Timestamp) {
-        let Some(accused) = &mut self.accused else { return };
-        let before = accused.fruitless.filter(|(last, ..)| *last == fruitless).map_or(0, |(.., times)| times);
-        accused.fruitless = Some((fruitless, now, before.saturating_add(1)));
-        accused.answered |= fruitless == Fruitless::Answer;
-    }
-
-    /// Notes that observe mode has recorded a would-be repair of this fault class, for the unit's current invocation.
-    pub fn would_have_acted(&mut self, class: FaultClass) {
-        let run = self.episode.incarnation;
-        self.would_have.retain(|(of, _)| *of == run);
-        self.would_have.insert((run, class));
-    }
-
-    /// Starts the next round of this episode, with a fresh nonce and no votes.
-    pub fn new_round(&mut self, nonce: Nonce) {
-        self.episode.round = Round(self.episode.round.0.saturating_add(1));
-        self.episode.nonce = nonce;
-        self.votes.clear();
-    }
-
-    /// The ID of the action that a quorum would authorise now.
-    pub fn attempt(&self) -> Attempt {
-        Attempt { episode: self.episode.id, rung: self.episode.rung, round: self.episode.round }
-    }
-
-    /// The vendors whose latest verdict passes `test`. Ignores the subject's own vendor, verdicts older than `fresh`,
-    /// and verdicts on an earlier invocation of the unit.
-    pub fn vendors_saying(
-        &self,
-        now: Timestamp,
-        fresh: Duration,
-        test: impl Fn(&Attestation) -> bool,
-    ) -> BTreeSet<&VendorId> {
-        self.words
-            .values()
-            // For speed, apply `test` first. It usually rejects the most, because nearly all verdicts are UP.
-            .filter(|verdict| verdict.attestation.incarnation == self.episode.incarnation && test(&verdict.attestation))
-            .filter(|verdict| verdict.heard_at.age_at(now).is_some_and(|age| age <= fresh))
-            .filter(|verdict| self.policy.vendor.as_ref() != Some(&verdict.vendor))
-            .map(|verdict| &verdict.vendor)
-            .collect()
+impl Accused {
+    /// Adds that a quorum voted to repair the subject, but no repair followed.
+    pub(crate) fn came_to(self, fruitless: Fruitless, now: Timestamp) -> Self {
+        let before = self.fruitless.filter(|(last, ..)| *last == fruitless).map_or(0, |(.., times)| times);
+        let answered = self.answered || fruitless == Fruitless::Answer;
+        Self { fruitless: Some((fruitless, now, before.saturating_add(1))), answered, ..self }
     }
 }
 

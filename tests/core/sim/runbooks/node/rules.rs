@@ -44,11 +44,19 @@ pub struct History {
     /// How long the correct agents have seen the subject healthy since each runbook's step began.
     seen_healthy: BTreeMap<String, Duration>,
     has_hold: bool,
+    /// The runbooks whose undo may have run since their step.
+    undone: BTreeSet<usize>,
+    /// If true, only the rules that the kernel enforces are checked.
+    pub skips_proposers_rules: bool,
 }
 
 impl History {
     fn require(&mut self, holds: bool, rule: &'static str) {
         self.violation = self.violation.or((!holds).then_some(rule));
+    }
+
+    fn require_of_proposers(&mut self, holds: bool, rule: &'static str) {
+        self.require(holds || self.skips_proposers_rules, rule);
     }
 }
 
@@ -115,7 +123,7 @@ impl Node {
             let is_new = history.attempts.insert(attempt);
             history.require(is_new, "S2: two INTENTs for one attempt");
             let only_prevents = history.open.iter().all(|index| self.setup.runbooks[*index].0.preventive);
-            history.require(entry.is_some() || only_prevents, "S5: a ladder step during a runbook");
+            history.require_of_proposers(entry.is_some() || only_prevents, "S5: a ladder step during a runbook");
             history.unused_intent =
                 Some((attempt, matches!(entry, Some(Entry { event: Event::UndoStarted(Some(_)), .. }))));
         }
@@ -135,6 +143,13 @@ impl Node {
         let newest_in_chain = history.open.iter().copied().rfind(is_in_chain);
         let is_open = history.open.contains(&index);
 
+        match (&entry.event, receipt.outcome) {
+            (Event::Ran | Event::UndoRan, Some(Outcome::Aborted)) => {}
+            (Event::Ran, _) => _ = history.undone.remove(&index),
+            (Event::UndoRan, _) => _ = history.undone.insert(index),
+            _ => {}
+        }
+
         let fact = match (entry.event, receipt.outcome) {
             (Event::Started { .. }, Some(_)) => "would run",
             (Event::Started { runbook, authority }, None) => {
@@ -143,7 +158,10 @@ impl Node {
                 history.require(runbook.undo == self.setup.runbooks[index].0.undo, "the undo is not journaled");
                 let is_allowed =
                     !history.tried.contains(&index) && (own.preventive || history.tried.len() < MAX_PER_EPISODE);
-                history.require(is_allowed || matches!(authority, Authority::Operator(_)), "S6: too many attempts");
+                history.require_of_proposers(
+                    is_allowed || matches!(authority, Authority::Operator(_)),
+                    "S6: too many attempts",
+                );
                 history.tried.extend(matches!(authority, Authority::Quorum { .. }).then_some(index));
                 history.open.push(index);
                 history.seen_healthy.insert(own.name.clone(), Duration::ZERO);
@@ -151,7 +169,11 @@ impl Node {
             }
             (Event::UndoStarted(None), _) => {
                 history.require(is_open, "S2: a stray undo");
-                return history.require(newest_in_chain.is_none_or(|newest| newest == index), "an undo out of order");
+                history.require(!history.undone.contains(&index), "S2: a second undo");
+                return history.require_of_proposers(
+                    newest_in_chain.is_none_or(|newest| newest == index),
+                    "an undo out of order",
+                );
             }
             (Event::UndoStarted(Some(_)), _) => return history.tried.retain(|tried| *tried != index),
             (Event::Ran, Some(Outcome::Aborted)) => {

@@ -1,7 +1,6 @@
 //! The runbook state that survives a restart of the warden. Every [`super::entry::Entry`] holds all of it.
 
 use super::{Runbook, to_json};
-use crate::protocol::ladder::DAY;
 use crate::protocol::types::SubjectName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -91,31 +90,6 @@ pub struct PreventiveRuns {
     /// The time of the day's first run, as uptime summed over all boots.
     pub day_began: Duration,
     pub counts: BTreeMap<String, u32>,
-}
-
-impl PreventiveRuns {
-    pub(crate) fn count(&self, runbook: &str) -> u32 {
-        self.counts.get(runbook).copied().unwrap_or_default()
-    }
-
-    pub(crate) fn charge(&mut self, runbook: &str, accumulated: Duration) {
-        if self.counts.is_empty() {
-            self.day_began = accumulated;
-        }
-        *self.counts.entry(runbook.to_owned()).or_default() += 1;
-    }
-
-    pub(crate) fn refund(&mut self, runbook: &str) {
-        if let Some(count) = self.counts.get_mut(runbook) {
-            *count = count.saturating_sub(1);
-        }
-    }
-
-    pub(crate) fn end_day_if_due(&mut self, accumulated: Duration) {
-        if accumulated.saturating_sub(self.day_began) >= DAY {
-            *self = Self::default();
-        }
-    }
 }
 
 /// Why a runbook does not start automatically. Every mark except `Undone` is cleared when the episode ends.

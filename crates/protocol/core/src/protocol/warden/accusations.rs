@@ -3,7 +3,6 @@
 use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Accused;
-use crate::protocol::evidence::Attestation;
 use std::time::Duration;
 
 /// After this long without a DOWN report, earlier reports are forgotten.
@@ -13,25 +12,22 @@ impl<C: StatementCodec> Warden<C> {
     /// An accusation ends when the subject answers a challenge and a quorum reports it UP. Short healthy gaps, as in a
     /// crash loop, do not end it.
     pub(super) fn track_accusations(&mut self) {
-        let now = self.now;
-        let up_vendors = |subject: &Subject| {
-            let answered = subject.accused.is_some_and(|accused| accused.answered);
-            if answered { self.vendors_reporting(subject, Attestation::counts_as_up).len() } else { 0 }
+        let now = self.now();
+        let see = |subject: &Subject| {
+            let has_answered = subject.plan.accused.is_some_and(|accused| accused.answered);
+            let up = self.kernel.count_reports(subject, |verdict| has_answered && verdict.counts_as_up());
+            let is_suspect = matches!(subject.state, State::Suspect | State::Challenged(_) | State::Certified(_));
+            (up, is_suspect && !self.is_frozen(subject))
         };
-        let is_accused = |subject: &Subject| {
-            matches!(subject.state, State::Suspect | State::Challenged(_) | State::Certified(_))
-                && !self.is_frozen(subject)
-        };
-        let seen: Vec<_> = self.subjects.values().map(|subject| (up_vendors(subject), is_accused(subject))).collect();
+        let seen: Vec<_> = self.subjects().map(see).collect();
 
-        let q = self.roster.q();
-        for (subject, (up_vendors, is_accused)) in self.subjects.values_mut().zip(seen) {
-            subject.accused.take_if(|known| up_vendors >= q || now >= known.until + FORGET_REPORTS_AFTER);
-            if let Some(accused) = subject.accused.as_mut().filter(|_| up_vendors > 0) {
+        for (plan, (up, is_accused)) in self.kernel.plans_mut().zip(seen) {
+            plan.accused.take_if(|known| up.is_quorum() || now >= known.until + FORGET_REPORTS_AFTER);
+            if let Some(accused) = plan.accused.as_mut().filter(|_| up.voted > 0) {
                 accused.fruitless = None;
             }
             if is_accused {
-                subject.accused = Some(Accused { until: now, ..subject.accused.unwrap_or_default() });
+                plan.accused = Some(Accused { until: now, ..plan.accused.unwrap_or_default() });
             }
         }
     }

@@ -12,7 +12,7 @@
 
 use super::facts::Obstacle;
 use super::moves::Move;
-use super::{Refusal, State, Subject, VOTABLE, Warden, WardenEffect, WardenEvent};
+use super::{Refusal, State, Subject, VOTABLE, Warden, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
 use crate::protocol::episode::{Challenged, Fruitless};
@@ -37,7 +37,7 @@ impl<C: StatementCodec> Warden<C> {
     /// may be running, and no other subject may have waited longer.
     pub(super) fn may_challenge(&self, subject: &Subject) -> bool {
         self.ready_for_challenge(subject)
-            && !self.subjects.values().any(|other| {
+            && !self.subjects().any(|other| {
                 matches!(other.state, State::Challenged(_))
                     || (other.name != subject.name
                         && (other.since, &other.name) < (subject.since, &subject.name)
@@ -48,23 +48,23 @@ impl<C: StatementCodec> Warden<C> {
     fn ready_for_challenge(&self, subject: &Subject) -> bool {
         subject.state == State::Suspect
             && !self.is_frozen(subject)
-            && self.now >= subject.soft_from
-            && Self::may_be_unwell(subject, self.reading(subject))
+            && self.now() >= subject.plan.soft_from
+            && Self::may_be_unwell(subject, self.kernel.reading(subject))
             && (subject.main_pid() != 0 || subject.policy.kind == SubjectKind::Unit)
             && VOTABLE.iter().filter(|class| class.evidence() == Evidence::Soft).any(|class| {
-                !self.is_already_recorded(subject, *class) && self.tally(subject, *class).is_quorum(&self.roster)
+                !self.is_already_recorded(subject, *class) && self.kernel.has_quorum_of_votes(subject, *class)
             })
     }
 
     pub(super) fn challenge(&mut self, name: &SubjectName, class: FaultClass, detection: Duration) {
-        let nonce = self.next_nonce();
-        let subject = &self.subjects[name];
+        let nonce = self.kernel.next_nonce();
+        let subject = self.subject(name);
         let pid = subject.main_pid();
         let wait = self.policy.timing.class(class, &subject.policy.kind).map_or(Duration::ZERO, |t| t.challenge);
-        let deadline = self.now + wait;
+        let deadline = self.now() + wait;
         if class == FaultClass::Hang {
-            self.out.push(WardenEffect::ReadCpu { pid, nonce, hear_out: false });
-            self.out.push(WardenEffect::Challenge { pid, nonce });
+            self.kernel.read_cpu(pid, nonce, false);
+            self.kernel.send_challenge(pid, nonce);
         }
         let challenged = Challenged { class, nonce, pid, deadline, detection, cpu_before: None, silent: false };
         self.enter(name, State::Challenged(challenged), "challenged");
@@ -73,45 +73,43 @@ impl<C: StatementCodec> Warden<C> {
     /// Restarts the challenge's time limit and takes a new CPU baseline once the challenge is actually sent. The warden
     /// may have been starved of CPU since it decided to challenge, and that delay must not count against the process.
     pub(super) fn challenge_sent(&mut self, pid: u32, nonce: Nonce) {
-        let deadline = self.now + self.policy.timing.hang.challenge;
-        for subject in self.subjects.values_mut() {
-            if let State::Challenged(challenged) = &mut subject.state
-                && (challenged.class, challenged.pid, challenged.nonce) == (FaultClass::Hang, pid, nonce)
-            {
-                challenged.deadline = deadline;
-                challenged.silent = false;
-                self.out.push(WardenEffect::ReadCpu { pid, nonce, hear_out: false });
-            }
-        }
+        let deadline = self.now() + self.policy.timing.hang.challenge;
+        let Some(name) = self.challenged_as_hung(pid, nonce) else { return };
+        let Some(challenged) = self.kernel.challenged_mut(&name) else { return };
+        challenged.deadline = deadline;
+        challenged.silent = false;
+        self.kernel.read_cpu(pid, nonce, false);
+    }
+
+    fn challenged_as_hung(&self, pid: u32, nonce: Nonce) -> Option<SubjectName> {
+        self.challenged_with(|c| c.class == FaultClass::Hang && c.pid == pid && c.nonce == nonce)
+    }
+
+    fn challenged_with(&self, test: impl Fn(&Challenged) -> bool) -> Option<SubjectName> {
+        self.names_where(|subject| matches!(&subject.state, State::Challenged(challenged) if test(challenged))).pop()
     }
 
     /// Handles a challenge answer, which shows that the process is not hung. Discards the votes and delays the next
     /// challenge.
     pub(super) fn challenge_answered(&mut self, pid: u32, nonce: Nonce) {
-        let matching = self.subjects.values().find(|subject| match &subject.state {
-            State::Challenged(c) => c.class == FaultClass::Hang && c.pid == pid && c.nonce == nonce,
-            _ => false,
-        });
-        let Some(name) = matching.map(|subject| subject.name.clone()) else {
-            self.out
-                .push(WardenEffect::Event(WardenEvent::Rejected { reason: Rejection::UnaskedAnswer, persona: None }));
-            return;
+        let Some(name) = self.challenged_as_hung(pid, nonce) else {
+            return self.kernel.report(WardenEvent::Rejected { reason: Rejection::UnaskedAnswer, persona: None });
         };
-
-        let patience = self.policy.timing.hang.patience;
-        let now = self.now;
-        self.new_round(&name);
-        let subject = self.subjects.get_mut(&name).expect("it was just found");
-        subject.answered = (subject.answered + 1).min(3);
+        self.kernel.new_round(&name);
+        self.kernel.forget_verdicts(&name);
 
         // The subject answered, so it was not hung. Back off before challenging it again: wait 2, 4 and then 8 hang
         // timeouts (`patience`). Subtract one timeout, because the agents already wait that long before they vote.
-        subject.soft_from = now + patience * ((1 << subject.answered) - 1);
-        subject.words.clear();
-        subject.came_to(Fruitless::Answer, now);
-        if !self.broken.contains(&name) {
-            self.downtime_mut(&name).since = None;
+        let patience = self.policy.timing.hang.patience;
+        let now = self.now();
+        let plan = self.plan_mut(&name);
+        plan.answered = (plan.answered + 1).min(3);
+        plan.soft_from = now + patience * ((1 << plan.answered) - 1);
+        plan.came_to(Fruitless::Answer, now);
+        if !plan.needs_good_tick {
+            plan.downtime.since = None;
         }
+
         self.note_obstacle(&name, None);
         self.report_refusal(&name, Refusal::ChallengeAnswered);
         self.enter(&name, State::Healthy, "challenge_answered");
@@ -119,27 +117,26 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Delays the next challenge after an inconclusive challenge.
     pub(super) fn delay_next_challenge(&mut self, name: &SubjectName, wait: Duration) {
-        let until = self.now + wait;
-        if let Some(subject) = self.subjects.get_mut(name) {
-            subject.soft_from = subject.soft_from.max(until);
-        }
+        let until = self.now() + wait;
+        let plan = self.plan_mut(name);
+        plan.soft_from = plan.soft_from.max(until);
     }
 
     /// Handles a challenge timeout: reads the process's CPU use to see whether it could have answered.
     pub(super) fn challenge_timed_out(&mut self, name: &SubjectName) {
         let wait = self.policy.timing.hang.challenge;
-        let now = self.now;
-        let Some(State::Challenged(challenged)) = self.subjects.get_mut(name).map(|s| &mut s.state) else { return };
+        let now = self.now();
+        let Some(challenged) = self.kernel.challenged_mut(name) else { return };
         challenged.silent = true;
         challenged.deadline = now + wait;
         let pid = challenged.pid;
         let nonce = challenged.nonce;
-        self.out.push(WardenEffect::ReadCpu { pid, nonce, hear_out: true });
+        self.kernel.read_cpu(pid, nonce, true);
     }
 
     /// The subject and the pid of the process that let this challenge time out.
     pub fn silent_process(&self, nonce: Nonce) -> Option<(&SubjectName, u32)> {
-        self.subjects.values().find_map(|subject| match &subject.state {
+        self.subjects().find_map(|subject| match &subject.state {
             State::Challenged(open) if open.nonce == nonce && open.silent => Some((&subject.name, open.pid)),
             _ => None,
         })
@@ -156,11 +153,8 @@ impl<C: StatementCodec> Warden<C> {
     /// timeout decides whether the process is hung.
     pub(super) fn cpu_read(&mut self, nonce: Nonce, reading: Option<CpuReading>) {
         let time = self.policy.timing.hang.challenge;
-        let matching = self.subjects.values_mut().find_map(|subject| match &mut subject.state {
-            State::Challenged(challenged) if challenged.nonce == nonce => Some((subject.name.clone(), challenged)),
-            _ => None,
-        });
-        let Some((name, challenged)) = matching else { return };
+        let Some(name) = self.challenged_with(|challenged| challenged.nonce == nonce) else { return };
+        let Some(challenged) = self.kernel.challenged_mut(&name) else { return };
 
         if !challenged.silent {
             challenged.cpu_before = reading;
@@ -176,17 +170,17 @@ impl<C: StatementCodec> Warden<C> {
 
         match after.kept_since(before, time) {
             None => {
-                self.subjects.get_mut(&name).expect("it was just found").kept = 0;
+                self.plan_mut(&name).kept = 0;
                 self.note_obstacle(&name, None);
-                let subject = &self.subjects[&name];
-                if self.tally(subject, class).is_quorum(&self.roster) {
+                let subject = self.subject(&name);
+                if self.kernel.has_quorum_of_votes(subject, class) {
                     self.apply_move(&name, Move::Certify(class, None, detection));
                 }
             }
             Some(kept) => {
-                let subject = self.subjects.get_mut(&name).expect("it was just found");
-                subject.kept = subject.kept.saturating_add(1);
-                if subject.kept >= MAX_STARVED_CHALLENGES {
+                let plan = self.plan_mut(&name);
+                plan.kept = plan.kept.saturating_add(1);
+                if plan.kept >= MAX_STARVED_CHALLENGES {
                     self.note_obstacle(&name, Some(Obstacle::KeptFromAnswering(kept)));
                 }
                 self.dismiss_challenge(&name, kept.into());
@@ -197,9 +191,9 @@ impl<C: StatementCodec> Warden<C> {
     /// Ends an inconclusive challenge: discards the votes and delays the next challenge.
     fn dismiss_challenge(&mut self, name: &SubjectName, reason: Refusal) {
         self.report_refusal(name, reason);
-        self.new_round(name);
+        self.kernel.new_round(name);
         self.delay_next_challenge(name, self.policy.timing.hang.patience);
-        self.subjects.get_mut(name).expect("callers pass a configured subject").accused = None;
+        self.plan_mut(name).accused = None;
         self.enter(name, State::Suspect, reason.as_str());
     }
 
@@ -217,8 +211,8 @@ impl<C: StatementCodec> Warden<C> {
             return Some(Move::To(State::Suspect, "frozen"));
         }
 
-        let tally = self.tally(subject, *class);
-        if !tally.is_quorum(&self.roster) {
+        let tally = self.kernel.tally(subject, *class);
+        if !tally.is_quorum(self.kernel.roster()) {
             return Some(Move::To(State::Suspect, "votes_gone"));
         }
 
@@ -226,14 +220,14 @@ impl<C: StatementCodec> Warden<C> {
             if self.is_confirmed_by_voters(&tally, *nonce) {
                 return Some(Move::Certify(*class, Some(*nonce), *detection));
             }
-            return (self.now >= *deadline).then_some(Move::To(State::Suspect, "not_observed_again"));
+            return (self.now() >= *deadline).then_some(Move::To(State::Suspect, "not_observed_again"));
         }
 
-        match (self.now >= *deadline, silent) {
+        match (self.now() >= *deadline, silent) {
             (false, _) => None,
             // The warden itself is running late, so an answer may have arrived in time and still be unread. Ignore the
             // timeout.
-            (true, false) if self.now.saturating_since(*deadline) > self.policy.timing.hang.challenge / 2 => {
+            (true, false) if self.now().saturating_since(*deadline) > self.policy.timing.hang.challenge / 2 => {
                 Some(Move::To(State::Suspect, "warden_late"))
             }
             (true, false) => Some(Move::ChallengeTimedOut),

@@ -7,7 +7,6 @@
 
 use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::crash_loop::CrashLoop;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading, is_intended};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::runbook::fault_in;
@@ -23,14 +22,11 @@ const AUTO_RESTART_GRACE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Downtime {
-    pub(super) crash_loop: CrashLoop,
     /// When a quorum first saw the fault. `None` after a recovery, and while the operator has the subject.
     pub(super) since: Option<Timestamp>,
     /// Since when a quorum has seen this invocation work. Tracked only while a recovery would change something.
     up_since: Option<(Timestamp, Incarnation)>,
     predates_warden: bool,
-    /// Until then, no further retry may use the node's reserve of repairs.
-    pub(super) reserve_used_until: Timestamp,
     /// The run of k3s that had already exited at the last release.
     pub(super) released_run: Option<Incarnation>,
 }
@@ -53,133 +49,119 @@ impl Subject {
     pub(super) fn needs_new_ladder(&self) -> bool {
         self.is_ladder_spent() || (self.ledger.rung != Rung(0) && self.policy.kind != SubjectKind::K3s)
     }
+
+    fn awaits_recovery(&self) -> bool {
+        self.plan.downtime.predates_warden
+            || self.needs_new_ladder()
+            || self.plan.retries.is_some()
+            || self.plan.incidents.awaits_recovery()
+    }
 }
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn recover_downtimes(&mut self) {
-        for (name, subject) in &self.subjects {
-            let predates_warden = subject.needs_new_ladder() || self.runbooks.blocks_ladder(name);
-            self.downtimes.insert(name.clone(), Downtime { predates_warden, ..Downtime::default() });
-        }
-    }
-
-    pub(super) fn downtime_mut(&mut self, name: &SubjectName) -> &mut Downtime {
-        self.downtimes.get_mut(name).expect("callers pass a configured subject")
-    }
-
-    /// Whether systemd keeps restarting the unit. k3s's crash loops are left to its fault table, which knows their
-    /// causes. An agent's show as a missing vote.
-    pub(super) fn is_crash_looping(&self, subject: &Subject) -> bool {
-        matches!(subject.policy.kind, SubjectKind::Unit | SubjectKind::Wrapper(_))
-            && self.downtimes[&subject.name].crash_loop.is_looping(self.now)
-            && !matches!(self.reading(subject), Some(UnitReading::Operator(_)))
+    pub(super) fn recover_downtime(&mut self, name: &SubjectName) {
+        let predates_warden = self.subject(name).needs_new_ladder() || self.kernel.runbooks().blocks_ladder(name);
+        self.plan_mut(name).downtime.predates_warden = predates_warden;
     }
 
     /// Whether the subject is held on this node, or its unit shows the operator's intent.
-    pub(super) fn is_excused(&self, subject: &Subject) -> bool {
-        self.reading(subject).is_some_and(is_intended) || self.local_hold_on(&subject.name).is_some()
+    fn is_excused(&self, subject: &Subject) -> bool {
+        self.kernel.reading(subject).is_some_and(is_intended) || self.kernel.local_hold_on(&subject.name).is_some()
     }
 
     /// Whether the unit is down and left alone, although the operator did not ask for that.
     pub(super) fn is_left_down(&self, subject: &Subject) -> bool {
-        matches!(self.reading(subject), Some(UnitReading::Operator(Reason::Dependency | Reason::Exited)))
+        matches!(self.kernel.reading(subject), Some(UnitReading::Operator(Reason::Dependency | Reason::Exited)))
     }
 
-    pub(super) fn has_recovered(&self, name: &SubjectName) -> bool {
-        let Some((since, _)) = self.downtimes[name].up_since else { return false };
-        let subject = &self.subjects[name];
+    pub(super) fn has_recovered(&self, subject: &Subject) -> bool {
+        let Some((since, _)) = subject.plan.downtime.up_since else { return false };
         // A verdict repeats the last probe's result until the next probe, so one pass does not show lasting health.
         let was_seen_again = subject.policy.kind != SubjectKind::Unit
-            || self.now >= since + SECOND_PROBE_WAIT
-            || self.quorum_reports(subject, |verdict| verdict.observed_at >= since + RECOVERY / 2);
-        self.now >= since + RECOVERY && was_seen_again
+            || self.now() >= since + SECOND_PROBE_WAIT
+            || self.kernel.quorum_reports(subject, |verdict| verdict.observed_at >= since + RECOVERY / 2);
+        self.now() >= since + RECOVERY && was_seen_again
     }
 
     /// Whether the subject looks healthy only for the moment: it has not yet recovered, or systemd has just restarted it.
-    pub(super) fn is_unsteady(&self, name: &SubjectName) -> bool {
-        let Downtime { crash_loop, since, .. } = &self.downtimes[name];
-        since.is_some() || crash_loop.last_restart().is_some_and(|at| self.now < at + AUTO_RESTART_GRACE)
+    pub(super) fn is_unsteady(&self, subject: &Subject) -> bool {
+        subject.plan.downtime.since.is_some()
+            || subject.crash_loop.last_restart().is_some_and(|at| self.now() < at + AUTO_RESTART_GRACE)
     }
 
     /// Whether a quorum sees the subject work, but has not done so for long enough yet.
     pub(super) fn is_recovering(&self, subject: &Subject) -> bool {
-        let downtime = &self.downtimes[&subject.name];
+        let downtime = &subject.plan.downtime;
         downtime.since.is_some() && downtime.up_since.is_some() && !self.is_down(subject)
     }
 
     pub(super) fn is_down(&self, subject: &Subject) -> bool {
         // A planned restart for a certificate is voted on as a fault, although k3s works.
         let is_fault = |verdict: &Attestation| fault_in(verdict).is_some() && verdict.reason != Reason::CertificateEnds;
-        self.quorum_reports(subject, is_fault) || self.is_crash_looping(subject) || self.is_left_down(subject)
+        self.kernel.quorum_reports(subject, is_fault)
+            || self.kernel.is_crash_looping(subject)
+            || self.is_left_down(subject)
     }
 
     /// Whether a quorum sees that the fault which the ladder worked on is gone.
     fn is_up(&self, subject: &Subject) -> bool {
-        let needs_good_tick = self.broken.contains(&subject.name);
         let is_up = |verdict: &Attestation| match (verdict.class, verdict.reason) {
             (_, Reason::AutoRestart | Reason::TickFailed | Reason::TickNotStarted) => false,
-            _ if needs_good_tick => subject.policy.says_it_works(verdict),
+            _ if subject.plan.needs_good_tick => subject.policy.says_it_works(verdict),
             (Some(FaultClass::Environment), _) => subject.policy.kind.persona().is_some(),
             _ => verdict.counts_as_up(),
         };
-        self.reading(subject) == Some(UnitReading::Running)
-            && !self.is_crash_looping(subject)
-            && self.quorum_reports(subject, is_up)
-            && !self.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some())
+        self.kernel.reading(subject) == Some(UnitReading::Running)
+            && !self.kernel.is_crash_looping(subject)
+            && self.kernel.quorum_reports(subject, is_up)
+            && !self.kernel.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some())
     }
 
     pub(super) fn track_downtimes(&mut self) {
-        if self.damage.is_some() || !self.booted {
+        if !self.kernel.journal().is_usable() {
             return;
         }
-        let is_followed = |(subject, downtime): &(&Subject, &Downtime)| {
+        let is_followed = |subject: &Subject| {
+            let downtime = &subject.plan.downtime;
             downtime.since.is_some()
                 || downtime.up_since.is_some()
-                || self.awaits_recovery(subject, downtime)
+                || subject.awaits_recovery()
                 || self.is_down(subject)
         };
-        let followed = self.subjects.values().zip(self.downtimes.values()).filter(is_followed);
-        for name in followed.map(|(subject, _)| subject.name.clone()).collect::<Vec<_>>() {
-            self.track_downtime(&name);
+        for name in &self.names_where(is_followed) {
+            self.track_downtime(name);
         }
-    }
-
-    fn awaits_recovery(&self, subject: &Subject, downtime: &Downtime) -> bool {
-        downtime.predates_warden
-            || subject.needs_new_ladder()
-            || self.retries.contains_key(&subject.name)
-            || self.incidents[&subject.name].awaits_recovery()
     }
 
     fn track_downtime(&mut self, name: &SubjectName) {
-        let now = self.now;
-        let subject = &self.subjects[name];
+        let now = self.now();
+        let subject = self.subject(name);
         let run = subject.episode.incarnation;
         let is_up = self.is_up(subject);
         let is_down = self.is_down(subject);
         let is_excused = self.is_excused(subject);
 
         if let State::Settling { class: class @ FaultClass::Broken, .. } = subject.state
-            && self.quorum_reports_not_helped(subject, class, subject.since + self.verdict_ttl())
+            && self.quorum_reports_not_helped(subject, class, subject.since + self.kernel.verdict_ttl())
         {
-            self.without_credit.insert(name.clone());
+            self.plan_mut(name).has_lost_credit = true;
         }
 
-        let downtime = self.downtime_mut(name);
+        let downtime = &mut self.plan_mut(name).downtime;
         let same_run = downtime.up_since.filter(|(_, seen)| *seen == run);
         downtime.up_since = is_up.then(|| same_run.unwrap_or((now, run)));
         downtime.since = downtime.since.or(is_down.then_some(now)).filter(|_| !is_excused);
-        if !self.has_recovered(name) {
+        if !self.has_recovered(self.subject(name)) {
             return;
         }
 
-        self.downtime_mut(name).predates_warden = false;
+        self.plan_mut(name).downtime.predates_warden = false;
         self.renew_ladder(name);
         // A persona that runs again may still be blocked, say by its quota.
         if !is_down {
             self.end_incident(name);
-            let is_done = !self.awaits_recovery(&self.subjects[name], &self.downtimes[name]);
-            let downtime = self.downtime_mut(name);
+            let is_done = !self.subject(name).awaits_recovery();
+            let downtime = &mut self.plan_mut(name).downtime;
             downtime.since = None;
             downtime.up_since.take_if(|_| is_done);
         }
@@ -187,16 +169,16 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Gives a subject that has recovered a new ladder, once no repair of it is being judged.
     fn renew_ladder(&mut self, name: &SubjectName) {
-        let subject = &self.subjects[name];
+        let subject = self.subject(name);
         let is_idle = matches!(subject.state, State::Healthy | State::Suspect | State::Held(_));
-        if !is_idle || self.is_retrying(name) || self.runbooks.blocks_ladder(name) {
-            return;
-        }
-        self.retries.remove(name);
-        if !subject.needs_new_ladder() && subject.state != State::Held(HeldBy::Budget) {
+        if !is_idle || subject.is_retrying() || self.kernel.runbooks().blocks_ladder(name) {
             return;
         }
 
-        self.end_judgement(name, "well_again");
+        let is_due = subject.needs_new_ladder() || subject.state == State::Held(HeldBy::Budget);
+        self.plan_mut(name).retries = None;
+        if is_due {
+            self.end_judgement(name, "well_again");
+        }
     }
 }

@@ -103,7 +103,7 @@ impl SubjectFacts {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Health {
     /// It is shown to work: q vendors report its current run UP, and it has recovered from any fault. Its own vendor
     /// counts here, because any q vendors include a correct one.
@@ -117,6 +117,7 @@ pub enum Health {
     /// It is not shown to work, although no quorum has reported a fault.
     Unproven,
     /// As for `Unproven`, but the node's [`Blindness`] explains that.
+    #[default]
     Unseen,
     /// Its unit shows that it is meant to be stopped, disabled, masked or frozen.
     Stopped {

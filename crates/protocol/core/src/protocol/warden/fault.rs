@@ -121,11 +121,11 @@ impl<C: StatementCodec> Warden<C> {
     /// The fault that a quorum reports now, or the crash loop that systemd shows.
     pub(super) fn current_fault(&self, subject: &Subject) -> Option<Fault> {
         let read = |verdict: &Attestation| Fault::in_verdict(&subject.policy.kind, verdict);
-        let fault = if self.is_crash_looping(subject) {
+        let fault = if self.kernel.is_crash_looping(subject) {
             Fault::CRASH
         } else {
             let reports = subject.words.values().filter_map(|word| read(&word.attestation));
-            Fault::agreed(reports, |supports| self.quorum_reports(subject, |it| read(it).is_some_and(supports)))?
+            Fault::agreed(reports, |supports| self.kernel.quorum_reports(subject, |it| read(it).is_some_and(supports)))?
         };
 
         Some(if fault == Fault::CRASH { Fault { detail: subject.exit(), ..fault } } else { fault })

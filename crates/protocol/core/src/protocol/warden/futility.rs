@@ -4,17 +4,12 @@
 
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::Activity;
+use crate::protocol::kernel::vote_keeper::Tally;
 use crate::protocol::markers::CliReport as _;
 use crate::protocol::policy::Action;
 use crate::protocol::types::Rung;
-use crate::protocol::vote_keeper::Tally;
 
 impl Subject {
-    pub(super) fn is_failed(&self) -> bool {
-        self.unit.is_some_and(|unit| unit.activity == Activity::Failed)
-    }
-
     /// Whether the last action that ran before `step` was a plain restart.
     fn follows_a_restart(&self, step: Rung) -> bool {
         let earlier = (0..step.0).map(Rung).zip(&self.policy.ladder);
@@ -30,9 +25,8 @@ impl<C: StatementCodec> Warden<C> {
             Some(Action::ResetFailed) => !subject.is_failed() && subject.follows_a_restart(step),
             // Votes blame an update whenever a copy exists and the failing CLI differs from it.
             Some(Action::Rollback { .. }) => {
-                let blaming = self.count_vendors(tally, |seen| seen.blames_update());
-                let not_blaming = self.count_vendors(tally, |seen| !seen.blames_update());
-                blaming < self.roster.q() && not_blaming >= self.roster.q()
+                !self.quorum_votes(tally, |seen| seen.blames_update())
+                    && self.quorum_votes(tally, |seen| !seen.blames_update())
             }
             _ => false,
         }

@@ -8,15 +8,14 @@
 //! * A crashed k3s and all other subjects bypass the gate, and never queue behind a k3s that waits for a slot.
 //! * Only the operator can open the gate without a slot. That override is journaled.
 
+pub use crate::protocol::kernel::{FleetHold, GateStatus};
+
 use super::moves::Move;
-use super::orders::Hold;
 use super::{PageCause, Recovered, State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Phase};
 use crate::protocol::evidence::{FaultClass, UnitReading};
-use crate::protocol::markers::Holder;
 use crate::protocol::policy::SubjectKind;
-use crate::protocol::record::{OperatorOrder, Record};
 use crate::protocol::statement::{Codec, Receipt, ReceiptKind};
 use crate::protocol::types::{EpisodeId, SubjectName, Timestamp};
 use std::time::Duration;
@@ -35,14 +34,6 @@ pub const WAITS_FOR_SLOT: &str = "fleet_slot";
 pub struct Grant {
     pub episode: EpisodeId,
     pub until: Timestamp,
-}
-
-/// A pause of all repairs in the fleet.
-#[derive(Clone, Debug)]
-pub struct FleetHold {
-    pub reason: String,
-    /// When the hold ends, in seconds of Unix time; `None` means until released.
-    pub until: Option<u64>,
 }
 
 /// What the warden of a fleet node starts with.
@@ -99,28 +90,9 @@ pub struct Absence {
     pub count: u32,
 }
 
-/// The state of this node's k3s, as the warden reports it to the fleet process.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GateStatus {
-    /// When this status was taken. The warden can no longer use a [`Grant`] (permission to restart k3s) that had
-    /// expired by then.
-    pub at: Timestamp,
-    pub episode: EpisodeId,
-    /// A k3s repair is ready, and waits only for the fleet's permission to restart (a slot).
-    pub wants_slot: bool,
-    /// A repair that needed a fleet slot is in progress.
-    pub acting: bool,
-    /// The journal position of the latest k3s repair that needed the fleet's permission (a slot) and was not aborted; 0
-    /// if there is none.
-    pub last_restart: u64,
-    /// A quorum sees k3s healthy.
-    pub healthy: bool,
-}
-
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Gate {
-    /// The subject whose repairs must wait for the fleet's permission. `None` on a node without k3s. The gate then only
-    /// enforces a fleet-wide hold.
+    /// The subject whose repairs must wait for the fleet's permission. `None` on a node without k3s.
     k3s: Option<SubjectName>,
     grant: Option<Grant>,
     overridden: Option<Grant>,
@@ -133,7 +105,6 @@ pub(super) struct Gate {
     alerts: Vec<FleetAlert>,
     /// When the fleet process last reported that etcd is reachable.
     reachable_at: Timestamp,
-    hold: Option<Hold>,
 }
 
 /// The journal position of the latest repair of a running (not crashed) k3s that was not aborted; 0 if there is none.
@@ -154,26 +125,14 @@ pub fn last_restart(recovered: &Recovered, k3s: &SubjectName, codec: &impl State
 impl<C: StatementCodec> Warden<C> {
     /// Makes repairs of a running k3s wait for a fleet slot, which limits how many nodes restart k3s at once.
     pub(super) fn join_fleet(&mut self, last_restart: u64) {
-        let k3s = self.subjects.values().find(|subject| subject.policy.kind == SubjectKind::K3s);
+        let k3s = self.subjects().find(|subject| subject.policy.kind == SubjectKind::K3s);
         self.gate = Some(Gate {
             k3s: k3s.map(|subject| subject.name.clone()),
             last_restart,
-            reported_at: self.now,
-            reachable_at: self.now,
+            reported_at: self.now(),
+            reachable_at: self.now(),
             ..Gate::default()
         });
-    }
-
-    pub(super) fn set_fleet_hold(&mut self, hold: Option<FleetHold>) {
-        if let Some(gate) = &mut self.gate {
-            gate.hold = hold.map(|FleetHold { reason, until }| Hold {
-                by: Holder::Fleet,
-                reason,
-                until,
-                ends: None,
-                recovered: true,
-            });
-        }
     }
 
     /// Stores a report from the fleet process. Returns the status that the
@@ -181,57 +140,55 @@ impl<C: StatementCodec> Warden<C> {
     /// starting, or if the journal is unusable.
     pub(super) fn take_fleet_report(&mut self, report: FleetReport) -> Option<GateStatus> {
         let status = self.gate_status();
+        let now = self.now();
         let gate = self.gate.as_mut()?;
         if report.cleared.contains(&PageCause::FleetUnreachable) {
-            gate.reachable_at = self.now;
+            gate.reachable_at = now;
         }
         gate.alerts = report.alerts;
-        gate.reported_at = self.now;
+        gate.reported_at = now;
         gate.blocker = report.blocker;
         gate.cleared = Some(report.cleared);
-        if let Some(grant) = report.grant.filter(|grant| grant.until <= self.now + GRANT_LIFE) {
+        if let Some(grant) = report.grant.filter(|grant| grant.until <= now + GRANT_LIFE) {
             gate.grant = Some(grant);
         }
         status
     }
 
-    /// Lets the k3s repair that is waiting for a fleet slot (its turn among the nodes) run without one. Records this
-    /// operator override in the journal.
-    pub(super) fn override_slot(&mut self, uid: u32, reason: &str) -> Result<(), String> {
-        let waiting = self.gated_subject().filter(|subject| self.awaits_slot(subject) && self.damage.is_none());
+    /// Lets the k3s repair that is waiting for a fleet slot (its turn among the nodes) run without one. Returns its
+    /// episode.
+    pub(super) fn override_slot(&mut self) -> Result<EpisodeId, String> {
+        let waiting =
+            self.gated_subject().filter(|subject| self.awaits_slot(subject) && self.kernel.journal().damage.is_none());
         let episode = waiting.ok_or("no repair on this node is waiting for a fleet slot")?.episode.id;
         if let Some(gate) = &mut self.gate {
-            gate.overridden = Some(Grant { episode, until: self.now + OVERRIDE_TTL });
+            gate.overridden = Some(Grant { episode, until: self.kernel.now() + OVERRIDE_TTL });
         }
-        let order = OperatorOrder::Approve { episode };
-        let reason = format!("fleet override: {reason}");
-        self.append(Record::Operator { uid, order, reason, wall: self.wall_ms / 1000, forgiveness: None });
-        Ok(())
+        Ok(episode)
     }
 
     fn gate_status(&self) -> Option<GateStatus> {
-        let gate = self.gate.as_ref().filter(|_| self.booted && self.damage.is_none())?;
-        let Some(k3s) = self.gated_subject() else { return Some(GateStatus { at: self.now, ..GateStatus::default() }) };
+        let gate = self.gate.as_ref().filter(|_| self.kernel.journal().is_usable())?;
+        let Some(k3s) = self.gated_subject() else {
+            return Some(GateStatus { at: self.now(), ..GateStatus::default() });
+        };
         let committed = k3s.state.is_committed();
         Some(GateStatus {
-            at: self.now,
+            at: self.now(),
             episode: k3s.episode.id,
             wants_slot: self.awaits_slot(k3s) && self.lacks_grant(k3s),
-            acting: (committed && k3s.state.class() != Some(FaultClass::Crash)) || self.runbooks.may_act_on(&k3s.name),
+            acting: (committed && k3s.state.class() != Some(FaultClass::Crash))
+                || self.kernel.runbooks().may_act_on(&k3s.name),
             last_restart: gate.last_restart,
             healthy: !committed
-                && self.reading(k3s) == Some(UnitReading::Running)
+                && self.kernel.reading(k3s) == Some(UnitReading::Running)
                 && self.quorum_reports_working(k3s)
-                && !VOTABLE.iter().any(|class| self.quorum_reports_down(k3s, *class)),
+                && !VOTABLE.iter().any(|class| self.kernel.quorum_reports_down(k3s, *class)),
         })
     }
 
     fn gated_subject(&self) -> Option<&Subject> {
-        self.subjects.get(self.gate.as_ref()?.k3s.as_ref()?)
-    }
-
-    pub(super) fn fleet_hold(&self) -> Option<&Hold> {
-        self.gate.as_ref()?.hold.as_ref().filter(|hold| hold.is_in_force(self.now, self.wall_ms))
+        self.kernel.subjects().get(self.gate.as_ref()?.k3s.as_ref()?)
     }
 
     /// Whether the subject has a confirmed fault, but lacks the fleet slot that the repair needs.
@@ -244,7 +201,7 @@ impl<C: StatementCodec> Warden<C> {
     /// needs either a grant from the fleet process or an operator's override.
     pub(super) fn lacks_grant(&self, subject: &Subject) -> bool {
         let Some(gate) = &self.gate else { return false };
-        let opens = |grant: &Grant| grant.episode == subject.episode.id && self.now < grant.until;
+        let opens = |grant: &Grant| grant.episode == subject.episode.id && self.now() < grant.until;
         subject.policy.kind == SubjectKind::K3s && !gate.grant.iter().chain(&gate.overridden).any(opens)
     }
 
@@ -276,8 +233,9 @@ impl<C: StatementCodec> Warden<C> {
         let Some(name) = self.gated_subject().filter(|k3s| self.awaits_slot(k3s)).map(|k3s| k3s.name.clone()) else {
             return;
         };
-        if let Some(State::Certified(certified)) = self.subjects.get_mut(&name).map(|k3s| &mut k3s.state) {
-            certified.deadline = self.now + self.policy.timing.act_timeout;
+        let deadline = self.now() + self.policy.timing.act_timeout;
+        if let Some(certified) = self.kernel.certified_mut(&name) {
+            certified.deadline = deadline;
         }
     }
 

@@ -96,22 +96,18 @@ impl Repairs {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn incidents_mut(&mut self, name: &SubjectName) -> &mut Incidents {
-        self.incidents.get_mut(name).expect("callers pass a configured subject")
-    }
-
     /// Reads from the receipts which fault k3s's used steps were for. Other subjects keep no steps after a recovery.
-    pub(super) fn recover_incidents(&mut self, recovered: &Recovered) {
-        for subject in self.subjects.values() {
-            let mut incidents = Incidents::default();
-            if subject.policy.kind == SubjectKind::K3s && subject.ledger.has_tried_any() {
-                let mut newest_first = recovered.receipts.iter().rev().filter_map(|it| self.own_receipt(it));
-                let fault = newest_first.find_map(|receipt| self.voted_fault(subject, &receipt));
-                incidents.repairs.repaired.extend(fault.map(|fault| (fault, self.now)));
-                incidents.repairs.aftermath = Aftermath::Down;
-            }
-            self.incidents.insert(subject.name.clone(), incidents);
+    pub(super) fn recover_incidents(&mut self, name: &SubjectName, recovered: &Recovered) {
+        let subject = self.subject(name);
+        if subject.policy.kind != SubjectKind::K3s || !subject.ledger.has_tried_any() {
+            return;
         }
+
+        let mut newest_first = recovered.receipts.iter().rev().filter_map(|it| self.kernel.own_receipt(it));
+        let repaired = newest_first.find_map(|receipt| self.voted_fault(subject, &receipt)).zip(Some(self.now()));
+        let repairs = &mut self.plan_mut(name).incidents.repairs;
+        repairs.repaired.extend(repaired);
+        repairs.aftermath = Aftermath::Down;
     }
 
     /// The fault in the votes of a receipt, if it is the start of a ladder step on `subject`.
@@ -121,38 +117,45 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         let votes = receipt.certificate.as_ref()?.votes.iter();
-        let votes = votes.filter_map(|envelope| Codec::<Vote>::decode(&self.codec, &envelope.payload).ok());
-        let faults: Vec<_> =
-            votes.filter_map(|vote| Fault::in_verdict(&subject.policy.kind, &vote.attestation)).collect();
-        Fault::agreed(faults.iter().copied(), |supports| {
-            faults.iter().filter(|fault| supports(**fault)).count() >= self.roster.q()
+        let votes = votes.filter_map(|envelope| Codec::<Vote>::decode(self.kernel.codec(), &envelope.payload).ok());
+        let read = |vote: Vote| {
+            let member = self.kernel.roster().member(&vote.header.persona)?;
+            Some((&member.vendor, Fault::in_verdict(&subject.policy.kind, &vote.attestation)?))
+        };
+        let faults: Vec<_> = votes.filter_map(read).collect();
+
+        Fault::agreed(faults.iter().map(|(_, fault)| *fault), |supports| {
+            let supporters = faults.iter().filter(|(_, fault)| supports(*fault)).map(|(vendor, _)| *vendor);
+            self.kernel.all_voters().count(supporters).is_quorum()
         })
     }
 
     /// Begins incidents, and notes their faults.
     pub(super) fn track_incidents(&mut self) {
-        if self.damage.is_some() || !self.booted {
+        if !self.kernel.journal().is_usable() {
             return;
         }
 
-        let mut all = std::mem::take(&mut self.incidents);
+        let see = |subject: &Subject| {
+            let fault = self.current_fault(subject);
+            let aftermath = match subject.plan.incidents.repairs.aftermath {
+                unchanged if fault.is_some() => unchanged,
+                Aftermath::Down if self.works_steadily(subject) => Aftermath::Ran,
+                Aftermath::Ran if subject.plan.downtime.is_up_for(MIN_WORK, self.now()) => Aftermath::Worked,
+                unchanged => unchanged,
+            };
+            (subject.name.clone(), fault, aftermath)
+        };
+        let seen: Vec<_> = self.subjects().map(see).collect();
+
         let mut with_new_fault = Vec::new();
-        for ((subject, downtime), incidents) in
-            self.subjects.values().zip(self.downtimes.values()).zip(all.values_mut())
-        {
-            incidents.is_open |= downtime.since.is_some();
-            match self.current_fault(subject) {
-                Some(fault) => with_new_fault.extend(incidents.observe(fault).then(|| subject.name.clone())),
-                None if incidents.repairs.aftermath == Aftermath::Down && self.works_steadily(subject) => {
-                    incidents.repairs.aftermath = Aftermath::Ran;
-                }
-                None if incidents.repairs.aftermath == Aftermath::Ran && downtime.is_up_for(MIN_WORK, self.now) => {
-                    incidents.repairs.aftermath = Aftermath::Worked;
-                }
-                None => {}
+        for (plan, (name, fault, aftermath)) in self.kernel.plans_mut().zip(seen) {
+            plan.incidents.is_open |= plan.downtime.since.is_some();
+            plan.incidents.repairs.aftermath = aftermath;
+            if fault.is_some_and(|fault| plan.incidents.observe(fault)) {
+                with_new_fault.push(name);
             }
         }
-        self.incidents = all;
 
         for name in with_new_fault {
             self.renew_runbooks(&name);
@@ -161,9 +164,9 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Call this when a ladder step or a runbook starts for the subject's fault.
     pub(super) fn note_repair(&mut self, name: &SubjectName) {
-        let now = self.now;
+        let now = self.now();
         let memory = self.policy.timing.ladder_reset;
-        let repairs = &mut self.incidents_mut(name).repairs;
+        let repairs = &mut self.plan_mut(name).incidents.repairs;
         repairs.aftermath = Aftermath::Down;
 
         let fault = repairs.fault;
@@ -173,8 +176,8 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Call this when the subject has recovered.
     pub(super) fn end_incident(&mut self, name: &SubjectName) {
-        let has_credit = !self.without_credit.contains(name);
-        let incidents = self.incidents_mut(name);
+        let has_credit = !self.subject(name).plan.has_lost_credit;
+        let incidents = &mut self.plan_mut(name).incidents;
         if !incidents.awaits_recovery() {
             return;
         }
@@ -192,7 +195,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Leaves the last incident's repair behind, if the subject has recovered from it and now has a different fault.
     pub(super) fn new_incident_move(&self, subject: &Subject) -> Option<Move> {
-        let repairs = &self.incidents[&subject.name].repairs;
+        let repairs = &subject.plan.incidents.repairs;
         let Aftermath::Recovered { has_credit } = repairs.aftermath else { return None };
 
         match subject.state {
@@ -207,7 +210,7 @@ impl<C: StatementCodec> Warden<C> {
                 let is_due = subject.policy.kind == SubjectKind::K3s
                     && subject.ledger.has_tried_any()
                     && repairs.deserves_new_steps()
-                    && !self.runbooks.blocks_ladder(&subject.name);
+                    && !self.kernel.runbooks().blocks_ladder(&subject.name);
                 is_due.then_some(Move::RenewSteps)
             }
             _ => None,
@@ -217,7 +220,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether the current step has run in this incident, and the unit has not worked since. That happens when it was
     /// restarted after a crash, and then never passes its probe.
     pub(super) fn has_step_failed(&self, subject: &Subject) -> bool {
-        let repairs = &self.incidents[&subject.name].repairs;
+        let repairs = &subject.plan.incidents.repairs;
         subject.policy.kind == SubjectKind::Unit
             && subject.ledger.has_tried(subject.episode.rung)
             && repairs.has_run_step
@@ -226,33 +229,25 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether the subject has recovered from its last repair, and no quorum has named a fault since. An exit then does
     /// not yet show that the repair failed.
-    pub(super) fn awaits_new_fault(&self, name: &SubjectName) -> bool {
-        let repairs = &self.incidents[name].repairs;
+    pub(super) fn awaits_new_fault(&self, subject: &Subject) -> bool {
+        let repairs = &subject.plan.incidents.repairs;
         repairs.has_recovered() && repairs.fault.is_none()
     }
 
     /// Ends the judgement of a repair from which the subject has recovered. As after any recovery, a ladder that was
     /// used up starts over.
     pub(super) fn end_judgement(&mut self, name: &SubjectName, reason: &'static str) {
-        if self.subjects[name].needs_new_ladder() {
-            self.restart_ladder(name);
+        if self.subject(name).needs_new_ladder() {
+            self.kernel.restart_ladder(name);
         }
-        self.retries.remove(name);
+        self.plan_mut(name).retries = None;
         self.new_episode(name);
         self.enter(name, State::Healthy, reason);
     }
 
     pub(super) fn renew_steps(&mut self, name: &SubjectName) {
-        self.incidents_mut(name).repairs.aftermath = Aftermath::Settled;
-        self.restart_ladder(name);
+        self.plan_mut(name).incidents.repairs.aftermath = Aftermath::Settled;
+        self.kernel.restart_ladder(name);
         self.end_judgement(name, "new_incident");
-    }
-
-    /// Returns the subject to its first step, and journals that.
-    pub(super) fn restart_ladder(&mut self, name: &SubjectName) {
-        let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
-        subject.ledger.renew_steps();
-        subject.episode.rung = subject.ledger.rung;
-        self.journal_ledger(name);
     }
 }

@@ -15,13 +15,8 @@ use crate::protocol::policy::{Action, Mode, SubjectKind};
 use crate::protocol::types::{Rung, SubjectName};
 
 impl Subject {
-    pub(super) fn is_datastore_copy(&self, step: Rung) -> bool {
-        let action = self.policy.ladder.get(step.0 as usize).map(|step| &step.action);
-        self.policy.kind == SubjectKind::K3s && matches!(action, Some(Action::CopyAside { .. }))
-    }
-
     fn datastore_copies(&self) -> impl Iterator<Item = Rung> {
-        (0..).map(Rung).take(self.policy.ladder.len()).filter(|step| self.is_datastore_copy(*step))
+        self.steps().filter(|step| self.is_datastore_copy(*step))
     }
 
     /// Whether the verdict says that k3s is broken, and that the agent cannot see why.
@@ -47,10 +42,10 @@ impl<C: StatementCodec> Warden<C> {
             verdict.repairable_fault() == Some(FaultClass::Crash) && verdict.reason == Reason::Datastore
         };
         let is_due = self.policy.mode == Mode::Act
-            && self.quorum_reports(subject, is_damaged)
-            && self.has_crashed(subject)
-            && !self.is_with_operator(subject)
-            && self.runbooks.running(Some(&subject.name)).is_none();
+            && self.kernel.quorum_reports(subject, is_damaged)
+            && self.kernel.has_crashed(subject)
+            && !self.kernel.is_with_operator(subject)
+            && self.kernel.runbooks().running(Some(&subject.name)).is_none();
         is_due.then_some(step)
     }
 
@@ -60,41 +55,36 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(super) fn note_release(&mut self, name: &SubjectName) {
-        let subject = &self.subjects[name];
+        let subject = self.subject(name);
         let has_exited = subject.policy.kind == SubjectKind::K3s && subject.auto_restart().is_some();
         let run = subject.unit.filter(|_| has_exited).map(|unit| unit.incarnation);
-        self.downtime_mut(name).released_run = run;
+        self.plan_mut(name).downtime.released_run = run;
     }
 
     /// Whether the next step is the copy for an exit from before a release, and systemd is about to start k3s again.
     pub(super) fn copy_awaits_next_run(&self, subject: &Subject) -> bool {
         subject.is_datastore_copy(subject.episode.rung)
             && subject.auto_restart().is_some()
-            && self.downtimes[&subject.name].released_run == subject.unit.map(|unit| unit.incarnation)
+            && subject.plan.downtime.released_run == subject.unit.map(|unit| unit.incarnation)
     }
 
     /// Allows another copy. Call this when k3s has recovered, because any later damage is new.
     pub(super) fn renew_datastore_copy(&mut self, name: &SubjectName) {
-        let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
+        let subject = self.subject(name);
         let used: Vec<_> = subject.datastore_copies().filter(|step| subject.ledger.has_tried(*step)).collect();
-        if used.is_empty() {
-            return;
+        if !used.is_empty() {
+            self.kernel.forget_steps(name, &used);
         }
-
-        for step in used {
-            subject.ledger.untry_rung(step);
-        }
-        self.journal_ledger(name);
     }
 
     pub(super) fn quorum_reports_unexplained(&self, subject: &Subject) -> bool {
-        subject.policy.kind == SubjectKind::K3s && self.quorum_reports(subject, |it| subject.is_unexplained(it))
+        subject.policy.kind == SubjectKind::K3s && self.kernel.quorum_reports(subject, |it| subject.is_unexplained(it))
     }
 
     /// Whether the subject's fault gets no ladder step, because that would do harm or has no prospect of helping.
     pub(super) fn is_held_back(&self, subject: &Subject) -> bool {
         let may_restart = || {
-            !self.incidents[&subject.name].repairs.has_run_step
+            !subject.plan.incidents.repairs.has_run_step
                 && subject.has_restart_left()
                 && self.budget_allows(subject).is_ok()
         };

@@ -4,23 +4,20 @@
 //! effects. [`Warden::apply_move`] applies the transition.
 //!
 //! Transitions caused directly by an input are made where that input is handled: challenge answers and CPU readings in
-//! [`super::challenge`], unit restarts and resumes in [`super`], operator commands in [`super::orders`], and the stages
-//! of an action in [`super::action`].
+//! [`super::challenge`], unit restarts and resumes in [`super`], operator commands in [`super::orders`], and the end of
+//! a step in [`super::action`].
 
 use super::{State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::episode::{Acting, Attempt, Certified, Phase};
-use crate::protocol::evidence::{Activity, FaultClass, Remedy, UnitReading, read_unit};
-use crate::protocol::ladder::BudgetSpent;
+use crate::protocol::episode::{Attempt, Certified};
+use crate::protocol::evidence::{FaultClass, Remedy, UnitReading};
+use crate::protocol::kernel::ledger::BudgetSpent;
+use crate::protocol::kernel::vote_keeper::Tally;
+use crate::protocol::kernel::{Cost, StepKind};
 use crate::protocol::policy::{Action, Consent, Mode, RungPolicy, SubjectKind};
-use crate::protocol::statement::Outcome;
 use crate::protocol::types::{Incarnation, Nonce, Rung, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
-use crate::protocol::vote_keeper::Tally;
 use std::time::Duration;
-
-/// How long the end of a repair's systemd job is awaited.
-const MAX_JOB: Duration = Duration::from_hours(1);
 
 /// A transition, chosen by [`Warden::next_move`] and applied by [`Warden::apply_move`].
 #[derive(Debug)]
@@ -39,17 +36,15 @@ pub(super) enum Move {
     /// Marks the fault as confirmed. The nonce is set only for BROKEN, where it identifies the challenge that asked the
     /// voters to observe the fault again.
     Certify(FaultClass, Option<Nonce>, Duration),
-    /// Starts the repair by writing an INTENT record to the journal.
-    WriteIntent,
+    /// Asks the kernel to start the current step.
+    Propose,
     /// Observe mode: records the repair without running it.
     WouldAct,
     /// Passes the current step, which is `page`.
     Page,
     OutOfBudget(BudgetSpent),
-    /// The action's deadline has come, but systemd may still be carrying it out.
-    AwaitJob,
-    /// The action has missed its deadline.
-    TimeOut,
+    /// The kernel has to handle a step that has missed its deadline, or that an earlier warden began.
+    FollowStep,
     /// The repair did not help; go to the next step.
     NextStep(&'static str),
     /// Jumps to the repair step that suits the fault. An index past the last step means that no step is suitable.
@@ -72,18 +67,16 @@ pub(super) enum Move {
     DeferJudgement,
     /// The unit has kept running and no quorum says that the repair failed, so the episode ends.
     Unconfirmed,
-    /// Records whether a repair that began before the warden restarted was carried out.
-    Reconcile(Outcome),
 }
 
 impl<C: StatementCodec> Warden<C> {
     /// Picks the subject's next transition, if one is due.
     pub(super) fn next_move(&self, subject: &Subject) -> Option<Move> {
-        let reading = self.reading(subject);
+        let reading = self.kernel.reading(subject);
         if let Some(next) = self.yield_to_operator(subject, reading) {
             return Some(next);
         }
-        if self.damage.is_some() || !self.booted {
+        if !self.kernel.journal().is_usable() {
             return None;
         }
         if let Some(next) = self.new_incident_move(subject) {
@@ -91,10 +84,8 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         match &subject.state {
-            State::Healthy | State::Operator(_) if self.is_retrying(&subject.name) => Some(Move::EndRetry),
-            State::Suspect if self.is_retrying(&subject.name) && !self.quorum_wants_retry(subject) => {
-                Some(Move::EndRetry)
-            }
+            State::Healthy | State::Operator(_) if subject.is_retrying() => Some(Move::EndRetry),
+            State::Suspect if subject.is_retrying() && !self.quorum_wants_retry(subject) => Some(Move::EndRetry),
             State::Healthy | State::Held(_) if self.awaits_runbook(subject) => None,
             State::Suspect if self.awaits_runbook(subject) => Some(Move::NewRound(State::Healthy, "runbook")),
             State::Healthy => self.healthy_move(subject),
@@ -102,13 +93,13 @@ impl<C: StatementCodec> Warden<C> {
             State::Challenged(challenged) => self.challenged_move(subject, challenged, reading),
             State::Certified(certified) => self.certified_move(subject, certified, reading),
             State::AwaitingApproval { class, until } => self.approval_move(subject, *class, *until, reading),
-            State::Acting(acting) => self.acting_move(subject, acting),
+            State::Acting(_) | State::Reconciling { .. } => {
+                self.kernel.is_step_due(subject).then_some(Move::FollowStep)
+            }
             State::Settling { class, until, attempt } => self.settling_move(subject, *class, *until, *attempt, reading),
             State::Unconfirmed { class, until, incarnation, .. } => {
                 self.unconfirmed_move(subject, *class, *until, *incarnation, reading)
             }
-            State::Reconciling { closing: Some(_), .. } => None,
-            State::Reconciling { before, until, .. } => self.reconciling_move(subject, *before, *until),
             State::Held(held_by) => self.held_move(subject, *held_by),
             State::Operator(stopped) => self.stopped_move(subject, *stopped, reading),
         }
@@ -120,7 +111,7 @@ impl<C: StatementCodec> Warden<C> {
             if let Some(UnitReading::Operator(reason)) = reading {
                 return Some(Move::NewRound(State::Operator(subject.episode.incarnation), reason.as_str()));
             }
-            if self.hold_on(&subject.name).is_some() && subject.state != State::Healthy {
+            if self.kernel.hold_on(&subject.name).is_some() && subject.state != State::Healthy {
                 return Some(Move::NewRound(State::Healthy, "hold"));
             }
         }
@@ -131,22 +122,22 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn awaits_runbook(&self, subject: &Subject) -> bool {
-        self.runbooks.blocks_ladder(&subject.name) && self.due_datastore_copy(subject).is_none()
+        self.kernel.runbooks().blocks_ladder(&subject.name) && self.due_datastore_copy(subject).is_none()
     }
 
     fn healthy_move(&self, subject: &Subject) -> Option<Move> {
-        let held = self.hold_on(&subject.name).is_some();
+        let held = self.kernel.hold_on(&subject.name).is_some();
         (!held && self.is_accused(subject) && !self.is_held_back(subject))
             .then_some(Move::To(State::Suspect, "accused"))
     }
 
     fn suspect_move(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
         for class in VOTABLE {
-            let tally = self.tally(subject, class);
-            if !tally.is_quorum(&self.roster) || self.is_already_recorded(subject, class) {
+            let tally = self.kernel.tally(subject, class);
+            if !tally.is_quorum(self.kernel.roster()) || self.is_already_recorded(subject, class) {
                 continue;
             }
-            let detection = tally.oldest().map_or(Duration::ZERO, |oldest| self.now.saturating_since(oldest));
+            let detection = tally.oldest().map_or(Duration::ZERO, |oldest| self.now().saturating_since(oldest));
             match (class, reading) {
                 (FaultClass::Crash, Some(UnitReading::Crashed(_))) => {
                     return Some(Move::Certify(class, None, detection));
@@ -162,20 +153,20 @@ impl<C: StatementCodec> Warden<C> {
 
     fn certified_move(&self, subject: &Subject, certified: &Certified, reading: Option<UnitReading>) -> Option<Move> {
         let class = certified.class;
-        let tally = self.tally(subject, class);
+        let tally = self.kernel.tally(subject, class);
         let fault_persists = match class {
             FaultClass::Crash => matches!(reading, Some(UnitReading::Crashed(_))),
             _ => Self::may_be_unwell(subject, reading),
         };
         let agreed = match certified.challenge {
             Some(challenge) => self.is_confirmed_by_voters(&tally, challenge),
-            None => tally.is_quorum(&self.roster),
+            None => tally.is_quorum(self.kernel.roster()),
         };
 
         // If the quorum is lost but systemd still reports the crash, stay in `Certified` and wait for the votes to
         // return. Otherwise an agent that keeps voting and withdrawing could flip the state a hundred times a second
         // during the cool-down. This does not apply once the repair is queued to run (`place` is set).
-        let may_return = class == FaultClass::Crash && certified.place.is_none() && self.now < certified.deadline;
+        let may_return = class == FaultClass::Crash && certified.place.is_none() && self.now() < certified.deadline;
         if fault_persists && !agreed && may_return {
             return None;
         }
@@ -185,13 +176,13 @@ impl<C: StatementCodec> Warden<C> {
         if class != FaultClass::Crash && self.is_frozen(subject) {
             return Some(Move::To(State::Suspect, "frozen"));
         }
-        if self.now >= certified.deadline {
+        if self.now() >= certified.deadline {
             return Some(Move::NewRound(State::Suspect, "waited_too_long"));
         }
 
-        if self.is_retrying(&subject.name) {
-            let is_wanted = self.count_vendors(&tally, |seen| subject.is_worth_a_retry(seen)) >= self.roster.q();
-            let may_run = is_wanted && self.budget_allows_retry(subject).is_ok();
+        if subject.is_retrying() {
+            let is_wanted = self.quorum_votes(&tally, |seen| subject.is_worth_a_retry(seen));
+            let may_run = is_wanted && self.kernel.can_pay_retry(subject).is_ok();
             return if may_run { self.start_move(subject, certified) } else { Some(Move::EndRetry) };
         }
         if let Some(detour) = self.rollback_move(subject, &tally) {
@@ -208,11 +199,11 @@ impl<C: StatementCodec> Warden<C> {
             return Some(Move::NextStep("ladder_spent"));
         };
 
-        let cooled_down = subject.ledger.cool_down_left(self.accumulated()).is_zero();
+        let cooled_down = self.kernel.cool_down_left(subject).is_zero();
         if self.policy.mode == Mode::Observe {
             return cooled_down.then_some(Move::WouldAct);
         }
-        if class == FaultClass::Broken && subject.unjudged == Some(subject.episode.rung) {
+        if class == FaultClass::Broken && subject.plan.unjudged == Some(subject.episode.rung) {
             return Some(Move::NextStep("not_helped"));
         }
         if class == FaultClass::Broken && self.has_step_failed(subject) {
@@ -228,11 +219,12 @@ impl<C: StatementCodec> Warden<C> {
             return None;
         }
 
-        if rung.consent == Consent::QuorumAndOperator && !self.is_approved(subject, class) {
-            let until = self.now + self.policy.timing.approval;
+        if rung.consent == Consent::QuorumAndOperator && !self.kernel.is_approved(subject, class) {
+            let until = self.now() + self.policy.timing.approval;
             return Some(Move::To(State::AwaitingApproval { class, until }, "needs_approval"));
         }
-        if let Err(spent) = self.can_pay(subject, Self::step_cost(subject, subject.episode.rung)) {
+        if let Err(spent) = self.kernel.can_pay(subject, Cost::of_step(subject, subject.episode.rung, StepKind::Ladder))
+        {
             return Some(Move::OutOfBudget(spent));
         }
 
@@ -241,11 +233,12 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Starts an authorised repair once its cool-down is over and it has the slots that it needs.
     fn start_move(&self, subject: &Subject, certified: &Certified) -> Option<Move> {
-        let cooled_down = subject.ledger.cool_down_left(self.accumulated()).is_zero();
+        let cooled_down = self.kernel.cool_down_left(subject).is_zero();
         if cooled_down && self.is_gated(subject) {
             return self.gated_move(subject);
         }
-        (cooled_down && !self.stopping && self.has_slot(subject, certified)).then_some(Move::WriteIntent)
+        (cooled_down && !self.kernel.is_busy(subject) && self.is_next_in_queue(subject, certified))
+            .then_some(Move::Propose)
     }
 
     fn approval_move(
@@ -257,22 +250,13 @@ impl<C: StatementCodec> Warden<C> {
     ) -> Option<Move> {
         // With many vendors, one quorum may report UP from outdated observations while another reports DOWN. In
         // that case the subject counts as down.
-        let is_down = matches!(reading, Some(UnitReading::Crashed(_))) || self.quorum_reports_down(subject, class);
+        let is_down =
+            matches!(reading, Some(UnitReading::Crashed(_))) || self.kernel.quorum_reports_down(subject, class);
         if !is_down && self.quorum_reports_up(subject, class) {
             Some(Move::NewRound(State::Healthy, "recovered"))
         } else {
-            (self.now >= until).then_some(Move::NewRound(State::Suspect, "approval_expired"))
+            (self.now() >= until).then_some(Move::NewRound(State::Suspect, "approval_expired"))
         }
-    }
-
-    fn acting_move(&self, subject: &Subject, acting: &Acting) -> Option<Move> {
-        let due = match acting.phase {
-            Phase::Rereading => self.now >= acting.slot_until,
-            Phase::Executing => self.now >= acting.deadline,
-            Phase::Intending | Phase::Closing { .. } => false,
-        };
-        let may_wait = acting.phase == Phase::Executing && self.now < acting.certified_at + MAX_JOB;
-        due.then(|| if may_wait && subject.may_be_in_job() { Move::AwaitJob } else { Move::TimeOut })
     }
 
     /// Judges a repair during its recovery time.
@@ -284,9 +268,9 @@ impl<C: StatementCodec> Warden<C> {
         attempt: Attempt,
         reading: Option<UnitReading>,
     ) -> Option<Move> {
-        let due = self.now >= until;
+        let due = self.now() >= until;
         if matches!(reading, Some(UnitReading::Crashed(_))) {
-            let may_be_unrelated = !due && self.awaits_new_fault(&subject.name);
+            let may_be_unrelated = !due && self.awaits_new_fault(subject);
             return (!may_be_unrelated).then_some(Move::NextStep("crashed_while_settling"));
         }
 
@@ -304,14 +288,15 @@ impl<C: StatementCodec> Warden<C> {
             Some(Move::Recover)
         } else if can_judge && self.is_hung_instead(subject, class) {
             Some(Move::DeferJudgement)
-        } else if can_judge && self.quorum_reports_not_helped(subject, class, subject.since + self.verdict_ttl()) {
+        } else if can_judge && self.quorum_reports_not_helped(subject, class, subject.since + self.kernel.verdict_ttl())
+        {
             Some(Move::NextStep("not_helped"))
         } else {
             due.then(|| {
                 let state = State::Unconfirmed {
                     attempt,
                     class,
-                    until: self.now + self.policy.timing.unconfirmed_max,
+                    until: self.now() + self.policy.timing.unconfirmed_max,
                     incarnation: subject.episode.incarnation,
                 };
                 Move::To(state, "no_quorum_of_verdicts")
@@ -336,29 +321,13 @@ impl<C: StatementCodec> Warden<C> {
             Some(Move::DeferJudgement)
         } else if self.quorum_reports_not_helped(subject, class, Timestamp::ZERO) {
             Some(Move::NextStep("not_helped"))
-        } else if self.now < until || reading.is_none() {
+        } else if self.now() < until || reading.is_none() {
             None
         } else if reading == Some(UnitReading::Running) && subject.episode.incarnation == incarnation {
             Some(Move::Unconfirmed)
         } else {
             Some(Move::NextStep("not_active"))
         }
-    }
-
-    /// Decides whether a repair that began before the warden restarted was carried out.
-    fn reconciling_move(&self, subject: &Subject, before: Incarnation, until: Timestamp) -> Option<Move> {
-        let unit = subject.unit.as_ref()?;
-
-        // Wait for the unit's pending systemd job before deciding whether the repair ran. A start may hang for
-        // ever, so wait for it only until the deadline. A stop has no deadline, because a start may still
-        // follow it.
-        let start_is_overdue = unit.activity == Activity::Activating && self.now >= until;
-        let carried_out = unit.incarnation != before;
-        (start_is_overdue || !unit.job_pending).then_some(Move::Reconcile(if carried_out {
-            Outcome::Inferred
-        } else {
-            Outcome::Abandoned
-        }))
     }
 
     fn held_move(&self, subject: &Subject, held_by: HeldBy) -> Option<Move> {
@@ -392,7 +361,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn apply_move(&mut self, name: &SubjectName, next: Move) {
         match next {
             Move::To(state, reason) => {
-                if matches!(self.subjects[name].state, State::Challenged(_)) {
+                if matches!(self.subject(name).state, State::Challenged(_)) {
                     self.delay_next_challenge(name, self.policy.timing.broken.challenge);
                 }
                 if let State::AwaitingApproval { class, .. } = state {
@@ -401,16 +370,16 @@ impl<C: StatementCodec> Warden<C> {
                 self.enter(name, state, reason);
             }
             Move::NewRound(state, reason) => {
-                if matches!(state, State::Healthy | State::Operator(_)) && self.subjects[name].acted {
+                if matches!(state, State::Healthy | State::Operator(_)) && self.subject(name).plan.acted {
                     self.new_episode(name);
                 } else {
-                    self.new_round(name);
+                    self.kernel.new_round(name);
                 }
                 self.enter(name, state, reason);
             }
             Move::ClearSuspicion => {
                 // Start a new episode only if a repair ran in this one. Otherwise keep the episode ID.
-                if self.subjects[name].acted {
+                if self.subject(name).plan.acted {
                     self.new_episode(name);
                 }
                 self.enter(name, State::Healthy, "quiet");
@@ -418,24 +387,17 @@ impl<C: StatementCodec> Warden<C> {
             Move::Challenge(class, detection) => self.challenge(name, class, detection),
             Move::ChallengeTimedOut => self.challenge_timed_out(name),
             Move::Certify(class, challenge, detection) => self.certify(name, class, challenge, detection),
-            Move::WriteIntent => self.write_intent(name),
+            Move::Propose => self.propose_step(name),
             Move::WouldAct => self.would_act(name),
-            Move::Page => {
-                let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
-                let rung = subject.episode.rung;
-                subject.ledger.try_rung(rung);
-                let next = rung.0 as usize + 1;
-                if next < subject.policy.ladder.len() {
-                    self.note_page_step(name);
-                }
-                self.go_to_step(name, next, "called_human");
-            }
+            Move::Page => self.pass_page_step(name),
             Move::OutOfBudget(spent) => {
                 self.report_refusal(name, spent.into());
                 self.enter(name, State::Held(HeldBy::Budget), spent.as_str());
             }
-            Move::AwaitJob => self.await_job(name),
-            Move::TimeOut => self.time_out(name),
+            Move::FollowStep => {
+                let end = self.kernel.follow_step(name);
+                self.step_ended(end);
+            }
             Move::NextStep(reason) => self.advance_ladder(name, reason),
             Move::Rung(rung, reason) => self.go_to_step(name, rung, reason),
             Move::Detour(rung, reason) => self.detour(name, rung, reason),
@@ -446,19 +408,12 @@ impl<C: StatementCodec> Warden<C> {
             Move::EndJudgement(reason) => self.end_judgement(name, reason),
             Move::RenewSteps => self.renew_steps(name),
             Move::DeferJudgement => {
-                let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
-                subject.unjudged = Some(subject.episode.rung);
-                self.new_round(name);
+                self.plan_mut(name).unjudged = Some(self.subject(name).episode.rung);
+                self.kernel.new_round(name);
                 self.enter(name, State::Suspect, "silent_while_settling");
             }
             Move::Unconfirmed => self.end_unconfirmed(name),
-            Move::Reconcile(outcome) => self.reconcile(name, outcome),
         }
-    }
-
-    /// Classifies the unit's systemd state, with the same code that agents use.
-    pub(super) fn reading(&self, subject: &Subject) -> Option<UnitReading> {
-        subject.unit.as_ref().map(|unit| read_unit(unit, subject.policy.exit_zero, self.now))
     }
 
     /// Whether the unit is in a state in which it can be reported as HANG or BROKEN.
@@ -476,8 +431,7 @@ impl<C: StatementCodec> Warden<C> {
         if subject.policy.kind != SubjectKind::K3s {
             return Some(subject.episode.rung.0 as usize);
         }
-        let is_agreed =
-            |remedy: &&Remedy| self.count_vendors(tally, |seen| seen.reason.remedy() == **remedy) >= self.roster.q();
+        let is_agreed = |remedy: &&Remedy| self.quorum_votes(tally, |seen| seen.reason.remedy() == **remedy);
         let remedy = Remedy::ALL.iter().find(is_agreed)?;
         let ladder = &subject.policy.ladder;
         let serves =

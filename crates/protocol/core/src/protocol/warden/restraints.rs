@@ -63,6 +63,10 @@ impl Restraint {
 }
 
 impl Subject {
+    pub(super) fn context(&self) -> &UnitContext {
+        &self.plan.circumstances.context
+    }
+
     /// Whether only a pass of its probe shows that a start has ended. A written `grace` says how long a start takes.
     fn may_start_slowly(&self) -> bool {
         self.policy.kind == SubjectKind::Unit && self.policy.written.grace.is_none()
@@ -71,20 +75,16 @@ impl Subject {
 
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn set_context(&mut self, name: &SubjectName, context: UnitContext) {
-        if let Some(known) = self.circumstances.get_mut(name) {
-            known.context = context;
+        if self.kernel.subjects().contains_key(name) {
+            self.plan_mut(name).circumstances.context = context;
         }
-    }
-
-    pub(super) fn context(&self, name: &SubjectName) -> &UnitContext {
-        &self.circumstances[name].context
     }
 
     /// What would hold back a repair of the subject now.
     pub(super) fn restraint(&self, subject: &Subject) -> Option<Restraint> {
-        let context = self.context(&subject.name);
+        let context = subject.context();
         for other in &context.would_start {
-            if other.subject.as_ref().is_some_and(|name| self.hold_on(name).is_some()) {
+            if other.subject.as_ref().is_some_and(|name| self.kernel.hold_on(name).is_some()) {
                 return Some(Restraint::NeedsHeld(other.unit.clone()));
             }
             if other.is_stopped {
@@ -106,10 +106,10 @@ impl<C: StatementCodec> Warden<C> {
     /// The restraint on a fault that a quorum reports. Agents that have restarted take an announced stop for a real one,
     /// so that fault needs no quorum.
     pub(super) fn active_restraint(&self, subject: &Subject) -> Option<Restraint> {
-        let is_moot = subject.state.is_committed() || self.reading(subject).is_none_or(is_intended);
+        let is_moot = subject.state.is_committed() || self.kernel.reading(subject).is_none_or(is_intended);
         self.restraint(subject).filter(|_| !is_moot).filter(|restraint| {
             *restraint == Restraint::AnnouncedStop
-                || self.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some())
+                || self.kernel.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some())
         })
     }
 
@@ -120,11 +120,11 @@ impl<C: StatementCodec> Warden<C> {
             return None;
         }
         let is_broken_except = |reasons: &[Reason]| {
-            self.quorum_reports(subject, |verdict: &Attestation| {
+            self.kernel.quorum_reports(subject, |verdict: &Attestation| {
                 verdict.repairable_fault() == Some(FaultClass::Broken) && !reasons.contains(&verdict.reason)
             })
         };
-        let is_ahead = |end: &Timestamp| self.now < *end;
+        let is_ahead = |end: &Timestamp| self.now() < *end;
 
         let slow_start = self.end_of_slow_start(subject).filter(is_ahead).map(|until| Restraint::SlowStart { until });
         if !is_broken_except(&[]) || is_broken_except(&[Reason::WantsHuman, Reason::CannotSee]) {
@@ -138,19 +138,19 @@ impl<C: StatementCodec> Warden<C> {
 
     /// How long the subject's start may take.
     fn start_allowance(&self, subject: &Subject) -> Duration {
-        let doublings = self.circumstances[&subject.name].slow_restarts;
+        let doublings = subject.plan.circumstances.slow_restarts;
         subject.policy.written.grace.unwrap_or(page_after(&self.policy.timing) * (2 << doublings))
     }
 
     /// When a service may be restarted although nothing shows that it is dead.
     fn end_of_doubt(&self, subject: &Subject) -> Option<Timestamp> {
-        let failing_since = self.downtimes[&subject.name].since.unwrap_or(self.now);
+        let failing_since = subject.plan.downtime.since.unwrap_or(self.now());
         Some(failing_since.max(subject.unit?.active_since?) + self.start_allowance(subject))
     }
 
     /// When the running invocation may be restarted. `None` if it has passed its probe, or is not waited for.
     pub(super) fn end_of_slow_start(&self, subject: &Subject) -> Option<Timestamp> {
-        let known = &self.circumstances[&subject.name];
+        let known = &subject.plan.circumstances;
         let unit =
             subject.unit.filter(|unit| subject.may_start_slowly() && known.proven_run != Some(unit.incarnation))?;
         Some(unit.active_since? + self.start_allowance(subject))
@@ -159,36 +159,36 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether a unit that was left alone has turned out to need a repair. It has if it only exited cleanly before its
     /// automatic restart, or if the unit whose failure took it down is back. After a stop, it must first run again.
     pub(super) fn has_become_a_crash(&self, subject: &Subject) -> bool {
-        let known = &self.circumstances[&subject.name];
+        let known = &subject.plan.circumstances;
         let was_taken_down = matches!(known.context.cause, Some(DownCause::FailureOf(_)));
-        self.has_crashed(subject) && (was_taken_down || known.stopped_run != Some(subject.episode.incarnation))
+        self.kernel.has_crashed(subject) && (was_taken_down || known.stopped_run != Some(subject.episode.incarnation))
     }
 
     /// Notes the invocations that were stopped, and those that have passed their probe.
     pub(super) fn track_runs(&mut self) {
-        for subject in self.subjects.values() {
-            if matches!(self.reading(subject), Some(UnitReading::Operator(reason)) if reason != Reason::Exited) {
-                let known = self.circumstances.get_mut(&subject.name).expect("every subject has an entry");
-                known.stopped_run = subject.unit.map(|unit| unit.incarnation);
-            }
+        let is_stopped = |it: &Subject| matches!(self.kernel.reading(it), Some(UnitReading::Operator(reason)) if reason != Reason::Exited);
+        for name in &self.names_where(is_stopped) {
+            self.plan_mut(name).circumstances.stopped_run = self.subject(name).unit.map(|unit| unit.incarnation);
         }
 
-        for subject in self.subjects.values().filter(|subject| subject.may_start_slowly()) {
-            let run = Some(subject.episode.incarnation);
-            if self.circumstances[&subject.name].proven_run != run && self.is_seen_up(subject) {
-                let known = self.circumstances.get_mut(&subject.name).expect("every subject has an entry");
-                known.proven_run = run;
-                known.slow_restarts = 0;
-            }
+        let has_first_pass = |it: &Subject| {
+            it.may_start_slowly()
+                && it.plan.circumstances.proven_run != Some(it.episode.incarnation)
+                && self.is_seen_up(it)
+        };
+        for name in &self.names_where(has_first_pass) {
+            let run = self.subject(name).episode.incarnation;
+            let known = &mut self.plan_mut(name).circumstances;
+            known.proven_run = Some(run);
+            known.slow_restarts = 0;
         }
     }
 
-    /// Gives the next start twice as long, if the invocation whose probe failed had never passed it.
-    pub(super) fn count_slow_restart(&mut self, name: &SubjectName) {
-        let subject = &self.subjects[name];
-        let known = self.circumstances.get_mut(name).expect("every subject has an entry");
-        let was_restarted = subject.unit.is_some_and(|unit| unit.incarnation != subject.episode.incarnation);
-        if subject.may_start_slowly() && was_restarted && known.proven_run != Some(subject.episode.incarnation) {
+    /// Gives the next start twice as long, if the invocation that a step has replaced had never passed its probe.
+    pub(super) fn count_slow_restart(&mut self, name: &SubjectName, replaced: Incarnation) {
+        let may_start_slowly = self.subject(name).may_start_slowly();
+        let known = &mut self.plan_mut(name).circumstances;
+        if may_start_slowly && known.proven_run != Some(replaced) {
             known.slow_restarts = (known.slow_restarts + 1).min(MAX_DOUBLINGS);
         }
     }

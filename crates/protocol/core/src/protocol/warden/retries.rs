@@ -3,15 +3,15 @@
 //! * A retry takes the same path as a ladder step: fresh votes, challenge, freezes, slots and the final check. It does
 //!   not move the ladder, and the subject returns to Held unless it recovers.
 //! * The first retry is due after [`FIRST_INTERVAL`]. The interval then triples, up to [`MAX_INTERVAL`]. It starts over
-//!   when the subject recovers or the warden restarts; [`super::budgets`] bounds the total.
+//!   when the subject recovers or the warden restarts; the kernel bounds the total.
 //! * A retry runs one of the ladder's own restart steps, and never one that needs approval (rule S7).
 
-use super::budgets::Cost;
 use super::moves::Move;
 use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, Attestation, FaultClass, Reason, Remedy};
-use crate::protocol::ladder::BudgetSpent;
+use crate::protocol::kernel::Cost;
+use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::policy::{Action, Consent, Mode, SubjectKind};
 use crate::protocol::runbook::fault_in;
 use crate::protocol::statement::ActionKind;
@@ -57,8 +57,8 @@ impl Outlook {
 }
 
 impl Subject {
-    pub(super) fn is_ladder_spent(&self) -> bool {
-        self.ledger.exhausted || self.ledger.rung.0 as usize >= self.policy.ladder.len()
+    pub(super) fn is_retrying(&self) -> bool {
+        self.plan.retries.is_some_and(|retries| retries.is_under_way)
     }
 
     /// Whether the verdict reports a fault that a later restart may fix. A service that hangs is seen only as a failing
@@ -111,28 +111,29 @@ impl Subject {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn is_retrying(&self, name: &SubjectName) -> bool {
-        self.retries.get(name).is_some_and(|retries| retries.is_under_way)
+    /// Checks that the subject, its vendor and the node each have a repair left for a ladder step.
+    pub(super) fn budget_allows(&self, subject: &Subject) -> Result<(), BudgetSpent> {
+        self.kernel.can_pay(subject, Cost::STEP)
     }
 
     /// Whether the subject's ladder is paused, and by what. It stays paused during a retry.
     pub(super) fn paused_by(&self, subject: &Subject) -> Option<HeldBy> {
         match subject.state {
             State::Held(by) => Some(by),
-            _ if !self.is_retrying(&subject.name) => None,
+            _ if !subject.is_retrying() => None,
             _ if subject.is_ladder_spent() => Some(HeldBy::Ladder),
             _ => self.budget_allows(subject).is_err().then_some(HeldBy::Budget),
         }
     }
 
     pub(super) fn outlook(&self, subject: &Subject) -> Outlook {
-        let retry = self.retries.get(&subject.name).filter(|retries| self.can_retry(subject, retries));
-        match (retry, subject.auto_restart(), self.budget_allows_retry(subject)) {
+        let retry = subject.plan.retries.filter(|retries| self.can_retry(subject, retries));
+        match (retry, subject.auto_restart(), self.kernel.can_pay_retry(subject)) {
             (Some(_), Some(due), _) => Outlook::SystemdRestarts(due),
             (Some(retries), None, Ok(())) => {
-                let cooled_down = self.now + subject.ledger.cool_down_left(self.accumulated());
+                let cooled_down = self.now() + self.kernel.cool_down_left(subject);
                 let unrestrained = self.restraint(subject).and_then(|it| it.until()).unwrap_or_default();
-                Outlook::Retry(retries.due.max(cooled_down).max(unrestrained))
+                Outlook::Retry(retries.due.max(subject.retry_from).max(cooled_down).max(unrestrained))
             }
             (Some(_), None, Err(spent)) => Outlook::NoBudget(spent),
             (None, ..) => self.refill_while_down(subject).map_or(Outlook::NeedsOperator, Outlook::Refill),
@@ -142,32 +143,33 @@ impl<C: StatementCodec> Warden<C> {
     fn can_retry(&self, subject: &Subject, retries: &Retries) -> bool {
         // Just after a restart there are no verdicts yet, so the fault is taken to be the same as before.
         let has_other_fault =
-            self.broken.contains(&subject.name) || self.quorum_reports(subject, |verdict| fault_in(verdict).is_some());
+            subject.plan.needs_good_tick || self.kernel.quorum_reports(subject, |verdict| fault_in(verdict).is_some());
         self.policy.mode == Mode::Act
             && !retries.has_damaged_datastore
-            && !self.context(&subject.name).is_job
+            && !subject.context().is_job
             && self.restraint(subject).is_none_or(|restraint| restraint.until().is_some())
             && subject.retry_step().is_some()
             && (self.quorum_wants_retry(subject) || !has_other_fault)
     }
 
     pub(super) fn quorum_wants_retry(&self, subject: &Subject) -> bool {
-        self.quorum_reports(subject, |verdict| subject.is_worth_a_retry(verdict))
+        self.kernel.quorum_reports(subject, |verdict| subject.is_worth_a_retry(verdict))
     }
 
     /// When a refill lets the ladder continue even though the subject is down.
     fn refill_while_down(&self, subject: &Subject) -> Option<Timestamp> {
-        let continues =
-            !subject.ledger.is_hard_cap() && !subject.is_ladder_spent() && self.can_pay(subject, Cost::RUNBOOK).is_ok();
+        let continues = !subject.ledger.is_hard_cap()
+            && !subject.is_ladder_spent()
+            && self.kernel.can_pay(subject, Cost::RUNBOOK).is_ok();
         let due = subject.ledger.refills_at(&subject.policy.budget).filter(|_| continues)?;
-        Some(self.now + due.saturating_sub(self.accumulated()))
+        Some(self.now() + due.saturating_sub(self.kernel.accumulated()))
     }
 
     /// Starts a retry of a Held subject, if one is due.
     pub(super) fn retry_move(&self, subject: &Subject) -> Option<Move> {
-        let is_due = matches!(self.outlook(subject), Outlook::Retry(due) if due <= self.now)
+        let is_due = matches!(self.outlook(subject), Outlook::Retry(due) if due <= self.now())
             && self.quorum_wants_retry(subject)
-            && !self.is_with_operator(subject)
+            && !self.kernel.is_with_operator(subject)
             && !self.expects_runbook(&subject.name);
         subject.retry_step().filter(|_| is_due).map(Move::Retry)
     }
@@ -175,15 +177,15 @@ impl<C: StatementCodec> Warden<C> {
     /// Schedules the first retry of each Held subject, and notes what rules out further ones.
     pub(super) fn schedule_retries(&mut self) {
         // A report of a damaged datastore takes a subject out of Held, for the copy.
-        let is_held = |it: &&Subject| matches!(it.state, State::Held(_)) || self.retries.contains_key(&it.name);
-        let held = self.subjects.values().filter(is_held);
-        for name in held.map(|subject| subject.name.clone()).collect::<Vec<_>>() {
-            let subject = &self.subjects[&name];
-            let has_damaged_datastore = self.quorum_reports(subject, |verdict| verdict.reason == Reason::Datastore);
+        let is_held = |it: &Subject| matches!(it.state, State::Held(_)) || it.plan.retries.is_some();
+        for name in &self.names_where(is_held) {
+            let subject = self.subject(name);
+            let has_damaged_datastore =
+                self.kernel.quorum_reports(subject, |verdict| verdict.reason == Reason::Datastore);
             // A start that has not passed its probe has had its wait already.
-            let due = self.end_of_slow_start(subject).unwrap_or(self.now + FIRST_INTERVAL);
+            let due = self.end_of_slow_start(subject).unwrap_or(self.now() + FIRST_INTERVAL);
 
-            let retries = self.retries.entry(name).or_insert(Retries {
+            let retries = self.plan_mut(name).retries.get_or_insert(Retries {
                 due,
                 interval: FIRST_INTERVAL,
                 is_under_way: false,
@@ -194,7 +196,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(super) fn start_retry(&mut self, name: &SubjectName, step: Rung) {
-        if let Some(retries) = self.retries.get_mut(name) {
+        if let Some(retries) = &mut self.plan_mut(name).retries {
             retries.is_under_way = true;
         }
         self.detour(name, step, "retry");
@@ -202,23 +204,23 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Lengthens the interval, if the repair that has just run was a retry.
     pub(super) fn count_retry(&mut self, name: &SubjectName) {
-        if let Some(retries) = self.retries.get_mut(name).filter(|retries| retries.is_under_way) {
+        let now = self.now();
+        if let Some(retries) = self.plan_mut(name).retries.as_mut().filter(|retries| retries.is_under_way) {
             retries.interval = (retries.interval * 3).min(MAX_INTERVAL);
-            retries.due = self.now + retries.interval;
-            self.note_use_of_reserve(name);
+            retries.due = now + retries.interval;
         }
     }
 
     pub(super) fn end_retry(&mut self, name: &SubjectName, reason: &'static str) {
-        let state = self.paused_by(&self.subjects[name]).map_or(State::Healthy, State::Held);
-        if let Some(retries) = self.retries.get_mut(name) {
+        let state = self.paused_by(self.subject(name)).map_or(State::Healthy, State::Held);
+        let earliest = self.now() + POSTPONEMENT;
+        if let Some(retries) = &mut self.plan_mut(name).retries {
             retries.is_under_way = false;
-            retries.due = retries.due.max(self.now + POSTPONEMENT);
+            retries.due = retries.due.max(earliest);
         }
 
-        self.new_round(name);
-        let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
-        subject.episode.rung = subject.ledger.rung;
+        self.kernel.new_round(name);
+        self.kernel.ask_for_step(name, self.subject(name).ledger.rung);
         self.enter(name, state, reason);
     }
 }

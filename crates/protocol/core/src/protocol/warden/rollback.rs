@@ -12,12 +12,11 @@
 use super::moves::Move;
 use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::Attestation;
+use crate::protocol::kernel::vote_keeper::Tally;
 use crate::protocol::markers::CliReport as _;
 use crate::protocol::policy::Mode;
 use crate::protocol::statement::Outcome;
 use crate::protocol::types::{Rung, SubjectName};
-use crate::protocol::vote_keeper::Tally;
 
 impl Subject {
     /// Whether the current repair step is a rollback that runs out of ladder order.
@@ -41,12 +40,12 @@ impl<C: StatementCodec> Warden<C> {
     /// Starts or ends an out-of-order rollback, depending on how many vendors blame a CLI update.
     pub(super) fn rollback_move(&self, subject: &Subject, tally: &Tally<'_>) -> Option<Move> {
         let step = subject.policy.rollback_step()?;
-        let vendors = self.count_vendors(tally, Attestation::blames_update);
+        let blaming = self.kernel.count_votes(tally, |vote| vote.attestation.blames_update());
         let may_run = self.may_roll_back(subject);
         if subject.is_on_detour() {
-            (vendors == 0 || !may_run).then_some(Move::Detour(subject.ledger.rung, "ladder_continues"))
+            (blaming.voted == 0 || !may_run).then_some(Move::Detour(subject.ledger.rung, "ladder_continues"))
         } else {
-            let is_due = vendors >= self.roster.q() && subject.episode.rung != step && may_run;
+            let is_due = blaming.is_quorum() && subject.episode.rung != step && may_run;
             is_due.then_some(Move::Detour(step, "rollback_first"))
         }
     }
@@ -56,29 +55,25 @@ impl<C: StatementCodec> Warden<C> {
         let step = subject.policy.rollback_step()?;
         let is_due = self.policy.mode == Mode::Act
             && self.may_roll_back(subject)
-            && self.quorum_reports(subject, |verdict| verdict.blames_update() && verdict.repairable_fault().is_some())
-            && !self.is_with_operator(subject);
+            && self
+                .kernel
+                .quorum_reports(subject, |verdict| verdict.blames_update() && verdict.repairable_fault().is_some())
+            && !self.kernel.is_with_operator(subject);
         is_due.then_some(Move::Detour(step, "rollback_first"))
     }
 
     fn may_roll_back(&self, subject: &Subject) -> bool {
-        !subject.has_rolled_back() || self.restored.contains(&subject.name)
+        !subject.has_rolled_back() || subject.plan.was_rolled_back
     }
 
     pub(super) fn note_rollback(&mut self, name: &SubjectName, outcome: Outcome) {
-        if matches!(outcome, Outcome::Ok | Outcome::Inferred | Outcome::Unconfirmed) {
-            self.restored.insert(name.clone());
-        } else {
-            self.restored.remove(name);
-        }
+        self.plan_mut(name).was_rolled_back = matches!(outcome, Outcome::Ok | Outcome::Inferred | Outcome::Unconfirmed);
     }
 
     pub(super) fn detour(&mut self, name: &SubjectName, step: Rung, reason: &'static str) {
-        self.new_round(name);
-        let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
-        subject.episode.rung = step;
-        subject.approved = None;
-        subject.unjudged = None;
+        self.kernel.new_round(name);
+        self.kernel.ask_for_step(name, step);
+        self.plan_mut(name).unjudged = None;
         self.enter(name, State::Suspect, reason);
     }
 }

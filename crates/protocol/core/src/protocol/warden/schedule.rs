@@ -1,12 +1,10 @@
-//! Limits shared by all subjects: repair slots and freezes.
+//! What all subjects share: the queue for the kernel's repair slots, and freezes.
 //!
-//! Rules implemented here (S5 is defined in docs/protocol.md):
-//! * **S5** at most f subjects on the node are under repair at once; each holds a *repair slot*. Subjects queue in the
-//!   order their faults were confirmed. Each vendor has one place in the queue, so that its subjects cannot crowd out
-//!   another vendor's;
-//! * during a *freeze*, HANG and BROKEN reports are ignored, but CRASH reports still count. A freeze applies after a
-//!   resume from suspend, and while a quorum blames the host;
-//! * a freeze of at most `pair_freeze` applies to two vendors that report each other BROKEN. It also applies while q
+//! * Subjects queue in the order in which their faults were confirmed. Each vendor has one place in the queue, so that
+//!   its subjects cannot crowd out another vendor's (rule L4 in docs/protocol.md).
+//! * During a *freeze*, HANG and BROKEN reports are ignored, but CRASH reports still count. A freeze applies after a
+//!   resume from suspend, and while a quorum blames the host.
+//! * A freeze of at most `pair_freeze` applies to two vendors that report each other BROKEN. It also applies while q
 //!   vendors report most of the node's subjects down. "Most" leaves out the subjects of any f vendors, since f vendors
 //!   may fail on a healthy host.
 
@@ -29,27 +27,19 @@ pub(super) struct MassAccusation {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn slots_free(&self) -> bool {
-        let taken = self.subjects.values().filter(|subject| subject.state.holds_slot(self.now)).count();
-        let taken = taken + usize::from(self.runbooks.holds_slot(self.now, self.policy.timing.act_timeout));
-        taken < self.roster.f()
-    }
-
-    /// Whether it is this subject's turn for a repair. At most `f` repairs run at once, so a slot must be free and the
-    /// subject must be first in the queue. Subjects ahead of it do not count while they wait for a cool-down or for the
-    /// fleet's permission.
-    pub(super) fn has_slot(&self, subject: &Subject, certified: &Certified) -> bool {
+    /// Subjects ahead of it do not count while they wait for a cool-down or for the fleet's permission.
+    pub(super) fn is_next_in_queue(&self, subject: &Subject, certified: &Certified) -> bool {
         let Some(place) = certified.place else { return false };
-        let ready_before = self.subjects.values().any(|other| match &other.state {
+        let ready_before = self.subjects().any(|other| match &other.state {
             State::Certified(waiting) => {
                 other.name != subject.name
                     && !self.is_gated(other)
                     && waiting.place.is_some_and(|theirs| theirs < place)
-                    && other.ledger.cool_down_left(self.accumulated()).is_zero()
+                    && self.kernel.cool_down_left(other).is_zero()
             }
             _ => false,
         });
-        !ready_before && self.slots_free()
+        !ready_before
     }
 
     /// Queues subjects with a confirmed fault for repair, oldest fault first. Each vendor may have only one subject in
@@ -57,19 +47,18 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn assign_queue_places(&mut self) {
         let has_place = |subject: &Subject| match &subject.state {
             State::Certified(certified) => certified.place.is_some(),
-            _ => subject.state.holds_slot(self.now),
+            _ => subject.state.holds_slot(self.now()),
         };
         let mut taken: BTreeSet<VendorId> =
-            self.subjects.values().filter(|s| has_place(s)).filter_map(|s| s.policy.vendor.clone()).collect();
+            self.subjects().filter(|s| has_place(s)).filter_map(|s| s.policy.vendor.clone()).collect();
 
         let mut waiting: Vec<_> = self
-            .subjects
-            .values()
+            .subjects()
             .filter_map(|subject| match &subject.state {
                 // Do not queue a subject during its cool-down. It cannot be repaired yet, but would take its vendor's
                 // only place in the queue and block that vendor's other subjects.
                 State::Certified(certified)
-                    if certified.place.is_none() && subject.ledger.cool_down_left(self.accumulated()).is_zero() =>
+                    if certified.place.is_none() && self.kernel.cool_down_left(subject).is_zero() =>
                 {
                     Some((certified.order, subject.name.clone(), subject.policy.vendor.clone()))
                 }
@@ -83,7 +72,7 @@ impl<C: StatementCodec> Warden<C> {
                 continue;
             }
             self.places += 1;
-            if let Some(State::Certified(certified)) = self.subjects.get_mut(&name).map(|s| &mut s.state) {
+            if let Some(certified) = self.kernel.certified_mut(&name) {
                 certified.place = Some(self.places);
             }
         }
@@ -98,15 +87,15 @@ impl<C: StatementCodec> Warden<C> {
     ) {
         self.certified += 1;
         self.note_fault(name, class);
-        let cool_down = self.subjects[name].ledger.cool_down_left(self.accumulated());
+        let cool_down = self.subject(name).ledger.cool_down_left(self.kernel.accumulated());
         let certified = Certified {
             class,
-            at: self.now,
+            at: self.now(),
             order: self.certified,
             place: None,
             challenge,
             detection,
-            deadline: self.now + self.policy.timing.act_timeout + cool_down,
+            deadline: self.now() + self.policy.timing.act_timeout + cool_down,
         };
         self.enter(name, State::Certified(certified), "quorum");
     }
@@ -116,10 +105,10 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn is_frozen(&self, subject: &Subject) -> bool {
         let disputed = |vendor: &VendorId| {
             self.disputes.iter().any(|((one, other), since)| {
-                (one == vendor || other == vendor) && self.now < *since + self.policy.timing.pair_freeze
+                (one == vendor || other == vendor) && self.now() < *since + self.policy.timing.pair_freeze
             })
         };
-        self.now < self.soft_from
+        self.now() < self.soft_from
             || self.mass_freeze().is_some()
             || self.host_is_in_doubt(subject)
             || subject.policy.vendor.as_ref().is_some_and(disputed)
@@ -128,22 +117,22 @@ impl<C: StatementCodec> Warden<C> {
     /// Repairs pause for a limited time while most subjects are reported down. Returns when that limit expires, or
     /// `None` if there is no such pause now.
     pub(super) fn mass_freeze(&self) -> Option<Timestamp> {
-        let mass = self.mass_accusation.filter(|mass| mass.seen == self.now)?;
+        let mass = self.mass_accusation.filter(|mass| mass.seen == self.now())?;
         let until = mass.since + self.policy.timing.pair_freeze;
-        (self.now < until).then_some(until)
+        (self.now() < until).then_some(until)
     }
 
     /// Whether a quorum reports that the host's clock or network may be causing the subject's fault.
     pub(super) fn host_is_in_doubt(&self, subject: &Subject) -> bool {
         let blames_host = |verdict: &Attestation| verdict.reason == Reason::HostInDoubt;
-        self.quorum_reports(subject, blames_host)
+        self.kernel.quorum_reports(subject, blames_host)
     }
 
     /// Detects patterns of DOWN reports that point to a faulty host or faulty reporters.
     pub(super) fn detect_disputes(&mut self) {
         let mut accused_by: BTreeMap<&VendorId, BTreeSet<&SubjectName>> = BTreeMap::new();
         let mut broken: BTreeSet<(VendorId, VendorId)> = BTreeSet::new();
-        for subject in self.subjects.values() {
+        for subject in self.subjects() {
             let soft = |class: Option<FaultClass>| class.is_some_and(|class| class.evidence() == Evidence::Soft);
             for vendor in self.vendors_reporting(subject, |verdict| soft(verdict.repairable_fault())) {
                 accused_by.entry(vendor).or_default().insert(&subject.name);
@@ -151,12 +140,12 @@ impl<C: StatementCodec> Warden<C> {
             if let Some(own) = &subject.policy.vendor {
                 let accusers_of_broken =
                     self.vendors_reporting(subject, |verdict| verdict.repairable_fault() == Some(FaultClass::Broken));
-                broken.extend(accusers_of_broken.into_iter().map(|accuser| (accuser.clone(), own.clone())));
+                broken.extend(accusers_of_broken.map(|accuser| (accuser.clone(), own.clone())));
             }
         }
-        let accusers = accused_by.iter().filter(|(accuser, accused)| self.accuses_majority(accuser, accused)).count();
-        let now = self.now;
-        if accusers >= self.roster.q() {
+        let accusers = accused_by.iter().filter(|(accuser, accused)| self.accuses_majority(accuser, accused));
+        let now = self.now();
+        if self.kernel.all_voters().count(accusers.map(|(accuser, _)| *accuser)).is_quorum() {
             let since = self.mass_accusation.map_or(now, |mass| mass.since);
             self.mass_accusation = Some(MassAccusation { since, seen: now });
         }
@@ -188,7 +177,7 @@ impl<C: StatementCodec> Warden<C> {
         // majority. Also sum per vendor, so that the f highest-scoring vendors can be left out.
         let mut all = 0;
         let mut of_vendor = BTreeMap::<&VendorId, i64>::new();
-        for subject in self.subjects.values().filter(|s| s.policy.vendor.as_ref() != Some(accuser)) {
+        for subject in self.subjects().filter(|s| s.policy.vendor.as_ref() != Some(accuser)) {
             let one = if accused.contains(&subject.name) { 1 } else { -1 };
             all += one;
             if let Some(vendor) = &subject.policy.vendor {
@@ -197,24 +186,25 @@ impl<C: StatementCodec> Warden<C> {
         }
         let mut left_out: Vec<_> = of_vendor.into_values().filter(|surplus| *surplus > 0).collect();
         left_out.sort_by_key(|surplus| Reverse(*surplus));
-        all > left_out.into_iter().take(self.roster.f()).sum()
+        all > left_out.into_iter().take(self.kernel.roster().f()).sum()
     }
 
     /// When [`super::WardenInput::Timer`] is due next.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let mut due: Vec<Timestamp> = Vec::new();
-        let on_clock = |accumulated: Duration| self.now + accumulated.saturating_sub(self.accumulated());
+        let on_clock = |accumulated: Duration| self.now() + accumulated.saturating_sub(self.kernel.accumulated());
 
-        for subject in self.subjects.values() {
+        for subject in self.subjects() {
             due.extend(subject.state.deadline());
             if subject.state.is_open() && subject.state != State::Healthy {
-                due.extend(VOTABLE.iter().filter_map(|class| {
-                    let ballot = self.ballot(subject, *class);
-                    subject.votes.expires_at(self.now, ballot.ttl)
-                }));
-                let expiries = subject.words.values().map(|verdict| verdict.heard_at + self.verdict_ttl());
+                due.extend(
+                    VOTABLE.iter().filter_map(|class| {
+                        subject.votes.expires_at(self.now(), self.kernel.vote_ttl(subject, *class))
+                    }),
+                );
+                let expiries = subject.words.values().map(|verdict| verdict.heard_at + self.kernel.verdict_ttl());
                 due.extend(expiries.map(|at| at + Duration::from_nanos(1)));
-                due.push(subject.soft_from);
+                due.push(subject.plan.soft_from);
                 due.push(self.soft_from);
             }
 
@@ -222,22 +212,22 @@ impl<C: StatementCodec> Warden<C> {
                 due.push(acting.slot_until);
             }
             if let State::Certified(_) = subject.state {
-                due.push(self.now + subject.ledger.cool_down_left(self.accumulated()));
+                due.push(self.now() + self.kernel.cool_down_left(subject));
             }
             due.extend(subject.ledger.earns_at(&subject.policy.budget, &self.policy.timing).map(on_clock));
             if subject.state == State::Held(HeldBy::Budget) {
                 // Check again in a minute, because the daily repair limit may have reset by then.
-                due.push(self.now + Duration::from_secs(60));
+                due.push(self.now() + Duration::from_secs(60));
             }
         }
 
         let freeze = self.policy.timing.pair_freeze;
         due.extend(self.disputes.values().map(|since| *since + freeze));
         due.extend(self.mass_freeze());
-        due.extend(self.runbooks.needs_timer().then(|| self.now + Duration::from_secs(1)));
-        due.extend(self.holds.values().filter_map(|hold| hold.ends));
-        due.extend(self.clock_due().map(on_clock));
+        due.extend(self.kernel.runbooks().needs_timer().then(|| self.now() + Duration::from_secs(1)));
+        due.extend(self.kernel.holds().values().filter_map(|hold| hold.ends));
+        due.extend(self.kernel.clock_due().map(on_clock));
 
-        due.into_iter().filter(|at| *at > self.now).min()
+        due.into_iter().filter(|at| *at > self.now()).min()
     }
 }

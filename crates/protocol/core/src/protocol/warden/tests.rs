@@ -22,14 +22,24 @@ use super::*;
 use crate::alerter::{self, Alerter, Notice, Now, Topic};
 use crate::protocol::certificate::check_receipt;
 use crate::protocol::cpu::{CpuReading, Standing};
-use crate::protocol::evidence::{Activity, Attestation, Evidence, ExitZero, LastExit, Reason, Verdict};
-use crate::protocol::policy::{Action, Consent, RungPolicy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
-use crate::protocol::record::{LedgerEntry, OpenIntent, OperatorOrder, chain_hash};
-use crate::protocol::roster::RosterStatement;
-use crate::protocol::roster::fixture::{self, PERSONAS, key, persona, subject};
-use crate::protocol::statement::{
-    Choice, Codec, Envelope, EpisodeStatement, EquivocationProof, Head, Header, Heartbeat, Outcome, Receipt,
-    ReceiptKind, Session, SessionRequest, StateName, Statement, Vote,
+use crate::protocol::evidence::{Activity, Attestation, Evidence, ExitZero, LastExit, Reason, UnitState, Verdict};
+use crate::protocol::kernel::ledger::Ledger;
+use crate::protocol::policy::{
+    Action, BudgetPolicy, Consent, DefaultLimits, Mode, RungPolicy, SubjectKind, SubjectPolicy, Timing, WrittenKeys,
 };
-use crate::protocol::types::{Incarnation, InvocationId, NodeId, Round, Rung, SessionIncarnation};
+use crate::protocol::record::{LedgerEntry, OpenIntent, OperatorOrder, Record, chain_hash};
+use crate::protocol::roster::fixture::{self, PERSONAS, key, persona, subject};
+use crate::protocol::roster::{Roster, RosterStatement};
+use crate::protocol::signing::SigningKey;
+use crate::protocol::statement::{
+    Choice, Codec, Envelope, EpisodeStatement, EquivocationProof, Head, Header, Heartbeat, JournalHead, Outcome,
+    Receipt, ReceiptKind, Session, SessionRequest, StateName, Statement, Vote,
+};
+use crate::protocol::types::{
+    BootId, Digest, Incarnation, InvocationId, NodeId, Nonce, PersonaId, Round, Rung, SessionIncarnation, SetEpoch,
+    WardenInstance,
+};
+use crate::protocol::view::HeldBy;
 use crate::wire::Proto;
+use std::collections::BTreeSet;
+use std::time::Duration;

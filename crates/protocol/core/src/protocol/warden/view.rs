@@ -1,11 +1,12 @@
 //! Builds the warden's status view.
 
 use super::retries::Outlook;
-use super::{Agent, State, Subject, Warden};
+use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Word;
 use crate::protocol::evidence::{Evidence, FaultClass, Reason, UnitReading};
-use crate::protocol::ladder::BudgetSpent;
+use crate::protocol::kernel::Agent;
+use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::statement::StateName;
 use crate::protocol::types::{PersonaId, SubjectName, Timestamp, VendorId};
 use crate::protocol::view::{HeldBy, HoldStatus, PersonaStatus, SubjectStatus, WardenView};
@@ -16,14 +17,14 @@ impl<C: StatementCodec> Warden<C> {
     /// progress, or `Frozen`, which means that the warden has paused HANG and BROKEN repairs.
     pub(super) fn state_name(&self, subject: &Subject) -> StateName {
         let own = subject.state.name();
-        if self.damage.is_some() {
+        if self.kernel.journal().damage.is_some() {
             return StateName::Held;
         }
-        if !subject.state.is_committed() && self.hold_on(&subject.name).is_some() {
+        if !subject.state.is_committed() && self.kernel.hold_on(&subject.name).is_some() {
             return StateName::Held;
         }
         if let Some(state) =
-            self.runbooks.state_of(&subject.name, &subject.state).filter(|_| own != StateName::Operator)
+            self.kernel.runbooks().state_of(&subject.name, &subject.state).filter(|_| own != StateName::Operator)
         {
             return state;
         }
@@ -38,22 +39,23 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn held_by(&self, subject: &Subject) -> Option<HeldBy> {
-        if self.damage.is_some() {
+        if self.kernel.journal().damage.is_some() {
             Some(HeldBy::Journal)
-        } else if !subject.state.is_committed() && self.hold_on(&subject.name).is_some() {
+        } else if !subject.state.is_committed() && self.kernel.hold_on(&subject.name).is_some() {
             Some(HeldBy::Operator)
         } else {
-            self.paused_by(subject).filter(|_| !self.runbooks.blocks_ladder(&subject.name))
+            self.paused_by(subject).filter(|_| !self.kernel.runbooks().blocks_ladder(&subject.name))
         }
     }
 
     /// A snapshot of the warden at `now`.
     pub fn view(&self, now: Timestamp) -> WardenView {
-        let voters = self.agents.values().filter(|agent| self.can_vote(agent, now));
+        let voters = self.kernel.agents().values().filter(|agent| self.can_vote(agent, now));
         let live: BTreeSet<_> = voters.map(|agent| agent.vendor.clone()).collect();
 
         let personas = self
-            .agents
+            .kernel
+            .agents()
             .iter()
             .map(|(persona, agent)| PersonaStatus {
                 persona: persona.clone(),
@@ -67,10 +69,11 @@ impl<C: StatementCodec> Warden<C> {
             })
             .collect();
         let holds = self
-            .holds
+            .kernel
+            .holds()
             .iter()
-            .filter(|(_, hold)| hold.is_in_force(now, self.wall_ms))
-            .chain(self.fleet_hold().map(|hold| (&None, hold)))
+            .filter(|(_, hold)| hold.is_in_force(now, self.kernel.wall_ms()))
+            .chain(self.kernel.fleet_hold().map(|hold| (&None, hold)))
             .map(|(subject, hold)| HoldStatus {
                 subject: subject.clone(),
                 uid: hold.by.encode(),
@@ -90,28 +93,34 @@ impl<C: StatementCodec> Warden<C> {
         };
 
         WardenView {
-            instance: self.instance,
+            instance: self.kernel.instance(),
             personas,
-            subjects: self.subjects.values().map(|subject| self.subject_status(subject, &live)).collect(),
+            subjects: self.subjects().map(|subject| self.subject_status(subject, &live)).collect(),
             vendors_live: live.len(),
             holds,
-            journal_damage: self.damage.clone(),
+            journal_damage: self.kernel.journal().damage.clone(),
             frozen_until,
         }
     }
 
+    /// A counter that grows whenever a heartbeat changes the status. The daemon uses it to avoid rebuilding status
+    /// views.
+    pub fn heartbeat_news(&self) -> u64 {
+        self.kernel.heartbeat_news()
+    }
+
     /// The subjects whose budgets allow no repair now.
     pub fn spent_budgets(&self) -> impl Iterator<Item = (SubjectName, BudgetSpent)> {
-        self.subjects.values().filter_map(|subject| Some((subject.name.clone(), self.budget_allows(subject).err()?)))
+        self.subjects().filter_map(|subject| Some((subject.name.clone(), self.budget_allows(subject).err()?)))
     }
 
     fn subject_status(&self, subject: &Subject, live: &BTreeSet<VendorId>) -> SubjectStatus {
-        let eligible =
-            self.roster.eligible_vendors(subject.policy.vendor.as_ref()).filter(|v| live.contains(*v)).count();
-        let margin = i32::try_from(eligible).unwrap_or(i32::MAX) - i32::try_from(self.roster.q()).unwrap_or(i32::MAX);
+        let voters = self.kernel.voters_on(subject).count(live);
+        let margin =
+            i32::try_from(voters.voted).unwrap_or(i32::MAX) - i32::try_from(voters.required).unwrap_or(i32::MAX);
         let votes = super::VOTABLE
             .iter()
-            .flat_map(|class| self.tally(subject, *class).votes)
+            .flat_map(|class| self.kernel.tally(subject, *class).votes)
             .map(|vote| (**vote).clone())
             .collect();
 
@@ -122,15 +131,15 @@ impl<C: StatementCodec> Warden<C> {
             reason: match self.held_by(subject) {
                 Some(HeldBy::Operator) => "hold",
                 Some(HeldBy::Journal) => "journal",
-                None if self.runbooks.state_of(&subject.name, &subject.state).is_some() => "runbook",
-                Some(_) if self.reading(subject) == Some(UnitReading::Operator(Reason::Stopped)) => {
+                None if self.kernel.runbooks().state_of(&subject.name, &subject.state).is_some() => "runbook",
+                Some(_) if self.kernel.reading(subject) == Some(UnitReading::Operator(Reason::Stopped)) => {
                     Reason::Stopped.as_str()
                 }
                 Some(_) if matches!(subject.state, State::Held(_)) => {
                     self.limit_in_the_way(subject).map_or(subject.reason, |spent| spent.as_str())
                 }
                 // Why a unit is left alone can change, as when the unit that it was stopped with runs again.
-                None if matches!(subject.state, State::Operator(_)) => match self.reading(subject) {
+                None if matches!(subject.state, State::Operator(_)) => match self.kernel.reading(subject) {
                     Some(UnitReading::Operator(reason)) => reason.as_str(),
                     _ => subject.reason,
                 },
@@ -150,7 +159,7 @@ impl<C: StatementCodec> Warden<C> {
             votes,
             budget: subject.ledger.tokens,
             deadline: match (&subject.state, self.held_by(subject)) {
-                (State::Held(_), Some(HeldBy::Ladder | HeldBy::Budget)) if !self.is_with_operator(subject) => {
+                (State::Held(_), Some(HeldBy::Ladder | HeldBy::Budget)) if !self.kernel.is_with_operator(subject) => {
                     self.outlook(subject).next_attempt()
                 }
                 (state, _) => state.deadline(),
@@ -174,7 +183,8 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether an agent has a session and a recent heartbeat, and is not quarantined.
     pub(super) fn is_live(&self, agent: &Agent, now: Timestamp) -> bool {
-        let fresh = agent.heartbeat_at.and_then(|at| at.age_at(now)).is_some_and(|age| age <= self.verdict_ttl());
+        let fresh =
+            agent.heartbeat_at.and_then(|at| at.age_at(now)).is_some_and(|age| age <= self.kernel.verdict_ttl());
         fresh && agent.session().is_some() && !agent.quarantined
     }
 
@@ -183,7 +193,7 @@ impl<C: StatementCodec> Warden<C> {
         let mut counts: BTreeMap<FaultClass, usize> = BTreeMap::new();
         let fresh = verdicts
             .values()
-            .filter(|latest| latest.heard_at.age_at(self.now).is_some_and(|age| age <= self.verdict_ttl()));
+            .filter(|latest| latest.heard_at.age_at(self.now()).is_some_and(|age| age <= self.kernel.verdict_ttl()));
         for class in fresh.filter_map(|latest| latest.attestation.class) {
             *counts.entry(class).or_default() += 1;
         }

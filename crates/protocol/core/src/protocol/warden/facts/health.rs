@@ -3,7 +3,6 @@
 //! An outage does not ask why the subject is not working, so it needs no list of bad states. That is what rule L5 in
 //! docs/protocol.md rests on.
 
-use super::super::quorum::count_distinct;
 use super::super::{Subject, Warden};
 use super::{Blindness, Health, Obstacle, Outage, Setback};
 use crate::protocol::codec::StatementCodec;
@@ -15,7 +14,7 @@ use std::time::Duration;
 const BLINDNESS_LAG: Duration = Duration::from_secs(10);
 
 /// What the warden keeps of a subject only to publish it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(in super::super) struct Observed {
     pub(super) health: Health,
     /// It lasts through a hold, but is not published then.
@@ -33,91 +32,88 @@ pub(in super::super) struct Observed {
 
 impl Observed {
     pub(in super::super) fn new(now: Timestamp, wall_ms: u64) -> Self {
-        Self {
-            health: Health::Unseen,
-            outage: Some(Outage { since: now, since_ms: wall_ms, is_inherited: true }),
-            failing_since_ms: None,
-            was_down: false,
-            recoveries: 0,
-            orders: 0,
-            obstacle: None,
-            setbacks: Vec::new(),
-        }
+        Self { outage: Some(Outage { since: now, since_ms: wall_ms, is_inherited: true }), ..Self::default() }
     }
 }
 
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn observed_mut(&mut self, name: &SubjectName) -> &mut Observed {
-        self.observed.get_mut(name).expect("callers pass a configured subject")
+        &mut self.plan_mut(name).observed
     }
 
     /// Updates every subject's health and outage. It is the last thing that a step does to them.
     pub(in super::super) fn track_health(&mut self) {
-        self.blind_since = self.blindness().map(|_| self.blind_since.unwrap_or(self.now));
+        self.blind_since = self.blindness().map(|_| self.blind_since.unwrap_or(self.now()));
 
-        let mut all = std::mem::take(&mut self.observed);
-        for (subject, observed) in self.subjects.values().zip(all.values_mut()) {
-            let mut outage = self.continued_outage(subject, observed);
-            let health = self.judge_health(subject, outage);
-
-            // Only systemd can show a fault now. Until it did, nothing was known to be wrong with the subject.
-            let was_only_unseen = observed.health == Health::Unseen && !observed.was_down;
-            if was_only_unseen && health == Health::Down && self.blind_since.is_some() {
-                outage.since_ms = self.wall_ms;
-            }
-            if self.local_hold_on(&subject.name).is_some() {
-                outage = Outage { since: self.now, is_inherited: false, ..outage };
-            }
-
-            observed.failing_since_ms = match (std::mem::replace(&mut observed.health, health), health) {
-                (Health::Works, Health::Runs) => Some(self.wall_ms),
-                (Health::Runs, Health::Runs) => observed.failing_since_ms,
-                _ => None,
-            };
-
-            let is_shown = observed.health.is_up() && !self.is_recovering(subject);
-            let is_stopped = matches!(observed.health, Health::Stopped { .. });
-            observed.outage = (!is_shown && !is_stopped).then_some(outage);
-
-            observed.was_down |= observed.health == Health::Down;
-            if observed.health == Health::Works {
-                observed.recoveries += u32::from(std::mem::take(&mut observed.was_down));
-                self.end_setbacks(subject, observed);
-            }
+        let all: Vec<_> = self.subjects().map(|subject| self.observe(subject)).collect();
+        for (plan, observed) in self.kernel.plans_mut().zip(all) {
+            plan.observed = observed;
         }
-        self.observed = all;
     }
 
-    pub(super) fn published_outage(&self, subject: &Subject, observed: &Observed) -> Option<Outage> {
-        observed.outage.filter(|_| self.local_hold_on(&subject.name).is_none())
+    fn observe(&self, subject: &Subject) -> Observed {
+        let mut observed = subject.plan.observed.clone();
+        let mut outage = self.continued_outage(subject);
+        let health = self.judge_health(subject, outage);
+
+        // Only systemd can show a fault now. Until it did, nothing was known to be wrong with the subject.
+        let was_only_unseen = observed.health == Health::Unseen && !observed.was_down;
+        if was_only_unseen && health == Health::Down && self.blind_since.is_some() {
+            outage.since_ms = self.kernel.wall_ms();
+        }
+        if self.kernel.local_hold_on(&subject.name).is_some() {
+            outage = Outage { since: self.now(), is_inherited: false, ..outage };
+        }
+
+        observed.failing_since_ms = match (std::mem::replace(&mut observed.health, health), health) {
+            (Health::Works, Health::Runs) => Some(self.kernel.wall_ms()),
+            (Health::Runs, Health::Runs) => observed.failing_since_ms,
+            _ => None,
+        };
+
+        let is_shown = observed.health.is_up() && !self.is_recovering(subject);
+        let is_stopped = matches!(observed.health, Health::Stopped { .. });
+        observed.outage = (!is_shown && !is_stopped).then_some(outage);
+
+        observed.was_down |= observed.health == Health::Down;
+        if observed.health == Health::Works {
+            observed.recoveries += u32::from(std::mem::take(&mut observed.was_down));
+            self.end_setbacks(subject, &mut observed);
+        }
+        observed
+    }
+
+    pub(super) fn published_outage(&self, subject: &Subject) -> Option<Outage> {
+        subject.plan.observed.outage.filter(|_| self.kernel.local_hold_on(&subject.name).is_none())
     }
 
     /// The subject's outage, if it does not work now.
-    fn continued_outage(&self, subject: &Subject, observed: &Observed) -> Outage {
+    fn continued_outage(&self, subject: &Subject) -> Outage {
+        let observed = &subject.plan.observed;
         observed.outage.unwrap_or_else(|| {
             // A timer's job shows as starting only once it has run for too long.
-            let job = subject.unit.filter(|_| subject.is_activating() && self.context(&subject.name).is_job);
-            let since = job.and_then(|unit| unit.began_at).map_or(self.now, |began| began.min(self.now));
+            let job = subject.unit.filter(|_| subject.is_activating() && subject.context().is_job);
+            let since = job.and_then(|unit| unit.began_at).map_or(self.now(), |began| began.min(self.now()));
 
-            let age_ms = u64::try_from(self.now.saturating_since(since).as_millis()).unwrap_or(u64::MAX);
+            let age_ms = u64::try_from(self.now().saturating_since(since).as_millis()).unwrap_or(u64::MAX);
             let first_failure_ms = observed.failing_since_ms.filter(|_| subject.unit.is_some_and(|it| it.is_running()));
-            let since_ms = first_failure_ms.unwrap_or(self.wall_ms.saturating_sub(age_ms));
+            let since_ms = first_failure_ms.unwrap_or(self.kernel.wall_ms().saturating_sub(age_ms));
             Outage { since, since_ms, is_inherited: false }
         })
     }
 
     fn judge_health(&self, subject: &Subject, outage: Outage) -> Health {
-        let reading = self.reading(subject);
+        let reading = self.kernel.reading(subject);
         if reading.is_some_and(is_intended) {
             let is_stop = reading == Some(UnitReading::Operator(Reason::Stopped));
-            return Health::Stopped { is_own_stop: is_stop && self.context(&subject.name).is_own_stop };
+            return Health::Stopped { is_own_stop: is_stop && subject.context().is_own_stop };
         }
-        if self.has_crashed(subject) || self.is_down(subject) {
+        if self.kernel.has_crashed(subject) || self.is_down(subject) {
             return Health::Down;
         }
 
         // Without a quorum of other vendors there can be no recovery, so being seen up must do.
-        let awaits_recovery = self.downtimes[&subject.name].since.is_some();
+        let awaits_recovery = subject.plan.downtime.since.is_some();
         let is_shown = reading == Some(UnitReading::Running)
             && self.is_seen_up(subject)
             && (!awaits_recovery || self.lacks_voters(subject));
@@ -138,23 +134,22 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(super) fn blindness(&self) -> Option<Blindness> {
-        if !self.booted {
+        if !self.kernel.journal().is_booted {
             Some(Blindness::Starting)
-        } else if count_distinct(self.voting_vendors()) < self.roster.q() {
+        } else if !self.kernel.all_voters().count(self.voting_vendors()).is_quorum() {
             Some(Blindness::TooFewVoters)
         } else {
-            self.subjects.values().all(|subject| subject.unit.is_none()).then_some(Blindness::NoUnitStates)
+            self.subjects().all(|subject| subject.unit.is_none()).then_some(Blindness::NoUnitStates)
         }
     }
 
     /// Whether too few other vendors can vote for the subject to be repaired.
     pub(super) fn lacks_voters(&self, subject: &Subject) -> bool {
-        let others = self.voting_vendors().filter(|vendor| subject.policy.vendor.as_ref() != Some(*vendor));
-        count_distinct(others) < self.roster.q()
+        !self.kernel.voters_on(subject).count(self.voting_vendors()).is_quorum()
     }
 
-    fn voting_vendors(&self) -> impl Iterator<Item = &VendorId> + Clone {
-        self.agents.values().filter(|agent| self.can_vote(agent, self.now)).map(|agent| &agent.vendor)
+    fn voting_vendors(&self) -> impl Iterator<Item = &VendorId> {
+        self.kernel.agents().values().filter(|agent| self.can_vote(agent, self.now())).map(|agent| &agent.vendor)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Says what will happen to a subject. The first answer that applies is the one that a person needs most.
 
 use super::super::{State, Subject, VOTABLE, Warden};
-use super::health::Observed;
 use super::{Health, Next, Obstacle, Outlook};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Fruitless;
@@ -13,7 +12,7 @@ use std::time::Duration;
 const MAX_FRUITLESS_QUORUMS: u32 = 3;
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn next(&self, subject: &Subject, observed: &Observed) -> Next {
+    pub(super) fn next(&self, subject: &Subject) -> Next {
         let name = &subject.name;
         if let Some(obstacle) = self.hanging_step(subject) {
             return Next::NoRepair(obstacle);
@@ -21,14 +20,14 @@ impl<C: StatementCodec> Warden<C> {
         if self.awaits_slot(subject) {
             return Next::Slot { blocker: self.slot_blocker() };
         }
-        if self.hold_on(name).is_none() && self.is_left_to_runbooks(subject) {
+        if self.kernel.hold_on(name).is_none() && self.is_left_to_runbooks(subject) {
             return Next::Runbook;
         }
 
-        if let Health::Stopped { .. } = observed.health {
+        if let Health::Stopped { .. } = subject.plan.observed.health {
             return match subject.stopping_step() {
                 _ if subject.state.is_committed() => Next::Step,
-                Some(step) if self.reading(subject) == Some(UnitReading::Operator(Reason::Stopped)) => {
+                Some(step) if self.kernel.reading(subject) == Some(UnitReading::Operator(Reason::Stopped)) => {
                     Next::NoRepair(Obstacle::StoppedByStep(step))
                 }
                 _ => Next::Nothing,
@@ -38,15 +37,15 @@ impl<C: StatementCodec> Warden<C> {
             return Next::Approval(subject.episode.rung);
         }
 
-        let is_down = observed.health == Health::Down;
+        let is_down = subject.plan.observed.health == Health::Down;
         let offer = || self.runbook_offer(subject);
         let obstacle = || self.obstacle_of_unit(subject).or_else(|| self.obstacle_of_fault(subject));
-        if self.local_hold_on(name).is_some() && !subject.state.is_committed() {
+        if self.kernel.local_hold_on(name).is_some() && !subject.state.is_committed() {
             return obstacle().or(is_down.then_some(Obstacle::Hold)).map_or(Next::Nothing, Next::NoRepair);
         }
 
         // A preventive runbook may be on offer while the ladder repairs another fault.
-        let ladder = self.next_of_ladder(subject, observed);
+        let ladder = self.next_of_ladder(subject);
         let offer = if ladder == Next::Step && obstacle().is_none() { None } else { offer() };
         offer.or_else(|| obstacle().map(Next::NoRepair)).unwrap_or(ladder)
     }
@@ -54,21 +53,21 @@ impl<C: StatementCodec> Warden<C> {
     /// A repair whose systemd job has outlasted the time for a step.
     fn hanging_step(&self, subject: &Subject) -> Option<Obstacle> {
         let (step, class, due) = match &subject.state {
-            State::Acting(acting) => (self.action_kind(&subject.name, acting.attempt), acting.class, acting.slot_until),
+            State::Acting(acting) => (subject.action_kind(acting.attempt.rung), acting.class, acting.slot_until),
             State::Reconciling { action, class, until, .. } => (*action, *class, *until),
             _ => return None,
         };
 
         let is_stopping = subject.unit?.activity == Activity::Deactivating;
-        (self.now >= due && subject.may_be_in_job()).then_some(Obstacle::StepHangs { step, class, is_stopping })
+        (self.now() >= due && subject.may_be_in_job()).then_some(Obstacle::StepHangs { step, class, is_stopping })
     }
 
     /// What systemd shows, or a restraint.
     fn obstacle_of_unit(&self, subject: &Subject) -> Option<Obstacle> {
-        let context = self.context(&subject.name);
+        let context = subject.context();
         let is_starved = || self.host_is_in_doubt(subject) && subject.policy.kind == SubjectKind::Unit;
 
-        match self.reading(subject)? {
+        match self.kernel.reading(subject)? {
             _ if subject.state.is_committed() => None,
             UnitReading::Operator(Reason::NotFound) => Some(Obstacle::UnitNotFound),
             UnitReading::Operator(Reason::Exited | Reason::Dependency) => Some(Obstacle::LeftDown {
@@ -79,7 +78,7 @@ impl<C: StatementCodec> Warden<C> {
             UnitReading::Unknown(_) if context.is_job && subject.is_activating() => Some(Obstacle::JobRuns),
             UnitReading::Running if is_starved() => Some(Obstacle::Starved),
             _ => {
-                let exit = subject.unit.map(|unit| unit.last_exit).filter(|_| self.has_crashed(subject));
+                let exit = subject.unit.map(|unit| unit.last_exit).filter(|_| self.kernel.has_crashed(subject));
                 self.active_restraint(subject).map(|restraint| Obstacle::Restrained { restraint, exit })
             }
         }
@@ -88,9 +87,10 @@ impl<C: StatementCodec> Warden<C> {
     /// A fault that a quorum reports, and that no step can fix.
     fn obstacle_of_fault(&self, subject: &Subject) -> Option<Obstacle> {
         let is_environment = |verdict: &Attestation| verdict.class == Some(FaultClass::Environment);
-        if self.quorum_reports(subject, is_environment) {
-            let is_agreed = |why: &Reason| self.quorum_reports(subject, |it| is_environment(it) && it.reason == *why);
-            let stays_down = self.has_crashed(subject) && subject.auto_restart().is_none();
+        if self.kernel.quorum_reports(subject, is_environment) {
+            let is_agreed =
+                |why: &Reason| self.kernel.quorum_reports(subject, |it| is_environment(it) && it.reason == *why);
+            let stays_down = self.kernel.has_crashed(subject) && subject.auto_restart().is_none();
             return Some(Obstacle::Environment { reason: Reason::ALL.iter().copied().find(is_agreed), stays_down });
         }
 
@@ -103,7 +103,7 @@ impl<C: StatementCodec> Warden<C> {
         let gets_no_restart = self.policy.mode == Mode::Observe
             || matches!(subject.state, State::Healthy | State::Held(_)) && self.is_held_back(subject);
         let is_agreed = |why: &Reason| {
-            self.quorum_reports(subject, |verdict| match verdict.repairable_fault() {
+            self.kernel.quorum_reports(subject, |verdict| match verdict.repairable_fault() {
                 None => verdict.reason == *why,
                 Some(_) => gets_no_restart && subject.is_unexplained(verdict) && *why == Reason::WantsHuman,
             })
@@ -111,21 +111,20 @@ impl<C: StatementCodec> Warden<C> {
         Reason::ALL.iter().copied().filter(calls_human).find(is_agreed).map(Obstacle::NoStep)
     }
 
-    fn next_of_ladder(&self, subject: &Subject, observed: &Observed) -> Next {
-        let name = &subject.name;
-        let is_down = observed.health == Health::Down;
-        if is_down && self.damage.is_some() {
+    fn next_of_ladder(&self, subject: &Subject) -> Next {
+        let is_down = subject.plan.observed.health == Health::Down;
+        if is_down && self.kernel.journal().damage.is_some() {
             return Next::NoRepair(Obstacle::Journal);
         }
-        if is_down && self.fleet_hold().is_some() && !subject.state.is_committed() {
+        if is_down && self.kernel.fleet_hold().is_some() && !subject.state.is_committed() {
             return Next::NoRepair(Obstacle::FleetHold);
         }
 
-        if let Some(by) = self.paused_by(subject).filter(|_| !self.has_recovered(name)) {
-            let outlook = if self.is_retrying(name) { Outlook::Retry(self.now) } else { self.outlook(subject) };
+        if let Some(by) = self.paused_by(subject).filter(|_| !self.has_recovered(subject)) {
+            let outlook = if subject.is_retrying() { Outlook::Retry(self.now()) } else { self.outlook(subject) };
             return Next::Paused { by, outlook };
         }
-        if let Some(obstacle) = self.obstacle_of_attempts(subject, observed) {
+        if let Some(obstacle) = self.obstacle_of_attempts(subject) {
             return Next::NoRepair(obstacle);
         }
 
@@ -133,15 +132,15 @@ impl<C: StatementCodec> Warden<C> {
             _ if is_down && self.policy.mode == Mode::Observe => {
                 Next::NoRepair(Obstacle::ObserveMode { is_confirmed: self.would_have_repaired(subject) })
             }
-            State::Suspect | State::Challenged(_) if self.is_frozen(subject) && !self.has_crashed(subject) => {
+            State::Suspect | State::Challenged(_) if self.is_frozen(subject) && !self.kernel.has_crashed(subject) => {
                 Next::NoRepair(Obstacle::Freeze)
             }
-            State::Suspect if !VOTABLE.iter().any(|class| self.tally(subject, *class).is_quorum(&self.roster)) => {
+            State::Suspect if !VOTABLE.iter().any(|class| self.kernel.has_quorum_of_votes(subject, *class)) => {
                 self.votes(subject)
             }
             // The voters name different causes, which need different steps.
             State::Certified(ref certified)
-                if self.wanted_step(subject, &self.tally(subject, certified.class)).is_none() =>
+                if self.wanted_step(subject, &self.kernel.tally(subject, certified.class)).is_none() =>
             {
                 self.votes(subject)
             }
@@ -154,22 +153,22 @@ impl<C: StatementCodec> Warden<C> {
     fn votes(&self, subject: &Subject) -> Next {
         let is_crash_or_hang =
             |verdict: &Attestation| matches!(verdict.repairable_fault(), Some(FaultClass::Crash | FaultClass::Hang));
-        let awaits_tick = matches!(subject.policy.kind, SubjectKind::Wrapper(_))
-            && self.vendors_reporting(subject, is_crash_or_hang).is_empty();
+        let awaits_tick =
+            matches!(subject.policy.kind, SubjectKind::Wrapper(_)) && !self.any_reports(subject, is_crash_or_hang);
 
         let tick = if awaits_tick { self.policy.timing.tick_limit } else { Duration::ZERO };
         Next::Votes { delay: subject.ledger.cool_down() + tick, lacks_voters: self.lacks_voters(subject) }
     }
 
     /// What has stopped the recent attempts at a repair.
-    fn obstacle_of_attempts(&self, subject: &Subject, observed: &Observed) -> Option<Obstacle> {
-        if observed.health.is_up() {
+    fn obstacle_of_attempts(&self, subject: &Subject) -> Option<Obstacle> {
+        if subject.plan.observed.health.is_up() {
             return None;
         }
 
-        let fruitless = subject.accused.and_then(|accused| accused.fruitless);
+        let fruitless = subject.plan.accused.and_then(|accused| accused.fruitless);
         let repeated = fruitless.filter(|(.., times)| *times >= MAX_FRUITLESS_QUORUMS);
-        observed.obstacle.clone().or(repeated.map(|(fruitless, ..)| match fruitless {
+        subject.plan.observed.obstacle.clone().or(repeated.map(|(fruitless, ..)| match fruitless {
             Fruitless::Answer => Obstacle::Unheard,
             Fruitless::Abort => Obstacle::Aborted,
         }))
@@ -177,14 +176,14 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Observe mode: whether a quorum has confirmed the fault, and it lasts.
     fn would_have_repaired(&self, subject: &Subject) -> bool {
-        let reading = self.reading(subject);
+        let reading = self.kernel.reading(subject);
         let is_certified = |class| {
             matches!(&subject.state, State::Certified(certified) if certified.class == class)
                 || self.is_already_recorded(subject, class)
         };
         let lasts = |class| match class {
-            FaultClass::Crash => self.has_crashed(subject),
-            _ => Self::may_be_unwell(subject, reading) && self.quorum_reports_down(subject, class),
+            FaultClass::Crash => self.kernel.has_crashed(subject),
+            _ => Self::may_be_unwell(subject, reading) && self.kernel.quorum_reports_down(subject, class),
         };
         VOTABLE.into_iter().any(|class| is_certified(class) && lasts(class))
     }

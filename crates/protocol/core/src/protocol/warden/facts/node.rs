@@ -1,7 +1,6 @@
 //! Collects the [`Facts`].
 
 use super::super::{Subject, Warden};
-use super::health::Observed;
 use super::{Blindness, Facts, Health, JournalFault, Restarts, SubjectFacts, Vote};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{FaultClass, Part};
@@ -12,38 +11,38 @@ use std::time::Duration;
 impl<C: StatementCodec> Warden<C> {
     /// The facts as of the last step.
     pub fn facts(&self) -> Facts {
-        let subjects = self.subjects.values().zip(self.observed.values());
         Facts {
-            at: self.now,
-            instance: self.instance,
+            at: self.now(),
+            instance: self.kernel.instance(),
             journal: self.journal_fault(),
             blindness: self.blindness(),
-            is_in_grace: self.now < self.soft_from,
+            is_in_grace: self.now() < self.soft_from,
             is_mass_accused: self.mass_accusation.is_some(),
             disputes: self.open_disputes(),
-            is_all_held: self.holds.get(&None).is_some_and(|hold| hold.is_in_force(self.now, self.wall_ms)),
+            is_all_held: self.kernel.hold_of(None).is_some(),
             fleet: self.fleet_facts(),
-            subjects: subjects.map(|(subject, observed)| self.subject_facts(subject, observed)).collect(),
+            subjects: self.subjects().map(|subject| self.subject_facts(subject)).collect(),
         }
     }
 
-    fn subject_facts(&self, subject: &Subject, observed: &Observed) -> SubjectFacts {
+    fn subject_facts(&self, subject: &Subject) -> SubjectFacts {
+        let observed = &subject.plan.observed;
         let name = &subject.name;
-        let is_in_incident = self.downtimes[name].since.is_some();
-        let fault = if is_in_incident { self.incidents[name].repairs.fault } else { self.current_fault(subject) };
+        let is_in_incident = subject.plan.downtime.since.is_some();
+        let fault = if is_in_incident { subject.plan.incidents.repairs.fault } else { self.current_fault(subject) };
 
         SubjectFacts {
             name: name.clone(),
             kind: subject.policy.kind.clone(),
             health: observed.health,
-            is_held: self.local_hold_on(name).is_some(),
-            outage: self.published_outage(subject, observed),
+            is_held: self.kernel.local_hold_on(name).is_some(),
+            outage: self.published_outage(subject),
             recoveries: observed.recoveries,
             fault: fault.filter(|_| !matches!(observed.health, Health::Stopped { .. })),
-            next: self.next(subject, observed),
+            next: self.next(subject),
             setbacks: observed.setbacks.clone(),
             orders: observed.orders,
-            restarts: self.restarts(subject, observed),
+            restarts: self.restarts(subject),
             start_grace: self.start_grace(subject),
             needs_runbook: self.needs_preventive_runbook(name),
             vote: self.vote_of(subject),
@@ -51,12 +50,12 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// `None` for k3s, whose crash loops are left to its fault table.
-    fn restarts(&self, subject: &Subject, observed: &Observed) -> Option<Restarts> {
-        let outage = self.published_outage(subject, observed).filter(|_| subject.policy.kind != SubjectKind::K3s)?;
-        let latest = self.downtimes[&subject.name].crash_loop.last_restart().filter(|at| *at >= outage.since);
+    fn restarts(&self, subject: &Subject) -> Option<Restarts> {
+        let outage = self.published_outage(subject).filter(|_| subject.policy.kind != SubjectKind::K3s)?;
+        let latest = subject.crash_loop.last_restart().filter(|at| *at >= outage.since);
 
         let restarts =
-            Restarts { count: subject.unit?.restarts, latest, is_crash_loop: self.is_crash_looping(subject) };
+            Restarts { count: subject.unit?.restarts, latest, is_crash_loop: self.kernel.is_crash_looping(subject) };
         (latest.is_some() || subject.auto_restart().is_some()).then_some(restarts)
     }
 
@@ -66,15 +65,15 @@ impl<C: StatementCodec> Warden<C> {
         let is_starting = |grace: &Duration| {
             subject.unit.is_none()
                 || subject.is_activating()
-                || active_since.is_some_and(|since| self.now < since + *grace)
+                || active_since.is_some_and(|since| self.now() < since + *grace)
         };
         subject.policy.written.grace.filter(is_starting)
     }
 
     fn vote_of(&self, subject: &Subject) -> Option<Vote> {
         let SubjectKind::Agent(persona) = &subject.policy.kind else { return None };
-        let agent = self.agents.get(persona)?;
-        Some(match self.can_vote(agent, self.now) {
+        let agent = self.kernel.agents().get(persona)?;
+        Some(match self.can_vote(agent, self.now()) {
             _ if agent.quarantined => Vote::Quarantined,
             true => Vote::Counts,
             false => Vote::Missing,
@@ -84,23 +83,23 @@ impl<C: StatementCodec> Warden<C> {
     /// `disputes` also keeps ended ones, so that the same vendors cannot cause another pause at once.
     fn open_disputes(&self) -> Vec<(VendorId, VendorId)> {
         let accuses = |accuser: &VendorId, accused: &VendorId| {
-            self.subjects.values().filter(|subject| subject.policy.vendor.as_ref() == Some(accused)).any(|subject| {
-                let broken =
+            self.subjects().filter(|subject| subject.policy.vendor.as_ref() == Some(accused)).any(|subject| {
+                let mut broken =
                     self.vendors_reporting(subject, |verdict| verdict.repairable_fault() == Some(FaultClass::Broken));
-                broken.contains(accuser)
+                broken.any(|vendor| vendor == accuser)
             })
         };
 
         let open = self.disputes.iter().filter(|((one, other), since)| {
-            self.now < **since + self.policy.timing.pair_freeze || (accuses(one, other) && accuses(other, one))
+            self.now() < **since + self.policy.timing.pair_freeze || (accuses(one, other) && accuses(other, one))
         });
         open.map(|(pair, _)| pair.clone()).collect()
     }
 
     fn journal_fault(&self) -> Option<JournalFault> {
-        let pending_for = self.unsynced.map(|since| self.now.saturating_since(since));
+        let pending_for = self.kernel.journal().unsynced.map(|since| self.now().saturating_since(since));
         let stall = pending_for.filter(|pending_for| *pending_for >= self.policy.timing.act_timeout);
-        self.damage.clone().map(JournalFault::Damaged).or(stall.map(JournalFault::Stalled))
+        self.kernel.journal().damage.clone().map(JournalFault::Damaged).or(stall.map(JournalFault::Stalled))
     }
 
     /// Why the journal cannot be written, or `None` if it can. No repair runs while the journal is unwritable.
@@ -122,10 +121,9 @@ impl<C: StatementCodec> Warden<C> {
     /// The subjects that stay active whatever happens, because they have neither a process nor a probe. Each comes with
     /// the units that are part of it.
     pub fn unchecked_subjects(&self) -> impl Iterator<Item = (&SubjectName, &[Part])> {
-        let unprobed =
-            self.subjects.values().filter(|it| it.policy.kind == SubjectKind::Unit && !it.policy.written.probe);
+        let unprobed = self.subjects().filter(|it| it.policy.kind == SubjectKind::Unit && !it.policy.written.probe);
         unprobed.filter_map(|subject| {
-            let context = self.context(&subject.name);
+            let context = subject.context();
             context.has_no_process.then_some((&subject.name, &context.parts[..]))
         })
     }

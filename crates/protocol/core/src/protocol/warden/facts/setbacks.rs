@@ -14,9 +14,12 @@ const MAX_SETBACKS: usize = 4;
 
 impl<C: StatementCodec> Warden<C> {
     pub(in super::super) fn note_setback(&mut self, name: &SubjectName, kind: SetbackKind) {
-        let setback = Setback { serial: self.head.seq, at: self.now, kind };
-        let Some(observed) = self.observed.get_mut(name) else { return };
+        if !self.kernel.subjects().contains_key(name) {
+            return;
+        }
 
+        let setback = Setback { serial: self.kernel.journal().head.seq, at: self.now(), kind };
+        let observed = self.observed_mut(name);
         observed.setbacks.push(setback);
         if observed.setbacks.len() > MAX_SETBACKS {
             observed.setbacks.remove(0);
@@ -33,8 +36,8 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(in super::super) fn forget_missing_executor(&mut self) {
-        for observed in self.observed.values_mut() {
-            observed.obstacle.take_if(|obstacle| matches!(obstacle, Obstacle::NoExecutor(_)));
+        for plan in self.kernel.plans_mut() {
+            plan.observed.obstacle.take_if(|obstacle| matches!(obstacle, Obstacle::NoExecutor(_)));
         }
     }
 
@@ -48,11 +51,13 @@ impl<C: StatementCodec> Warden<C> {
         observed.obstacle = None;
         observed.setbacks.retain(|setback| {
             let lasts = match setback.kind {
-                SetbackKind::RunbookFailed { undo: Undo::Failed(_), .. } => self.local_hold_on(&subject.name).is_some(),
+                SetbackKind::RunbookFailed { undo: Undo::Failed(_), .. } => {
+                    self.kernel.local_hold_on(&subject.name).is_some()
+                }
                 SetbackKind::RunbookFailed { .. } => self.needs_preventive_runbook(&subject.name),
                 _ => false,
             };
-            lasts || self.now < setback.at + MIN_LIFE
+            lasts || self.now() < setback.at + MIN_LIFE
         });
     }
 }

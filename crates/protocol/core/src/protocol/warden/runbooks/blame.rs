@@ -29,34 +29,34 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn worse_subject(&self, open: &Transaction) -> Option<SubjectName> {
         // For a k3s runbook, ignore failing personas. They run outside k3s, so their failures must not undo a step that
         // fixed k3s.
-        let is_for_k3s = self.subjects[&open.runbook.subject].policy.kind == SubjectKind::K3s;
+        let is_for_k3s = self.subject(&open.runbook.subject).policy.kind == SubjectKind::K3s;
         let fails = |subject: &&Subject| {
             let is_excused = || {
                 (is_for_k3s && subject.policy.kind.persona().is_some())
-                    || self.is_with_operator(subject)
+                    || self.kernel.is_with_operator(subject)
                     || self.has_own_cause(subject, open)
             };
             matches!(self.health(subject), Health::Failing | Health::Dead) && !is_excused()
         };
-        let mut failing = self.subjects.values().filter(fails).map(|subject| subject.name.clone());
+        let mut failing = self.subjects().filter(fails).map(|subject| subject.name.clone());
         failing.find(|name| open.healthy_before.contains(&name.to_string()))
     }
 
     /// Whether a quorum has found another cause for a subject's fault than the step of `open`: a CLI update, or the
     /// precondition of one of its own runbooks.
     fn has_own_cause(&self, subject: &Subject, open: &Transaction) -> bool {
-        let has_runbook = || self.runbooks.of(&subject.name).any(|(index, _)| self.applies(subject, index));
+        let has_runbook = || self.kernel.runbooks().of(&subject.name).any(|(index, _)| self.applies(subject, index));
         subject.name != open.runbook.subject
-            && (self.quorum_reports(subject, Attestation::blames_update) || has_runbook())
+            && (self.kernel.quorum_reports(subject, Attestation::blames_update) || has_runbook())
     }
 
     /// Stops watching the other subjects that the step has not harmed.
     pub(super) fn clear_healthy_subjects(&mut self, open: &Transaction) {
-        let others = self.subjects.values().filter(|other| other.name != open.runbook.subject);
+        let others = self.subjects().filter(|other| other.name != open.runbook.subject);
         let healthy = others.filter(|other| self.health(other) == Health::Healthy);
-        let healthy: Vec<_> = healthy.map(|other| other.name.as_str()).collect();
-        if let Some(open) = self.runbooks.saved.open_mut(&open.runbook.name) {
-            open.healthy_before.retain(|name| !healthy.contains(&name.as_str()));
+        let healthy: Vec<_> = healthy.map(|other| other.name.to_string()).collect();
+        if let Some(watched) = self.kernel.healthy_before_mut(&open.runbook.name) {
+            watched.retain(|name| !healthy.contains(name));
         }
     }
 
@@ -69,15 +69,17 @@ impl<C: StatementCodec> Warden<C> {
     /// Lets the undone runbooks of a subject start again, if their undo has not helped the other subject.
     pub(super) fn review_blame(&mut self) {
         for (name, mut blame) in std::mem::take(&mut self.runbooks.blamed) {
-            let Some(index) = self.runbooks.index_of(&name) else { continue };
-            let applied = self.runbooks.saved.applied.clone();
-            blame.undone_at = blame.undone_at.or(Some(self.now)).filter(|_| !applied.contains(&name));
+            let Some(index) = self.kernel.runbooks().index_of(&name) else { continue };
+            let applied = self.kernel.runbooks().saved.applied.clone();
+            blame.undone_at = blame.undone_at.or(Some(self.now())).filter(|_| !applied.contains(&name));
 
-            match self.health(&self.subjects[&blame.harmed]) {
+            match self.health(self.subject(&blame.harmed)) {
                 Health::Healthy => {}
-                Health::Failing | Health::Dead if blame.undone_at.is_some_and(|at| self.now >= at + RECOVERY_TIME) => {
-                    let subject = self.runbooks.list[index].subject.clone();
-                    self.runbooks.start_over(|other| {
+                Health::Failing | Health::Dead
+                    if blame.undone_at.is_some_and(|at| self.now() >= at + RECOVERY_TIME) =>
+                {
+                    let subject = self.kernel.runbooks().list[index].subject.clone();
+                    self.start_over(|other| {
                         other.subject == subject && !other.undo.is_empty() && !applied.contains(&other.name)
                     });
                 }

@@ -11,7 +11,7 @@ use super::limits::Blocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{FaultClass, UnitReading};
 use crate::protocol::policy::{Mode, SubjectKind};
-use crate::protocol::runbook::entry::{Authority, Event, Mark, Order};
+use crate::protocol::runbook::entry::{Event, Mark, Order};
 use crate::protocol::runbook::verification::Health;
 use crate::protocol::runbook::{ChosenBy, MAX_PER_EPISODE, Runbook};
 use crate::protocol::statement::Outcome;
@@ -31,24 +31,25 @@ impl<C: StatementCodec> Warden<C> {
     /// Opens or closes the voting on a subject's runbooks. Lets a runbook start automatically again once its problem
     /// has been gone for [`EPISODE_END`].
     pub(super) fn update_case(&mut self, name: &SubjectName) {
-        let subject = &self.subjects[name];
-        let now = self.now;
+        let subject = self.subject(name);
+        let now = self.now();
         let has_fault = self.is_beyond_ladder(subject);
-        let indexes = self.runbooks.of(name).map(|(index, _)| index);
+        let indexes = self.kernel.runbooks().of(name).map(|(index, _)| index);
         let applicable: Vec<_> = indexes.filter(|index| self.applies(subject, *index)).collect();
         let has_problem = has_fault || !applicable.is_empty();
         let is_healthy = self.health(subject) == Health::Healthy;
         let hangs = self.agreed_fault(subject) == Some(FaultClass::Hang);
 
-        let solved = self.runbooks.of(name).map(|(index, runbook)| {
-            let is_marked = self.runbooks.mark(runbook).is_some() && !self.runbooks.blocks_ladder(name);
+        let solved = self.kernel.runbooks().of(name).map(|(index, runbook)| {
+            let is_marked =
+                self.kernel.runbooks().mark(runbook).is_some() && !self.kernel.runbooks().blocks_ladder(name);
             (runbook.name.clone(), is_marked && self.is_solved(subject, index))
         });
         for (runbook, is_solved) in solved.collect::<Vec<_>>() {
             if !is_solved {
                 self.runbooks.solved_since.remove(&runbook);
             } else if now >= *self.runbooks.solved_since.entry(runbook.clone()).or_insert(now) + EPISODE_END {
-                self.runbooks.start_over(|other| other.name == runbook);
+                self.start_over(|other| other.name == runbook);
             }
         }
 
@@ -66,17 +67,23 @@ impl<C: StatementCodec> Warden<C> {
     /// Resets the voting on a subject's runbooks, and leaves it open if `is_open`. Discards the ballots and any
     /// question to the models, so that the agents check again.
     pub(super) fn renew_case(&mut self, name: &SubjectName, is_open: bool) {
-        let nonce = self.next_nonce();
+        self.kernel.renew_ballots(name);
+        self.reset_case(name, is_open);
+    }
+
+    pub(super) fn reset_case(&mut self, name: &SubjectName, is_open: bool) {
+        let now = self.now();
         if let Some(case) = self.runbooks.cases.get_mut(name) {
-            *case = Case { nonce, opened_at: is_open.then_some(self.now), seen_at: self.now, ..Case::default() };
+            *case = Case { opened_at: is_open.then_some(now), seen_at: now, ..Case::default() };
         }
     }
 
     /// Whether the runbook may still start without the operator in this episode.
     pub(super) fn is_automatic(&self, runbook: &Runbook) -> bool {
         let marked = |mark| {
-            let alike = self.runbooks.of(&runbook.subject).filter(|(_, other)| other.preventive == runbook.preventive);
-            alike.filter(|(_, other)| self.runbooks.mark(other) == Some(mark)).count()
+            let alike =
+                self.kernel.runbooks().of(&runbook.subject).filter(|(_, other)| other.preventive == runbook.preventive);
+            alike.filter(|(_, other)| self.kernel.runbooks().mark(other) == Some(mark)).count()
         };
         // Do not start a runbook automatically on a service whose fault class is UNKNOWN. A service gets that class if
         // its probe has never passed, so the probe may be misconfigured and the service healthy.
@@ -84,8 +91,8 @@ impl<C: StatementCodec> Warden<C> {
             subject.policy.kind == SubjectKind::Unit && self.agreed_fault(subject) == Some(FaultClass::Unknown)
         };
         runbook.chosen_by != ChosenBy::Operator
-            && !self.subjects.get(&runbook.subject).is_some_and(is_doubtful)
-            && self.runbooks.mark(runbook).is_none()
+            && !self.kernel.subjects().get(&runbook.subject).is_some_and(is_doubtful)
+            && self.kernel.runbooks().mark(runbook).is_none()
             && (runbook.preventive || marked(Mark::Tried) < MAX_PER_EPISODE)
             // Observe mode only records what would have run. Stop after one runbook per fault, because really running
             // it might have fixed the fault.
@@ -94,7 +101,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// The indexes of the runbooks that apply and may start automatically.
     pub(super) fn candidates(&self, subject: &Subject, chosen_by: ChosenBy) -> Vec<usize> {
-        let automatic = self.runbooks.of(&subject.name).filter(|(index, runbook)| {
+        let automatic = self.kernel.runbooks().of(&subject.name).filter(|(index, runbook)| {
             runbook.chosen_by == chosen_by && self.applies(subject, *index) && self.is_automatic(runbook)
         });
         automatic.map(|(index, _)| index).collect()
@@ -103,22 +110,22 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn choose_runbook(&mut self, name: &SubjectName) {
         let Case { opened_at, hung_since, .. } = self.runbooks.cases[name];
         if opened_at.is_none()
-            || hung_since.is_some_and(|since| self.now < since + MIN_HANG)
-            || self.runbooks.order.is_some()
+            || hung_since.is_some_and(|since| self.now() < since + MIN_HANG)
+            || self.kernel.runbooks().order.is_some()
         {
             return;
         }
         self.consult_models(name);
-        let subject = &self.subjects[name];
+        let subject = self.subject(name);
         for index in [ChosenBy::Check, ChosenBy::Models].map(|by| self.candidates(subject, by)).concat() {
-            let Some(authority) = self.quorum_for(subject, index) else { continue };
-            let runbook = &self.runbooks.list[index];
+            let Some(proposal) = self.backed_proposal(subject, index) else { continue };
+            let runbook = &self.kernel.runbooks().list[index];
             // One runbook's limit need not stop the next, because preventive ones have their own.
             if self.check_limits(subject, runbook).is_err() {
                 continue;
             }
             match self.check_start(subject, runbook) {
-                Ok(()) => self.start_runbook(index, authority),
+                Ok(()) => self.propose_runbook(name, &proposal),
                 Err(Blocker::FleetSlot) => self.runbooks.wants_slot = Some(name.clone()),
                 Err(_) => {}
             }
@@ -126,23 +133,19 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Accepts the operator's order, or with `dry_run` only checks it.
-    pub(in crate::protocol::warden) fn order_runbook(&mut self, order: Order, dry_run: bool) -> Result<(), String> {
-        if let Some((earlier, _)) = &self.runbooks.order {
+    pub(in super::super) fn check_new_runbook_order(&self, order: &Order) -> Result<(), String> {
+        if let Some((earlier, _)) = &self.kernel.runbooks().order {
             return Err(format!("an order for runbook {} is still waiting for a slot", earlier.runbook));
         }
-        self.check_runbook_order(&order)?;
-        if !dry_run {
-            self.runbooks.order = Some((order, self.now + ORDER_TTL));
-        }
-        Ok(())
+        self.check_runbook_order(order).map(drop)
     }
 
     /// Checks an operator's order for a runbook. Returns the runbook's index and subject, or why the order is refused.
     fn check_runbook_order(&self, order: &Order) -> Result<(usize, &Subject), String> {
         let name = &order.runbook;
-        let index = self.runbooks.index_of(name);
-        let found = index.and_then(|index| Some((index, self.subjects.get(&self.runbooks.list[index].subject)?)));
+        let index = self.kernel.runbooks().index_of(name);
+        let found = index
+            .and_then(|index| Some((index, self.kernel.subjects().get(&self.kernel.runbooks().list[index].subject)?)));
         let (index, subject) = found.ok_or("the warden has no such runbook. If it is new, run `zeta-bft apply`")?;
         if let Some(trouble) = self.journal_trouble() {
             return Err(format!("the journal is unusable: {trouble}"));
@@ -150,13 +153,13 @@ impl<C: StatementCodec> Warden<C> {
         if self.policy.mode == Mode::Observe {
             return Err("this node is in observe mode and runs no runbook. Set the mode to act first".to_owned());
         }
-        if order.undo && self.runbooks.list[index].undo.is_empty() {
+        if order.undo && self.kernel.runbooks().list[index].undo.is_empty() {
             return Err(format!("runbook {name} has no undo"));
         }
-        if order.undo && !self.runbooks.saved.applied.contains(name) {
+        if order.undo && !self.kernel.runbooks().saved.applied.contains(name) {
             return Err(format!("there is nothing to undo: runbook {name} has not run, or is already undone"));
         }
-        let runbook = &self.runbooks.list[index];
+        let runbook = &self.kernel.runbooks().list[index];
         let free = if order.undo { self.check_free_for_undo(runbook) } else { self.check_free(subject, runbook) };
         free.map_err(|blocker| blocker.to_string())?;
         Ok((index, subject))
@@ -164,37 +167,37 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Runs or undoes the runbook that the operator ordered. The order waits while the executor is busy, or while it
     /// lacks a needed permission from the fleet. It is dropped if it expires or becomes invalid.
-    pub(super) fn follow_order(&mut self) {
-        let Some((order, until)) = self.runbooks.order.take() else { return };
+    pub(super) fn follow_runbook_order(&mut self) {
+        let Some((order, ordered_at)) = self.kernel.runbooks().order.clone() else { return };
         let why = match self.check_runbook_order(&order) {
             Err(why) => why,
             Ok((index, subject)) => {
                 let name = subject.name.clone();
                 // An undo need not wait for the fleet's permission to repair (a slot) in two cases: the runbook in
                 // progress still holds a slot, or the unit is not running anyway.
-                let is_exempt = self.runbooks.may_act_on(&name) || self.reading(subject) != Some(UnitReading::Running);
+                let is_exempt = self.kernel.runbooks().may_act_on(&name)
+                    || self.kernel.reading(subject) != Some(UnitReading::Running);
                 let slots = match order.undo {
                     true if is_exempt && !self.is_busy(subject) => Ok(()),
                     true => self.check_slots(subject),
-                    false => self.check_start(subject, &self.runbooks.list[index]),
+                    false => self.check_start(subject, &self.kernel.runbooks().list[index]),
                 };
 
                 match slots {
-                    Ok(()) if order.undo => return self.start_undo(index, Some(order)),
-                    Ok(()) => return self.start_runbook(index, Authority::Operator(order)),
-                    Err(blocker) if self.now >= until => blocker.to_string(),
+                    Ok(()) => return self.propose_order(&name, &order),
+                    Err(blocker) if self.now() >= ordered_at + ORDER_TTL => blocker.to_string(),
                     Err(blocker) => {
                         self.runbooks.wants_slot = (blocker == Blocker::FleetSlot).then_some(name);
-                        self.runbooks.order = Some((order, until));
                         return;
                     }
                 }
             }
         };
 
-        if let Some(index) = self.runbooks.index_of(&order.runbook) {
-            let Runbook { name, subject, .. } = self.runbooks.list[index].clone();
-            self.journal_event(&subject, Some(&name), Event::Expired(order), Outcome::Aborted, &why);
+        self.kernel.drop_runbook_order();
+        if let Some(index) = self.kernel.runbooks().index_of(&order.runbook) {
+            let Runbook { name, subject, .. } = self.kernel.runbooks().list[index].clone();
+            self.kernel.record_event(&subject, Some(&name), Event::Expired(order), Outcome::Aborted, &why);
         }
     }
 }

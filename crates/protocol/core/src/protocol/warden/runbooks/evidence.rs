@@ -1,46 +1,29 @@
 //! Queries on the agents' verdicts and on their runbook votes (ballots). Nothing here changes the warden's state.
 
 use super::super::{State, Subject, Warden};
-use super::Cast;
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Activity, Attestation, FaultClass, UnitReading};
+use crate::protocol::evidence::{Activity, FaultClass};
+use crate::protocol::kernel::Proposal;
 use crate::protocol::policy::SubjectKind;
-use crate::protocol::runbook::ballot::{Motion, Terms};
-use crate::protocol::runbook::entry::Authority;
+use crate::protocol::runbook::fault_in;
 use crate::protocol::runbook::verification::Health;
-use crate::protocol::runbook::{fault_in, fault_or_crash_loop_in};
-use crate::protocol::types::PersonaId;
-use std::collections::BTreeMap;
 
 impl<C: StatementCodec> Warden<C> {
     /// The fault that a quorum reports. A crash counts only if systemd confirms it, and a crash loop as soon as
-    /// systemd shows it; [`Self::quorum_for`] still needs a quorum to see it.
+    /// systemd shows it; the kernel still needs a quorum to see it.
     pub(super) fn agreed_fault(&self, subject: &Subject) -> Option<FaultClass> {
-        if self.is_looping_service(subject) {
+        if self.kernel.is_looping_service(subject) {
             return Some(FaultClass::Crash);
         }
-        let possible = FaultClass::ALL.iter().filter(|class| **class != FaultClass::Crash || self.has_crashed(subject));
-        possible.copied().find(|class| self.quorum_reports(subject, |verdict| fault_in(verdict) == Some(*class)))
-    }
-
-    /// Whether the subject is in a crash loop that the agents can report, which they do for plain units.
-    pub(super) fn is_looping_service(&self, subject: &Subject) -> bool {
-        subject.policy.kind == SubjectKind::Unit && !subject.is_failed() && self.is_crash_looping(subject)
-    }
-
-    pub(in super::super) fn has_crashed(&self, subject: &Subject) -> bool {
-        matches!(self.reading(subject), Some(UnitReading::Crashed(_)))
-    }
-
-    /// Whether the subject is held, or its unit is stopped, disabled or masked.
-    pub(in super::super) fn is_with_operator(&self, subject: &Subject) -> bool {
-        self.hold_on(&subject.name).is_some() || matches!(self.reading(subject), Some(UnitReading::Operator(_)))
+        let possible =
+            FaultClass::ALL.iter().filter(|class| **class != FaultClass::Crash || self.kernel.has_crashed(subject));
+        possible.copied().find(|class| self.kernel.quorum_reports(subject, |verdict| fault_in(verdict) == Some(*class)))
     }
 
     pub(super) fn health(&self, subject: &Subject) -> Health {
         let will_restart = subject.unit.is_some_and(|unit| matches!(unit.activity, Activity::AutoRestart { .. }));
         match self.agreed_fault(subject) {
-            _ if self.has_crashed(subject) && !will_restart => Health::Dead,
+            _ if self.kernel.has_crashed(subject) && !will_restart => Health::Dead,
             // A persona's ENVIRONMENT verdict changes only at its next tick, which may come long after the runbook
             // fixed the cause. The verdict may be stale, so report `Unknown` instead of `Failing`.
             Some(FaultClass::Environment) if matches!(subject.policy.kind, SubjectKind::Wrapper(_)) => Health::Unknown,
@@ -59,8 +42,8 @@ impl<C: StatementCodec> Warden<C> {
                 !class.is_votable()
                     || self.is_held_back(subject)
                     || self.is_already_recorded(subject, class)
-                    || self.is_looping_service(subject)
-                    || self.runbooks.saved.chain(&subject.name).any(|open| open.charged)
+                    || self.kernel.is_looping_service(subject)
+                    || self.kernel.runbooks().saved.chain(&subject.name).any(|open| open.charged)
             }
             State::Unconfirmed { .. } => !class.is_votable(),
             _ => false,
@@ -71,7 +54,8 @@ impl<C: StatementCodec> Warden<C> {
     /// ladder cannot repair. A preventive runbook also applies to a healthy subject.
     pub(super) fn applies(&self, subject: &Subject, index: usize) -> bool {
         let is_idle = matches!(subject.state, State::Healthy | State::Suspect | State::Held(_));
-        let may_prevent = || self.runbooks.list[index].preventive && is_idle && self.health(subject) == Health::Healthy;
+        let may_prevent =
+            || self.kernel.runbooks().list[index].preventive && is_idle && self.health(subject) == Health::Healthy;
         self.precondition(subject, index) == Some(true) && (self.is_beyond_ladder(subject) || may_prevent())
     }
 
@@ -79,64 +63,29 @@ impl<C: StatementCodec> Warden<C> {
     /// runbook may start on a healthy subject, so a quorum must also find its precondition false.
     pub(super) fn is_solved(&self, subject: &Subject, index: usize) -> bool {
         self.health(subject) == Health::Healthy
-            && (!self.runbooks.list[index].preventive || self.precondition(subject, index) == Some(false))
+            && (!self.kernel.runbooks().list[index].preventive || self.precondition(subject, index) == Some(false))
     }
 
     /// The result of a runbook's check, if a quorum agrees on one.
     pub(super) fn precondition(&self, subject: &Subject, index: usize) -> Option<bool> {
-        let count = |result| self.ballots(subject, |_, cast, _| cast.ballot.checks.get(&index) == Some(&result)).len();
-        [true, false].into_iter().find(|result| count(*result) >= self.roster.q())
+        let is_agreed = |result: &bool| {
+            let ballots = self.kernel.ballots(subject, |cast, _| cast.ballot.checks.get(&index) == Some(result));
+            self.kernel.voters_on(subject).count(ballots.into_keys()).is_quorum()
+        };
+        [true, false].into_iter().find(is_agreed)
     }
 
-    /// The fresh ballots that pass `test`, one per eligible vendor. `test` also gets the voter's latest verdict. An
-    /// agent that is silent, quarantined or differently configured has no verdict, so its ballot does not count.
-    pub(super) fn ballots(
-        &self,
-        subject: &Subject,
-        test: impl Fn(&PersonaId, &Cast, &Attestation) -> bool,
-    ) -> Vec<&Cast> {
-        let all = self.runbooks.cases.get(&subject.name).into_iter().flat_map(|case| &case.ballots);
-        let counted = all.filter_map(|(persona, cast)| {
-            let latest = subject.words.get(persona)?;
-            let counts = subject.policy.vendor.as_ref() != Some(&latest.vendor)
-                && self.now.saturating_since(latest.heard_at) <= self.verdict_ttl()
-                && cast.ballot.is_fresh(self.now)
-                && test(persona, cast, &latest.attestation);
-            counts.then_some((&latest.vendor, cast))
-        });
-        counted.collect::<BTreeMap<_, _>>().into_values().collect()
-    }
-
-    /// The ballots that authorise runbook `index` now, if a quorum of vendors has cast fresh ones (rules S1 and S4 in
-    /// docs/protocol.md).
-    pub(super) fn quorum_for(&self, subject: &Subject, index: usize) -> Option<Authority> {
-        let runbook = &self.runbooks.list[index];
-        let case = self.runbooks.cases.get(&subject.name)?;
-        let poll = case.poll.as_ref().filter(|poll| poll.agreed.as_ref() == Some(&runbook.name));
-        let question = poll.map(|poll| poll.digest.clone());
-
-        let crash_loop = self.is_looping_service(subject);
+    /// The proposal to start runbook `index`, if a quorum's ballots are for it now.
+    pub(super) fn backed_proposal(&self, subject: &Subject, index: usize) -> Option<Proposal> {
         // In a slow crash loop, wait for the next crash rather than change a unit that may work.
-        if crash_loop && self.downtimes[&subject.name].crash_loop.may_have_ended(self.now) {
+        if self.kernel.is_looping_service(subject) && subject.crash_loop.may_have_ended(self.now()) {
             return None;
         }
 
-        let terms =
-            Terms { policy: self.policy.digest.to_string(), nonce: case.nonce.to_string(), question, crash_loop };
-        let episode = subject.episode.id;
-        let incarnation = subject.episode.incarnation;
-        let class = self.class_of(subject);
-        let motion = Motion { runbook, index, terms: &terms, episode, incarnation, class, at: self.now };
-
-        let ballots = self.ballots(subject, |persona, cast, verdict| {
-            let fault = if crash_loop { fault_or_crash_loop_in(verdict) } else { fault_in(verdict) };
-            cast.ballot.mismatch(&motion).is_none()
-                && (crash_loop || verdict.incarnation == incarnation)
-                && (runbook.preventive || fault == Some(class))
-                && poll.is_none_or(|poll| poll.choice_of(persona) == Some(&runbook.name))
-        });
-        let ballots: Vec<_> = ballots.into_iter().map(|cast| cast.signed.clone()).collect();
-        (ballots.len() >= self.roster.q()).then_some(Authority::Quorum { terms, ballots })
+        let poll = self.runbooks.cases.get(&subject.name)?.poll.as_ref();
+        let choice = poll.and_then(|poll| poll.choice_of(&self.kernel.runbooks().list[index].name));
+        let proposal = Proposal { index, class: self.class_of(subject), choice };
+        self.kernel.quorum_for(&proposal).is_ok().then_some(proposal)
     }
 
     /// The fault class for a runbook's receipts: UNKNOWN if no quorum reports one.

@@ -21,29 +21,31 @@ use super::super::{State, Subject, Warden};
 use super::blame::BLAME_WINDOW;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, FaultClass};
+use crate::protocol::kernel::Closed;
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::runbook::entry::{Event, Phase, Transaction};
 use crate::protocol::runbook::verification::{Decision, Health, MAX_PAUSE, Sample};
 use crate::protocol::runbook::{ChosenBy, Runbook};
-use crate::protocol::statement::{ActionKind, Outcome};
-use crate::protocol::types::{Rung, SubjectName};
+use crate::protocol::statement::Outcome;
 use std::time::Duration;
 
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn judge_transactions(&mut self) {
-        let newest_first = self.runbooks.saved.transactions.iter().rev();
+        let newest_first = self.kernel.runbooks().saved.transactions.iter().rev();
         for name in newest_first.map(|open| open.runbook.name.clone()).collect::<Vec<_>>() {
             self.judge(&name);
         }
     }
 
     fn judge(&mut self, runbook: &str) {
-        let Some(open) = self.runbooks.saved.open(runbook).cloned() else { return };
+        let Some(open) = self.kernel.runbooks().saved.open(runbook).cloned() else { return };
         let name = &open.runbook.subject;
-        if self.runbooks.running(Some(name)).is_some() || self.runbooks.saved.later_in_chain(&open).is_some() {
+        if self.kernel.runbooks().running(Some(name)).is_some()
+            || self.kernel.runbooks().saved.later_in_chain(&open).is_some()
+        {
             return;
         }
-        let Some(subject) = self.subjects.get(name) else {
+        let Some(subject) = self.kernel.subjects().get(name) else {
             return self.leave(&open, "its subject is no longer configured");
         };
 
@@ -52,7 +54,7 @@ impl<C: StatementCodec> Warden<C> {
         let is_stuck_starting = self.is_stuck_starting(subject);
         let patience = self.patience(subject);
         let verification = self.runbooks.verifications.entry(runbook.to_owned()).or_default();
-        let decision = verification.step(self.now, sample, open.runbook.verify, patience);
+        let decision = verification.step(self.kernel.now(), sample, open.runbook.verify, patience);
         let verification = *verification;
 
         if verification.paused >= MAX_PAUSE {
@@ -64,13 +66,13 @@ impl<C: StatementCodec> Warden<C> {
             }
             // The operator may be fixing the subject by hand, so check its health again first.
             self.runbooks.verifications.remove(runbook);
-            return self.runbooks.enter(runbook, Phase::Verifying, open.failure);
+            return self.kernel.judge_runbook(runbook, Phase::Verifying, open.failure);
         }
         // Undoing a fix that works does certain harm, so a fault that begins after that is not evidence enough.
         if verification.elapsed >= BLAME_WINDOW || (verification.has_worked && open.had_fault()) {
             self.clear_healthy_subjects(&open);
         }
-        let has_worked = verification.has_worked || self.incidents[name].repairs.has_moved_on();
+        let has_worked = verification.has_worked || self.subject(name).plan.incidents.repairs.has_moved_on();
         if has_worked && sample.is_failing() && self.is_new_fault(&open) {
             let why = format!("{name} worked after it, and its next failure is handled as a new fault");
             return self.end_chain(&open, Event::Left, Outcome::Unconfirmed, &why);
@@ -106,7 +108,7 @@ impl<C: StatementCodec> Warden<C> {
     fn handle_failure(&mut self, open: &Transaction, failure: String, decision: Option<Decision>) {
         let Runbook { name, subject, preventive, .. } = &open.runbook;
         if open.failure.is_none() {
-            self.runbooks.enter(name, open.phase, Some(failure.clone()));
+            self.kernel.judge_runbook(name, open.phase, Some(failure.clone()));
             self.renew_case(subject, true);
         }
         let Some(decision) = decision else { return };
@@ -116,16 +118,18 @@ impl<C: StatementCodec> Warden<C> {
 
         let may_be_followed = decision != Decision::Worse && open.charged && !preventive;
         if !(may_be_followed && self.runbook_may_start(subject)) {
-            self.runbooks.enter(name, Phase::UndoDue, Some(failure));
+            self.kernel.judge_runbook(name, Phase::UndoDue, Some(failure));
             self.judge(name);
         }
     }
 
     fn has_quorum_for_another(&self, open: &Transaction) -> bool {
-        let subject = &self.subjects[&open.runbook.subject];
+        let subject = self.subject(&open.runbook.subject);
         let mut others = self.candidates(subject, ChosenBy::Check).into_iter();
         !open.runbook.preventive
-            && others.any(|index| !self.runbooks.list[index].preventive && self.quorum_for(subject, index).is_some())
+            && others.any(|index| {
+                !self.kernel.runbooks().list[index].preventive && self.backed_proposal(subject, index).is_some()
+            })
     }
 
     /// How long to wait for a quorum to confirm a recovery.
@@ -136,10 +140,11 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn sample(&self, subject: &Subject, runbook: &Runbook, is_worse: bool) -> Sample {
-        let is_solved = || self.runbooks.index_of(&runbook.name).is_none_or(|index| self.is_solved(subject, index));
+        let is_solved =
+            || self.kernel.runbooks().index_of(&runbook.name).is_none_or(|index| self.is_solved(subject, index));
         // While k3s starts, the agents still report its crash loop from before the step. After a lost result, the
         // step's command may still be running.
-        let is_too_early = self.now < self.runbooks.interrupted_until
+        let is_too_early = self.now() < self.kernel.runbooks().interrupted_until
             || subject.unit.is_some_and(|unit| unit.activity == Activity::Activating || unit.job_pending);
         let health = match self.health(subject) {
             _ if self.is_stuck_starting(subject) => Health::Failing,
@@ -147,7 +152,7 @@ impl<C: StatementCodec> Warden<C> {
             Health::Failing | Health::Dead if is_too_early => Health::Unknown,
             health => health,
         };
-        let is_paused = self.stopping || self.is_with_operator(subject);
+        let is_paused = self.kernel.is_stopping() || self.kernel.is_with_operator(subject);
         Sample {
             health,
             restarts: subject.unit.map(|unit| unit.restarts),
@@ -161,27 +166,27 @@ impl<C: StatementCodec> Warden<C> {
     fn is_stuck_starting(&self, subject: &Subject) -> bool {
         let limit = self.policy.timing.settle(FaultClass::Broken, &SubjectKind::K3s);
         let began_at = subject.unit.filter(|unit| unit.activity == Activity::Activating).and_then(|unit| unit.began_at);
-        began_at.is_some_and(|began| self.now >= began + limit)
+        began_at.is_some_and(|began| self.now() >= began + limit)
     }
 
     /// Whether what the step fixed is still fixed. An undo would then only add the old fault to the new one.
     fn is_new_fault(&self, open: &Transaction) -> bool {
-        let subject = &self.subjects[&open.runbook.subject];
-        let index = self.runbooks.index_of(&open.runbook.name);
+        let subject = self.subject(&open.runbook.subject);
+        let index = self.kernel.runbooks().index_of(&open.runbook.name);
         open.had_fault() && index.is_some_and(|index| self.precondition(subject, index) == Some(false))
     }
 
     fn undo_when_possible(&mut self, open: &Transaction) {
         let Runbook { name, subject, undo, .. } = &open.runbook;
-        if self.is_busy(&self.subjects[subject]) || self.now < self.runbooks.retry_from {
+        if self.is_busy(self.subject(subject)) || self.now() < self.kernel.runbooks().retry_from {
             return;
         }
 
         let is_same = |runbook: &Runbook| (&runbook.name, &runbook.subject, &runbook.undo) == (name, subject, undo);
-        match self.runbooks.list.iter().position(is_same) {
+        match self.kernel.runbooks().list.iter().position(is_same) {
             _ if undo.is_empty() => self.leave(open, "it has no undo"),
             _ if self.policy.mode == Mode::Observe => self.leave(open, "the node is now in observe mode"),
-            Some(index) => self.start_undo(index, None),
+            Some(index) => self.propose_undo(subject, index),
             None => {
                 self.give_up_undo(
                     open,
@@ -192,22 +197,25 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn give_up_undo(&mut self, open: &Transaction, why: &str) {
-        self.fail_undo(open, why);
-        self.journal_event(&open.runbook.subject, Some(&open.runbook.name), Event::UndoRan, Outcome::Failed, why);
+        self.kernel.give_up_undo(&open.runbook);
+        self.runbooks.verifications.remove(&open.runbook.name);
+        self.note_failure(open, Undo::Failed(self.runbooks.quoted(why)));
+        self.kernel.record_event(&open.runbook.subject, Some(&open.runbook.name), Event::UndoRan, Outcome::Failed, why);
     }
 
     /// Ends a runbook's run without undoing its step. The step is not known to have helped.
     fn leave(&mut self, open: &Transaction, because: &str) {
         let Runbook { name, subject, preventive, .. } = &open.runbook;
-        let verification = self.runbooks.close(name);
+        self.kernel.close_runbook(name);
+        let verification = self.runbooks.verifications.remove(name).unwrap_or_default();
         // Nothing has changed on the node, so what was seen counts for the previous step too.
-        if let Some(previous) = self.runbooks.saved.chain(subject).next_back().filter(|_| !preventive) {
+        if let Some(previous) = self.kernel.runbooks().saved.chain(subject).next_back().filter(|_| !preventive) {
             self.runbooks.verifications.insert(previous.runbook.name.clone(), verification);
         }
 
         let outcome = if open.failure.is_some() { Outcome::Failed } else { Outcome::Unconfirmed };
         let why = open.failure.as_ref().map_or(because.to_owned(), |failure| format!("{failure}, and {because}"));
-        self.journal_event(subject, Some(name), Event::Left, outcome, &why);
+        self.kernel.record_event(subject, Some(name), Event::Left, outcome, &why);
         let undo = if open.phase == Phase::UndoLost { Undo::Interrupted } else { Undo::Skipped };
         self.note_failure(open, undo(because.to_owned()));
     }
@@ -216,42 +224,35 @@ impl<C: StatementCodec> Warden<C> {
     /// power cut in between leaves the newest one to be verified again.
     fn end_chain(&mut self, open: &Transaction, event: Event, outcome: Outcome, why: &str) {
         let Runbook { name, subject, preventive, .. } = &open.runbook;
-        let chain = self.runbooks.saved.chain(subject).map(|other| other.runbook.name.clone());
+        let chain = self.kernel.runbooks().saved.chain(subject).map(|other| other.runbook.name.clone());
         for earlier in chain.filter(|other| other != name && !preventive).collect::<Vec<_>>() {
-            self.runbooks.close(&earlier);
+            self.close(&earlier);
             let why = format!("{subject} recovered only after runbook {name}");
-            self.journal_event(subject, Some(&earlier), event.clone(), Outcome::Unconfirmed, &why);
+            self.kernel.record_event(subject, Some(&earlier), event.clone(), Outcome::Unconfirmed, &why);
         }
 
-        self.runbooks.close(name);
-        self.runbooks.start_over(|other| {
+        let closed = self.close(name);
+        self.start_over(|other| {
             other.name == *name || (open.had_fault() && other.subject == *subject && !other.preventive)
         });
-        self.journal_event(subject, Some(name), event, outcome, why);
+        self.kernel.record_event(subject, Some(name), event, outcome, why);
         self.renew_case(subject, false);
 
         // A ladder step may be under way beside a preventive runbook.
-        if self.subjects[subject].state.class().is_none() {
-            if open.had_fault() {
-                self.refund_ladder(subject);
+        if self.subject(subject).state.class().is_none() {
+            if let Some(closed) = closed.filter(|_| open.had_fault()) {
+                let plan = self.plan_mut(subject);
+                plan.unjudged = None;
+                plan.retries = None;
+                self.enter(subject, State::Healthy, "runbook_helped");
+                self.kernel.refund_ladder(closed);
             }
             self.new_episode(subject);
         }
     }
 
-    /// Resets the ladder, and refunds its failed steps to the subject's budget. Otherwise, if the fault returned, the
-    /// ladder would use up the budget before the runbook could run again. They still count towards the daily limits.
-    fn refund_ladder(&mut self, name: &SubjectName) {
-        let subject = self.subjects.get_mut(name).expect("the subject was just verified");
-        let steps = (0..).zip(&subject.policy.ladder).filter(|(_, step)| step.action.kind() != ActionKind::Page);
-        let charged = steps.map(|(number, _)| Rung(number)).filter(|step| !subject.is_datastore_copy(*step));
-        let failed: u32 = charged.map(|step| u32::from(subject.ledger.has_tried(step))).sum();
-        subject.ledger.tokens = (subject.ledger.tokens + failed).min(subject.policy.budget.capacity);
-        subject.ledger.reset_ladder();
-        subject.unjudged = None;
-
-        self.retries.remove(name);
-        self.enter(name, State::Healthy, "runbook_helped");
-        self.journal_ledger(name);
+    fn close(&mut self, runbook: &str) -> Option<Closed> {
+        self.runbooks.verifications.remove(runbook);
+        self.kernel.close_runbook(runbook)
     }
 }

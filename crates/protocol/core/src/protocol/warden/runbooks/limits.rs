@@ -1,20 +1,17 @@
-//! Checks whether a runbook may start now (rules S5 and S6 in docs/protocol.md). Nothing here changes the warden's state.
+//! Says whether a runbook may start now, or why not. Nothing here changes the warden's state.
 //!
-//! * The limits on a ladder step also apply: daily limits, cool-downs, freezes, holds, and the caps on concurrent
-//!   repairs per node and per fleet. The operator's orders are exempt from the first three.
-//! * A budget that is a hard cap must have a repair left, although a runbook does not spend it.
-//! * A preventive runbook has its own daily limit, and no cool-down.
+//! * Besides the kernel's limits, those on a ladder step apply: freezes, restraints and the fleet's slots. The operator's
+//!   orders are exempt from the first two, and from the budgets.
 //! * A runbook waits only for its own subject's runbooks: until they are judged, or are known not to have helped.
 
-use super::super::budgets::Cost;
 use super::super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::Activity;
-use crate::protocol::ladder::BudgetSpent;
+use crate::protocol::kernel::Denial;
 use crate::protocol::policy::Mode;
+use crate::protocol::runbook::Runbook;
 use crate::protocol::runbook::entry::{Phase, Transaction};
 use crate::protocol::runbook::verification::Health;
-use crate::protocol::runbook::{PREVENTIVE_PER_DAY, Runbook};
 use crate::protocol::types::SubjectName;
 use std::time::Duration;
 
@@ -33,15 +30,11 @@ pub(super) enum Blocker {
     #[error("repairs are frozen because the host may be at fault")]
     Frozen,
     #[error(transparent)]
-    Budget(#[from] BudgetSpent),
+    Denied(#[from] Denial),
     #[error("too many other runbooks have not finished")]
     TooManyOpen,
-    #[error("it has already run {PREVENTIVE_PER_DAY} times today")]
-    PreventiveLimit,
     #[error("today's last repair is kept for a fault")]
     LastRepair,
-    #[error("the cool-down after the last repair has not ended")]
-    CoolDown,
     #[error("another repair is running, or the unit is starting or stopping")]
     Busy,
     #[error("it needs a fleet slot")]
@@ -51,54 +44,32 @@ pub(super) enum Blocker {
 impl Blocker {
     /// Whether a limit is reached, so that only the operator can start the runbook.
     pub(super) const fn is_limit(&self) -> bool {
-        matches!(self, Self::Budget(_) | Self::PreventiveLimit | Self::LastRepair)
+        matches!(self, Self::Denied(Denial::Budget(_) | Denial::PreventiveLimit) | Self::LastRepair)
     }
 }
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn runbook_cost(&self, runbook: &Runbook) -> Cost {
-        if runbook.preventive { self.preventive_cost(&runbook.subject) } else { Cost::RUNBOOK }
-    }
-
     /// Checks the limits on runbooks that start automatically.
     pub(super) fn check_limits(&self, subject: &Subject, runbook: &Runbook) -> Result<(), Blocker> {
         self.check_free(subject, runbook)?;
         if self.active_restraint(subject).is_some_and(|restraint| restraint.protects_other_unit()) {
             return Err(Blocker::SideEffect(subject.name.clone()));
         }
-        if self.is_frozen(subject) && !self.has_crashed(subject) {
+        if self.is_frozen(subject) && !self.kernel.has_crashed(subject) {
             return Err(Blocker::Frozen);
         }
         if self.policy.mode == Mode::Observe {
             return Ok(());
         }
-        self.check_budgets(subject, runbook)?;
+        self.kernel.can_pay_runbook(subject, runbook)?;
 
-        // The runbooks of a chain are one repair, so only the first waits for the cool-down.
-        let is_cooling_down = if runbook.preventive || self.runbooks.saved.chain(&subject.name).next().is_some() {
-            self.now < self.runbooks.retry_from
-        } else {
-            !subject.ledger.cool_down_left(self.accumulated()).is_zero()
-        };
-        if is_cooling_down { Err(Blocker::CoolDown) } else { Ok(()) }
-    }
-
-    fn check_budgets(&self, subject: &Subject, runbook: &Runbook) -> Result<(), Blocker> {
-        if runbook.preventive {
-            if self.runbooks.saved.preventive_runs.count(&runbook.name) >= PREVENTIVE_PER_DAY {
-                return Err(Blocker::PreventiveLimit);
-            }
-        } else if subject.ledger.is_hard_cap() {
-            self.budget_allows(subject)?;
-        }
-        let cost = self.runbook_cost(runbook);
-        self.can_pay(subject, cost)?;
-
-        let left_today = subject.policy.budget.per_day.saturating_sub(subject.ledger.spent_today(self.accumulated()));
-        if cost.subject_day && left_today == 1 && self.health(subject) == Health::Healthy {
+        let left_today =
+            subject.policy.budget.per_day.saturating_sub(subject.ledger.spent_today(self.kernel.accumulated()));
+        let takes_last_repair = left_today == 1 && self.kernel.runbook_cost(runbook).counts_for_subject();
+        if takes_last_repair && self.health(subject) == Health::Healthy {
             return Err(Blocker::LastRepair);
         }
-        Ok(())
+        Ok(self.kernel.check_runbook_cool_down(subject, runbook)?)
     }
 
     /// Checks that no unfinished runbook is in the way, and that the operator has not held, stopped, disabled or masked
@@ -108,9 +79,9 @@ impl<C: StatementCodec> Warden<C> {
             let may_be_followed = open.phase == Phase::Verifying && open.failure.is_some();
             open.runbook.name == runbook.name || (open.blocks_ladder() && !may_be_followed)
         };
-        match self.runbooks.saved.open_on(&subject.name).find(is_in_the_way) {
+        match self.kernel.runbooks().saved.open_on(&subject.name).find(is_in_the_way) {
             Some(open) => Err(Blocker::Transaction(open.runbook.name.clone())),
-            None if self.is_with_operator(subject) => Err(Blocker::Operator(subject.name.clone())),
+            None if self.kernel.is_with_operator(subject) => Err(Blocker::Operator(subject.name.clone())),
             None => Ok(()),
         }
     }
@@ -118,7 +89,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Checks that the operator may undo a runbook. A hold is no obstacle, because a failed undo places one and the
     /// operator must be able to retry.
     pub(super) fn check_free_for_undo(&self, runbook: &Runbook) -> Result<(), Blocker> {
-        let saved = &self.runbooks.saved;
+        let saved = &self.kernel.runbooks().saved;
         let newer = match saved.open(&runbook.name) {
             Some(open) => saved.later_in_chain(open),
             None if !saved.has_space_for(runbook, []) => return Err(Blocker::TooManyOpen),
@@ -129,7 +100,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Checks that the journal and the repair slots can take one more runbook now.
     pub(super) fn check_start(&self, subject: &Subject, runbook: &Runbook) -> Result<(), Blocker> {
-        if !self.runbooks.saved.has_space_for(runbook, self.subjects.keys()) {
+        if !self.kernel.runbooks().saved.has_space_for(runbook, self.kernel.subjects().keys()) {
             return Err(Blocker::TooManyOpen);
         }
         self.check_slots(subject)
@@ -138,13 +109,13 @@ impl<C: StatementCodec> Warden<C> {
     /// Checks that a runbook could start on the subject now: its unit is not busy or about to restart, and this node
     /// holds a fleet repair slot if it needs one.
     pub(super) fn check_slots(&self, subject: &Subject) -> Result<(), Blocker> {
-        let is_running = Self::may_be_unwell(subject, self.reading(subject));
+        let is_running = Self::may_be_unwell(subject, self.kernel.reading(subject));
         // Do not start a runbook just before systemd's automatic restart is due. The unit would restart first, and the
         // executor's final check would then reject the runbook.
         let restarts_soon = matches!(subject.unit.map(|unit| unit.activity),
-            Some(Activity::AutoRestart { due, wait }) if due.saturating_since(self.now) < (wait / 2).min(START_TIME));
-        let is_steady = !restarts_soon && (is_running || self.has_crashed(subject));
-        if self.is_busy(subject) || !(is_steady || self.is_looping_service(subject)) {
+            Some(Activity::AutoRestart { due, wait }) if due.saturating_since(self.now()) < (wait / 2).min(START_TIME));
+        let is_steady = !restarts_soon && (is_running || self.kernel.has_crashed(subject));
+        if self.is_busy(subject) || !(is_steady || self.kernel.is_looping_service(subject)) {
             Err(Blocker::Busy)
         } else if is_running && self.policy.mode == Mode::Act && self.lacks_grant(subject) {
             Err(Blocker::FleetSlot)
@@ -154,6 +125,6 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(super) fn is_busy(&self, subject: &Subject) -> bool {
-        self.stopping || !self.slots_free() || subject.state.is_committed() || self.runbooks.action.is_some()
+        self.kernel.is_busy(subject) || self.kernel.runbooks().running(None).is_some()
     }
 }

@@ -9,11 +9,13 @@ use super::super::{Subject, Warden};
 use super::limits::Blocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{LastExit, Reason, Verdict};
+use crate::protocol::kernel::{Count, Denial, ModelChoice, Voters};
+use crate::protocol::roster::Roster;
 use crate::protocol::runbook::ChosenBy;
 use crate::protocol::runbook::entry::{Event, Mark};
 use crate::protocol::runbook::question::{ANSWER_LIMIT, ModelAnswer, NONE, Note, Offer, Question};
 use crate::protocol::statement::Outcome;
-use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp};
+use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp, VendorId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -48,15 +50,27 @@ impl Poll {
         }
     }
 
-    pub(super) fn choice_of(&self, persona: &PersonaId) -> Option<&String> {
-        self.answers.get(persona.as_str())?.as_ref()?.runbook.as_ref()
+    /// The personas whose first answer was this one.
+    fn choosers(&self, runbook: &str) -> impl Iterator<Item = &String> {
+        let chose = move |answer: &ModelAnswer| answer.runbook.as_deref() == Some(runbook);
+        self.answers.iter().filter(move |(_, answer)| answer.as_ref().is_some_and(chose)).map(|(persona, _)| persona)
     }
 
-    /// The runbook that at least `q` personas' models chose. `None` if there is none, or if another `q` agree on a
-    /// different answer.
-    fn winner(&self, q: usize) -> Option<String> {
-        let choices = || self.answers.values().flatten().filter_map(|answer| answer.runbook.as_ref());
-        let mut agreed = choices().filter(|choice| choices().filter(|other| other == choice).count() >= q);
+    /// `None` unless the models have agreed on this runbook.
+    pub(super) fn choice_of(&self, runbook: &str) -> Option<ModelChoice> {
+        let personas = self.choosers(runbook).cloned().collect();
+        (self.agreed.as_deref() == Some(runbook)).then(|| ModelChoice { question: self.digest.clone(), personas })
+    }
+
+    /// The runbook that a quorum of models chose. `None` if there is none, or if another quorum agrees on a different
+    /// answer.
+    fn winner(&self, roster: &Roster) -> Option<String> {
+        let vendor_of = |persona: &String| Some(&roster.member(&PersonaId::new(persona).ok()?)?.vendor);
+        let has_quorum =
+            |choice: &&String| Voters::all(roster).count(self.choosers(choice).filter_map(vendor_of)).is_quorum();
+
+        let choices = self.answers.values().flatten().filter_map(|answer| answer.runbook.as_ref());
+        let mut agreed = choices.filter(has_quorum);
         let first = agreed.next()?;
         (first != NONE && agreed.all(|other| other == first)).then(|| first.clone())
     }
@@ -64,14 +78,14 @@ impl Poll {
 
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn consult_models(&mut self, name: &SubjectName) {
-        let subject = &self.subjects[name];
-        let now = self.now;
+        let subject = self.subject(name);
+        let now = self.now();
         let Some(poll) = &self.runbooks.cases[name].poll else { return self.ask_models(name) };
         let offered: Vec<_> = poll.question.runbooks.iter().map(|offer| offer.name.clone()).collect();
-        let agreed = poll.winner(self.roster.q());
+        let agreed = poll.winner(self.kernel.roster());
 
-        if let Some(index) = poll.agreed.as_ref().and_then(|agreed| self.runbooks.index_of(agreed)) {
-            if self.quorum_for(subject, index).is_none() {
+        if let Some(index) = poll.agreed.as_ref().and_then(|agreed| self.kernel.runbooks().index_of(agreed)) {
+            if self.backed_proposal(subject, index).is_none() {
                 if now >= poll.since + ANSWER_LIMIT {
                     let why = format!("The agents no longer confirm the models' choice. {}", self.answers_text(poll));
                     self.decline(name, offered, why);
@@ -88,7 +102,7 @@ impl<C: StatementCodec> Warden<C> {
             if agreed.is_none() {
                 self.decline(name, offered, format!("The models agreed on no runbook. {}", self.answers_text(poll)));
             }
-            self.journal_event(name, agreed.as_deref(), event, Outcome::Unconfirmed, "");
+            self.kernel.record_event(name, agreed.as_deref(), event, Outcome::Unconfirmed, "");
         }
 
         if let Some(poll) = self.runbooks.cases.get_mut(name).and_then(|case| case.poll.as_mut()) {
@@ -98,40 +112,44 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn ask_models(&mut self, name: &SubjectName) {
-        let subject = &self.subjects[name];
+        let subject = self.subject(name);
         let offered = self.candidates(subject, ChosenBy::Models);
         let could_start = |index: &usize| {
-            matches!(self.check_limits(subject, &self.runbooks.list[*index]), Ok(()) | Err(Blocker::CoolDown))
+            matches!(
+                self.check_limits(subject, &self.kernel.runbooks().list[*index]),
+                Ok(()) | Err(Blocker::Denied(Denial::CoolDown))
+            )
         };
         if !offered.iter().any(could_start) || self.candidates(subject, ChosenBy::Check).iter().any(could_start) {
             return;
         }
 
         let members = self.members_to_ask(subject);
-        let q = self.roster.q();
-        if members.len() < q {
-            if self.runbooks.cases[name].opened_at.is_some_and(|at| self.now >= at + STRAGGLER_WAIT) {
-                let names = offered.iter().map(|index| self.runbooks.list[*index].name.clone()).collect();
-                let why = format!("No model was asked: {} of the {q} required vendors are healthy", members.len());
+        let count @ Count { voted, required } = self.kernel.voters_on(subject).count(members.keys());
+        if !count.is_quorum() {
+            if self.runbooks.cases[name].opened_at.is_some_and(|at| self.now() >= at + STRAGGLER_WAIT) {
+                let names = offered.iter().map(|index| self.kernel.runbooks().list[*index].name.clone()).collect();
+                let why = format!("No model was asked: {voted} of the {required} required vendors are healthy");
                 self.decline(name, names, why);
             }
             return;
         }
 
-        let nonce = self.next_nonce().to_string();
-        let question = self.question(&self.subjects[name], &offered, nonce);
-        self.journal_event(name, None, Event::Asked(Box::new(question.clone())), Outcome::Unconfirmed, "");
+        let nonce = self.kernel.next_nonce().to_string();
+        let question = self.question(self.subject(name), &offered, nonce);
+        self.kernel.record_event(name, None, Event::Asked(Box::new(question.clone())), Outcome::Unconfirmed, "");
 
-        let answers = members.into_iter().map(|persona| (persona, None)).collect();
+        let answers = members.into_values().map(|persona| (persona, None)).collect();
         if let Some(case) = self.runbooks.cases.get_mut(name) {
-            case.poll = Some(Poll { digest: question.digest(), question, since: self.now, answers, agreed: None });
+            case.poll =
+                Some(Poll { digest: question.digest(), question, since: self.kernel.now(), answers, agreed: None });
         }
     }
 
     /// Stops `runbooks` from starting automatically for the rest of the episode. The operator can still run them.
     pub(super) fn decline(&mut self, name: &SubjectName, runbooks: Vec<String>, why: String) {
         for runbook in runbooks {
-            self.runbooks.saved.marks.entry(runbook).or_insert(Mark::Declined);
+            self.kernel.marks_mut().entry(runbook).or_insert(Mark::Declined);
         }
         if let Some(case) = self.runbooks.cases.get_mut(name) {
             case.poll = None;
@@ -139,31 +157,37 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    fn members_to_ask(&self, subject: &Subject) -> Vec<String> {
+    /// One healthy persona of each eligible vendor.
+    fn members_to_ask(&self, subject: &Subject) -> BTreeMap<VendorId, String> {
         let is_up = |wrapper: &Subject| {
-            !self.is_with_operator(wrapper) && self.quorum_reports(wrapper, |verdict| verdict.verdict == Verdict::Up)
+            !self.kernel.is_with_operator(wrapper)
+                && self.kernel.quorum_reports(wrapper, |verdict| verdict.verdict == Verdict::Up)
         };
-        let healthy = self.agents.iter().filter(|(persona, agent)| {
-            subject.policy.vendor.as_ref() != Some(&agent.vendor)
-                && self.is_live(agent, self.now)
-                && self.subjects.get(&SubjectName::wrapper(persona)).is_some_and(is_up)
+        let healthy = self.kernel.agents().iter().filter(|(persona, agent)| {
+            self.kernel.voters_on(subject).includes(&agent.vendor)
+                && self.is_live(agent, self.now())
+                && self.kernel.subjects().get(&SubjectName::wrapper(persona)).is_some_and(is_up)
         });
-        let by_vendor: BTreeMap<_, _> = healthy.map(|(persona, agent)| (&agent.vendor, persona.to_string())).collect();
-        by_vendor.into_values().collect()
+        healthy.map(|(persona, agent)| (agent.vendor.clone(), persona.to_string())).collect()
     }
 
     fn question(&self, subject: &Subject, offered: &[usize], nonce: String) -> Question {
         let steps = (0..).zip(&subject.policy.ladder).filter(|(number, _)| subject.ledger.has_tried(Rung(*number)));
-        let runbooks = self.runbooks.of(&subject.name).filter(|(_, it)| self.runbooks.mark(it) == Some(Mark::Tried));
+        let runbooks = self
+            .kernel
+            .runbooks()
+            .of(&subject.name)
+            .filter(|(_, it)| self.kernel.runbooks().mark(it) == Some(Mark::Tried));
         let tried = steps.map(|(_, step)| step.action.kind().to_string());
 
         let offer = |index: &usize| {
-            let runbook = self.runbooks.list[*index].clone();
+            let runbook = self.kernel.runbooks().list[*index].clone();
             Offer { has_undo: !runbook.undo.is_empty(), name: runbook.name, description: runbook.description }
         };
 
-        let reason = Reason::ALL.iter().find(|why| self.quorum_reports(subject, |verdict| verdict.reason == **why));
-        let notes = self.ballots(subject, |_, _, _| true).into_iter().flat_map(|cast| cast.notes.clone());
+        let reason =
+            Reason::ALL.iter().find(|why| self.kernel.quorum_reports(subject, |verdict| verdict.reason == **why));
+        let notes = self.kernel.ballots(subject, |_, _| true).into_values().flat_map(|cast| cast.notes.clone());
         let exit = subject.unit.map(|unit| unit.last_exit);
 
         Question {

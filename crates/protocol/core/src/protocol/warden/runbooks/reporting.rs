@@ -4,6 +4,7 @@ use super::super::facts::Next;
 use super::super::{Subject, Warden};
 use super::limits::Blocker;
 use crate::protocol::codec::StatementCodec;
+use crate::protocol::kernel::Denial;
 use crate::protocol::policy::Mode;
 use crate::protocol::runbook::ballot::Call;
 use crate::protocol::runbook::entry::Mark;
@@ -21,7 +22,7 @@ const START_WAIT: Duration = Duration::from_secs(360);
 impl<C: StatementCodec> Warden<C> {
     pub fn runbook_status(&self) -> Status {
         let status = |(index, runbook): (usize, &Runbook)| {
-            let subject = self.subjects.get(&runbook.subject)?;
+            let subject = self.kernel.subjects().get(&runbook.subject)?;
             let blocker = self.check_limits(subject, runbook).and_then(|()| self.check_start(subject, runbook)).err();
             Some(RunbookStatus {
                 runbook: runbook.clone(),
@@ -29,8 +30,8 @@ impl<C: StatementCodec> Warden<C> {
                 applies: self.applies(subject, index),
                 needs_operator: self.needs_operator(subject, index),
                 blocker: blocker.map(|blocker| blocker.to_string()),
-                mark: self.runbooks.mark(runbook),
-                can_undo: self.runbooks.saved.applied.contains(&runbook.name),
+                mark: self.kernel.runbooks().mark(runbook),
+                can_undo: self.kernel.runbooks().saved.applied.contains(&runbook.name),
             })
         };
 
@@ -38,14 +39,15 @@ impl<C: StatementCodec> Warden<C> {
             // A preventive runbook's episode ends only when the agents' ballots show that its precondition is false. So
             // keep asking for ballots after it has been tried, declined, or recorded in observe mode.
             let awaits_end = |(_, runbook): (usize, &Runbook)| {
-                runbook.preventive && self.runbooks.mark(runbook).is_some_and(|mark| mark != Mark::Undone)
+                runbook.preventive && self.kernel.runbooks().mark(runbook).is_some_and(|mark| mark != Mark::Undone)
             };
             Call {
                 subject: name.clone(),
-                episode: self.subjects[name].episode.id.to_string(),
-                nonce: case.nonce.to_string(),
-                open: self.has_runbook_case(name) || self.runbooks.of(name).any(awaits_end),
-                healthy: self.health(&self.subjects[name]) == Health::Healthy && !self.runbooks.blocks_ladder(name),
+                episode: self.subject(name).episode.id.to_string(),
+                nonce: self.subject(name).ballots.as_ref().map(|ballots| ballots.nonce.to_string()).unwrap_or_default(),
+                open: self.has_runbook_case(name) || self.kernel.runbooks().of(name).any(awaits_end),
+                healthy: self.health(self.subject(name)) == Health::Healthy
+                    && !self.kernel.runbooks().blocks_ladder(name),
                 question: case.poll.as_ref().map(|poll| poll.question.clone()),
                 asked: case.poll.iter().flat_map(|poll| poll.answers.keys().cloned()).collect(),
             }
@@ -53,39 +55,41 @@ impl<C: StatementCodec> Warden<C> {
 
         Status {
             policy: self.policy.digest.to_string(),
-            runbooks: self.runbooks.list.iter().enumerate().filter_map(status).collect(),
+            runbooks: self.kernel.runbooks().list.iter().enumerate().filter_map(status).collect(),
             calls: calls.collect(),
-            transactions: self.runbooks.saved.transactions.clone(),
+            transactions: self.kernel.runbooks().saved.transactions.clone(),
         }
     }
 
     /// Whether a runbook is in progress on the subject, or the agents are voting on its runbooks.
     fn has_runbook_case(&self, name: &SubjectName) -> bool {
-        self.runbooks.is_working_on(name) || self.runbooks.cases.get(name).is_some_and(|case| case.opened_at.is_some())
+        self.kernel.runbooks().is_working_on(name)
+            || self.runbooks.cases.get(name).is_some_and(|case| case.opened_at.is_some())
     }
 
     /// Whether the problem of one of the subject's preventive runbooks may still exist.
     pub(in super::super) fn needs_preventive_runbook(&self, name: &SubjectName) -> bool {
         let is_needed = |(index, runbook): (usize, &Runbook)| {
-            runbook.preventive && self.subjects.get(name).is_some_and(|subject| !self.is_solved(subject, index))
+            runbook.preventive
+                && self.kernel.subjects().get(name).is_some_and(|subject| !self.is_solved(subject, index))
         };
-        self.has_runbook_case(name) && self.runbooks.of(name).any(is_needed)
+        self.has_runbook_case(name) && self.kernel.runbooks().of(name).any(is_needed)
     }
 
     /// Whether runbook `index` applies, has not been tried, and will not start by itself.
     fn needs_operator(&self, subject: &Subject, index: usize) -> bool {
-        let runbook = &self.runbooks.list[index];
+        let runbook = &self.kernel.runbooks().list[index];
         let lacks_budget = || self.check_limits(subject, runbook).is_err_and(|blocker| blocker.is_limit());
         self.applies(subject, index)
-            && !self.runbooks.blocks_ladder(&subject.name)
-            && self.runbooks.mark(runbook) != Some(Mark::Tried)
+            && !self.kernel.runbooks().blocks_ladder(&subject.name)
+            && self.kernel.runbooks().mark(runbook) != Some(Mark::Tried)
             && (!self.is_automatic(runbook) || lacks_budget())
     }
 
     /// Whether a runbook is expected to fix the subject soon without the operator.
     pub(in super::super) fn expects_runbook(&self, name: &SubjectName) -> bool {
-        if self.runbooks.saved.open_on(name).any(|open| open.blocks_ladder() || open.had_fault()) {
-            return self.fleet_hold().is_none();
+        if self.kernel.runbooks().saved.open_on(name).any(|open| open.blocks_ladder() || open.had_fault()) {
+            return self.kernel.fleet_hold().is_none();
         }
         self.runbook_may_start(name)
     }
@@ -93,42 +97,47 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether a runbook is under way or expected, or the agents are still checking whether one applies.
     pub(in super::super) fn is_left_to_runbooks(&self, subject: &Subject) -> bool {
         let name = &subject.name;
-        if self.runbooks.state_of(name, &subject.state).is_some() || self.expects_runbook(name) {
+        if self.kernel.runbooks().state_of(name, &subject.state).is_some() || self.expects_runbook(name) {
             return true;
         }
 
         let opened_at = self.runbooks.cases.get(name).and_then(|case| case.opened_at);
         let may_apply = |(index, runbook): (usize, &Runbook)| {
-            self.runbooks.mark(runbook) != Some(Mark::Tried) && self.precondition(subject, index) != Some(false)
+            self.kernel.runbooks().mark(runbook) != Some(Mark::Tried)
+                && self.precondition(subject, index) != Some(false)
         };
-        opened_at.is_some_and(|at| self.now < at + CHECK_WAIT)
-            && self.downtimes[name].since.is_some()
+        opened_at.is_some_and(|at| self.now() < at + CHECK_WAIT)
+            && subject.plan.downtime.since.is_some()
             && self.runbook_offer(subject).is_none()
-            && self.runbooks.of(name).any(may_apply)
+            && self.kernel.runbooks().of(name).any(may_apply)
     }
 
     /// Whether one more runbook is likely to start by itself.
     pub(super) fn runbook_may_start(&self, name: &SubjectName) -> bool {
         let Some(case) = self.runbooks.cases.get(name) else { return false };
         let Some(opened_at) = case.opened_at else { return false };
-        let subject = &self.subjects[name];
+        let subject = self.subject(name);
 
         let may_apply = |index: usize| match case.applied_at.get(&index) {
-            Some(at) => self.now < (*at + CHECK_WAIT).min(opened_at + START_WAIT),
-            None => self.now < opened_at + CHECK_WAIT && self.precondition(subject, index) != Some(false),
+            Some(at) => self.now() < (*at + CHECK_WAIT).min(opened_at + START_WAIT),
+            None => self.now() < opened_at + CHECK_WAIT && self.precondition(subject, index) != Some(false),
         };
         let may_start = |(index, runbook): (usize, &Runbook)| {
             may_apply(index)
                 && self.is_automatic(runbook)
-                && matches!(self.check_limits(subject, runbook), Ok(()) | Err(Blocker::CoolDown | Blocker::Frozen))
+                && matches!(
+                    self.check_limits(subject, runbook),
+                    Ok(()) | Err(Blocker::Denied(Denial::CoolDown) | Blocker::Frozen)
+                )
         };
-        self.policy.mode == Mode::Act && self.runbooks.of(name).any(may_start)
+        self.policy.mode == Mode::Act && self.kernel.runbooks().of(name).any(may_start)
     }
 
     /// The runbooks that apply but will not start by themselves.
     pub(in super::super) fn runbook_offer(&self, subject: &Subject) -> Option<Next> {
         let case = self.runbooks.cases.get(&subject.name).filter(|case| case.opened_at.is_some())?;
-        let offered = self.runbooks.of(&subject.name).filter(|(index, _)| self.needs_operator(subject, *index));
+        let offered =
+            self.kernel.runbooks().of(&subject.name).filter(|(index, _)| self.needs_operator(subject, *index));
         let offered: Vec<_> = offered.map(|(_, runbook)| runbook).collect();
 
         let first = offered.first()?;

@@ -138,7 +138,7 @@ fn an_unreachable_executor_pages_and_spends_no_budget() {
     let mut bench = Bench::with(|policy| policy.timing = Timing::drill());
     bench.on_act = |_, _| {};
     bench.acts_return = false;
-    let tokens = |bench: &Bench| bench.warden.subjects[&subject("otto")].ledger.tokens;
+    let tokens = |bench: &Bench| bench.warden.subject(&subject("otto")).ledger.tokens;
     let full = tokens(&bench);
     bench.crash_and_certify("otto");
     for tries in 1..=2 * full as usize {
@@ -273,7 +273,7 @@ fn observe_mode_records_the_repair_once_and_changes_nothing() {
     }
     assert!(bench.acts.is_empty());
     assert_eq!(bench.receipts(ReceiptKind::WouldAct).len(), 1);
-    assert_eq!(bench.warden.subjects[&subject("otto")].ledger.tokens, 5);
+    assert_eq!(bench.warden.subject(&subject("otto")).ledger.tokens, 5);
     assert_ne!(bench.state("otto"), StateName::Held);
 }
 
@@ -356,7 +356,7 @@ fn the_ladder_advances_if_the_unit_exits_right_after_a_repair_command() {
     let attempt = bench.acts[0].1;
     bench.step(WardenInput::Acted { attempt, result: Ok(()), output: String::new() });
     assert_eq!(
-        (bench.warden.subjects[&subject("otto")].episode.rung, bench.receipts(ReceiptKind::Outcome).len()),
+        (bench.warden.subject(&subject("otto")).episode.rung, bench.receipts(ReceiptKind::Outcome).len()),
         (Rung(1), 1)
     );
 }

@@ -103,7 +103,24 @@ impl Bench {
 
     /// Starts a warden on a recovered journal. The callback `begin` sets each unit's initial state.
     pub(super) fn recovered_where(policy: Policy, recovered: Recovered, begin: impl Fn(&mut Self, &str)) -> Self {
-        let roster = Arc::new(fixture::roster());
+        Self::start_warden(policy, recovered, fixture::roster(), Default::default(), begin).with_sessions(&[])
+    }
+
+    /// No budget counts as written.
+    pub(super) fn with_default_budgets(policy: Policy) -> Self {
+        let limits = DefaultLimits { budgets: policy.subjects.keys().cloned().collect(), ..DefaultLimits::default() };
+        Self::start_warden(policy, Recovered::default(), fixture::roster(), limits, Self::start).with_sessions(&[])
+    }
+
+    /// No agent has a session yet.
+    pub(super) fn start_warden(
+        policy: Policy,
+        recovered: Recovered,
+        roster: Roster,
+        default_limits: DefaultLimits,
+        begin: impl Fn(&mut Self, &str),
+    ) -> Self {
+        let roster = Arc::new(roster);
         let policy = Arc::new(policy);
         // Give each warden instance different invocation IDs.
         let invocations = 50 * recovered.instance.0 as u8;
@@ -117,7 +134,7 @@ impl Bench {
             codec: Proto,
             entropy: [5; 32],
             recovered,
-            options: Default::default(),
+            options: WardenOptions { default_limits, ..WardenOptions::default() },
         };
         let (warden, effects) = Warden::new(config, now, 1_700_000_000_000);
 
@@ -158,15 +175,19 @@ impl Bench {
         for name in names {
             begin(&mut bench, name.as_str());
         }
-        if bench.warden.damage.is_none() {
-            for (n, (name, _)) in PERSONAS.iter().enumerate() {
-                bench.open_session(name, 20 + n as u8);
+        bench
+    }
+
+    /// Opens the sessions of all agents but `except`, and waits out the start-up grace period.
+    pub(super) fn with_sessions(mut self, except: &[&str]) -> Self {
+        for (n, (name, _)) in PERSONAS.iter().enumerate() {
+            if self.warden.kernel.journal().damage.is_none() && !except.contains(name) {
+                self.open_session(name, 20 + n as u8);
             }
         }
 
-        // Wait out the start-up grace period.
-        bench.pass(4 * S);
-        bench
+        self.pass(4 * S);
+        self
     }
 
     pub(super) fn step(&mut self, input: WardenInput) {
@@ -497,7 +518,7 @@ impl Bench {
     }
 
     pub(super) fn state(&self, name: &str) -> StateName {
-        self.warden.state_name(&self.warden.subjects[&subject(name)])
+        self.warden.state_name(self.warden.subject(&subject(name)))
     }
 
     pub(super) fn receipts(&self, kind: ReceiptKind) -> Vec<Receipt> {

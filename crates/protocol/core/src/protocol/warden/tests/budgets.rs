@@ -39,7 +39,7 @@ fn one_lying_agent_cannot_block_a_budget_refill() {
         bench.heartbeat("vera", &[]);
         bench.heartbeat("lior", &[("otto", FaultClass::Hang)]);
     }
-    assert_eq!(bench.warden.subjects[&subject("otto")].ledger.tokens, 2);
+    assert_eq!(bench.warden.subject(&subject("otto")).ledger.tokens, 2);
 }
 
 #[test]
@@ -51,9 +51,9 @@ fn a_unit_restart_resets_the_time_until_a_budget_refill() {
         bench.pass(20 * S);
         bench.start("otto");
     }
-    assert_eq!(bench.warden.subjects[&subject("otto")].ledger.tokens, 1);
+    assert_eq!(bench.warden.subject(&subject("otto")).ledger.tokens, 1);
     bench.pass(61 * S);
-    assert_eq!(bench.warden.subjects[&subject("otto")].ledger.tokens, 2);
+    assert_eq!(bench.warden.subject(&subject("otto")).ledger.tokens, 2);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn a_briefly_unreadable_unit_state_does_not_delay_a_budget_refill() {
     bench.pass(56 * S);
     bench.make_unreadable("otto");
     bench.pass(15 * S);
-    assert_eq!(bench.warden.subjects[&subject("otto")].ledger.tokens, 2);
+    assert_eq!(bench.warden.subject(&subject("otto")).ledger.tokens, 2);
 }
 
 #[test]
@@ -74,9 +74,9 @@ fn time_in_suspend_does_not_refill_the_budget() {
     bench.now = bench.now + 8 * 3600 * S;
     bench.step(WardenInput::Resumed);
     bench.pass(50 * S);
-    assert_eq!(bench.warden.subjects[&subject("otto")].ledger.tokens, 1);
+    assert_eq!(bench.warden.subject(&subject("otto")).ledger.tokens, 1);
     bench.pass(11 * S);
-    assert_eq!(bench.warden.subjects[&subject("otto")].ledger.tokens, 2);
+    assert_eq!(bench.warden.subject(&subject("otto")).ledger.tokens, 2);
 }
 
 #[test]

@@ -84,7 +84,7 @@ impl Bench {
     }
 
     fn ledger(&self, name: &str) -> &Ledger {
-        &self.warden.subjects[&subject(name)].ledger
+        &self.warden.subject(&subject(name)).ledger
     }
 
     fn restart_warden(&self) -> Self {
@@ -230,7 +230,7 @@ fn held_k3s(by: HeldBy) -> Bench {
     }
     bench.suffers(PANIC, 10 * S);
 
-    assert_eq!(bench.warden.subjects[&subject("k3s")].state, State::Held(by));
+    assert_eq!(bench.warden.subject(&subject("k3s")).state, State::Held(by));
     bench.acts.clear();
     bench
 }
@@ -336,7 +336,7 @@ fn an_unexplained_fault_waits_for_a_fleet_slot_and_is_only_recorded_in_observe_m
     let mut bench = with_k3s();
     bench.warden.join_fleet(0);
     bench.suffers(LONG_NOT_READY, 20 * S);
-    assert!(bench.warden.awaits_slot(&bench.warden.subjects[&subject("k3s")]));
+    assert!(bench.warden.awaits_slot(bench.warden.subject(&subject("k3s"))));
     assert_eq!((bench.steps(), bench.pages.as_slice()), (vec![], ["wants_human"].as_slice()));
 
     let mut bench = Bench::recovered(k3s_policy(Mode::Observe, ladder()), Recovered::default());

@@ -10,9 +10,9 @@ fn budgets_and_daily_counts_survive_a_restart() {
     bench.pass(6 * S);
     let recovered = Recovered { ledgers: bench.ledgers(), instance: WardenInstance(1), ..Recovered::default() };
     let bench = Bench::recovered(policy(|_| {}), recovered);
-    assert_eq!(bench.warden.subjects[&subject("otto")].ledger.tokens, 4);
-    assert_eq!(bench.warden.node.spent_today(bench.warden.accumulated()), 1);
-    assert_eq!(bench.warden.instance, WardenInstance(2));
+    assert_eq!(bench.warden.subject(&subject("otto")).ledger.tokens, 4);
+    assert_eq!(bench.warden.kernel.node_ledger().spent_today(bench.warden.kernel.accumulated()), 1);
+    assert_eq!(bench.warden.kernel.instance(), WardenInstance(2));
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn an_interrupted_repair_is_not_abandoned_while_its_unit_is_still_stopping() {
     let mut bench = reconciling(Activity::Deactivating);
     bench.pass(3 * bench.policy.timing.act_timeout);
     assert_eq!(bench.state("otto"), StateName::Reconciling);
-    assert!(!bench.warden.subjects[&subject("otto")].state.holds_slot(bench.now), "it no longer holds a slot");
+    assert!(!bench.warden.subject(&subject("otto")).state.holds_slot(bench.now), "it no longer holds a slot");
     bench.start("otto");
     assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Inferred));
 }
@@ -105,7 +105,7 @@ fn an_unfinished_intent_signed_by_another_key_pauses_repairs_and_pages() {
     open.receipt = Envelope::seal(&receipt, &key("stranger"), &Proto);
     let recovered = Recovered { open_intents: vec![open], instance: WardenInstance(1), ..Recovered::default() };
     let bench = Bench::recovered(policy(|_| {}), recovered);
-    assert!(bench.warden.damage.is_some());
+    assert!(bench.warden.kernel.journal().damage.is_some());
     assert_eq!(bench.pages, ["journal"]);
 }
 
@@ -140,7 +140,7 @@ fn a_rolled_back_journal_also_stops_challenges() {
     behind.accuse("otto", FaultClass::Hang);
     behind.tick(MS);
     assert!(behind.challenges.is_empty());
-    assert_eq!(behind.warden.subjects[&subject("otto")].state, State::Healthy);
+    assert_eq!(behind.warden.subject(&subject("otto")).state, State::Healthy);
 }
 
 #[test]

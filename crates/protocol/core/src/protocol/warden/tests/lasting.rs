@@ -7,22 +7,25 @@ use super::*;
 const MIN: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Adds the unit `tunnel`, with a budget that counts as written.
-fn with_hard_cap(change: impl FnOnce(&mut SubjectPolicy)) -> Bench {
-    let mut bench = Bench::with(|policy| {
+fn with_tunnel(change: impl FnOnce(&mut SubjectPolicy)) -> Policy {
+    policy(|policy| {
         let mut tunnel =
             SubjectPolicy { kind: SubjectKind::Unit, vendor: None, ..policy.subjects[&subject("otto")].clone() };
         change(&mut tunnel);
         policy.subjects.insert(subject("tunnel"), tunnel);
-    });
+    })
+}
+
+/// Adds the unit `tunnel`, with a budget that counts as written.
+fn with_hard_cap(change: impl FnOnce(&mut SubjectPolicy)) -> Bench {
+    let mut bench = Bench::recovered(with_tunnel(change), Recovered::default());
     bench.on_act = crashes_again;
     bench
 }
 
 fn with_defaults(change: impl FnOnce(&mut SubjectPolicy)) -> Bench {
-    let mut bench = with_hard_cap(change);
-    let budgets = bench.policy.subjects.keys().cloned().collect();
-    bench.warden.use_default_limits(DefaultLimits { budgets, ..DefaultLimits::default() });
+    let mut bench = Bench::with_default_budgets(with_tunnel(change));
+    bench.on_act = crashes_again;
     bench
 }
 
@@ -112,7 +115,7 @@ fn a_default_budget_refills_while_the_subject_is_down() {
     let mut bench = with_defaults(|_| {});
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 31 * MIN, MIN);
-    assert_eq!(bench.warden.subjects[&subject("tunnel")].ledger.tokens, 4);
+    assert_eq!(bench.warden.subject(&subject("tunnel")).ledger.tokens, 4);
 }
 
 #[test]
@@ -162,8 +165,7 @@ fn an_approved_restart_is_not_retried() {
 #[test]
 fn k3s_is_retried_within_its_budget_unless_its_datastore_is_damaged() {
     for (reason, retries) in [(Reason::Exited, 1), (Reason::Datastore, 0)] {
-        let mut bench = Bench::recovered(k3s_policy(Mode::Act, ladder()), Recovered::default());
-        bench.warden.use_default_limits(DefaultLimits { budgets: [subject("k3s")].into(), ..Default::default() });
+        let mut bench = Bench::with_default_budgets(k3s_policy(Mode::Act, ladder()));
         bench.on_act = crashes_again;
         spend_ladder(&mut bench, "k3s");
         for voter in ["lior", "vera"] {
@@ -365,7 +367,7 @@ fn a_crash_pages_once_while_the_executor_is_stopped_and_is_repaired_when_it_retu
             bench.order(OperatorOrder::Release { subject: None });
         }
     }
-    assert!(bench.warden.subjects[&subject("tunnel")].ledger.cool_down_left(bench.warden.accumulated()) > MIN);
+    assert!(bench.warden.subject(&subject("tunnel")).ledger.cool_down_left(bench.warden.kernel.accumulated()) > MIN);
 
     bench.step(WardenInput::ExecutorReturned);
     stays_crashed(&mut bench, "tunnel", 3 * S, S);

@@ -46,7 +46,7 @@ fn requesting_a_session_with_another_agents_key_does_not_silence_that_agent() {
     bench.open_session("lior", 21);
     bench.tick(MS);
     bench.heartbeat("otto", &[]);
-    assert_eq!(bench.warden.agents[&persona("otto")].heartbeat_at, Some(bench.now));
+    assert_eq!(bench.warden.kernel.agents()[&persona("otto")].heartbeat_at, Some(bench.now));
     bench.kill("vera");
     bench.vote("otto", "vera", FaultClass::Crash);
     let counted =
@@ -214,7 +214,7 @@ fn an_agent_that_equivocates_cannot_vote_until_it_is_readmitted() {
 fn proof_against_lior(bench: &mut Bench) -> EquivocationProof {
     let first = bench.make_vote("lior", "otto", FaultClass::Crash);
     let second = Vote { choice: Choice::Withdraw, ..first.clone() };
-    let session = bench.warden.agents[&persona("lior")].session().unwrap().envelope().clone();
+    let session = bench.warden.kernel.agents()[&persona("lior")].session().unwrap().envelope().clone();
     EquivocationProof { session, first: bench.seal("lior", &first), second: bench.seal("lior", &second) }
 }
 
@@ -253,22 +253,22 @@ fn a_readmission_forgives_old_equivocations_but_not_new_ones() {
     bench.open_session("lior", 61);
     for proof in [old.clone(), older] {
         bench.step(WardenInput::ProofSubmitted(proof));
-        assert!(!bench.warden.agents[&persona("lior")].quarantined);
+        assert!(!bench.warden.kernel.agents()[&persona("lior")].quarantined);
     }
     // The readmission also survives a restart of the warden.
     let recovered = readmitted(&bench, "lior");
     let mut again = Bench::recovered(policy(|_| {}), recovered);
     again.step(WardenInput::ProofSubmitted(old));
-    assert!(!again.warden.agents[&persona("lior")].quarantined);
+    assert!(!again.warden.kernel.agents()[&persona("lior")].quarantined);
     let new = proof_against_lior(&mut again);
     again.step(WardenInput::ProofSubmitted(new));
-    assert!(again.warden.agents[&persona("lior")].quarantined);
+    assert!(again.warden.kernel.agents()[&persona("lior")].quarantined);
 }
 
 /// A readmission permanently forgives earlier equivocations, but does not forgive later ones.
 #[test]
 fn equivocation_after_a_readmission_counts_across_agent_and_warden_restarts() {
-    let is_quarantined = |bench: &Bench| bench.warden.agents[&persona("lior")].quarantined;
+    let is_quarantined = |bench: &Bench| bench.warden.kernel.agents()[&persona("lior")].quarantined;
     let mut bench = Bench::new();
     bench.open_session("lior", 60);
     let proof = proof_against_lior(&mut bench);
@@ -298,7 +298,7 @@ fn equivocation_after_a_readmission_counts_across_agent_and_warden_restarts() {
 /// that session must still count.
 #[test]
 fn a_readmission_does_not_forgive_earlier_sessions_of_the_key_still_in_use() {
-    let is_quarantined = |bench: &Bench| bench.warden.agents[&persona("lior")].quarantined;
+    let is_quarantined = |bench: &Bench| bench.warden.kernel.agents()[&persona("lior")].quarantined;
     let mut bench = Bench::new();
     bench.open_session("lior", 60);
     let proof = proof_against_lior(&mut bench);
@@ -336,7 +336,7 @@ fn a_banned_key_stays_banned_after_a_readmission_and_a_warden_restart() {
 /// banned and then use its first key again.
 #[test]
 fn banning_a_second_key_does_not_unban_the_first() {
-    let is_quarantined = |bench: &Bench| bench.warden.agents[&persona("lior")].quarantined;
+    let is_quarantined = |bench: &Bench| bench.warden.kernel.agents()[&persona("lior")].quarantined;
     let mut bench = Bench::new();
     bench.open_session("lior", 60);
     let first = proof_against_lior(&mut bench);
@@ -386,8 +386,14 @@ fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
     // after (`late`) the faulty agent opens a session.
     let quarantined = vec![(persona("lior"), first)];
     let recovered = Recovered { quarantined, instance: WardenInstance(4), ..Recovered::default() };
-    let mut early = Bench::recovered(policy(|_| {}), recovered.clone());
-    early.warden.agents.get_mut(&persona("lior")).unwrap().window = None;
+    let early = Bench::start_warden(
+        policy(|_| {}),
+        recovered.clone(),
+        fixture::roster(),
+        DefaultLimits::default(),
+        Bench::start,
+    )
+    .with_sessions(&["lior"]);
     let mut late = Bench::recovered(policy(|_| {}), recovered);
     late.open_session("lior", 61);
 
@@ -400,7 +406,7 @@ fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
             assert!(burnt(bench.ask_session("lior", 61)));
             bench.open_session("lior", 62);
             bench.step(WardenInput::ProofSubmitted(second.clone()));
-            assert!(!bench.warden.agents[&persona("lior")].quarantined);
+            assert!(!bench.warden.kernel.agents()[&persona("lior")].quarantined);
         }
     }
 }
@@ -418,7 +424,7 @@ fn a_forgiven_equivocation_counts_again_if_the_agent_reuses_that_key() {
     assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
     bench.open_session("lior", 61);
     bench.step(WardenInput::ProofSubmitted(lie));
-    assert!(bench.warden.agents[&persona("lior")].quarantined);
+    assert!(bench.warden.kernel.agents()[&persona("lior")].quarantined);
 }
 
 /// After being readmitted, lior's agent goes back to an earlier session key (61), equivocates with it and restarts. The
@@ -427,7 +433,7 @@ fn a_forgiven_equivocation_counts_again_if_the_agent_reuses_that_key() {
 fn equivocation_with_a_reused_key_counts_after_an_agent_restart() {
     let mut bench = Bench::new();
     bench.open_session("lior", 61);
-    let session = bench.warden.agents[&persona("lior")].session().unwrap().envelope().clone();
+    let session = bench.warden.kernel.agents()[&persona("lior")].session().unwrap().envelope().clone();
     bench.open_session("lior", 62);
     let proof = proof_against_lior(&mut bench);
     bench.step(WardenInput::ProofSubmitted(proof));
@@ -437,7 +443,7 @@ fn equivocation_with_a_reused_key_counts_after_an_agent_restart() {
     bench.step(WardenInput::Submitted(lie.first.clone()));
     bench.open_session("lior", 63);
     bench.step(WardenInput::ProofSubmitted(lie));
-    assert!(bench.warden.agents[&persona("lior")].quarantined);
+    assert!(bench.warden.kernel.agents()[&persona("lior")].quarantined);
 }
 
 #[test]
@@ -461,10 +467,10 @@ fn an_out_of_order_heartbeat_does_not_refresh_liveness() {
     let late = Heartbeat { header, attestations: words, health: 7, heads: Vec::new(), receipt: JournalHead::default() };
     let late = bench.seal("lior", &late);
     bench.heartbeat("lior", &[]);
-    let last = bench.warden.agents[&persona("lior")].heartbeat_at;
+    let last = bench.warden.kernel.agents()[&persona("lior")].heartbeat_at;
     bench.tick(S);
     bench.step(WardenInput::Submitted(late));
-    let lior = &bench.warden.agents[&persona("lior")];
+    let lior = &bench.warden.kernel.agents()[&persona("lior")];
     assert_eq!((lior.heartbeat_at, lior.health), (last, 0));
 }
 

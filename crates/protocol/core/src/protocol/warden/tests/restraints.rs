@@ -9,16 +9,13 @@ const MIN: Duration = Duration::from_secs(60);
 
 /// Adds the units `web` and `db`, with the default ladder and no written key.
 fn with_units(change: impl FnOnce(&mut WrittenKeys)) -> Bench {
-    let mut bench = Bench::with(|policy| {
+    Bench::with_default_budgets(policy(|policy| {
         let persona = policy.subjects[&subject("otto")].clone();
         let mut unit =
             SubjectPolicy { kind: SubjectKind::Unit, vendor: None, written: WrittenKeys::default(), ..persona };
         change(&mut unit.written);
         policy.subjects.extend([(subject("web"), unit.clone()), (subject("db"), unit)]);
-    });
-    let budgets = bench.policy.subjects.keys().cloned().collect();
-    bench.warden.use_default_limits(DefaultLimits { budgets, ..DefaultLimits::default() });
-    bench
+    }))
 }
 
 fn set_context(bench: &mut Bench, context: UnitContext) {

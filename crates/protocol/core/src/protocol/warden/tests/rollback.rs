@@ -152,7 +152,7 @@ fn a_bad_update_is_rolled_back_after_another_fault_has_spent_the_ladder() {
         ticks_still_fail(&mut bench);
     }
     assert_eq!((steps(&bench), bench.state("otto")), (vec![0], StateName::Held));
-    assert_eq!(bench.warden.subjects[&subject("otto")].ledger.tokens, 4, "skipped steps cost nothing");
+    assert_eq!(bench.warden.subject(&subject("otto")).ledger.tokens, 4, "skipped steps cost nothing");
 
     let mut blames = bench.attestation("otto", Some(FaultClass::Broken));
     blames.set_cli(Cli::OnTrial);

@@ -94,7 +94,7 @@ fn a_repair_for_failing_ticks_is_not_confirmed_until_a_tick_ends() {
         for voter in ["lior", "vera"] {
             bench.send_verdicts(voter, &[("otto", verdict, class, reason)]);
         }
-        let begun_anew = !bench.warden.subjects[&subject("otto")].ledger.has_tried(Rung(0));
+        let begun_anew = !bench.warden.subject(&subject("otto")).ledger.has_tried(Rung(0));
         assert_eq!((bench.state("otto") == StateName::Healthy, begun_anew), (ends, begins_anew), "{reason}");
     }
 }
@@ -174,7 +174,7 @@ fn a_release_resets_the_ladder_even_after_a_brief_hang() {
     // `pass` makes the agents report a successful tick. That must confirm the repair and reset the ladder, although it
     // comes after the hang.
     bench.pass(S);
-    assert!(!bench.warden.subjects[&subject("otto")].ledger.has_tried(Rung(0)));
+    assert!(!bench.warden.subject(&subject("otto")).ledger.has_tried(Rung(0)));
 
     broken(&mut bench);
     assert_eq!(bench.acts.len(), 3);
@@ -300,7 +300,7 @@ fn a_restarted_k3s_gets_its_full_recovery_time_before_another_repair_step_runs()
     assert_eq!(bench.state("k3s"), StateName::Settling);
     bench.pass_saying(11 * S, &[("k3s", FaultClass::Broken)]);
     assert_eq!(bench.state("k3s"), StateName::Suspect);
-    assert_eq!(bench.warden.subjects[&subject("k3s")].episode.rung, Rung(1));
+    assert_eq!(bench.warden.subject(&subject("k3s")).episode.rung, Rung(1));
 }
 
 #[test]
@@ -364,7 +364,7 @@ fn one_down_verdict_does_not_advance_the_ladder() {
     bench.heartbeat("lior", &[("otto", FaultClass::Hang)]);
     bench.tick(200 * MS);
     assert_eq!(bench.state("otto"), StateName::Unconfirmed);
-    assert_eq!(bench.warden.subjects[&subject("otto")].episode.rung, Rung(0));
+    assert_eq!(bench.warden.subject(&subject("otto")).episode.rung, Rung(0));
 }
 
 /// One agent votes for a repair, but no quorum forms. The second agent either disagrees, or reports the fault but never
@@ -650,7 +650,7 @@ fn repairs_of_a_held_persona_resume_once_a_quorum_reports_successful_ticks() {
     assert_eq!(bench.state("otto"), StateName::Healthy);
     bench.crash_and_certify("otto");
     assert_eq!(bench.acts.len(), 2);
-    let otto = &bench.warden.subjects[&subject("otto")];
+    let otto = bench.warden.subject(&subject("otto"));
     assert_eq!(otto.ledger.tokens, otto.policy.budget.capacity - 2);
 }
 

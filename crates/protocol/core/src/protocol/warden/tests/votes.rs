@@ -200,7 +200,7 @@ fn repairing_one_persona_invalidates_hang_votes_on_the_others() {
 fn repairing_one_persona_cancels_the_pending_hang_repair_of_another() {
     // Two repairs can run at once only with f = 2, which needs three votes each. Only three agents vote here, so clear
     // otto's and vera's vendor to let all three vote on them.
-    let mut bench = Bench::with(|policy| {
+    let policy = policy(|policy| {
         policy.timing.cool_down = 20 * S;
         policy.timing.cool_down_max = 20 * S;
         for name in ["otto", "vera"] {
@@ -210,7 +210,9 @@ fn repairing_one_persona_cancels_the_pending_hang_repair_of_another() {
 
     let five = [&PERSONAS[..], &[("alexa", "alibaba-qwen"), ("riven", "xai-grok")]].concat();
     let statement = RosterStatement { f: 2, q: 3, ..fixture::statement(&five) };
-    bench.warden.roster = Arc::new(Roster::new(statement, fixture::DIGEST).unwrap());
+    let roster = Roster::new(statement, fixture::DIGEST).unwrap();
+    let mut bench = Bench::start_warden(policy, Recovered::default(), roster, DefaultLimits::default(), Bench::start)
+        .with_sessions(&[]);
     let vote = |bench: &mut Bench, about: &str, class| {
         for (voter, _) in PERSONAS {
             bench.vote(voter, about, class);
@@ -293,7 +295,7 @@ fn a_new_session_discards_the_agents_earlier_votes() {
 #[test]
 fn every_round_has_its_own_nonce() {
     let mut bench = Bench::new();
-    let episode = |bench: &Bench| bench.warden.subjects[&subject("otto")].episode.clone();
+    let episode = |bench: &Bench| bench.warden.subject(&subject("otto")).episode.clone();
     let before = episode(&bench);
     bench.crash_and_certify("otto");
     let after = episode(&bench);

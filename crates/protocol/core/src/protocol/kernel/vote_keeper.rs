@@ -10,12 +10,13 @@
 //! A vote replaces the voter's earlier vote. A vote is removed when its voter sends a withdrawal, even for another
 //! round, or a later heartbeat that no longer reports the fault. A new round removes all votes.
 
-use super::evidence::{Attestation, FaultClass};
-use super::policy::SubjectKind;
-use super::rejection::Rejection;
-use super::roster::Roster;
-use super::statement::{Choice, EpisodeStatement, Verified, Vote};
-use super::types::{PersonaId, SessionIncarnation, Timestamp, VendorId};
+use super::quorum::Voters;
+use crate::protocol::evidence::{Attestation, FaultClass};
+use crate::protocol::policy::SubjectKind;
+use crate::protocol::rejection::Rejection;
+use crate::protocol::roster::Roster;
+use crate::protocol::statement::{Choice, EpisodeStatement, Verified, Vote};
+use crate::protocol::types::{PersonaId, SessionIncarnation, Timestamp, VendorId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -238,7 +239,7 @@ pub struct Tally<'a> {
 impl Tally<'_> {
     /// Whether at least q vendors voted.
     pub fn is_quorum(&self, roster: &Roster) -> bool {
-        self.vendors.len() >= roster.q()
+        Voters::all(roster).count(&self.vendors).is_quorum()
     }
 
     /// The time of the votes' oldest observation.

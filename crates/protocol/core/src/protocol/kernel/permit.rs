@@ -1,14 +1,14 @@
 //! The token that authorises one action.
 
-use crate::protocol::episode::Attempt;
-use crate::protocol::episode::{Acting, Subject};
+use super::Subject;
+use crate::protocol::episode::{Acting, Attempt};
 use crate::protocol::evidence::FaultClass;
 use crate::protocol::policy::Action;
 use crate::protocol::types::{Incarnation, SubjectName};
 use std::time::Duration;
 use zeta_bft_policy::steps::StepId;
 
-/// Authorises one action. Only the warden's core can create a permit, after the repair's start record (INTENT) is on
+/// Authorises one action. Only the kernel can create a permit, after the repair's start record (INTENT) is on
 /// disk and a last check of the unit's state has passed.
 ///
 /// Not `Clone`, so that a permit can be used only once.
@@ -25,7 +25,7 @@ pub struct ActionPermit {
 impl ActionPermit {
     /// Call this only after the repair's start receipt (INTENT) is on disk and the unit's state has passed its final
     /// check.
-    pub(super) fn mint(acting: &Acting, subject: &Subject, action: Action) -> Self {
+    pub(super) fn for_step<P>(acting: &Acting, subject: &Subject<P>, action: Action) -> Self {
         Self {
             attempt: acting.attempt,
             subject: subject.name.clone(),
@@ -38,9 +38,9 @@ impl ActionPermit {
 
     /// Creates the permit for a runbook's step or undo. Call this only after its INTENT is on disk. `argv` is left
     /// empty, because [`Self::step`] selects the command.
-    pub(super) fn for_runbook(
+    pub(super) fn for_runbook<P>(
         attempt: Attempt,
-        subject: &Subject,
+        subject: &Subject<P>,
         incarnation: Incarnation,
         class: FaultClass,
         limit: Duration,

@@ -12,9 +12,9 @@
 //!
 //! This state survives restarts of the warden and of the node, as a [`LedgerEntry`] in the journal.
 
-use super::policy::{BudgetPolicy, Timing};
-use super::record::LedgerEntry;
-use super::types::{Rung, SubjectName};
+use crate::protocol::policy::{BudgetPolicy, Timing};
+use crate::protocol::record::LedgerEntry;
+use crate::protocol::types::{Rung, SubjectName};
 use std::time::Duration;
 
 /// The period of the daily repair limits. It counts uptime across reboots, not wall-clock time.
@@ -118,7 +118,7 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn refill_with_uptime(&mut self) {
+    pub(super) fn refill_with_uptime(&mut self) {
         self.is_hard_cap = false;
     }
 
@@ -156,7 +156,7 @@ impl Ledger {
         self.allows_today(budget, accumulated)
     }
 
-    pub(crate) fn allows_today(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
+    pub(super) fn allows_today(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
         let spent = self.spent_today(accumulated);
         if spent >= budget.per_day {
             return Err(BudgetSpent::Day { spent, per_day: budget.per_day });
@@ -172,11 +172,11 @@ impl Ledger {
         self.inactive();
     }
 
-    pub(crate) fn take_repair(&mut self) {
+    pub(super) fn take_repair(&mut self) {
         self.tokens = self.tokens.saturating_sub(1);
     }
 
-    pub(crate) fn count_today(&mut self, accumulated: Duration) {
+    pub(super) fn count_today(&mut self, accumulated: Duration) {
         self.begin_day_if_due(accumulated);
         self.spent_today = self.spent_today.saturating_add(1);
     }
@@ -188,7 +188,7 @@ impl Ledger {
     }
 
     /// Takes a repair off today's count, if it was charged today.
-    pub(crate) fn uncount_today(&mut self, charged_at: Duration) {
+    pub(super) fn uncount_today(&mut self, charged_at: Duration) {
         if charged_at >= self.day_began {
             self.spent_today = self.spent_today.saturating_sub(1);
         }
@@ -219,7 +219,7 @@ impl Ledger {
     }
 
     /// Shortens the cool-down to at most `limit`.
-    pub(crate) fn limit_cool_down(&mut self, limit: Duration) {
+    pub(super) fn limit_cool_down(&mut self, limit: Duration) {
         self.cool_down = self.cool_down.min(limit);
     }
 
@@ -251,7 +251,7 @@ impl Ledger {
     }
 
     /// Adds one repair to the budget if it is due. Returns whether it was.
-    pub(crate) fn refill(&mut self, budget: &BudgetPolicy, accumulated: Duration) -> bool {
+    pub(super) fn refill(&mut self, budget: &BudgetPolicy, accumulated: Duration) -> bool {
         let from = *self.active_from.get_or_insert(accumulated);
         if self.tokens >= budget.capacity {
             self.active_from = Some(accumulated);
@@ -285,7 +285,7 @@ impl Ledger {
     }
 
     /// Returns to the first repair step, and keeps the cool-down.
-    pub(crate) fn renew_steps(&mut self) {
+    pub(super) fn renew_steps(&mut self) {
         self.rung = Rung(0);
         self.tried = 0;
         self.exhausted = false;
@@ -319,7 +319,7 @@ impl Ledger {
 
     /// Like [`Self::release`], but keeps the position in the ladder. Once the budget is spent, each release allows only
     /// one more repair. If it also reset the ladder, that repair would always be the first step.
-    pub(crate) fn release_budget(&mut self, accumulated: Duration) {
+    pub(super) fn release_budget(&mut self, accumulated: Duration) {
         let position = (self.rung, self.tried);
         self.release(accumulated);
         (self.rung, self.tried) = position;

@@ -1,8 +1,50 @@
 //! The reasons for which the warden declines or aborts a repair.
 
+use super::ledger::BudgetSpent;
+use super::quorum::Count;
 use crate::protocol::cpu::Kept;
 use crate::protocol::evidence::{Reason, closed_set};
-use crate::protocol::ladder::BudgetSpent;
+use crate::protocol::runbook::PREVENTIVE_PER_DAY;
+use crate::protocol::types::Rung;
+
+/// Why the kernel refuses a proposal. Nothing has changed then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denial {
+    #[error("the journal is unusable")]
+    Journal,
+    #[error("the node is in the other mode")]
+    OtherMode,
+    #[error("another repair is running, or the system is shutting down")]
+    Busy,
+    #[error("the operator has held or stopped the subject")]
+    Operator,
+    #[error("no fault is certified")]
+    NoFault,
+    #[error("{} of the {} required vendors have voted", .0.voted, .0.required)]
+    NotEnoughVendors(Count),
+    #[error("the round has not been published")]
+    Unpublished,
+    #[error("a voter has no session")]
+    NoSession,
+    #[error("step {} cannot run in this way", .0.0)]
+    NoSuchStep(Rung),
+    #[error("there is no such runbook")]
+    NoSuchRunbook,
+    #[error("the operator has not approved the step")]
+    NotApproved,
+    #[error("the operator has given no order")]
+    NoOrder,
+    #[error("there is nothing to undo")]
+    NothingToUndo,
+    #[error(transparent)]
+    Budget(#[from] BudgetSpent),
+    #[error("it has already run {PREVENTIVE_PER_DAY} times today")]
+    PreventiveLimit,
+    #[error("the datastore has been copied already")]
+    AlreadyCopied,
+    #[error("the cool-down after the last repair has not ended")]
+    CoolDown,
+}
 
 closed_set!(
     /// Why a repair did not run. Each is a label of `zeta_bft_repairs_refused_total`.

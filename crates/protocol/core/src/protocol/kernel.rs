@@ -1,0 +1,263 @@
+//! The safety kernel: the only code that counts votes, charges budgets, writes journal records and makes permits.
+//!
+//! The rest of the warden only *proposes*: it picks a step or a runbook, and says when. The kernel authorises or
+//! refuses. A bug in a proposer may pick a poor step or none, but cannot break the rules below. Their numbers are those
+//! of docs/protocol.md.
+//!
+//! # Rules
+//!
+//! * Upon a statement: count it only from the newest session of an agent that is not quarantined, and that has the
+//!   warden's roster and policy ([`sessions`], [`statements`]). Keep each voter's latest vote ([`vote_keeper`]).
+//! * Upon a proposed step ([`steps`]) or runbook ([`transactions`]), refuse unless:
+//!   * the journal is usable, and the node is in act mode and not shutting down (**S10**);
+//!   * q eligible vendors have fresh votes for this round, step and invocation, or [`ballots`] for this runbook
+//!     ([`quorum`]; **S1**, **S4**). The operator's order replaces the ballots. An undo belongs to a step that has run;
+//!   * the subject is not held, and a step that needs approval has it ([`orders`]);
+//!   * fewer than f repairs are under way (**S5**);
+//!   * the [`budgets`] and the cool-down allow it (**S6**).
+//! * Otherwise charge the budgets in the [`journal`], and then append INTENT with the votes (**S6**, **S9**).
+//! * Upon INTENT reaching the disk: check the unit and the holds again (**S3**), and then make one [`ActionPermit`].
+//!   It names a step of root's configuration, and nothing from a message (**S7**).
+//! * Upon its result: append OUTCOME or ABORT ([`outcomes`]). A ladder step's next round begins once that is on disk,
+//!   and a runbook's at once. The votes of a round therefore authorise one action (**S2**, **S9**).
+//! * Upon a start: never repeat an INTENT that has no outcome (**S2**).
+//! * Upon a receipt that this warden signed but the journal lacks: refuse everything (**S9**, **S10**).
+//!
+//! # The seal
+//!
+//! * The state is private. Proposers can read it through shared references, and keep their own in [`Subject::plan`],
+//!   whose type the kernel does not know.
+//! * A method that takes [`Trusted`] passes in a fact from outside: the time, systemd, the disk, the executor, an agent
+//!   or the operator. Only the warden's `inputs` module has that token.
+//! * Any other method may be called at any time, with any arguments that name a configured subject or runbook. The
+//!   simulator does that at random.
+//!
+//! Challenges, freezes, restraints and the fleet's slots are outside the kernel. They can only withhold a proposal.
+
+mod ballots;
+mod budgets;
+mod effects;
+mod episodes;
+mod exploration;
+mod journal;
+pub mod ledger;
+mod orders;
+mod outcomes;
+mod permit;
+mod quorum;
+mod refusal;
+mod sessions;
+mod statements;
+mod steps;
+mod subject;
+mod transactions;
+pub mod vote_keeper;
+
+pub use ballots::{Ballots, Cast, ModelChoice, Proposal};
+pub use budgets::Cost;
+pub use effects::{Answer, GateStatus, ReplyTo, WardenEffect, WardenEvent};
+pub use journal::{Journal, PlacedHold, Recovered};
+pub use orders::{Applied, FleetHold, Hold, Release, SAME_FAULT_WINDOW};
+pub use outcomes::{Ending, NextRound, NotDone, StepEnd};
+pub use permit::ActionPermit;
+pub use quorum::{Count, Voters};
+pub use refusal::{Denial, Refusal};
+pub use sessions::{Agent, PeerFacts, PeerUnit};
+pub use steps::StepKind;
+pub use subject::Subject;
+pub use transactions::{Closed, CommandEnd, Runbooks, Sequel};
+
+use super::codec::StatementCodec;
+use super::evidence::FaultClass;
+use super::policy::{DefaultLimits, Policy};
+use super::roster::Roster;
+use super::runbook::Runbook;
+use super::signing::SigningKey;
+use super::types::{BootId, Digest, Nonce, PersonaId, SetEpoch, SubjectName, Timestamp, WardenInstance};
+use ledger::Ledger;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The fault classes that can be voted on, strongest evidence first.
+pub const VOTABLE: [FaultClass; 3] = [FaultClass::Crash, FaultClass::Hang, FaultClass::Broken];
+
+/// The right to tell the kernel what has happened outside. Only [`Kernel::start`] makes one.
+#[derive(Clone, Copy, Debug)]
+pub struct Trusted(());
+
+pub struct Config<C> {
+    /// Signs sessions, episodes and receipts.
+    pub key: SigningKey,
+    pub roster: Arc<Roster>,
+    pub policy: Arc<Policy>,
+    pub default_limits: DefaultLimits,
+    pub runbooks: Vec<Runbook>,
+    pub boot: BootId,
+    pub codec: C,
+    /// Secret random seed for nonces. Never used for keys.
+    pub entropy: [u8; 32],
+}
+
+/// A kernel that has appended its BOOT record. It publishes and authorises nothing until that is on disk.
+pub struct Started<C, P> {
+    pub kernel: Kernel<C, P>,
+    pub trusted: Trusted,
+    /// The runbook command that the last warden left without an outcome.
+    pub interrupted: Option<CommandEnd>,
+}
+
+/// `P` is what the proposers keep for each subject.
+pub struct Kernel<C, P> {
+    key: Arc<SigningKey>,
+    roster: Arc<Roster>,
+    policy: Arc<Policy>,
+    default_limits: Arc<DefaultLimits>,
+    boot: BootId,
+    codec: C,
+    instance: WardenInstance,
+
+    now: Timestamp,
+    wall_ms: u64,
+    started_at: Timestamp,
+    accumulated_before: Duration,
+    stopping: bool,
+
+    entropy: [u8; 32],
+    nonces_issued: u64,
+    episodes_opened: u32,
+    sessions_opened: u32,
+    set_epoch: SetEpoch,
+
+    agents: BTreeMap<PersonaId, Agent>,
+    /// The nonce for each process that is about to request a session.
+    nonces: BTreeMap<u32, Nonce>,
+    /// A counter that grows whenever a heartbeat changes the displayed status. It affects no decision.
+    heartbeat_news: u64,
+
+    subjects: BTreeMap<SubjectName, Subject<P>>,
+    node: Ledger,
+    holds: BTreeMap<Option<SubjectName>, Hold>,
+    fleet_hold: Option<Hold>,
+    runbooks: Runbooks,
+    journal: Journal,
+    out: Vec<WardenEffect>,
+}
+
+impl<C: StatementCodec, P: Clone> Kernel<C, P> {
+    /// Starts from a recovered journal. Each subject gets a copy of `plan`.
+    pub fn start(config: Config<C>, recovered: &Recovered, plan: &P, now: Timestamp, wall_ms: u64) -> Started<C, P> {
+        let Config { key, roster, policy, default_limits, runbooks, boot, codec, entropy } = config;
+        let accumulated = recovered.ledgers.iter().map(|entry| entry.accumulated).max().unwrap_or_default();
+        let mut kernel = Self {
+            key: Arc::new(key),
+            default_limits: Arc::new(default_limits),
+            boot,
+            codec,
+            instance: WardenInstance(recovered.instance.0.saturating_add(1)),
+            now,
+            wall_ms,
+            started_at: now,
+            accumulated_before: accumulated,
+            stopping: false,
+            entropy,
+            nonces_issued: 0,
+            episodes_opened: 0,
+            sessions_opened: 0,
+            set_epoch: SetEpoch(0),
+            agents: sessions::agents(&roster, recovered),
+            nonces: BTreeMap::new(),
+            heartbeat_news: 0,
+            subjects: BTreeMap::new(),
+            node: budgets::recover_ledger(recovered, None, &budgets::node_budget(&policy), accumulated),
+            holds: orders::recover_holds(recovered, now, wall_ms),
+            fleet_hold: None,
+            runbooks: Runbooks::default(),
+            journal: Journal::new(recovered, accumulated),
+            out: Vec::new(),
+            roster,
+            policy,
+        };
+        for name in kernel.policy.clone().subjects.keys() {
+            let subject = kernel.first_episode(name, recovered, plan.clone());
+            kernel.subjects.insert(name.clone(), subject);
+        }
+        kernel.recover_receipts(recovered);
+        kernel.recover_runbooks(recovered);
+
+        let mut interrupted = None;
+        if kernel.journal.damage.is_none() {
+            kernel.append_boot();
+            for open in &recovered.open_intents {
+                interrupted = kernel.reconcile_later(open).or(interrupted);
+            }
+        }
+        kernel.use_runbooks(runbooks);
+        Started { kernel, trusted: Trusted(()), interrupted }
+    }
+}
+
+impl<C: StatementCodec, P> Kernel<C, P> {
+    /// `wall_ms` is Unix time. It is used only for the length of holds and for display.
+    pub fn set_time(&mut self, _: Trusted, now: Timestamp, wall_ms: u64) {
+        self.now = self.now.max(now);
+        self.wall_ms = wall_ms;
+    }
+
+    /// No repair starts while the system is shutting down.
+    pub fn set_stopping(&mut self, _: Trusted, stopping: bool) {
+        self.stopping = stopping;
+    }
+
+    /// Discards the verdicts after a suspend, and the healthy time, so that time spent suspended earns nothing.
+    pub fn resume(&mut self, _: Trusted) {
+        self.journal.unsynced = self.journal.unsynced.map(|_| self.now);
+        for subject in self.subjects.values_mut() {
+            subject.words.clear();
+            subject.ledger.inactive();
+        }
+    }
+
+    /// The effects since the last call, in the order in which they must be carried out.
+    pub fn take_effects(&mut self, _: Trusted) -> Vec<WardenEffect> {
+        std::mem::take(&mut self.out)
+    }
+
+    /// An unpredictable nonce: SHA-256 in counter mode over the entropy given at start-up.
+    pub fn next_nonce(&mut self) -> Nonce {
+        self.nonces_issued += 1;
+        let mut bytes = [0; 40];
+        bytes[..32].copy_from_slice(&self.entropy);
+        bytes[32..].copy_from_slice(&self.nonces_issued.to_be_bytes());
+        Nonce::from_slice(&Digest::of(&bytes).0[..16]).expect("16 of 32 bytes")
+    }
+
+    pub fn now(&self) -> Timestamp {
+        self.now
+    }
+
+    pub fn wall_ms(&self) -> u64 {
+        self.wall_ms
+    }
+
+    /// The uptime, summed over all boots.
+    pub fn accumulated(&self) -> Duration {
+        self.accumulated_before + self.now.saturating_since(self.started_at)
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.stopping
+    }
+
+    pub fn instance(&self) -> WardenInstance {
+        self.instance
+    }
+
+    pub fn roster(&self) -> &Roster {
+        &self.roster
+    }
+
+    pub fn codec(&self) -> &C {
+        &self.codec
+    }
+}

@@ -1,0 +1,129 @@
+//! Admits and counts ballots, which are the agents' votes on runbooks (rules S1 and S4).
+
+use super::{Denial, Kernel, Subject, Trusted};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::{Attestation, FaultClass};
+use crate::protocol::runbook::ballot::{Ballot, Motion, Report, SignedBallot, Terms};
+use crate::protocol::runbook::entry::Authority;
+use crate::protocol::runbook::question::Note;
+use crate::protocol::runbook::{fault_in, fault_or_crash_loop_in};
+use crate::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp, VendorId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The ballots on one subject's runbooks.
+#[derive(Clone, Debug, Hash)]
+pub struct Ballots {
+    /// A ballot must name it. It changes after every command.
+    pub nonce: Nonce,
+    latest: BTreeMap<PersonaId, Cast>,
+}
+
+/// A verified ballot.
+#[derive(Clone, Debug, Hash)]
+pub struct Cast {
+    pub ballot: Ballot,
+    signed: SignedBallot,
+    pub notes: Vec<Note>,
+}
+
+/// A proposal to start a runbook.
+#[derive(Clone, Debug)]
+pub struct Proposal {
+    pub index: usize,
+    /// The fault that the ballots must report, unless the runbook is preventive.
+    pub class: FaultClass,
+    pub choice: Option<ModelChoice>,
+}
+
+/// The models' agreement on a runbook. Each ballot must repeat its model's answer.
+#[derive(Clone, Debug)]
+pub struct ModelChoice {
+    /// The digest of the question.
+    pub question: String,
+    /// Only the ballots of these personas count.
+    pub personas: BTreeSet<String>,
+}
+
+impl<C: StatementCodec, P> Kernel<C, P> {
+    /// Discards the subject's ballots, so that the agents check again.
+    pub fn renew_ballots(&mut self, name: &SubjectName) {
+        let nonce = self.next_nonce();
+        if let Some(subject) = self.subjects.get_mut(name).filter(|_| self.runbooks.of(name).next().is_some()) {
+            subject.ballots = Some(Ballots { nonce, latest: BTreeMap::new() });
+        }
+    }
+
+    /// Stores and returns a ballot. Its sender, `pid`, must be the main process of the agent that signed it.
+    pub fn take_ballot(
+        &mut self,
+        _: Trusted,
+        now: Timestamp,
+        pid: u32,
+        report: Report,
+    ) -> Result<(PersonaId, Ballot), &'static str> {
+        let (member, ballot) = report.ballot.open(&self.roster).ok_or("the ballot is invalid")?;
+        let agent = self.subjects.get(&SubjectName::agent(&member.persona));
+        if agent.and_then(|agent| agent.unit?.main_pid) != Some(pid) {
+            return Err("the sender is not the signer's agent");
+        }
+
+        let ballots = self.subjects.get_mut(&ballot.subject).and_then(|subject| subject.ballots.as_mut());
+        let Ballots { nonce, latest } = ballots.ok_or("the subject has no runbooks")?;
+        let is_newest = latest.get(&member.persona).is_none_or(|cast| cast.ballot.signed_at <= ballot.signed_at);
+        let is_current = ballot.nonce == nonce.to_string() && ballot.policy == self.policy.digest.to_string();
+        if !is_newest || !is_current || !ballot.is_fresh(now) {
+            return Err("the ballot is outdated");
+        }
+
+        let notes = Note::fitting(report.notes, Note::MAX_PER_AGENT);
+        latest.insert(member.persona.clone(), Cast { ballot: ballot.clone(), signed: report.ballot, notes });
+        Ok((member.persona.clone(), ballot))
+    }
+
+    /// The fresh ballots that pass `test`, one per eligible vendor. `test` also gets the voter's latest verdict. An
+    /// agent that is silent, quarantined or differently configured has no verdict, so its ballot does not count.
+    pub fn ballots<'a>(
+        &self,
+        subject: &'a Subject<P>,
+        test: impl Fn(&Cast, &Attestation) -> bool,
+    ) -> BTreeMap<&'a VendorId, &'a Cast> {
+        let all = subject.ballots.iter().flat_map(|ballots| &ballots.latest);
+        let counted = all.filter_map(|(persona, cast)| {
+            let latest = subject.words.get(persona)?;
+            let counts = self.voters_on(subject).includes(&latest.vendor)
+                && self.now.saturating_since(latest.heard_at) <= self.verdict_ttl()
+                && cast.ballot.is_fresh(self.now)
+                && test(cast, &latest.attestation);
+            counts.then_some((&latest.vendor, cast))
+        });
+        counted.collect()
+    }
+
+    /// The ballots that authorise the proposal now, if a quorum has cast fresh ones.
+    pub fn quorum_for(&self, proposal: &Proposal) -> Result<Authority, Denial> {
+        let Proposal { index, class, ref choice } = *proposal;
+        let (runbook, subject) = self.runbook(index)?;
+        let nonce = subject.ballots.as_ref().ok_or(Denial::NoSuchRunbook)?.nonce.to_string();
+        let question = choice.as_ref().map(|choice| choice.question.clone());
+        let crash_loop = self.is_looping_service(subject);
+
+        let terms = Terms { policy: self.policy.digest.to_string(), nonce, question, crash_loop };
+        let episode = subject.episode.id;
+        let incarnation = subject.episode.incarnation;
+        let motion = Motion { runbook, index, terms: &terms, episode, incarnation, class, at: self.now };
+
+        let ballots = self.ballots(subject, |cast, verdict| {
+            let fault = if crash_loop { fault_or_crash_loop_in(verdict) } else { fault_in(verdict) };
+            cast.ballot.mismatch(&motion).is_none()
+                && (crash_loop || verdict.incarnation == incarnation)
+                && (runbook.preventive || fault == Some(class))
+                && choice.as_ref().is_none_or(|choice| choice.personas.contains(&cast.signed.persona))
+        });
+
+        let count = self.voters_on(subject).count(ballots.keys().copied());
+        if !count.is_quorum() {
+            return Err(Denial::NotEnoughVendors(count));
+        }
+        Ok(Authority::Quorum { terms, ballots: ballots.into_values().map(|cast| cast.signed.clone()).collect() })
+    }
+}

@@ -1,0 +1,409 @@
+//! Checks, charges, refunds and refills the repair budgets (rule S6).
+//!
+//! * A budget that the operator wrote, and k3s's default one, is a *hard cap*. It refills only while the subject is
+//!   healthy, and retries are charged to it. Any other budget refills with uptime, and retries do not use it.
+//! * The node has a daily limit, of which each vendor gets a share. Its last fifth is a *reserve*, from which a subject
+//!   gets only one retry a day, so that one lasting fault cannot take the repairs that a new fault needs.
+//! * A subject gets at most one retry a minute, and none in the warden's first minute.
+//! * The copy of a damaged datastore costs nothing, and runs once until k3s has worked again.
+//! * A runbook does not spend the subject's budget, although a hard cap must have a repair left. A preventive one has
+//!   its own daily limit, and no cool-down.
+
+use super::ledger::{BudgetSpent, DAY, Ledger};
+use super::{Closed, Denial, Kernel, Recovered, StepKind, Subject, Trusted, VOTABLE};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::episode::{Acting, State};
+use crate::protocol::evidence::{Attestation, UnitState, Verdict};
+use crate::protocol::policy::{BudgetPolicy, Policy};
+use crate::protocol::record::Record;
+use crate::protocol::runbook::entry::PreventiveRuns;
+use crate::protocol::runbook::{PREVENTIVE_PER_DAY, Runbook};
+use crate::protocol::statement::ActionKind;
+use crate::protocol::types::{Rung, SubjectName};
+use std::time::Duration;
+
+pub(super) const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the uptime, summed over all boots, is saved to the journal while any repair counts against the daily
+/// limit. That limit's day is measured in this uptime, so a restart lengthens the day by at most this much.
+const CLOCK_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The limits that one repair counts against.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cost {
+    budget: bool,
+    /// The subject's daily count, from which its vendor's is summed.
+    subject_day: bool,
+    node_day: bool,
+    cool_down: bool,
+}
+
+impl Cost {
+    pub const STEP: Self = Self { budget: true, subject_day: true, node_day: true, cool_down: true };
+    /// The default ladder leaves just one repair in the budget, so spending it would let only one runbook run.
+    pub const RUNBOOK: Self = Self { budget: false, ..Self::STEP };
+    const FREE: Self = Self { budget: false, subject_day: false, node_day: false, cool_down: false };
+
+    pub fn of_step<P>(subject: &Subject<P>, step: Rung, kind: StepKind) -> Self {
+        let is_hard_cap = subject.ledger.is_hard_cap();
+        match kind {
+            StepKind::Ladder if subject.is_datastore_copy(step) => Self::FREE,
+            StepKind::Ladder => Self::STEP,
+            StepKind::Retry => {
+                let subject_day = is_hard_cap || subject.policy.vendor.is_some();
+                Self { budget: is_hard_cap, subject_day, node_day: true, cool_down: false }
+            }
+        }
+    }
+
+    pub const fn counts_for_subject(self) -> bool {
+        self.subject_day
+    }
+}
+
+/// The budget of the whole node. Only the daily limit applies.
+pub(super) fn node_budget(policy: &Policy) -> BudgetPolicy {
+    BudgetPolicy { capacity: u32::MAX, refill: DAY, per_day: policy.node_per_day }
+}
+
+/// The ledger of a subject, or of the node if that is `None`.
+pub(super) fn recover_ledger(
+    recovered: &Recovered,
+    subject: Option<&SubjectName>,
+    budget: &BudgetPolicy,
+    accumulated: Duration,
+) -> Ledger {
+    let entry = recovered.ledgers.iter().find(|entry| entry.subject.as_ref() == subject);
+    entry.map_or_else(|| Ledger::full(budget, accumulated), |entry| Ledger::from_entry(entry, budget))
+}
+
+impl<C: StatementCodec, P> Kernel<C, P> {
+    pub fn node_ledger(&self) -> &Ledger {
+        &self.node
+    }
+
+    /// Checks that the subject, its vendor and the node each have a repair left, as far as `cost` counts for them.
+    pub fn can_pay(&self, subject: &Subject<P>, cost: Cost) -> Result<(), BudgetSpent> {
+        let accumulated = self.accumulated();
+        if cost.budget {
+            subject.ledger.allows(&subject.policy.budget, accumulated)?;
+        } else if cost.subject_day {
+            subject.ledger.allows_today(&subject.policy.budget, accumulated)?;
+        }
+        if cost.node_day {
+            self.node_allows(self.policy.node_per_day)?;
+            self.vendor_allows(subject)?;
+        }
+        Ok(())
+    }
+
+    pub fn can_pay_retry(&self, subject: &Subject<P>) -> Result<(), BudgetSpent> {
+        self.can_pay(subject, Cost::of_step(subject, subject.episode.rung, StepKind::Retry))?;
+        if self.now < subject.reserve_used_until {
+            self.node_allows(self.unreserved_repairs())?;
+        }
+        Ok(())
+    }
+
+    fn unreserved_repairs(&self) -> u32 {
+        self.policy.node_per_day - self.policy.node_per_day / 5
+    }
+
+    fn node_allows(&self, per_day: u32) -> Result<(), BudgetSpent> {
+        let spent = self.node.spent_today(self.accumulated());
+        if spent >= per_day {
+            return Err(BudgetSpent::Node { spent, per_day });
+        }
+        Ok(())
+    }
+
+    fn vendor_allows(&self, subject: &Subject<P>) -> Result<(), BudgetSpent> {
+        let Some(vendor) = &subject.policy.vendor else { return Ok(()) };
+        let vendors = u32::try_from(self.roster.vendors().len()).unwrap_or(u32::MAX).max(1);
+        let share = (self.policy.node_per_day / vendors).max(1);
+
+        let of_vendor = self.subjects.values().filter(|other| other.policy.vendor.as_ref() == Some(vendor));
+        let spent = of_vendor.map(|other| other.ledger.spent_today(self.accumulated())).sum();
+        if spent >= share {
+            return Err(BudgetSpent::Vendor { spent, share });
+        }
+        Ok(())
+    }
+
+    pub fn cool_down_left(&self, subject: &Subject<P>) -> Duration {
+        subject.ledger.cool_down_left(self.accumulated())
+    }
+
+    pub(super) fn check_step_budgets(&self, subject: &Subject<P>, kind: StepKind) -> Result<(), Denial> {
+        let step = subject.episode.rung;
+        match kind {
+            _ if !self.cool_down_left(subject).is_zero() => Err(Denial::CoolDown),
+            StepKind::Retry if self.now < subject.retry_from => Err(Denial::CoolDown),
+            StepKind::Retry => Ok(self.can_pay_retry(subject)?),
+            StepKind::Ladder if subject.copies.contains(&step) => Err(Denial::AlreadyCopied),
+            StepKind::Ladder => Ok(self.can_pay(subject, Cost::of_step(subject, step, kind))?),
+        }
+    }
+
+    pub(super) fn charge_step(&mut self, name: &SubjectName, kind: StepKind) {
+        let subject = self.subject_mut(name);
+        let step = subject.episode.rung;
+        if kind == StepKind::Ladder {
+            subject.ledger.try_rung(step);
+        }
+        if subject.is_datastore_copy(step) {
+            subject.copies.insert(step);
+        }
+
+        let cost = Cost::of_step(subject, step, kind);
+        self.charge(name, cost);
+    }
+
+    /// After an abort, the step is untried again, and the cool-down doubles.
+    pub(super) fn refund_step(&mut self, name: &SubjectName, kind: StepKind, acting: &Acting) {
+        let subject = self.subject_mut(name);
+        let step = acting.attempt.rung;
+        if kind == StepKind::Ladder {
+            subject.ledger.untry_rung(step);
+        }
+        subject.copies.remove(&step);
+
+        let cost = Cost::of_step(subject, step, kind);
+        self.wait_after_abort(name);
+        self.refund(name, cost, acting.charged_at);
+    }
+
+    /// Call this after a retry has run.
+    pub(super) fn count_retry(&mut self, name: &SubjectName) {
+        let now = self.now;
+        let has_used_reserve = self.node.spent_today(self.accumulated()) > self.unreserved_repairs();
+        let subject = self.subject_mut(name);
+        subject.retry_from = now + MIN_RETRY_INTERVAL;
+        if has_used_reserve {
+            subject.reserve_used_until = now + DAY;
+        }
+    }
+
+    /// A preventive runbook counts only against the daily limits that the operator wrote.
+    pub fn runbook_cost(&self, runbook: &Runbook) -> Cost {
+        let subject_day = !self.default_limits.per_day.contains(&runbook.subject);
+        let preventive = Cost { subject_day, node_day: !self.default_limits.node_per_day, ..Cost::FREE };
+        if runbook.preventive { preventive } else { Cost::RUNBOOK }
+    }
+
+    pub fn can_pay_runbook(&self, subject: &Subject<P>, runbook: &Runbook) -> Result<(), Denial> {
+        if runbook.preventive {
+            if self.runbooks.saved.preventive_runs.count(&runbook.name) >= PREVENTIVE_PER_DAY {
+                return Err(Denial::PreventiveLimit);
+            }
+        } else if subject.ledger.is_hard_cap() {
+            self.can_pay(subject, Cost::STEP)?;
+        }
+        Ok(self.can_pay(subject, self.runbook_cost(runbook))?)
+    }
+
+    /// The runbooks of a chain are one repair, so only the first waits for the subject's cool-down.
+    pub fn check_runbook_cool_down(&self, subject: &Subject<P>, runbook: &Runbook) -> Result<(), Denial> {
+        let is_cooling_down = if runbook.preventive || self.runbooks.saved.chain(&subject.name).next().is_some() {
+            self.now < self.runbooks.retry_from
+        } else {
+            !self.cool_down_left(subject).is_zero()
+        };
+        if is_cooling_down { Err(Denial::CoolDown) } else { Ok(()) }
+    }
+
+    pub(super) fn charge_runbook(&mut self, runbook: &Runbook) {
+        if runbook.preventive {
+            let accumulated = self.accumulated();
+            self.runbooks.saved.preventive_runs.charge(&runbook.name, accumulated);
+        }
+        self.charge(&runbook.subject, self.runbook_cost(runbook));
+    }
+
+    /// The next attempt waits at most `delay`. Aborts are common here, because a unit that keeps crashing often restarts
+    /// before the runbook can start.
+    pub(super) fn refund_runbook(&mut self, runbook: &Runbook, charged_at: Duration, delay: Duration) {
+        let cost = self.runbook_cost(runbook);
+        if cost.cool_down {
+            self.wait_after_abort(&runbook.subject);
+            self.subject_mut(&runbook.subject).ledger.limit_cool_down(delay);
+        }
+        self.refund(&runbook.subject, cost, charged_at);
+    }
+
+    /// Resets the ladder after a runbook that helped, and refunds its failed steps to the subject's budget. Otherwise, if
+    /// the fault returned, the ladder would use up the budget before the runbook could run again. They still count
+    /// towards the daily limits.
+    pub fn refund_ladder(&mut self, runbook: Closed) {
+        let name = &runbook.into_subject();
+        let Some(subject) = self.subjects.get_mut(name).filter(|subject| subject.under_way.is_none()) else { return };
+        let was_charged = |step: &Rung| {
+            subject.ledger.has_tried(*step)
+                && subject.action_kind(*step) != ActionKind::Page
+                && !subject.is_datastore_copy(*step)
+        };
+        let failed = u32::try_from(subject.steps().filter(was_charged).count()).unwrap_or_default();
+
+        subject.ledger.tokens = (subject.ledger.tokens + failed).min(subject.policy.budget.capacity);
+        subject.ledger.reset_ladder();
+        self.save_ledger(name);
+    }
+
+    /// Charges one repair to the subject and the node, and journals both.
+    fn charge(&mut self, name: &SubjectName, cost: Cost) {
+        let accumulated = self.accumulated();
+        if cost.node_day {
+            self.node.count_today(accumulated);
+        }
+
+        let subject = self.subject_mut(name);
+        if cost.budget {
+            subject.ledger.take_repair();
+        }
+        if cost.subject_day {
+            subject.ledger.count_today(accumulated);
+        }
+        if cost.cool_down {
+            subject.ledger.inactive();
+            self.lengthen_cool_down(name);
+        }
+
+        self.journal_ledger(Some(name));
+        self.journal_ledger(None);
+    }
+
+    /// Refunds an aborted repair to the subject and the node, and journals both. The cool-down is not refunded.
+    fn refund(&mut self, name: &SubjectName, cost: Cost, charged_at: Duration) {
+        let subject = self.subject_mut(name);
+        if cost.budget {
+            subject.ledger.give_back(&subject.policy.budget, charged_at);
+        } else if cost.subject_day {
+            subject.ledger.uncount_today(charged_at);
+        }
+        if cost.node_day {
+            self.node.give_back(&node_budget(&self.policy), charged_at);
+        }
+
+        self.journal_ledger(Some(name));
+        self.journal_ledger(None);
+    }
+
+    pub(super) fn lengthen_cool_down(&mut self, name: &SubjectName) {
+        let accumulated = self.accumulated();
+        let timing = self.subjects[name].policy.paced(&self.policy.timing);
+        self.subject_mut(name).ledger.lengthen_cool_down(&timing, accumulated);
+    }
+
+    fn wait_after_abort(&mut self, name: &SubjectName) {
+        let accumulated = self.accumulated();
+        let timing = self.subjects[name].policy.paced(&self.policy.timing);
+        self.subject_mut(name).ledger.wait_after_abort(&timing, accumulated);
+    }
+
+    /// Starts the cool-down over, because the executor for whose absence it has grown is back.
+    pub fn restart_cool_down(&mut self, _: Trusted, name: &SubjectName) {
+        let first = self.policy.timing.cool_down;
+        self.subject_mut(name).ledger.limit_cool_down(first);
+    }
+
+    /// Whether the subject runs, no repair is in progress, and no quorum reports it down.
+    pub fn is_healthy(&self, subject: &Subject<P>) -> bool {
+        matches!(subject.state, State::Healthy | State::Suspect | State::Held(_))
+            && subject.unit.as_ref().is_some_and(UnitState::is_running)
+            && !VOTABLE.iter().any(|class| self.quorum_reports_down(subject, *class))
+    }
+
+    /// Refills the budgets, and resets the ladders of subjects that have long been healthy. `is_in_doubt` lets a
+    /// proposer withhold the credit for healthy time.
+    pub fn refill_budgets(&mut self, is_in_doubt: impl Fn(&Subject<P>) -> bool) {
+        let accumulated = self.accumulated();
+        let is_up = |verdict: &Attestation| verdict.verdict == Verdict::Up;
+        let observe = |subject: &Subject<P>| {
+            let may_copy_again = !subject.copies.is_empty() && self.quorum_reports(subject, is_up);
+            (self.is_healthy(subject) && !is_in_doubt(subject), may_copy_again)
+        };
+        let observed: Vec<_> = self.subjects.values().map(observe).collect();
+
+        let mut earned = Vec::new();
+        // While a unit's state is unknown, keep the healthy time so far. The next state shows whether it kept running.
+        let known = self.subjects.values_mut().zip(observed).filter(|(subject, _)| subject.unit.is_some());
+        for (subject, (is_healthy, may_copy_again)) in known {
+            if may_copy_again {
+                subject.copies.clear();
+            }
+
+            if !is_healthy {
+                subject.ledger.inactive();
+                if !subject.ledger.is_hard_cap() && subject.ledger.refill(&subject.policy.budget, accumulated) {
+                    earned.push(subject.name.clone());
+                }
+            } else if subject.ledger.active(&subject.policy.budget, &self.policy.timing, accumulated) {
+                subject.episode.rung = subject.ledger.rung;
+                subject.copies.retain(|step| subject.ledger.has_tried(*step));
+                earned.push(subject.name.clone());
+            }
+        }
+
+        earned.iter().for_each(|name| self.save_ledger(name));
+        if self.journal.is_usable() {
+            self.runbooks.saved.preventive_runs.end_day_if_due(accumulated);
+        }
+    }
+
+    /// Journals a change that a proposer has asked for, or that time has brought.
+    pub(super) fn save_ledger(&mut self, name: &SubjectName) {
+        if self.journal.is_usable() {
+            self.journal_ledger(Some(name));
+        }
+    }
+
+    /// Appends the ledger of a subject, or of the node if that is `None`.
+    pub(super) fn journal_ledger(&mut self, subject: Option<&SubjectName>) {
+        let accumulated = self.accumulated();
+        let ledger = subject.map_or(&self.node, |name| &self.subjects[name].ledger);
+        let entry = ledger.entry(subject.cloned(), accumulated);
+        self.journal.accumulated_saved = accumulated;
+        self.append(Record::Ledger(entry));
+    }
+
+    /// When to write the accumulated uptime to the journal next. `None` unless a repair counts against today's budget.
+    ///
+    /// The daily repair limit resets after a day of this uptime. Without these writes, it would never reset on a node
+    /// that restarts more often than daily.
+    pub fn clock_due(&self) -> Option<Duration> {
+        let saved = self.journal.accumulated_saved;
+        let mut ledgers = self.subjects.values().map(|subject| &subject.ledger).chain([&self.node]);
+        let counted = ledgers.any(|ledger| ledger.spent_today(saved) > 0);
+        (counted || !self.runbooks.saved.preventive_runs.counts.is_empty()).then(|| saved + CLOCK_SAVE_INTERVAL)
+    }
+
+    pub fn save_clock(&mut self) {
+        if self.journal.is_usable() && self.clock_due().is_some_and(|due| due <= self.accumulated()) {
+            self.journal_ledger(None);
+        }
+    }
+}
+
+impl PreventiveRuns {
+    pub(super) fn count(&self, runbook: &str) -> u32 {
+        self.counts.get(runbook).copied().unwrap_or_default()
+    }
+
+    fn charge(&mut self, runbook: &str, accumulated: Duration) {
+        if self.counts.is_empty() {
+            self.day_began = accumulated;
+        }
+        *self.counts.entry(runbook.to_owned()).or_default() += 1;
+    }
+
+    pub(super) fn refund(&mut self, runbook: &str) {
+        if let Some(count) = self.counts.get_mut(runbook) {
+            *count = count.saturating_sub(1);
+        }
+    }
+
+    fn end_day_if_due(&mut self, accumulated: Duration) {
+        if accumulated.saturating_sub(self.day_began) >= DAY {
+            *self = Self::default();
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Copies and hashes a kernel's state for the model checker. Production never calls this.
+//!
+//! The hash function names every field, so that a new field fails to compile until it is hashed or skipped here.
+
+use super::{Journal, Kernel, Subject, WardenEffect};
+use crate::protocol::codec::StatementCodec;
+use std::hash::{Hash, Hasher};
+
+impl<C: StatementCodec + Clone, P: Clone> Kernel<C, P> {
+    /// Two real kernels on one journal could run a repair twice, which rule S2 forbids.
+    pub(in crate::protocol) fn fork(&self) -> Self {
+        Self {
+            key: self.key.clone(),
+            roster: self.roster.clone(),
+            policy: self.policy.clone(),
+            default_limits: self.default_limits.clone(),
+            codec: self.codec.clone(),
+            agents: self.agents.clone(),
+            nonces: self.nonces.clone(),
+            subjects: self.subjects.clone(),
+            node: self.node.clone(),
+            holds: self.holds.clone(),
+            fleet_hold: self.fleet_hold.clone(),
+            runbooks: self.runbooks.clone(),
+            journal: self.journal.clone(),
+            // The effect buffer is always empty between steps.
+            out: Vec::new(),
+            ..*self
+        }
+    }
+
+    /// Hashes the state that affects future steps, except the plans. Signatures, chain hashes and display reasons are
+    /// omitted because they only record history. The roster, policy, keys and entropy are constant.
+    pub(in crate::protocol) fn hash_future(&self, into: &mut impl Hasher) {
+        let Self {
+            key: _,
+            roster: _,
+            policy: _,
+            default_limits: _,
+            boot,
+            codec: _,
+            instance,
+            now,
+            wall_ms,
+            started_at,
+            accumulated_before,
+            stopping,
+            entropy: _,
+            nonces_issued,
+            episodes_opened,
+            sessions_opened,
+            set_epoch,
+            agents,
+            nonces,
+            heartbeat_news: _,
+            subjects,
+            node,
+            holds,
+            fleet_hold,
+            runbooks,
+            journal,
+            out: _,
+        } = self;
+
+        (boot, instance, now, wall_ms, started_at, accumulated_before, stopping).hash(into);
+        (nonces_issued, episodes_opened, sessions_opened, set_epoch, nonces).hash(into);
+        (node, holds, fleet_hold, runbooks).hash(into);
+        hash_journal(journal, into);
+        subjects.values().for_each(|subject| hash_subject(subject, into));
+        for (persona, agent) in agents {
+            persona.hash(into);
+            agent.hash_future(into);
+        }
+    }
+}
+
+fn hash_journal(journal: &Journal, into: &mut impl Hasher) {
+    let Journal {
+        head,
+        damage,
+        unsynced: _,
+        synced: _,
+        boot_record,
+        is_booted,
+        accumulated_saved,
+        after_sync,
+        known_receipts,
+        known_from,
+    } = journal;
+
+    (head.seq, damage.is_some(), boot_record, is_booted, accumulated_saved, known_from).hash(into);
+    for (seq, deferred) in after_sync {
+        (seq, matches!(deferred.clone().into(), WardenEffect::PublishReceipt(_))).hash(into);
+    }
+    for (seq, _) in known_receipts {
+        seq.hash(into);
+    }
+}
+
+fn hash_subject<P>(subject: &Subject<P>, into: &mut impl Hasher) {
+    let Subject {
+        name,
+        policy: _,
+        unit,
+        crash_loop,
+        episode,
+        published,
+        votes,
+        words,
+        ballots,
+        approved,
+        state,
+        since,
+        reason: _,
+        under_way,
+        ledger,
+        copies,
+        retry_from,
+        reserve_used_until,
+        plan: _,
+    } = subject;
+
+    (name, unit, crash_loop, episode, words, ballots, approved).hash(into);
+    (state, since, under_way, ledger, copies, retry_from, reserve_used_until).hash(into);
+    published.as_ref().map(|(statement, _)| statement).hash(into);
+    votes.hash_future(into);
+}

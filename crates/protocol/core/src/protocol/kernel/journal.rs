@@ -1,0 +1,260 @@
+//! Orders, chains and signs the journal's records, and knows which of them are on disk (rules S9 and S10).
+
+use super::{Answer, Kernel, ReplyTo, Trusted, WardenEffect};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::episode::Attempt;
+use crate::protocol::evidence::FaultClass;
+use crate::protocol::record::{Forgiveness, LedgerEntry, OpenIntent, Record, chain_hash};
+use crate::protocol::rejection::Rejection;
+use crate::protocol::signing::Domain;
+use crate::protocol::statement::{
+    ActionKind, Codec, Envelope, EquivocationProof, JournalHead, Receipt, ReceiptKind, Verified,
+};
+use crate::protocol::types::{BootId, Digest, Incarnation, PersonaId, SubjectName, Timestamp, WardenInstance};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// How many receipts the warden remembers, to compare with the receipts that agents saved.
+const MAX_KNOWN_RECEIPTS: usize = 1024;
+
+/// The state that a starting warden reads from its journal.
+#[derive(Clone, Debug, Default)]
+pub struct Recovered {
+    /// The sequence number and chain hash of the last journal record.
+    pub head: JournalHead,
+    /// The previous warden's instance number. The starting warden uses the next number.
+    pub instance: WardenInstance,
+    /// The boot ID under which the previous warden ran, if there was one.
+    pub boot: Option<BootId>,
+    /// The last recorded repair budget and ladder position of each subject, and the node's own budget.
+    pub ledgers: Vec<LedgerEntry>,
+    /// Unfinished repairs: INTENT records with no OUTCOME or ABORT.
+    pub open_intents: Vec<OpenIntent>,
+    /// Holds that have not been released.
+    pub holds: Vec<PlacedHold>,
+    /// Quarantined personas, with the proof against each.
+    pub quarantined: Vec<(PersonaId, EquivocationProof)>,
+    /// Readmitted personas, with the equivocations that were forgiven.
+    pub readmitted: Vec<(PersonaId, Forgiveness)>,
+    /// The newest receipts, oldest first, at most [`Recovered::RECEIPTS`].
+    pub receipts: Vec<Envelope>,
+    /// Why the journal is unusable, if it is. All repairs are then paused.
+    pub damage: Option<String>,
+}
+
+/// An operator's hold, as recorded in the journal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlacedHold {
+    /// The user that placed the hold.
+    pub uid: u32,
+    /// `None` means all subjects.
+    pub subject: Option<SubjectName>,
+    /// When the hold ends, in seconds of Unix time; `None` means until released.
+    pub until: Option<u64>,
+    /// The operator's `--reason`.
+    pub reason: String,
+    /// When the hold was placed, in seconds of Unix time.
+    pub placed: u64,
+}
+
+impl Recovered {
+    /// How many recent receipts are recovered, for `history`, `explain` and detecting a journal rollback.
+    pub const RECEIPTS: usize = 256;
+}
+
+/// The kernel never hands out a mutable reference to it, so the public fields can only be read.
+#[derive(Clone, Debug)]
+pub struct Journal {
+    /// The sequence number and hash of the last appended record, which may not be on disk yet.
+    pub head: JournalHead,
+    pub damage: Option<String>,
+    /// When the pending writes last made progress; `None` if no write is pending. Used to detect a hung disk.
+    pub unsynced: Option<Timestamp>,
+    /// The last record that is known to be on disk.
+    pub(super) synced: u64,
+    /// The position of this instance's BOOT record.
+    pub(super) boot_record: u64,
+    /// Whether that record is on disk.
+    pub is_booted: bool,
+    /// The uptime, summed over all boots, that was last written.
+    pub(super) accumulated_saved: Duration,
+    /// Deferred effects, each with the position of the record that must be on disk first.
+    pub(super) after_sync: VecDeque<(u64, Deferred)>,
+    pub(super) known_receipts: VecDeque<(u64, Digest)>,
+    /// The position from which `known_receipts` is complete. Older receipts may be missing from that list.
+    pub(super) known_from: u64,
+}
+
+impl Journal {
+    pub(super) fn new(recovered: &Recovered, accumulated: Duration) -> Self {
+        Self {
+            head: recovered.head,
+            damage: recovered.damage.clone(),
+            unsynced: None,
+            synced: 0,
+            boot_record: 0,
+            is_booted: false,
+            accumulated_saved: accumulated,
+            after_sync: VecDeque::new(),
+            known_receipts: VecDeque::new(),
+            known_from: 0,
+        }
+    }
+
+    /// Nothing is published or authorised unless this is true.
+    pub fn is_usable(&self) -> bool {
+        self.is_booted && self.damage.is_none()
+    }
+}
+
+/// An effect that waits until a record is on disk.
+#[derive(Clone, Debug)]
+pub(super) enum Deferred {
+    PublishReceipt(Envelope),
+    Reply { to: ReplyTo, answer: Answer },
+}
+
+impl From<Deferred> for WardenEffect {
+    fn from(deferred: Deferred) -> Self {
+        match deferred {
+            Deferred::PublishReceipt(envelope) => Self::PublishReceipt(envelope),
+            Deferred::Reply { to, answer } => Self::Reply { to, answer },
+        }
+    }
+}
+
+impl<C: StatementCodec, P> Kernel<C, P> {
+    pub fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// All records up to `head` are on disk.
+    pub fn set_synced(&mut self, _: Trusted, head: JournalHead) {
+        let journal = &mut self.journal;
+        journal.synced = head.seq;
+        journal.unsynced = (head.seq < journal.head.seq).then_some(self.now);
+        journal.is_booted |= journal.damage.is_none() && head.seq >= journal.boot_record;
+
+        let ready = journal.after_sync.partition_point(|(seq, _)| *seq <= head.seq);
+        self.out.extend(journal.after_sync.drain(..ready).map(|(_, deferred)| deferred.into()));
+    }
+
+    pub(super) fn append_boot(&mut self) {
+        self.journal.boot_record = self.append(Record::Boot { instance: self.instance, boot: self.boot, at: self.now });
+    }
+
+    /// Appends a record and returns its position. The record is on disk only after [`Self::set_synced`].
+    pub(super) fn append(&mut self, record: Record) -> u64 {
+        let previous = self.journal.head.hash;
+        let seq = self.journal.head.seq + 1;
+        let encoded = Codec::<Record>::encode(&self.codec, &record);
+        self.journal.head = JournalHead { seq, hash: chain_hash(&previous, seq, &encoded) };
+        self.journal.unsynced.get_or_insert(self.now);
+        self.out.push(WardenEffect::Append { seq, previous, record });
+        seq
+    }
+
+    /// Chains a receipt to the last journal record, then signs and appends it. Returns its sequence number.
+    pub(super) fn append_receipt(&mut self, receipt: Receipt) -> u64 {
+        self.append_extended_receipt(Vec::new(), receipt)
+    }
+
+    /// Like [`Self::append_receipt`], but also signs `payload`: extra encoded fields, such as a runbook entry, that go
+    /// before the receipt's own.
+    pub(super) fn append_extended_receipt(&mut self, mut payload: Vec<u8>, receipt: Receipt) -> u64 {
+        let receipt = Receipt { seq: self.journal.head.seq + 1, previous: self.journal.head.hash, ..receipt };
+        payload.extend(self.codec.encode(&receipt));
+        let signature = self.codec.sign(&self.key, Domain::Receipt, &payload);
+        let envelope = Envelope { domain: Domain::Receipt, payload: payload.into(), signature, key: self.key.public() };
+        self.runbooks.receipts_since += 1;
+        self.remember_receipt(&envelope);
+        let seq = self.append(Record::Receipt(envelope.clone()));
+        self.journal.after_sync.push_back((seq, Deferred::PublishReceipt(envelope)));
+        seq
+    }
+
+    pub(super) fn blank_receipt(
+        &self,
+        name: &SubjectName,
+        kind: ReceiptKind,
+        attempt: Attempt,
+        class: FaultClass,
+        before: Incarnation,
+    ) -> Receipt {
+        Receipt {
+            cluster: self.roster.cluster().clone(),
+            node: self.roster.node().clone(),
+            boot: self.boot,
+            warden: self.instance,
+            seq: 0,
+            previous: Digest::default(),
+            kind,
+            episode: attempt.episode,
+            round: attempt.round,
+            rung: attempt.rung,
+            subject: name.clone(),
+            action: self.subjects.get(name).map_or(ActionKind::Page, |subject| subject.action_kind(attempt.rung)),
+            class,
+            before,
+            after: None,
+            outcome: None,
+            detail: String::new(),
+            certificate: None,
+            intent: None,
+            at: self.now,
+            wall_ms: self.wall_ms,
+        }
+    }
+
+    pub(super) fn recover_receipts(&mut self, recovered: &Recovered) {
+        recovered.receipts.iter().for_each(|envelope| self.remember_receipt(envelope));
+        if recovered.receipts.len() >= Recovered::RECEIPTS {
+            // The recovered list is at its size limit, so older receipts may just have been left out.
+            self.journal.known_from = self.journal.known_receipts.front().map_or(0, |(seq, _)| *seq);
+        }
+    }
+
+    fn remember_receipt(&mut self, envelope: &Envelope) {
+        let Some(receipt) = self.own_receipt(envelope) else { return };
+        let journal = &mut self.journal;
+        journal.known_receipts.push_back((receipt.seq, envelope.digest()));
+        while journal.known_receipts.len() > MAX_KNOWN_RECEIPTS {
+            let forgotten = journal.known_receipts.pop_front().map_or(0, |(seq, _)| seq);
+            journal.known_from = journal.known_from.max(forgotten.saturating_add(1));
+        }
+    }
+
+    /// Verifies and decodes a receipt. Returns `None` unless this warden's key signed the receipt.
+    pub fn own_receipt(&self, envelope: &Envelope) -> Option<Verified<Receipt>> {
+        let key = self.roster.verifying_key(self.key.public()).ok()?;
+        envelope.open::<Receipt>(&key, &self.codec).ok()
+    }
+
+    /// Checks a receipt that an agent saved. A receipt that this warden signed but the journal lacks proves that the
+    /// journal was rolled back.
+    pub fn check_for_rollback(&mut self, _: Trusted, envelope: &Envelope) {
+        let Some(receipt) = self.own_receipt(envelope) else { return self.reject(Rejection::BadReceipt, None) };
+        let ours = receipt.cluster == *self.roster.cluster() && receipt.node == *self.roster.node();
+        if !ours || self.journal.damage.is_some() {
+            return;
+        }
+        let digest: Digest = envelope.digest();
+        let known = self.journal.known_receipts.iter().find(|(seq, _)| *seq == receipt.seq).map(|(_, known)| *known);
+        // Look the receipt up, rather than only checking that the journal is long enough to hold it. After a journal
+        // rollback, new records may have taken the lost receipt's sequence number.
+        let lost = known.is_none() && receipt.seq >= self.journal.known_from;
+        if lost || known.is_some_and(|known| known != digest) {
+            let text = format!(
+                "the journal was rolled back: an agent holds this warden's receipt {}, but the journal ends at \
+                 record {}",
+                receipt.seq, self.journal.head.seq
+            );
+            self.journal.damage = Some(text);
+        }
+    }
+}
+
+/// Truncates `text` to the length that a receipt allows, on a character boundary.
+pub(super) fn truncate_detail(text: &str) -> String {
+    text[..text.floor_char_boundary(Receipt::MAX_DETAIL)].to_owned()
+}

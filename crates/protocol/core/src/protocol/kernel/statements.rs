@@ -1,0 +1,257 @@
+//! Validates the agents' heartbeats, votes and proofs of equivocation.
+//!
+//! * A statement counts only in its author's newest session. An agent that signs two conflicting statements loses its
+//!   vote until the operator readmits it.
+//! * A faulty agent may send the warden and its peers different versions of a statement. The digests in the peers'
+//!   heartbeats reveal the conflict, whether they arrive before or after the warden's version. The warden then
+//!   broadcasts its version, so that an agent with the other one can prove equivocation.
+//! * An agent with a different roster or policy is displayed but not counted.
+
+use super::sessions::MAX_BURNT_KEYS;
+use super::vote_keeper::Ballot;
+use super::{Kernel, Trusted, WardenEffect, WardenEvent};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::episode::Word;
+use crate::protocol::equivocation::{GuardianStatement, Observed, StatementWindow};
+use crate::protocol::evidence::Attestation;
+use crate::protocol::record::Record;
+use crate::protocol::rejection::Rejection;
+use crate::protocol::statement::{Choice, Envelope, EquivocationProof, Head, Header, Heartbeat, Verified, Vote};
+use crate::protocol::types::PersonaId;
+use std::collections::BTreeMap;
+
+/// The maximum length of an agent's `unseen` list: the statement digests that it has reported, for which the warden has
+/// not received the statement itself. The list can hold everything that an agent stores for four peers.
+const MAX_UNSEEN_HEADS: usize = 4 * StatementWindow::CAPACITY;
+
+impl<C: StatementCodec, P> Kernel<C, P> {
+    /// Finds a statement's author: the persona named in the header, which must have a session with the signing key.
+    /// Several personas may have sessions with one key, because a session request does not prove possession of the key.
+    fn author(&self, envelope: &Envelope) -> Result<(PersonaId, GuardianStatement), (Rejection, Option<PersonaId>)> {
+        let mut refused = (Rejection::UnknownSession, None);
+        for (persona, agent) in &self.agents {
+            let windows = agent.window.iter();
+            for window in windows.filter(|window| window.session().session_key == envelope.key) {
+                match window.open(envelope, &self.codec) {
+                    Ok(statement) => return Ok((persona.clone(), statement)),
+                    Err(error) => refused = (error.rejection(), Some(persona.clone())),
+                }
+            }
+        }
+        Err(refused)
+    }
+
+    /// Handles a heartbeat or a vote.
+    pub fn take_statement(&mut self, trusted: Trusted, envelope: &Envelope) {
+        let (persona, statement) = match self.author(envelope) {
+            Ok(found) => found,
+            Err((reason, persona)) => return self.reject(reason, persona),
+        };
+
+        let conflicts = self.has_conflicting_digest(&persona, statement.header(), envelope);
+        let agent = self.agents.get_mut(&persona).expect("it was just found");
+        let window = agent.window.as_mut().expect("its session was just compared");
+        let current = statement.header().incarnation == window.session().incarnation;
+        match window.observe(&statement) {
+            Observed::Conflict(proof) => return self.take_proof(trusted, *proof),
+            Observed::Repeated => return self.reject(Rejection::Replay, Some(persona)),
+            Observed::TooOld => return self.reject(Rejection::TooOld, Some(persona)),
+            Observed::Newest | Observed::Late if conflicts => self.out.push(WardenEffect::Show(envelope.clone())),
+            Observed::Newest | Observed::Late => {}
+        }
+
+        let header = statement.header();
+        let of_roster = (header.roster, header.roster_epoch) == (self.roster.digest(), self.roster.epoch());
+        let matches = of_roster && header.policy == self.policy.digest;
+        agent.policy_matches = Some(matches);
+        if !current {
+            return self.reject(Rejection::OldSession, Some(persona));
+        }
+
+        let counts = matches && !agent.quarantined;
+        match statement {
+            GuardianStatement::Heartbeat(heartbeat) => {
+                self.compare(&persona, &heartbeat.heads);
+                self.handle_heartbeat(&persona, &heartbeat, counts);
+            }
+            GuardianStatement::Vote(_) if agent.quarantined => self.reject(Rejection::Quarantined, Some(persona)),
+            GuardianStatement::Vote(_) if !matches => self.reject(Rejection::PolicyMismatch, Some(persona)),
+            GuardianStatement::Vote(vote) => self.handle_vote(persona, vote),
+        }
+    }
+
+    /// Compares the statement digests in a heartbeat with the warden's copies of those statements.
+    ///
+    /// On a mismatch the warden broadcasts its copy, so that an agent with the other version can prove equivocation.
+    /// Each heartbeat triggers at most one broadcast per accused agent, so forged digests cost little. Digests of
+    /// statements that have not arrived yet are kept for later.
+    fn compare(&mut self, from: &PersonaId, heads: &[Head]) {
+        let mut contradicted = BTreeMap::new();
+        let mut unseen = Vec::new();
+        for head in heads.iter().filter(|head| head.persona != *from) {
+            let agent = self.agents.get(&head.persona).filter(|agent| !agent.quarantined);
+            let Some(agent) = agent else { continue };
+            match agent.window.as_ref().filter(|window| window.holds(&head.session_key, head.seq)) {
+                Some(window) if window.contradicts(head) => {
+                    contradicted.entry(&head.persona).or_insert_with(|| window.copy_of(&head.session_key, head.seq));
+                }
+                Some(_) => {}
+                None => unseen.push(head.clone()),
+            }
+        }
+        self.out.extend(contradicted.into_values().flatten().map(WardenEffect::Show));
+        let remembered = &mut self.agents.get_mut(from).expect("callers pass a member").unseen;
+        remembered.extend(unseen);
+        remembered.drain(..remembered.len().saturating_sub(MAX_UNSEEN_HEADS));
+    }
+
+    /// Whether another agent has reported seeing a different statement from `author` with the same session key and
+    /// sequence number. That would suggest equivocation.
+    fn has_conflicting_digest(&self, author: &PersonaId, header: &Header, envelope: &Envelope) -> bool {
+        let others = self.agents.iter().filter(|(persona, _)| *persona != author);
+        let mut named = others.flat_map(|(_, agent)| &agent.unseen);
+        named.any(|head| {
+            (head.session_key, head.seq) == (header.session_key, header.seq) && head.digest != envelope.digest()
+        })
+    }
+
+    fn handle_heartbeat(&mut self, persona: &PersonaId, heartbeat: &Heartbeat, counts: bool) {
+        let now = self.now;
+        let verdict_ttl = self.verdict_ttl();
+        let agent = self.agents.get_mut(persona).expect("callers pass a member");
+        let session = heartbeat.header.incarnation;
+        let seq = heartbeat.header.seq;
+        if seq <= agent.heartbeat_seq {
+            return;
+        }
+
+        let was_live = agent.heartbeat_at.is_some_and(|at| now.saturating_since(at) <= verdict_ttl);
+        self.heartbeat_news += u64::from(!was_live || !counts || agent.health != heartbeat.health);
+        agent.heartbeat_seq = seq;
+        agent.heartbeat_at = Some(now);
+        agent.health = heartbeat.health;
+        let vendor = agent.vendor.clone();
+
+        if !counts {
+            for subject in self.subjects.values_mut() {
+                subject.words.remove(persona);
+                subject.votes.forget(persona);
+            }
+            return;
+        }
+
+        let reported = &heartbeat.attestations;
+        let in_order = reported.is_sorted_by(|one, next| one.subject < next.subject);
+        for (name, subject) in &mut self.subjects {
+            // Use a binary search if the entries are sorted and unique, as a correct agent's are. Otherwise take the
+            // subject's first entry and ignore duplicates.
+            let verdict = match in_order {
+                true => reported.binary_search_by(|entry| entry.subject.cmp(name)).ok().map(|at| &reported[at]),
+                false => reported.iter().find(|entry| entry.subject == *name),
+            };
+            let displayed = |of: &Attestation| (of.incarnation, of.verdict, of.class, of.reason, of.resume_at);
+            let before = subject.words.get(persona).map(|known| displayed(&known.attestation));
+            self.heartbeat_news += u64::from(before != verdict.map(displayed));
+
+            subject.votes.heard(persona, session, seq, verdict);
+            if subject.words.get(persona).is_some_and(|latest| latest.seq > seq) {
+                // A vote that was sent after this heartbeat has already arrived. Keep its newer verdict.
+                continue;
+            }
+            match verdict {
+                Some(attestation) => {
+                    let verdict = Word { attestation: attestation.clone(), seq, vendor: vendor.clone(), heard_at: now };
+                    subject.words.insert(persona.clone(), verdict);
+                }
+                None => {
+                    subject.words.remove(persona);
+                }
+            }
+        }
+    }
+
+    pub fn heartbeat_news(&self) -> u64 {
+        self.heartbeat_news
+    }
+
+    fn handle_vote(&mut self, persona: PersonaId, vote: Verified<Vote>) {
+        let now = self.now;
+        let vendor = self.agents[&persona].vendor.clone();
+        let Some(subject) = self.subjects.get(&vote.subject) else {
+            return self.reject(Rejection::UnknownSubject, Some(persona));
+        };
+
+        let ttl = self.vote_ttl(subject, vote.class);
+        let name = vote.subject.clone();
+        let kind = vote.choice.as_str();
+        let subject = self.subjects.get_mut(&name).expect("it was just found");
+        let ballot = Ballot {
+            episode: &subject.episode,
+            kind: &subject.policy.kind,
+            vendor: subject.policy.vendor.as_ref(),
+            ttl,
+        };
+
+        let seq = vote.header.seq;
+        let reported = (vote.choice == Choice::Approve).then(|| vote.attestation.clone());
+        let is_superseded = subject.words.get(&persona).is_some_and(|latest| {
+            let stands = latest.attestation.repairable_fault() == Some(vote.class)
+                && latest.attestation.incarnation == vote.incarnation;
+            latest.seq > seq && !stands
+        });
+        if reported.is_some() && is_superseded {
+            return self.reject(Rejection::Stale, Some(persona));
+        }
+
+        match subject.votes.take(now, vote, &vendor, ballot) {
+            Ok(()) => {
+                // Store the observation in an APPROVE vote as the agent's latest verdict.
+                if let Some(attestation) = reported {
+                    subject.words.insert(persona.clone(), Word { attestation, seq, vendor, heard_at: now });
+                }
+                self.report(WardenEvent::VoteCounted { subject: name, persona, kind });
+            }
+            Err(error) => self.reject(error.rejection(), Some(persona)),
+        }
+    }
+
+    pub(super) fn reject(&mut self, reason: Rejection, persona: Option<PersonaId>) {
+        self.report(WardenEvent::Rejected { reason, persona });
+    }
+
+    /// Verifies a proof of equivocation in full, whatever its source, and quarantines the signer.
+    pub fn take_proof(&mut self, _: Trusted, proof: EquivocationProof) {
+        let proven = match proof.check(&self.roster, &self.codec) {
+            Ok(proven) => proven,
+            Err(error) => return self.reject(error.rejection(), None),
+        };
+        let persona = proven.persona.clone();
+        let Some(agent) = self.agents.get_mut(&persona) else { return };
+
+        // A proof of equivocation stays valid after the agent restarts, unless the operator has forgiven it. Otherwise
+        // a faulty agent could escape quarantine through a restart of itself or of the warden.
+        if agent.has_forgiven(&proven) || self.journal.damage.is_some() {
+            return;
+        }
+        if agent.quarantined {
+            // The agent equivocated again while quarantined. Ban the key, so that its session ends at the readmission.
+            // Do not write the proof to the journal, or a faulty agent could fill the disk. After a warden restart, the
+            // other agents send the proof again.
+            if agent.burnt.len() <= MAX_BURNT_KEYS {
+                agent.burnt.push(proven.session_key);
+            }
+            return;
+        }
+
+        agent.quarantined = true;
+        agent.burnt.push(proven.session_key);
+        for subject in self.subjects.values_mut() {
+            subject.votes.forget(&persona);
+            subject.words.remove(&persona);
+        }
+
+        self.raise_set_epoch();
+        self.append(Record::Quarantine { persona: persona.clone(), proof });
+        self.report(WardenEvent::Equivocated { persona });
+    }
+}

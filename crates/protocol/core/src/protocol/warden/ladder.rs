@@ -1,0 +1,126 @@
+//! Moves a subject along its ladder, and back to the first step once it works again.
+
+use super::{Refusal, State, Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::FaultClass;
+use crate::protocol::policy::{Mode, SubjectKind};
+use crate::protocol::types::{Rung, SubjectName};
+use crate::protocol::view::HeldBy;
+
+impl<C: StatementCodec> Warden<C> {
+    pub(super) fn advance_ladder(&mut self, name: &SubjectName, reason: &'static str) {
+        let subject = self.subject(name);
+        if subject.is_retrying() {
+            return self.end_retry(name, reason);
+        }
+        if self.policy.mode == Mode::Observe {
+            self.kernel.new_round(name);
+            return self.enter(name, State::Suspect, reason);
+        }
+
+        // For k3s the fault's cause selects the step, so earlier steps may have been skipped. After the last step, wrap
+        // around if any step is still untried.
+        let next = subject.next_step();
+        let any_untried = subject.steps().any(|step| !subject.ledger.has_tried(step));
+        let wraps = subject.policy.kind == SubjectKind::K3s && next >= subject.policy.ladder.len() && any_untried;
+        self.go_to_step(name, if wraps { 0 } else { next }, reason);
+    }
+
+    /// Starts a new round at repair step `rung`. If `rung` is past the last step, repairs of the subject are paused.
+    pub(super) fn go_to_step(&mut self, name: &SubjectName, rung: usize, reason: &'static str) {
+        self.kernel.new_round(name);
+        let is_exhausted = rung >= self.subject(name).policy.ladder.len();
+        if is_exhausted && self.policy.mode == Mode::Observe {
+            return self.would_give_up(name);
+        }
+
+        self.plan_mut(name).unjudged = None;
+        self.kernel.go_to_step(name, Rung(u32::try_from(rung).unwrap_or(u32::MAX)));
+        if is_exhausted {
+            self.report_refusal(name, Refusal::Ladder);
+            self.enter(name, State::Held(HeldBy::Ladder), reason);
+        } else {
+            self.enter(name, State::Suspect, reason);
+        }
+    }
+
+    pub(super) fn pass_page_step(&mut self, name: &SubjectName) {
+        self.kernel.pass_page_step(name);
+        let subject = self.subject(name);
+        let next = subject.episode.rung.0 as usize + 1;
+        if next < subject.policy.ladder.len() {
+            self.note_page_step(name);
+        }
+        self.go_to_step(name, next, "called_human");
+    }
+
+    /// Ends the episode, because the fault is gone after a repair. The reason says whether the repair has earned the
+    /// credit.
+    pub(super) fn recover(&mut self, name: &SubjectName) {
+        let subject = self.subject(name);
+        let was_broken = subject.state.class() == Some(FaultClass::Broken);
+        let works = self.quorum_reports_working(subject);
+        let reason = match subject.plan.has_lost_credit {
+            _ if was_broken && !works => "blocked",
+            true => "recovered_later",
+            false => "recovered",
+        };
+
+        // After a BROKEN fault, reset the ladder only if a quorum reports that the subject does its work again. A
+        // running process is not enough. After a retry, it must also keep working: see `downtime`.
+        if was_broken && works && !subject.is_retrying() {
+            self.kernel.restart_ladder(name);
+        }
+        self.new_episode(name);
+        self.enter(name, State::Healthy, reason);
+    }
+
+    /// Ends the episode when the unit runs but no quorum can tell whether the repair helped.
+    pub(super) fn end_unconfirmed(&mut self, name: &SubjectName) {
+        self.kernel.record_unconfirmed(name);
+        self.new_episode(name);
+        self.enter(name, State::Healthy, "unconfirmed");
+    }
+
+    /// Notes a confirmed fault. For a wrapper, BROKEN means that its ticks fail.
+    pub(super) fn note_fault(&mut self, name: &SubjectName, class: FaultClass) {
+        let Some(subject) = self.kernel.subjects().get(name).filter(|_| class.is_votable()) else { return };
+        let has_ticks = matches!(subject.policy.kind, SubjectKind::Wrapper(_));
+        self.plan_mut(name).needs_good_tick = has_ticks && class == FaultClass::Broken;
+    }
+
+    /// Judges the steps whose subject hung before a tick could show whether they helped. If a good tick now does, the
+    /// next fault starts at the first step, as after [`Self::recover`].
+    pub(super) fn judge_deferred_steps(&mut self) {
+        let is_judged = |it: &Subject| it.plan.unjudged.is_some() && self.quorum_reports_up(it, FaultClass::Broken);
+        for name in &self.names_where(is_judged) {
+            self.plan_mut(name).unjudged = None;
+            if self.quorum_reports_working(self.subject(name)) {
+                self.kernel.restart_ladder(name);
+            }
+        }
+    }
+
+    /// Resets a persona's ladder to its first step, if its last fault was BROKEN and a quorum now sees a successful
+    /// tick.
+    ///
+    /// Otherwise a vendor error that was misclassified as BROKEN could use up the steps, and leave none for a later
+    /// crash. The budget is not refunded (rule S6).
+    pub(super) fn reset_ladders_after_good_ticks(&mut self) {
+        let has_good_tick = |subject: &Subject| {
+            subject.plan.needs_good_tick
+                && self.kernel.journal().is_usable()
+                && self.quorum_reports_working(subject)
+                && self.kernel.is_healthy(subject)
+                && !subject.is_retrying()
+        };
+        for name in &self.names_where(has_good_tick) {
+            self.plan_mut(name).needs_good_tick = false;
+            let subject = self.subject(name);
+            if subject.ledger.rung != Rung(0) || subject.has_rolled_back() {
+                self.kernel.restart_ladder(name);
+                self.kernel.new_round(name);
+            }
+        }
+    }
+}
