@@ -149,6 +149,8 @@ fn the_warden_opens_no_connection_and_starts_no_process() {
     for client in [
         "net::grpc::client",
         "net::grpc::inspector",
+        "host::process_group",
+        "host::socket",
         "host::tools",
         "net::grpc::tls::client",
         "net::http_client",

@@ -16,6 +16,7 @@ use zeta_bft_core::protocol::types::{Digest, PersonaId};
 use zeta_bft_host::files;
 use zeta_bft_host::lock::Lock;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::stored::StoredFile;
 use zeta_bft_policy::steps::UNIT_PATTERNS;
 use zeta_bft_setup::activation::adoption_drop_in;
 use zeta_bft_setup::systemctl::{self, UnitStatus};
@@ -214,9 +215,7 @@ impl<'a> Changer<'a> {
             let path = entry.path();
             let persona = name.to_str().and_then(|name| PersonaId::new(name.strip_suffix(".json")?).ok());
             let Some(persona) = persona else { continue };
-            let record =
-                files::read_regular(&path, files::SMALL_FILE).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-            records.insert(persona, record.map_err(AdoptError::io(&path))?);
+            records.insert(persona, StoredFile::new(&path).read().map_err(AdoptError::io(&path))?);
         }
         Ok(records)
     }

@@ -16,6 +16,7 @@ use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::files;
 use zeta_bft_host::lock::Lock;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::stored::StoredFile;
 
 const MAX_RECORD: u64 = 64 * 1024 * 1024;
 
@@ -61,8 +62,8 @@ pub(super) struct Transaction {
     writes: Vec<FileWrite>,
 }
 
-fn record(paths: &Paths) -> PathBuf {
-    paths.keys().join("pending-change.json")
+fn record(paths: &Paths) -> StoredFile<Transaction> {
+    StoredFile::new(paths.keys().join("pending-change.json")).max_bytes(MAX_RECORD)
 }
 
 /// The file that keeps the warden's old key until the warden runs with the new key.
@@ -95,14 +96,15 @@ pub fn unfinished(paths: &Paths) -> Result<Option<String>, Failure> {
 impl Transaction {
     /// The change that an earlier run left unfinished, unless the operator has replaced the roster since.
     pub(super) fn interrupted(paths: &Paths) -> Result<Option<Self>, Failure> {
-        let path = record(paths);
-        let bytes = match files::read_regular(&path, MAX_RECORD) {
+        let file = record(paths);
+        let found = match file.read() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(cannot("read", &path))?,
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                let problem = format!("{} is damaged: {error}", file.path().display());
+                return Err(refusal(problem, "move it aside, then run `zeta-bft apply`"));
+            }
+            read => read.map_err(cannot("read", file.path()))?,
         };
-        let found: Self = serde_json::from_slice(&bytes).map_err(|error| {
-            refusal(format!("{} is damaged: {error}", path.display()), "move it aside, then run `zeta-bft apply`")
-        })?;
         let superseded = found.is_written() && roster::read(&paths.roster())?.digest().to_string() != found.roster;
         Ok((!superseded).then_some(found))
     }
@@ -123,8 +125,8 @@ impl Transaction {
     }
 
     fn save(&self, paths: &Paths) -> Result<(), Failure> {
-        let path = record(paths);
-        files::replace(&path, &serde_json::to_vec(self)?, 0o600).map_err(cannot("write", &path))
+        let file = record(paths);
+        file.write(self).map_err(cannot("write", file.path()))
     }
 
     /// Writes the files that are not written yet. Never overwrites a file that was edited since the change began.
@@ -138,7 +140,7 @@ impl Transaction {
             } else if found != Some(Digest::of(&bytes).to_string()) {
                 return Err(refusal(
                     format!("{} was edited after `zeta-bft {}` began", write.path.display(), self.command),
-                    format!("to keep the edit, move {} aside and run `zeta-bft apply`", record(paths).display()),
+                    format!("to keep the edit, move {} aside and run `zeta-bft apply`", record(paths).path().display()),
                 ));
             }
         }
@@ -160,6 +162,7 @@ impl Transaction {
     }
 
     pub(super) fn end(paths: &Paths) -> Result<(), Failure> {
-        files::remove(&record(paths)).map_err(cannot("remove", &record(paths)))
+        let file = record(paths);
+        files::remove(file.path()).map_err(cannot("remove", file.path()))
     }
 }

@@ -4,7 +4,7 @@
 //! docs/protocol.md) or another action holds the lock. For a HANG the process gets SIGKILL at once, because a hung
 //! process would use up the whole stop timeout.
 
-use super::pid1::{Pid1, Pid1Error, UnitName};
+use super::pid1::{Ended, Pid1, Pid1Error, UnitName};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -101,23 +101,17 @@ async fn aside(dir: &Path, path: &Path, put: rung::Put) -> Result<String, ActErr
 pub(super) async fn run_command(pid1: &Pid1, command: &Command, limit: Duration) -> Result<String, ActError> {
     let (reader, writer) = std::io::pipe().map_err(Pid1Error::kernel("cannot create the output pipe"))?;
     let second = writer.try_clone().map_err(Pid1Error::kernel("cannot create the output pipe"))?;
-    let (pid, end) = pid1.start_command(command, [writer.into(), second.into()])?;
+    let started = pid1.start_command(command, [writer.into(), second.into()])?;
     let output = Output::collect(reader).map_err(Pid1Error::kernel("cannot read the output pipe"))?;
-    let ended = tokio::time::timeout(limit, end).await;
-    if ended.is_err() {
-        pid1.kill_command(pid);
-    }
+    let ended = started.wait(limit).await;
     pid1.kill_orphans().await?;
     let output = output.finish().await;
     let program = command.get_program().to_string_lossy().into_owned();
     match ended {
-        Ok(Ok(status)) if status.exit_status() == Some(0) => Ok(output),
-        Ok(Ok(status)) => {
-            let how = rung::how(status.exit_status(), status.terminating_signal());
-            Err(RungError::Failed { program, how, output }.into())
-        }
-        Ok(Err(_)) => Err(Pid1Error::Stopping.into()),
-        Err(_) => Err(RungError::OverTime { program, limit, output }.into()),
+        Ended::Succeeded => Ok(output),
+        Ended::Failed { how } => Err(RungError::Failed { program, how, output }.into()),
+        Ended::TimedOut => Err(RungError::OverTime { program, limit, output }.into()),
+        Ended::Interrupted => Err(Pid1Error::Stopping.into()),
     }
 }
 
@@ -126,23 +120,15 @@ pub(super) async fn run_command(pid1: &Pid1, command: &Command, limit: Duration)
 pub fn page(pid1: &Pid1, settings: &CommandSettings, page: &Page) -> Result<(), ActError> {
     let command = page.command(settings).ok_or(RungError::NoCommand)?;
     let program = command.get_program().to_string_lossy().into_owned();
-    let (pid, end) = pid1.start_command(&command, [Stdio::null(), Stdio::inherit()])?;
+    let started = pid1.start_command(&command, [Stdio::null(), Stdio::inherit()])?;
 
     let pid1 = pid1.clone();
     let limit = settings.limit;
     tokio::spawn(async move {
-        match tokio::time::timeout(limit, end).await {
-            Ok(Ok(status)) if status.exit_status() == Some(0) => {}
-            Ok(Ok(status)) => tracing::warn!(
-                program,
-                end = rung::how(status.exit_status(), status.terminating_signal()),
-                "the page command failed"
-            ),
-            Ok(Err(_)) => {}
-            Err(_) => {
-                pid1.kill_command(pid);
-                tracing::warn!(program, ?limit, "the page command timed out and was killed");
-            }
+        match started.wait(limit).await {
+            Ended::Succeeded | Ended::Interrupted => {}
+            Ended::Failed { how } => tracing::warn!(program, end = how, "the page command failed"),
+            Ended::TimedOut => tracing::warn!(program, ?limit, "the page command timed out and was killed"),
         }
         if let Err(error) = pid1.kill_orphans().await {
             tracing::error!(error = %error, "cannot kill the page command's remaining processes");

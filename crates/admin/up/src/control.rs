@@ -9,11 +9,11 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::BufReader;
-use tokio::net::{UnixListener, UnixStream};
-use zeta_bft_backend::process::protocol::{self, LineError};
+use tokio::net::UnixListener;
 use zeta_bft_config::ConfigError;
 use zeta_bft_core::protocol::evidence::Activity;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::socket::{LineError, read_line, send_to, write_line};
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
@@ -48,12 +48,11 @@ pub fn socket(paths: &Paths) -> PathBuf {
 /// Sends one request. `None` if `up` is not running.
 pub async fn ask(paths: &Paths, request: &Request) -> Result<Option<Reply>, LineError> {
     use std::io::ErrorKind::{ConnectionRefused, NotFound};
-    let mut stream = match UnixStream::connect(socket(paths)).await {
-        Err(error) if matches!(error.kind(), NotFound | ConnectionRefused) => return Ok(None),
-        stream => BufReader::new(stream?),
+    let mut stream = match send_to(&socket(paths), request).await {
+        Err(LineError::Io(error)) if matches!(error.kind(), NotFound | ConnectionRefused) => return Ok(None),
+        sent => sent?,
     };
-    protocol::write_line(stream.get_mut(), request).await?;
-    let reply = protocol::read_line(&mut stream).await?;
+    let reply = read_line(&mut stream).await?;
     Ok(Some(reply.unwrap_or_else(|| Err("it closed the connection".to_owned()))))
 }
 
@@ -70,12 +69,12 @@ pub(super) async fn serve(
             continue;
         };
         let mut stream = BufReader::new(stream);
-        let Ok(Ok(Some(request))) = tokio::time::timeout(REQUEST_LIMIT, protocol::read_line(&mut stream)).await else {
+        let Ok(Ok(Some(request))) = tokio::time::timeout(REQUEST_LIMIT, read_line(&mut stream)).await else {
             continue;
         };
         let done = carry_out(&request, pid1, &configured).await;
         let reply: Reply = done.map(|()| list(pid1)).map_err(|error| error.to_string());
-        let _ = tokio::time::timeout(REQUEST_LIMIT, protocol::write_line(stream.get_mut(), &reply)).await;
+        let _ = tokio::time::timeout(REQUEST_LIMIT, write_line(stream.get_mut(), &reply)).await;
     }
 }
 

@@ -1,13 +1,12 @@
 //! Sends pages under `zeta-bft up` by running `zeta-bft page` as a child process. An installed node uses a systemd unit
 //! instead.
 
-use super::pid1::Pid1;
+use super::pid1::{Ended, Pid1};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use zeta_bft_host::output_tail::Output;
 use zeta_bft_paging::notice::Notice;
-use zeta_bft_root::step as rung;
 
 /// A fallback timeout for `zeta-bft page`, like that of the systemd page unit. Normally `zeta-bft page` enforces the
 /// configured limit itself.
@@ -21,21 +20,15 @@ pub(super) async fn deliver(pid1: &Pid1, dir: &Path, notice: &Notice) -> Result<
     let (reader, writer) = std::io::pipe().map_err(|error| format!("cannot create a pipe: {error}"))?;
     let output = Output::collect(reader).map_err(|error| format!("cannot read a pipe: {error}"))?;
     let started = pid1.start_command(&command, [writer.into(), Stdio::inherit()]);
-    let (pid, end) = started.map_err(|error| error.to_string())?;
-    let ended = tokio::time::timeout(LIMIT, end).await;
-    if ended.is_err() {
-        pid1.kill_command(pid);
-    }
+    let ended = started.map_err(|error| error.to_string())?.wait(LIMIT).await;
     if let Err(error) = pid1.kill_orphans().await {
         tracing::error!(error = %error, "cannot kill the page command's remaining processes");
     }
     let printed = output.finish().await;
     match ended {
-        Ok(Ok(status)) if status.exit_status() == Some(0) => Ok(()),
+        Ended::Succeeded => Ok(()),
         _ if !printed.trim().is_empty() => Err(printed.trim().to_owned()),
-        Ok(Ok(status)) => {
-            Err(format!("`zeta-bft page` failed: {}", rung::how(status.exit_status(), status.terminating_signal())))
-        }
-        Ok(Err(_)) | Err(_) => Err("`zeta-bft page` was stopped before it finished".to_owned()),
+        Ended::Failed { how } => Err(format!("`zeta-bft page` failed: {how}")),
+        Ended::TimedOut | Ended::Interrupted => Err("`zeta-bft page` was stopped before it finished".to_owned()),
     }
 }

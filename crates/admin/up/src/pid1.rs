@@ -10,12 +10,15 @@
 //! * This process is a subreaper, so orphans become its children. Before a unit restarts, all orphans are killed,
 //!   except those whose [`tree::INVOCATION_ENV`] names a live invocation.
 
+mod command;
 mod ending;
 mod error;
 
+pub(super) use command::Ended;
 pub use error::Pid1Error;
 
 use super::{parent_guard, tree};
+use command::StartedCommand;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -303,12 +306,8 @@ impl Pid1 {
     }
 
     /// Starts a command in its own process group, wrapped by `parent_guard` so that it is killed if `up` dies. `output`
-    /// gives its stdout and stderr. Returns its pid and a receiver for its exit status.
-    pub(super) fn start_command(
-        &self,
-        command: &Command,
-        output: [Stdio; 2],
-    ) -> Result<(u32, oneshot::Receiver<WaitStatus>), Pid1Error> {
+    /// gives its stdout and stderr.
+    pub(super) fn start_command(&self, command: &Command, output: [Stdio; 2]) -> Result<StartedCommand, Pid1Error> {
         let mut table = self.table_unless_stopping()?;
         let invocation = fresh_invocation()?;
         let program = command.get_program().to_string_lossy().into_owned();
@@ -319,17 +318,12 @@ impl Pid1 {
         let pid = command.spawn().map_err(|source| Pid1Error::Start { program, source })?.id();
         let (ended, end) = oneshot::channel();
         table.commands.insert(pid, RunningCommand { invocation, ended });
-        Ok((pid, end))
+        Ok(StartedCommand { pid1: self.clone(), pid, end })
     }
 
     /// The zeta-bft executable.
     pub(super) fn program(&self) -> &std::path::Path {
         &self.shared.program
-    }
-
-    /// Kills a command's process group. The next [`Self::kill_orphans`] kills its other descendants.
-    pub(super) fn kill_command(&self, pid: u32) {
-        self.table().kill_command(pid);
     }
 
     fn reap(&self) {

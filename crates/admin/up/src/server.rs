@@ -3,7 +3,6 @@
 
 use super::pid1::{Change, Pid1, UnitName};
 use super::{act, delivery, runbook};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,7 +16,7 @@ use zeta_bft_backend::process::runbook::{NotDone, RunbookRequest};
 use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_host::paths::{Paths, with_fallback};
 use zeta_bft_host::rate::Sparing;
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::{clock, socket};
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::Notice;
 
@@ -38,11 +37,8 @@ pub struct Served {
 
 /// Binds the socket with mode 0600. It is safe to replace a stale socket, because the caller holds the directory's
 /// lock.
-pub fn bind(socket: &Path) -> std::io::Result<UnixListener> {
-    files::remove(socket)?;
-    let listener = UnixListener::bind(socket)?;
-    std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
-    Ok(listener)
+pub fn bind(path: &Path) -> std::io::Result<UnixListener> {
+    socket::listen(path, 0o600)
 }
 
 /// Accepts and serves connections until the future is dropped.

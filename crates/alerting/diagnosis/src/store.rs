@@ -11,11 +11,11 @@ use crate::request;
 use crate::summary::{self, Summary};
 use serde::{Deserialize, Serialize};
 use std::io;
-use std::path::PathBuf;
 use std::time::Duration;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::polled::{PolledFile, Rejected};
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::polled::PolledFile;
+use zeta_bft_host::stored::StoredFile;
 
 const LEDGER: &str = "diagnosis-ledger.json";
 const MAX_BYTES: u64 = 4 * 1024 * 1024;
@@ -35,8 +35,8 @@ fn private(paths: &Paths) -> PolledFile<Stored> {
     PolledFile::new(paths.warden_socket().with_file_name(LEDGER), MAX_BYTES).private()
 }
 
-fn durable(paths: &Paths) -> PathBuf {
-    paths.state().join("warden").join(LEDGER)
+fn durable(paths: &Paths) -> StoredFile<Stored> {
+    StoredFile::new(paths.state().join("warden").join(LEDGER)).max_bytes(MAX_BYTES).no_follow()
 }
 
 /// The recent diagnoses without their quotes, oldest first.
@@ -69,11 +69,12 @@ pub(crate) fn load(paths: &Paths) -> Ledger {
         return ledger;
     }
 
-    match PolledFile::new(durable(paths), MAX_BYTES).read() {
+    let file = durable(paths);
+    match file.read() {
         Ok(Stored::V1(ledger)) => ledger.without_unfinished(),
-        Err(Rejected::Missing) => Ledger::default(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ledger::default(),
         Err(error) => {
-            tracing::warn!(?error, "ignoring {}; earlier faults may be asked about again", durable(paths).display());
+            tracing::warn!(%error, "ignoring {}; earlier faults may be asked about again", file.path().display());
             Ledger::default()
         }
     }
@@ -87,5 +88,5 @@ pub(crate) fn publish(paths: &Paths, ledger: &Ledger, time_limit: Duration) -> i
 }
 
 pub(crate) fn save(paths: &Paths, ledger: Ledger) -> io::Result<()> {
-    files::replace(&durable(paths), &serde_json::to_vec(&Stored::V1(ledger))?, 0o600)
+    durable(paths).write(&Stored::V1(ledger))
 }

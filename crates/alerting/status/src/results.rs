@@ -8,8 +8,8 @@ use zeta_bft_core::protocol::statement::{Outcome, StateName};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_core::wire::v1::{ActionView, EpisodeResult, Finding, HistoryEntry, QuorumView};
-use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::stored::StoredFile;
 
 /// The number of episodes whose result the warden remembers.
 const MAX_EPISODES: usize = 256;
@@ -21,8 +21,8 @@ struct Saved {
     helped: Vec<(String, bool)>,
 }
 
-fn file(paths: &Paths) -> std::path::PathBuf {
-    paths.journal().with_file_name("repair-results.json")
+fn file(paths: &Paths) -> StoredFile<Saved> {
+    StoredFile::new(paths.journal().with_file_name("repair-results.json"))
 }
 
 /// Whether the last step of each recent episode helped.
@@ -39,8 +39,7 @@ pub struct Results {
 impl Results {
     /// A missing or damaged file counts as empty.
     pub fn load(paths: &Paths) -> Self {
-        let bytes = files::read_regular(&file(paths), files::SMALL_FILE).unwrap_or_default();
-        let saved: Saved = serde_json::from_slice(&bytes).unwrap_or_default();
+        let saved = file(paths).read().unwrap_or_default();
         let finding = |has_helped| if has_helped { Finding::Helped } else { Finding::DidNotHelp };
         let episodes = saved.helped.into_iter().map(|(episode, has_helped)| (episode, finding(has_helped))).collect();
         Self { episodes, ..Self::default() }
@@ -49,7 +48,7 @@ impl Results {
     pub fn save(&self, paths: &Paths) -> std::io::Result<()> {
         let judged = self.episodes.iter().filter(|(_, finding)| *finding != Finding::Pending);
         let helped = judged.map(|(episode, finding)| (episode.clone(), *finding == Finding::Helped)).collect();
-        files::replace(&file(paths), &serde_json::to_vec(&Saved { helped })?, 0o600)
+        file(paths).write(&Saved { helped })
     }
 
     /// Returns whether the saved results are out of date now.

@@ -7,11 +7,11 @@ use crate::policy::{RootPolicy, Subject};
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
-use zeta_bft_host::output_tail::Output;
 use zeta_bft_host::ownership::Node;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::process_group::{self, KillOnDrop};
 use zeta_bft_host::trusted_command::{self, Untrusted};
 use zeta_bft_policy::action::{Action, RungPolicy};
 use zeta_bft_policy::never::{self, Aside, Grounds, Never};
@@ -163,21 +163,11 @@ pub fn plain_command(argv: &[String]) -> Result<Command, RungError> {
 async fn run(command: Command, limit: Duration) -> Result<String, RungError> {
     let program = command.get_program().to_string_lossy().into_owned();
     let not_run = |source| RungError::NotRun { program: program.clone(), source };
-    let (reader, writer) = io::pipe().map_err(not_run)?;
-    let second = writer.try_clone().map_err(not_run)?;
+    let (mut child, output) = process_group::spawn(command.into()).map_err(not_run)?;
 
-    let mut command = tokio::process::Command::from(command);
-    command.stdin(Stdio::null()).stdout(writer).stderr(second).process_group(0).kill_on_drop(true);
-    let mut child = command.spawn().map_err(not_run)?;
-    // Close this process's copies of the pipe's write end, or the reader would never see end of file.
-    drop(command);
-
-    let output = Output::collect(reader).map_err(not_run)?;
     let ended = tokio::time::timeout(limit, child.wait()).await;
-    if ended.is_err()
-        && let Some(group) = child.id().and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?))
-    {
-        let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
+    if ended.is_err() {
+        drop(KillOnDrop::new(&child));
         // Also kill the command directly, because it may have left its process group.
         let _ = child.kill().await;
     }

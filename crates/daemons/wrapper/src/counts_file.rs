@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::stored::StoredFile;
 
 pub(super) fn path(paths: &Paths, persona: &PersonaId) -> PathBuf {
     if Manager::of(paths) == Manager::Up {
@@ -16,13 +16,13 @@ pub(super) fn path(paths: &Paths, persona: &PersonaId) -> PathBuf {
     super::own_home().join(format!(".local/state/zeta-bft-work/{persona}.json"))
 }
 
-pub(super) fn write(file: &Path, counts: &impl Serialize) -> io::Result<()> {
+pub(super) fn write<T: Serialize + DeserializeOwned>(file: &Path, counts: &T) -> io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
-    files::replace(file, &serde_json::to_vec(counts)?, 0o600)
+    StoredFile::new(file).write(counts)
 }
 
-pub(super) fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
-    match files::read_regular(file, files::SMALL_FILE).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+pub(super) fn read<T: Serialize + DeserializeOwned + Default>(file: &Path) -> T {
+    match StoredFile::new(file).read() {
         Ok(state) => state,
         Err(error) if error.kind() == io::ErrorKind::NotFound => T::default(),
         Err(error) => {

@@ -5,9 +5,10 @@ use super::layout;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::stored::StoredFile;
 
 #[derive(Serialize, Deserialize)]
 struct Hold {
@@ -15,34 +16,30 @@ struct Hold {
     reason: String,
 }
 
-fn file(paths: &Paths, persona: &str) -> PathBuf {
-    layout::holds_dir(paths).join(format!("{persona}.json"))
+fn file(paths: &Paths, persona: &str) -> StoredFile<Hold> {
+    StoredFile::new(layout::holds_dir(paths).join(format!("{persona}.json"))).public()
 }
 
 pub fn place(paths: &Paths, persona: &str, until_ms: Option<u64>, reason: &str) -> io::Result<()> {
-    write(paths, &file(paths, persona), &serde_json::to_vec(&Hold { until_ms, reason: reason.to_owned() })?)
+    create_directory(paths)?;
+    file(paths, persona).write(&Hold { until_ms, reason: reason.to_owned() })
 }
 
-fn write(paths: &Paths, path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn create_directory(paths: &Paths) -> io::Result<()> {
     let dir = layout::holds_dir(paths);
     std::fs::create_dir_all(&dir)?;
-    // The posts must be able to read the directory and the file, whatever the operator's umask is.
-    std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o755))?;
-    files::replace(path, bytes, 0o644)?;
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o644))
+    // The posts must be able to read the directory, whatever the operator's umask is.
+    std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o755))
 }
 
 pub fn release(paths: &Paths, persona: &str) -> io::Result<()> {
-    files::remove(&file(paths, persona))
+    files::remove(file(paths, persona).path())
 }
 
 /// Whether `persona` is on hold. A hold file that cannot be read counts as a hold.
 pub fn is_held(paths: &Paths, persona: &str, now_ms: u64) -> bool {
-    match files::read_regular(&file(paths, persona), files::SMALL_FILE) {
-        Ok(bytes) => {
-            let until = serde_json::from_slice::<Hold>(&bytes).ok().and_then(|hold| hold.until_ms);
-            until.is_none_or(|until| now_ms < until)
-        }
+    match file(paths, persona).read() {
+        Ok(hold) => hold.until_ms.is_none_or(|until| now_ms < until),
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
 }
@@ -52,7 +49,8 @@ fn release_file(paths: &Paths, persona: &str) -> PathBuf {
 }
 
 pub(crate) fn note_release(paths: &Paths, persona: &str, now_ms: u64) -> io::Result<()> {
-    write(paths, &release_file(paths, persona), now_ms.to_string().as_bytes())
+    create_directory(paths)?;
+    StoredFile::new(release_file(paths, persona)).public().write(&now_ms)
 }
 
 /// When the operator last released `persona`, in Unix milliseconds.

@@ -10,17 +10,17 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::UnixStream;
 use tokio::sync::{OnceCell, Semaphore};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_diagnosis::request::{self, Request};
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::socket::listen;
 
 /// Longer than a collection in which every source times out.
 const FETCH_LIMIT: Duration = Duration::from_secs(40);
@@ -103,18 +103,10 @@ fn socket(paths: &Paths) -> PathBuf {
     paths.run().join("checks/evidence.sock")
 }
 
-fn listen(paths: &Paths) -> io::Result<UnixListener> {
-    let path = socket(paths);
-    let _ = std::fs::remove_file(&path);
-    let listener = UnixListener::bind(&path)?;
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666))?;
-    Ok(listener)
-}
-
 /// Serves the agents. While none asks, it does nothing.
 pub async fn serve(settings: Arc<Settings>) -> Infallible {
     let listener = loop {
-        match listen(&settings.paths) {
+        match listen(&socket(&settings.paths), 0o666) {
             Ok(listener) => break listener,
             Err(error) => {
                 tracing::error!(%error, "cannot create the evidence socket, so no model can diagnose a fault")

@@ -19,6 +19,7 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
 use zeta_bft_host::backoff::Backoff;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::socket;
 use zeta_bft_policy::steps::RunbookStep;
 
 /// The delay between attempts to reconnect to `up`.
@@ -84,7 +85,7 @@ impl ProcessBackend {
     }
 
     async fn reply<T: DeserializeOwned>(&self, mut stream: BufReader<UnixStream>) -> Result<T, BackendError> {
-        match protocol::read_line::<T, _>(&mut stream).await {
+        match socket::read_line::<T, _>(&mut stream).await {
             Ok(Some(answer)) => Ok(answer),
             Ok(None) => Err(self.unreachable("connection closed without a reply")),
             Err(LineError::Io(error)) => Err(self.unreachable(error)),
@@ -106,9 +107,7 @@ impl ProcessBackend {
     }
 
     async fn open(&self, request: &impl serde::Serialize) -> Result<BufReader<UnixStream>, BackendError> {
-        let mut stream = UnixStream::connect(&self.socket).await.map_err(|error| self.unreachable(error))?;
-        protocol::write_line(&mut stream, request).await.map_err(|error| self.unreachable(error))?;
-        Ok(BufReader::new(stream))
+        socket::send_to(&self.socket, request).await.map_err(|error| self.unreachable(error))
     }
 
     fn unreachable(&self, why: impl ToString) -> BackendError {
@@ -198,7 +197,7 @@ async fn follow_once(
 ) -> Result<(), BackendError> {
     let mut stream = backend.open(&Request::Watch).await?;
     loop {
-        let updates = match protocol::read_line(&mut stream).await.map_err(nonsense)? {
+        let updates = match socket::read_line(&mut stream).await.map_err(nonsense)? {
             None => return Ok(()),
             Some(Answer::Units(reports)) => {
                 backoff.reset();

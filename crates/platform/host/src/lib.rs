@@ -18,9 +18,15 @@ pub mod permissions;
 #[cfg(feature = "node")]
 pub mod polled;
 #[cfg(feature = "node")]
+pub mod process_group;
+#[cfg(feature = "node")]
 pub mod runtime;
 #[cfg(feature = "node")]
 pub mod service_manager;
+#[cfg(feature = "node")]
+pub mod socket;
+#[cfg(feature = "node")]
+pub mod stored;
 #[cfg(feature = "node")]
 pub mod systemd;
 pub mod text;

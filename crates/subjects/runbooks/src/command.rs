@@ -1,15 +1,14 @@
 //! Runs the command of a runbook's check or an exec probe, as this process's user and inside its sandbox.
 
-use rustix::process::{Pid, Signal, kill_process_group};
 use std::fmt;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Component, Path};
-use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::{Child, Command};
 use zeta_bft_host::output_tail::Output;
 use zeta_bft_host::ownership::Node;
+use zeta_bft_host::process_group::{self, KillOnDrop};
 use zeta_bft_host::systemd::bus;
 use zeta_bft_host::trusted_command::{self, Untrusted};
 
@@ -41,20 +40,6 @@ pub enum Error {
     Other(String),
 }
 
-/// A started command. Dropping it kills the command's process group.
-struct Running {
-    child: Child,
-    group: Option<Pid>,
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        if let Some(group) = self.group {
-            let _ = kill_process_group(group, Signal::KILL);
-        }
-    }
-}
-
 /// Runs a command with a time limit. `trusted`, if given, holds the leading words of `argv` that only root may control.
 /// The command is refused if another user can replace a file that they name.
 pub async fn run(argv: &[String], trusted: Option<&[String]>, limit: Duration) -> Result<Exit, Error> {
@@ -78,9 +63,9 @@ pub async fn run_for(
     let trusted = trusted.map(<[String]>::to_vec);
     // Start the command on a blocking thread, so that a slow file system cannot stall the event loop.
     let started = tokio::task::spawn_blocking(move || start(&argv, trusted.as_deref(), &path)).await;
-    let (mut running, output) = started.map_err(other)??;
-    let ended = tokio::time::timeout(limit, running.child.wait()).await;
-    drop(running);
+    let (group, mut child, output) = started.map_err(other)??;
+    let ended = tokio::time::timeout(limit, child.wait()).await;
+    drop((group, child));
     let output = output.finish().await;
     let status = ended.map_err(|_| Error::TimedOut(limit))?.map_err(other)?;
     match status.code() {
@@ -112,7 +97,7 @@ fn last_line(output: &str) -> String {
     output.lines().rfind(|line| !line.trim().is_empty()).map(|line| format!(": {line}")).unwrap_or_default()
 }
 
-fn start(argv: &[String], trusted: Option<&[String]>, path: &str) -> Result<(Running, Output), Error> {
+fn start(argv: &[String], trusted: Option<&[String]>, path: &str) -> Result<(KillOnDrop, Child, Output), Error> {
     std::fs::metadata(&argv[0]).map_err(other)?;
     // Refuse a program that a non-root user can replace. Every agent runs it, and it can read that agent's signing key.
     // A user who can replace it would thus control all votes.
@@ -126,20 +111,13 @@ fn start(argv: &[String], trusted: Option<&[String]>, path: &str) -> Result<(Run
         })?;
     }
 
-    spawn(argv, path).map_err(|error| match error.kind() {
+    let mut command = Command::new(&argv[0]);
+    command.args(&argv[1..]).env_clear().env("PATH", path);
+    let (child, output) = process_group::spawn(command).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => Error::NotExecuted(error.to_string()),
         _ => other(error),
-    })
-}
-
-fn spawn(argv: &[String], path: &str) -> io::Result<(Running, Output)> {
-    let (reader, writer) = io::pipe()?;
-    let mut command = Command::new(&argv[0]);
-    command.args(&argv[1..]).env_clear().env("PATH", path).process_group(0).kill_on_drop(true);
-    let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
-    let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-    let running = Running { child, group };
-    Ok((running, Output::collect(reader)?))
+    })?;
+    Ok((KillOnDrop::new(&child), child, output))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use super::sent::Message;
 use crate::courier::{Courier, Routes};
 use crate::notice::Topic;
 use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -19,8 +19,9 @@ use zeta_bft_alerter::rules::{CALM, Case, Rule};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::stored::StoredFile;
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::problems::warden::{Fault, LastError};
 use zeta_bft_status::problems::{Kind, Problem, Severity};
@@ -68,9 +69,8 @@ pub struct Watch {
 impl Watch {
     /// Continues from the saved state, if there is any.
     pub fn load(paths: &Paths, policy: Arc<Policy>, routes: Routes) -> Self {
-        let read = |file: PathBuf| serde_json::from_slice::<State>(&files::read_regular(&file, MAX_BYTES).ok()?).ok();
-        let of_earlier_boot = || Some(State { down_since: None, paged_at: None, ..read(durable_file(paths))? });
-        let state = runtime_file(paths).and_then(read).or_else(of_earlier_boot).unwrap_or_default();
+        let of_earlier_boot = || Some(State { down_since: None, paged_at: None, ..durable_file(paths).read().ok()? });
+        let state = runtime_file(paths).and_then(|file| file.read().ok()).or_else(of_earlier_boot).unwrap_or_default();
 
         let mut queue = Queue::default();
         queue.restore(state.queue.clone());
@@ -174,10 +174,9 @@ impl Watch {
         }
         self.saved = self.state.clone();
 
-        let bytes = serde_json::to_vec(&self.state).expect("the state has a JSON form");
         for file in runtime_file(&self.paths).into_iter().chain([durable_file(&self.paths)]) {
-            if let Err(error) = files::replace(&file, &bytes, 0o600) {
-                tracing::warn!(%error, "cannot write {}", file.display());
+            if let Err(error) = file.write(&self.state) {
+                tracing::warn!(%error, "cannot write {}", file.path().display());
             }
         }
     }
@@ -188,13 +187,17 @@ fn topic() -> Topic {
 }
 
 /// Carries the state from one check to the next. `up` keeps it in memory instead.
-fn runtime_file(paths: &Paths) -> Option<PathBuf> {
-    (Manager::of(paths) == Manager::Systemd).then(|| paths.run().join("page/warden-down.json"))
+fn runtime_file(paths: &Paths) -> Option<StoredFile<State>> {
+    (Manager::of(paths) == Manager::Systemd).then(|| state_file(&paths.run().join("page")))
 }
 
 /// Carries an open page across a reboot. It is outside the state directory, whose loss is one reason to page.
-fn durable_file(paths: &Paths) -> PathBuf {
-    paths.dir().unwrap_or("/var/lib/zeta-bft-page".as_ref()).join("warden-down.json")
+fn durable_file(paths: &Paths) -> StoredFile<State> {
+    state_file(paths.dir().unwrap_or("/var/lib/zeta-bft-page".as_ref()))
+}
+
+fn state_file(directory: &Path) -> StoredFile<State> {
+    StoredFile::new(directory.join("warden-down.json")).max_bytes(MAX_BYTES)
 }
 
 #[cfg(test)]

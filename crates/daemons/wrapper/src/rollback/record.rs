@@ -7,9 +7,8 @@ use super::store::Store;
 use super::tools::Worked;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
-use zeta_bft_host::files;
+use zeta_bft_host::stored::StoredFile;
 
-const FILE: &str = "trial.json";
 /// How long a rollback is remembered and keeps self-update off.
 pub(super) const HOLD_MS: u64 = 24 * 3600 * 1000;
 /// If the CLI version restored by a rollback fails this many ticks in a row, it counts as no better than the update
@@ -54,11 +53,14 @@ impl Rollback {
 }
 
 impl Record {
+    fn file(store: &Path) -> StoredFile<Self> {
+        StoredFile::new(store.join("trial.json")).no_follow().pretty()
+    }
+
     /// Reads the record. A missing or damaged file gives an empty record. The `rollback` field is cleared if it is
     /// older than `HOLD_MS` or dated in the future.
     pub fn read(store: &Path, now_ms: u64) -> Self {
-        let bytes = files::open_plain(&store.join(FILE)).and_then(|file| files::read_limited(file, files::SMALL_FILE));
-        let mut record: Self = bytes.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        let mut record = Self::file(store).read().unwrap_or_default();
         record.rollback.take_if(|rollback| now_ms.checked_sub(rollback.at_ms).is_none_or(|age| age >= HOLD_MS));
         record
     }
@@ -72,8 +74,8 @@ impl Record {
         if record == before {
             return Ok(());
         }
-        let path = store.dir.join(FILE);
-        files::replace(&path, &serde_json::to_vec_pretty(&record).at(&path)?, 0o600).at(&path)
+        let file = Self::file(store.dir);
+        file.write(&record).at(file.path())
     }
 
     /// Whether some failure would not count against the next update now, although it would have with `before`.

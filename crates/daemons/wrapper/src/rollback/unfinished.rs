@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
 use zeta_bft_host::files;
+use zeta_bft_host::stored::StoredFile;
 
 const FILE: &str = "unfinished.json";
 
@@ -19,14 +20,13 @@ struct Unfinished {
 
 /// The number of unfinished runs in a row of this installation. A missing or damaged file counts as none.
 pub(super) fn count(store: &Path, installed: &str) -> u32 {
-    let bytes = files::read_regular(&store.join(FILE), files::SMALL_FILE).unwrap_or_default();
-    let saved: Unfinished = serde_json::from_slice(&bytes).unwrap_or_default();
+    let saved: Unfinished = StoredFile::new(store.join(FILE)).read().unwrap_or_default();
     if saved.installed == installed { saved.runs } else { 0 }
 }
 
 pub(super) fn add(store: &Path, installed: String) -> io::Result<()> {
     let runs = count(store, &installed).saturating_add(1);
-    files::replace(&store.join(FILE), &serde_json::to_vec(&Unfinished { installed, runs })?, 0o600)
+    StoredFile::new(store.join(FILE)).write(&Unfinished { installed, runs })
 }
 
 pub(super) fn clear(store: &Path) -> io::Result<()> {

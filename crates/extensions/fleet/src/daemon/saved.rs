@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use zeta_bft_host::files;
+use zeta_bft_host::stored::StoredFile;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Saved {
@@ -23,7 +23,7 @@ pub(super) struct Saved {
 
 #[derive(Debug)]
 pub(super) struct StateFile {
-    path: PathBuf,
+    file: StoredFile<Saved>,
     on_disk: Saved,
 }
 
@@ -31,22 +31,19 @@ impl StateFile {
     /// Loads the saved state, or the default if the file is missing or unreadable. Losing the file is safe, because the
     /// node then keeps any repair slot that it holds until k3s is healthy.
     pub(super) fn open(path: PathBuf) -> (Self, Saved) {
-        let read = files::read_regular(&path, files::SMALL_FILE)
-            .and_then(|bytes| Ok(serde_json::from_slice::<Saved>(&bytes)?));
-        let saved = read.unwrap_or_else(|error| {
+        let file = StoredFile::new(path);
+        let saved = file.read().unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(path = %path.display(), %error, "ignoring the unreadable state file");
+                tracing::warn!(path = %file.path().display(), %error, "ignoring the unreadable state file");
             }
             Saved::default()
         });
-        (Self { path, on_disk: saved.clone() }, saved)
+        (Self { file, on_disk: saved.clone() }, saved)
     }
 
     pub(super) fn save(&mut self, saved: &Saved) -> Result<(), String> {
         if *saved != self.on_disk {
-            let bytes = serde_json::to_vec(saved).expect("the state has a JSON form");
-            let written = files::replace(&self.path, &bytes, 0o600);
-            written.map_err(|error| format!("cannot write {}: {error}", self.path.display()))?;
+            self.file.write(saved).map_err(|error| format!("cannot write {}: {error}", self.file.path().display()))?;
             self.on_disk = saved.clone();
         }
         Ok(())

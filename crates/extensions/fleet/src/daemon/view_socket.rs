@@ -8,13 +8,12 @@ use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
 use crate::view::FleetView;
 use serde_json::{Value, json};
-use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixListener;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::{clock, socket};
 
 /// How long a view read from etcd is cached.
 const CACHE_LIFE: Duration = Duration::from_secs(5);
@@ -51,12 +50,9 @@ pub(super) async fn serve(paths: FleetPaths, settings: FleetSettings) {
 }
 
 fn listen(paths: &FleetPaths) -> std::io::Result<UnixListener> {
-    let socket = paths.view_socket();
-    socket.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-    files::remove(&socket)?;
-    let listener = UnixListener::bind(&socket)?;
-    std::fs::set_permissions(&socket, std::fs::Permissions::from_mode(0o666))?;
-    Ok(listener)
+    let path = paths.view_socket();
+    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    socket::listen(&path, 0o666)
 }
 
 async fn read(paths: &FleetPaths, settings: &FleetSettings, fleet: &mut Option<Fleet>) -> Result<Value, Failure> {

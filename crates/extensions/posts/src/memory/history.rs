@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 use zeta_bft_host::files;
+use zeta_bft_host::stored::StoredFile;
 
 /// The size limit of a version file. It fits the largest memory even if every byte needs a JSON escape.
 const MAX_VERSION_BYTES: u64 = 4 * 1024 * 1024;
@@ -52,9 +53,7 @@ impl History {
     }
 
     pub fn version(&self, number: u64) -> io::Result<Version> {
-        let file = files::open_plain(&self.path(number, ".json"))?;
-        serde_json::from_slice(&files::read_limited(file, MAX_VERSION_BYTES)?)
-            .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+        StoredFile::new(self.path(number, ".json")).max_bytes(MAX_VERSION_BYTES).no_follow().read()
     }
 
     /// The latest version that is not damaged.

@@ -7,9 +7,9 @@ use super::{Crash, Run};
 use std::path::PathBuf;
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
-use zeta_bft_backend::process::protocol::{LineError, read_line, write_line};
 use zeta_bft_config::Settings;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::socket::{LineError, read_line, send_to, write_line};
 
 fn socket(paths: &Paths) -> PathBuf {
     paths.run().join("crash.sock")
@@ -24,7 +24,6 @@ pub async fn answer(settings: &Settings, stream: UnixStream) -> Result<(), LineE
 
 /// `None` if the reader does not answer, or finds no such run.
 pub(crate) async fn ask(paths: &Paths, run: &Run) -> Option<Crash> {
-    let mut stream = BufReader::new(UnixStream::connect(socket(paths)).await.ok()?);
-    write_line(&mut stream, run).await.ok()?;
+    let mut stream = send_to(&socket(paths), run).await.ok()?;
     read_line::<Option<Crash>, _>(&mut stream).await.ok()??
 }

@@ -8,17 +8,15 @@
 //! Any process that can open the socket may read. [`Request::Act`] and [`Request::Page`] are accepted only from the
 //! process that the server started as the warden, identified by `SO_PEERCRED`.
 
+pub use zeta_bft_host::socket::{LINE_MAX, LineError, read_line, write_line};
+
 use crate::page::Page;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use zeta_bft_core::protocol::evidence::{Activity, Enablement, FaultClass, LastExit, UnitState};
 use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
 use zeta_bft_policy::encoding::EncodedAction;
-
-/// Longest line that either end reads, in bytes.
-pub const LINE_MAX: usize = 256 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -134,19 +132,6 @@ pub struct OwnerReport {
     subject: String,
     main_pid: u32,
     invocation: String,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum LineError {
-    #[error("{0}")]
-    Io(#[from] std::io::Error),
-    #[error("line exceeds {LINE_MAX} bytes")]
-    TooLong,
-    /// The line is not JSON, or not a message of this protocol.
-    #[error("{0}")]
-    Json(#[from] serde_json::Error),
-    #[error("invalid value in field `{0}`")]
-    Field(&'static str),
 }
 
 impl UnitReport {
@@ -268,30 +253,6 @@ fn hex(text: &str) -> Option<Vec<u8>> {
     data_encoding::HEXLOWER.decode(text.as_bytes()).ok()
 }
 
-/// Reads one message. Returns `None` if the peer has closed the connection.
-pub async fn read_line<T, R>(reader: &mut R) -> Result<Option<T>, LineError>
-where
-    T: for<'de> Deserialize<'de>,
-    R: AsyncBufRead + Unpin,
-{
-    let mut line = Vec::new();
-    if reader.take(LINE_MAX as u64 + 1).read_until(b'\n', &mut line).await? > LINE_MAX {
-        return Err(LineError::TooLong);
-    }
-    if line.ends_with(b"\n") { Ok(Some(serde_json::from_slice(&line)?)) } else { Ok(None) }
-}
-
-pub async fn write_line<T, W>(writer: &mut W, message: &T) -> Result<(), LineError>
-where
-    T: Serialize,
-    W: AsyncWrite + Unpin,
-{
-    let mut line = serde_json::to_vec(message)?;
-    line.push(b'\n');
-    writer.write_all(&line).await?;
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -316,12 +277,5 @@ mod tests {
             let Answer::Unit(report) = serde_json::from_str(&line).unwrap() else { panic!("{line}") };
             assert_eq!(report.read().unwrap(), (subject, state));
         }
-    }
-
-    #[tokio::test]
-    async fn an_unterminated_line_is_rejected_at_the_size_limit() {
-        let endless = vec![b'x'; LINE_MAX + 1];
-        let read = read_line::<Request, _>(&mut endless.as_slice()).await;
-        assert!(matches!(read, Err(LineError::TooLong)), "{read:?}");
     }
 }

@@ -15,18 +15,19 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_core::protocol::evidence::{Activity, UnitState};
 use zeta_bft_core::protocol::types::{InvocationId, SubjectName};
+use zeta_bft_host::clock;
+use zeta_bft_host::stored::StoredFile;
 use zeta_bft_host::systemd::{Client, Details, Ending};
-use zeta_bft_host::{clock, files};
 
 const STOPS: &str = "stops.json";
 const ENDINGS: &str = "unit-endings.json";
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The stopped invocations, by subject.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Stops(BTreeMap<String, [u8; 16]>);
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Endings {
     boot: String,
     subjects: BTreeMap<String, Ending>,
@@ -41,9 +42,10 @@ pub(super) struct Saved {
 impl Saved {
     pub(super) fn read(directory: &Path) -> Self {
         let boot = clock::boot_id().unwrap_or_default().to_string();
-        let saved: Endings = read(&directory.join(ENDINGS));
+        let saved: Endings = StoredFile::new(directory.join(ENDINGS)).read().unwrap_or_default();
         let endings = if saved.boot == boot { saved } else { Endings { boot, subjects: BTreeMap::new() } };
-        Self { directory: directory.to_owned(), stops: read(&directory.join(STOPS)), endings }
+        let stops = StoredFile::new(directory.join(STOPS)).read().unwrap_or_default();
+        Self { directory: directory.to_owned(), stops, endings }
     }
 
     pub(super) fn stop_of(&self, subject: &SubjectName) -> Option<InvocationId> {
@@ -101,19 +103,17 @@ impl Endings {
     }
 }
 
-fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
-    let bytes = files::read_regular(file, files::SMALL_FILE).unwrap_or_default();
-    serde_json::from_slice(&bytes).unwrap_or_default()
-}
-
 /// Starts a task that writes each later value to `file`.
-fn keep_saving<T: Serialize + Send + Sync + 'static>(value: T, file: PathBuf) -> watch::Sender<T> {
+fn keep_saving<T>(value: T, file: PathBuf) -> watch::Sender<T>
+where
+    T: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
+{
     let (sender, mut changes) = watch::channel(value);
     tokio::spawn(async move {
         while changes.changed().await.is_ok() {
-            let json = serde_json::to_vec(&*changes.borrow_and_update()).expect("names and numbers are JSON");
-            let path = file.clone();
-            let saved = tokio::task::spawn_blocking(move || files::replace(&path, &json, 0o600)).await;
+            let value = changes.borrow_and_update().clone();
+            let stored = StoredFile::new(&file);
+            let saved = tokio::task::spawn_blocking(move || stored.write(&value)).await;
             if let Ok(Err(error)) = saved {
                 tracing::warn!(%error, file = %file.display(), "cannot save which units the operator has stopped");
                 tokio::time::sleep(RETRY_DELAY).await;

@@ -7,13 +7,14 @@
 //! The executor sends `begun` before it changes anything, and that line arrives even if the executor then dies. If the
 //! connection closes without `begun`, nothing was changed. If it closes after `begun`, the result is unknown.
 
+use crate::socket::{self, LineError};
 use crate::systemd::{ActReport, BackendError};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use zeta_bft_policy::evidence::FaultClass;
 use zeta_bft_policy::steps::StepId;
@@ -103,8 +104,7 @@ impl ActionRequest {
         serde_json::to_string(&line).expect("texts and numbers are JSON") + "\n"
     }
 
-    fn from_line(text: &str) -> Option<Self> {
-        let line: Line = serde_json::from_str(text).ok()?;
+    fn from_line(line: &Line) -> Option<Self> {
         let step = StepId::decode(line.rung);
         let is_runbook = step.runbook().is_some();
         let bytes = |hex: &str| HEXLOWER.decode(hex.as_bytes()).ok();
@@ -164,14 +164,13 @@ pub async fn answer(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<ActRepor
 }
 
 async fn read_reply(stream: &mut (impl AsyncBufRead + Unpin)) -> Option<Reply> {
-    line(stream).await.ok().and_then(|line| serde_json::from_str(&line).ok())
+    socket::read_line(&mut stream.take(MAX_LINE)).await.ok()?
 }
 
 /// Reads one request. Fails with `InvalidData` if it is malformed.
 pub async fn take(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<ActionRequest> {
-    let line = line(stream).await?;
-    ActionRequest::from_line(&line)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "malformed action request"))
+    let line = socket::read_line(&mut stream.take(MAX_LINE)).await.map_err(io_error)?;
+    ActionRequest::from_line(&line.ok_or(io::ErrorKind::UnexpectedEof)?).ok_or_else(malformed)
 }
 
 /// Tells the warden that the action is starting. Returns false if the warden has disconnected, which cancels the
@@ -180,7 +179,7 @@ pub async fn begin(stream: &mut BufReader<UnixStream>) -> bool {
     // The warden sends nothing after its request, so anything readable means that it disconnected.
     let read = stream.get_ref().try_read(&mut [0]);
     let waits = stream.buffer().is_empty() && read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
-    waits && write_reply(stream, &Reply::Begun {}).await.is_ok()
+    waits && socket::write_line(stream, &Reply::Begun {}).await.is_ok()
 }
 
 /// Sends the action's result.
@@ -193,18 +192,15 @@ pub async fn tell(stream: &mut (impl AsyncWrite + Unpin), result: Result<ActRepo
         Err(BackendError::Nonsense(why)) => Reply::Lost { why },
         Err(error @ BackendError::Unreachable { .. }) => Reply::Lost { why: error.to_string() },
     };
-    write_reply(stream, &reply).await
+    socket::write_line(stream, &reply).await.map_err(io_error)
 }
 
-async fn write_reply(stream: &mut (impl AsyncWrite + Unpin), reply: &Reply) -> io::Result<()> {
-    let line = serde_json::to_string(reply).expect("texts are JSON") + "\n";
-    stream.write_all(line.as_bytes()).await
+fn io_error(error: LineError) -> io::Error {
+    if let LineError::Io(error) = error { error } else { malformed() }
 }
 
-async fn line(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<String> {
-    let mut line = String::new();
-    stream.take(MAX_LINE).read_line(&mut line).await?;
-    if line.ends_with('\n') { Ok(line) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+fn malformed() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "malformed action request")
 }
 
 #[cfg(test)]
@@ -223,10 +219,10 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_request_round_trips_and_rejects_extra_or_invalid_fields() {
+    #[tokio::test]
+    async fn a_request_round_trips_and_rejects_extra_or_invalid_fields() {
         let request = request();
-        assert_eq!(ActionRequest::from_line(&request.to_line()), Some(request.clone()));
+        assert_eq!(take(&mut request.to_line().as_bytes()).await.unwrap(), request);
         let line = request.to_line();
         for bad in [
             line.replace("HANG", "ENVIRONMENT"),
@@ -234,14 +230,23 @@ mod tests {
             line.replace("\"rung\":1", "\"rung\":-1"),
             line.replace("0202", "02"),
             line.replace("\"rung\"", "\"argv\":[\"/bin/sh\"],\"rung\""),
-            String::new(),
+            "\n".to_owned(),
         ] {
-            assert_eq!(ActionRequest::from_line(&bad), None, "{bad}");
+            assert_eq!(take(&mut bad.as_bytes()).await.unwrap_err().to_string(), "malformed action request", "{bad}");
         }
         let after = |wait: Duration| request.ordered_at + wait;
         assert!(request.is_timely(after(BEGUN_WITHIN)));
         assert!(!request.is_timely(after(BEGUN_WITHIN + Duration::from_nanos(1))), "it has expired");
         assert!(!request.is_timely(Timestamp::ZERO), "it was ordered in the future");
+    }
+
+    #[tokio::test]
+    async fn a_request_is_read_only_up_to_the_size_limit() {
+        let line = request().to_line();
+        let padded = |length: u64| " ".repeat(length as usize - line.len()) + &line;
+
+        assert_eq!(take(&mut padded(MAX_LINE).as_bytes()).await.unwrap(), request());
+        assert_eq!(take(&mut padded(MAX_LINE + 1).as_bytes()).await.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
     }
 
     #[tokio::test]
@@ -259,7 +264,7 @@ mod tests {
         for sent in [gone(), BackendError::Nonsense("cancelled".into()), BackendError::Refused("status 1".into())] {
             let was_lost = is_lost(&sent);
             let mut lines = Vec::new();
-            write_reply(&mut lines, &Reply::Begun {}).await.unwrap();
+            socket::write_line(&mut lines, &Reply::Begun {}).await.unwrap();
             tell(&mut lines, Err(sent)).await.unwrap();
 
             let received = answer(&mut lines.as_slice()).await.unwrap_err();

@@ -16,6 +16,7 @@ use tracing::warn;
 use zeta_bft_core::protocol::types::{BootId, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::stored::StoredFile;
 
 /// Maximum size of the file in which a [`Record`] is stored, in bytes.
 const MAX_RECORD: u64 = 256 * 1024;
@@ -51,8 +52,7 @@ impl Record {
     }
 
     pub fn open(path: PathBuf, boot: BootId) -> Self {
-        let read = files::read_regular(&path, MAX_RECORD).ok();
-        let mut stored: Stored = read.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        let mut stored = Stored::file(&path).read().unwrap_or_default();
         let marker = marker(&path);
         let boot = boot.to_string();
         let left_by = files::read_text(&marker, 64).ok();
@@ -61,7 +61,7 @@ impl Record {
             stored.save(&path);
         }
         if left_by.as_ref() != Some(&boot) {
-            write(&marker, boot.as_bytes());
+            log_failure(&marker, files::replace(&marker, boot.as_bytes(), 0o600));
         }
         Self { path, stored, current: Fingerprint::default(), worked: None, healthy_since: None }
     }
@@ -125,8 +125,12 @@ impl Drop for Record {
 }
 
 impl Stored {
+    fn file(path: &Path) -> StoredFile<Self> {
+        StoredFile::new(path).max_bytes(MAX_RECORD)
+    }
+
     fn save(&self, path: &Path) {
-        write(path, &serde_json::to_vec(self).expect("strings and numbers can be serialised"));
+        log_failure(path, Self::file(path).write(self));
     }
 }
 
@@ -134,8 +138,8 @@ fn marker(record: &Path) -> PathBuf {
     record.with_extension("running")
 }
 
-fn write(path: &Path, bytes: &[u8]) {
-    if let Err(error) = files::replace(path, bytes, 0o600) {
+fn log_failure(path: &Path, written: std::io::Result<()>) {
+    if let Err(error) = written {
         warn!(path = %path.display(), %error, "cannot record the last stable run of k3s");
     }
 }

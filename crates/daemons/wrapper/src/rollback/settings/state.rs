@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
+use zeta_bft_host::stored::StoredFile;
 use zeta_bft_status::settings_note::Damage;
 
 /// The store's name in the persona's rollback directory.
@@ -126,14 +127,13 @@ impl State {
         change: impl FnOnce(&mut Self) -> Result<T, RollbackError>,
     ) -> Result<T, RollbackError> {
         let _lock = Store::lock(dir)?;
-        let path = dir.join(STATE);
-        let bytes = files::read_regular(&path, files::SMALL_FILE).unwrap_or_default();
-        let before: Self = serde_json::from_slice(&bytes).unwrap_or_default();
+        let file = StoredFile::new(dir.join(STATE)).pretty();
+        let before: Self = file.read().unwrap_or_default();
 
         let mut state = before.clone();
         let result = change(&mut state);
         if state != before {
-            files::replace(&path, &serde_json::to_vec_pretty(&state).at(&path)?, PRIVATE).at(&path)?;
+            file.write(&state).at(file.path())?;
         }
         result
     }
