@@ -1,9 +1,10 @@
 //! Tests scraping from another machine: `metrics.allowFrom`, and the resources for the Prometheus Operator.
 
 use crate::nix::{Node, evaluate, node, root, strings};
+use serde::Deserialize as _;
 use serde_json::json;
+use serde_norway::Value as Yaml;
 use std::process::{Command, Output};
-use yaml_rust2::{Yaml, YamlLoader};
 
 tests! {
     the_metrics_stay_on_loopback_by_default,
@@ -94,7 +95,7 @@ fn generate(arguments: &[&str]) -> Output {
 }
 
 fn documents(text: &[u8]) -> Vec<Yaml> {
-    YamlLoader::load_from_str(std::str::from_utf8(text).unwrap()).unwrap()
+    serde_norway::Deserializer::from_slice(text).map(|document| Yaml::deserialize(document).unwrap()).collect()
 }
 
 fn the_operators_resources_match_the_rules_file_and_the_examples_ports() {

@@ -9,11 +9,11 @@ use crate::stage::{full_committee, http};
 use crate::webhook::Webhook;
 use regex::Regex;
 use serde_json::{Value, json};
+use serde_norway::Value as Yaml;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use yaml_rust2::{Yaml, YamlLoader};
 
 /// A script that unpacks the Prometheus package, since installing it would start a service. Debian 13 has promtool in a
 /// separate package.
@@ -61,15 +61,17 @@ fn read(path: &str) -> String {
 }
 
 fn yaml(path: &str) -> Yaml {
-    YamlLoader::load_from_str(&read(path)).unwrap().remove(0)
+    serde_norway::from_str(&read(path)).unwrap()
+}
+
+/// The items of a list. A missing list has none.
+fn items(list: &Yaml) -> Vec<Yaml> {
+    list.as_sequence().cloned().unwrap_or_default()
 }
 
 fn rules() -> Vec<Yaml> {
-    yaml("deploy/prometheus/zeta-bft.rules.yml")["groups"]
-        .clone()
-        .into_iter()
-        .flat_map(|group| group["rules"].clone())
-        .collect()
+    let groups = items(&yaml("deploy/prometheus/zeta-bft.rules.yml")["groups"]);
+    groups.iter().flat_map(|group| items(&group["rules"])).collect()
 }
 
 pub fn targets_follow_the_configuration() {
@@ -106,13 +108,13 @@ pub fn every_alert_has_a_firing_test_a_quiet_test_and_a_runbook_entry() {
         let done = promtool.current_dir(repository("deploy/prometheus")).args(args).output().unwrap();
         assert!(done.status.success(), "{args:?}: {}", String::from_utf8_lossy(&[done.stdout, done.stderr].concat()));
     }
-    let tests = yaml("deploy/prometheus/zeta-bft.rules.test.yml")["tests"].clone();
-    let cases: Vec<_> = tests.into_iter().flat_map(|test| test["alert_rule_test"].clone()).collect();
+    let tests = items(&yaml("deploy/prometheus/zeta-bft.rules.test.yml")["tests"]);
+    let cases: Vec<_> = tests.iter().flat_map(|test| items(&test["alert_rule_test"])).collect();
     let mut names = BTreeSet::new();
     for rule in rules() {
         let name = rule["alert"].as_str().unwrap();
         let own = cases.iter().filter(|case| case["alertname"] == rule["alert"]);
-        let quiet: BTreeSet<_> = own.map(|case| case["exp_alerts"][0].is_badvalue()).collect();
+        let quiet: BTreeSet<_> = own.map(|case| items(&case["exp_alerts"]).is_empty()).collect();
         assert_eq!(quiet.len(), 2, "{name} needs a case in which it fires and one in which it does not");
         let link = format!("docs/operations.md#{}", name.to_lowercase());
         assert_eq!(rule["annotations"]["runbook_url"].as_str(), Some(link.as_str()));

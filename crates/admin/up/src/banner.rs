@@ -9,6 +9,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::permissions::shell_word;
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_status::Status;
 
@@ -111,32 +112,6 @@ fn suggestions(zeta_bft: &str, view: Option<&QuorumView>, observing: bool) -> Ve
 /// The command prefix for examples: the program as it was called, plus `--dir` if that is needed.
 fn invocation(dir: &Path) -> String {
     let program = std::env::args_os().next().unwrap_or_else(|| "zeta-bft".into());
-    let program = shell_word(&program.to_string_lossy());
-    if Paths::found().dir() == Some(dir) {
-        program
-    } else {
-        format!("{program} --dir {}", shell_word(&dir.to_string_lossy()))
-    }
-}
-
-fn shell_word(text: &str) -> String {
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_directory_is_quoted_so_that_the_shell_reads_it_back() {
-        for dir in ["/tmp/plain-1.0", "/tmp/two words", "/tmp/it's $HOME; `id`"] {
-            let script = format!("printf %s {}", shell_word(dir));
-            let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
-            assert_eq!(String::from_utf8_lossy(&output.stdout), dir);
-        }
-    }
+    let program = shell_word(Path::new(&program));
+    if Paths::found().dir() == Some(dir) { program } else { format!("{program} --dir {}", shell_word(dir)) }
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
+use zeta_bft_net::socket_table::{self, State};
 
-/// Each protocol, with the state in which its sockets wait for clients (`TCP_LISTEN` and `TCP_CLOSE`).
-const PROTOCOLS: [(&str, &str); 2] = [("tcp", "0A"), ("udp", "07")];
+/// Each protocol, with the state in which its sockets wait for clients.
+const PROTOCOLS: [(&str, State); 2] = [("tcp", State::Listen), ("udp", State::Close)];
 /// Large enough for the socket tables of a busy node.
 const MAX_FILE: u64 = 16 * 1024 * 1024;
 
@@ -56,29 +57,13 @@ fn sockets(proc: &Path) -> Result<BTreeMap<String, Listener>, String> {
     for (protocol, listening) in PROTOCOLS {
         let version_4 = text(&proc.join(format!("net/{protocol}")))?;
         let version_6 = text(&proc.join(format!("net/{protocol}6"))).unwrap_or_default();
-        for line in version_4.lines().chain(version_6.lines()) {
-            if let [_, local, _, state, _, _, _, _, _, inode, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
-                && state == listening
-                && let Some(address) = socket_address(local)
-            {
-                listeners.insert(format!("socket:[{inode}]"), Listener { protocol, address, holder: None });
-            }
+        let sockets = version_4.lines().chain(version_6.lines()).filter_map(socket_table::parse);
+        for socket in sockets.filter(|socket| socket.state == listening) {
+            let listener = Listener { protocol, address: socket.local_address, holder: None };
+            listeners.insert(format!("socket:[{}]", socket.inode), listener);
         }
     }
     Ok(listeners)
-}
-
-fn socket_address(text: &str) -> Option<SocketAddr> {
-    const WORD_DIGITS: usize = 8;
-    let (host, port) = text.split_once(':')?;
-    let mut bytes = Vec::new();
-    for word in host.as_bytes().chunks(WORD_DIGITS) {
-        bytes.extend(u32::from_str_radix(str::from_utf8(word).ok()?, 16).ok()?.to_ne_bytes());
-    }
-
-    let version_4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
-    let address = version_4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
-    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
 }
 
 fn process(directory: &Path, pid: u32) -> Process {

@@ -20,7 +20,7 @@ pub fn advice(path: &Path, condition: &str, commands: &[&str]) -> String {
     format!("if {condition}{link}, note its owner and mode with `ls -ld`, then run `{}`", commands.join(" && "))
 }
 
-/// Quotes `path` for a shell, if it needs that.
+/// Quotes `path` for a shell, if it needs that. `shlex` is not used, because the root program links this crate.
 pub fn shell_word(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+@:".contains(c));
@@ -42,6 +42,15 @@ mod tests {
 
         assert!(!for_link("masked", "/dev/null").contains("chmod"));
         assert!(for_link("moved", "elsewhere").starts_with("if it is private and its link to elsewhere is intended"));
+    }
+
+    #[test]
+    fn a_path_is_quoted_so_that_the_shell_reads_it_back() {
+        for path in ["/tmp/plain-1.0+a@b:c", "/tmp/two words", "/tmp/it's $HOME; `id`"] {
+            let script = format!("printf %s {}", shell_word(path.as_ref()));
+            let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+            assert_eq!(String::from_utf8_lossy(&output.stdout), path);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub mod keys;
 pub mod metrics;
 pub mod pulse;
 pub mod roster;
+pub mod socket_table;
 
 /// The messages of `proto/zeta/bft/v1`, with their gRPC clients and servers.
 #[allow(clippy::all)]

@@ -7,6 +7,7 @@ pub use zeta_bft_host::files::is_key_or_certificate;
 
 use super::stamp::Stamp;
 use super::{Certificate, K3sSettings, Mount, certificates};
+use procfs_core::process::MountInfo;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,11 +146,10 @@ impl Files {
 /// This reads the superblock options (the last field), not the per-mount options, because the unit's sandbox makes
 /// every mount read-only for this process. Since Linux 6.15, ext4 shows `emergency_ro` after an error.
 fn read_only(mounts: &str) -> BTreeSet<u64> {
-    let is = |line: &&str| {
-        let options = line.rsplit(' ').next().unwrap_or_default();
-        options.split(',').any(|option| matches!(option, "ro" | "emergency_ro"))
-    };
-    mounts.lines().filter(is).filter_map(|line| line.split(' ').next()?.parse().ok()).collect()
+    let is_read_only =
+        |mount: &MountInfo| ["ro", "emergency_ro"].iter().any(|it| mount.super_options.contains_key(*it));
+    let mounts = mounts.lines().filter_map(|line| MountInfo::from_line(line).ok());
+    mounts.filter(is_read_only).filter_map(|mount| mount.mnt_id.try_into().ok()).collect()
 }
 
 /// The id of the mount that contains `path`; `None` before Linux 5.8.

@@ -2,8 +2,6 @@
 //!
 //! Neither a plain HTTP response nor a timeout identifies the server, but the kernel knows the listener's uid. Like the
 //! kernel, this module prefers a socket bound to the exact address, then the IPv4 wildcard, then the IPv6 wildcard.
-//!
-//! `procfs-core` is not used: it reads every connection of a busy node, while this code stops after the listeners.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -11,13 +9,12 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
+use zeta_bft_net::socket_table::{self, State};
 
 /// Maximum bytes read from a kernel socket table such as `/proc/net/tcp`. Listening sockets come first, so normally
 /// only a few lines are read. But any local user can open tens of thousands of them, and the wanted one may be the
 /// last, so the limit is high.
 const TABLE_MAX: u64 = 16 * 1024 * 1024;
-/// The code for the `TCP_LISTEN` state in `/proc/net/tcp`.
-const LISTEN: &str = "0A";
 
 /// The owner of a listening socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,39 +102,15 @@ fn listeners(table: impl BufRead, port: u16, most: u64) -> io::Result<Vec<(IpAdd
     for line in table.lines().skip(1) {
         let line = line?;
         left = left.checked_sub(line.len() as u64 + 1).ok_or(io::ErrorKind::FileTooLarge)?;
-        let mut words = line.split_ascii_whitespace();
-        let local = words.nth(1).unwrap_or_default();
-        let state = words.nth(1).unwrap_or_default();
-        if state != LISTEN {
+        let Some(socket) = socket_table::parse(&line) else { continue };
+        if socket.state != State::Listen {
             break;
         }
-        let owner = words.nth(3).and_then(|uid| uid.parse().ok());
-        if let Some((ip, at)) = parse(local)
-            && at == port
-            && let Some(owner) = owner
-        {
-            found.push((ip, owner));
+        if socket.local_address.port() == port {
+            found.push((socket.local_address.ip(), socket.uid));
         }
     }
     Ok(found)
-}
-
-/// Parses a socket address from `/proc/net/tcp` or `tcp6`, such as `0100007F:192B` for 127.0.0.1:6443. Both parts are
-/// hex, and the IP address consists of 32-bit words in host byte order.
-fn parse(local: &str) -> Option<(IpAddr, u16)> {
-    let (ip, port) = local.split_once(':')?;
-    let words: Option<Vec<[u8; 4]>> = ip
-        .as_bytes()
-        .chunks(8)
-        .map(|word| Some(u32::from_str_radix(std::str::from_utf8(word).ok()?, 16).ok()?.to_ne_bytes()))
-        .collect();
-    let bytes = words?.concat();
-    let ip = match bytes.len() {
-        4 => IpAddr::from(<[u8; 4]>::try_from(bytes).ok()?),
-        16 => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
-        _ => return None,
-    };
-    Some((ip, u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(test)]
@@ -147,6 +120,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
+    const LISTEN: &str = "0A";
     const HEAD: &str =
         "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n";
 
@@ -235,6 +209,15 @@ mod tests {
         for damaged in ["", "\n\n", "x", "h\n 0: zz:192B a 0A b c d 0\n", "h\n 0: 0100007F 0 0A\n"] {
             assert!(listeners(damaged.as_bytes(), 6443, TABLE_MAX).unwrap().is_empty());
         }
+    }
+
+    #[test]
+    fn a_damaged_line_hides_no_listener_and_nothing_after_the_first_connection_is_read() {
+        let local = format!("{:08X}:192B", u32::from_ne_bytes([127, 0, 0, 1]));
+        let start = [HEAD, &line("zz:192B", LISTEN, 0), &line(&local, LISTEN, 7), &line(&local, "01", 0)].concat();
+        let table = start.clone() + &line(&local, "01", 0);
+
+        assert_eq!(listeners(table.as_bytes(), 6443, start.len() as u64).unwrap(), [([127, 0, 0, 1].into(), 7)]);
     }
 
     #[test]

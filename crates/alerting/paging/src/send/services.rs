@@ -7,6 +7,7 @@ use super::client::{Body, Request};
 use crate::destination::Destination;
 use crate::notice::{Notice, SEPARATOR, TEST, time};
 use crate::url::Url;
+use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use zeta_bft_host::clock;
@@ -179,7 +180,7 @@ fn telegram(notice: &Notice, url: &Url) -> Option<Value> {
     let mut body = json!({ "text": text, "parse_mode": "HTML", "link_preview_options": { "is_disabled": true } });
     for (key, value) in query(url).filter_map(|pair| pair.split_once('=')) {
         if ["chat_id", "message_thread_id"].contains(&key) && !value.is_empty() {
-            let value = String::from_utf8_lossy(&percent_decoded(value)).into_owned();
+            let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
             body[key] = value.parse::<i64>().map_or(Value::String(value), Value::from);
         }
     }
@@ -272,19 +273,18 @@ fn query(url: &Url) -> impl Iterator<Item = &str> {
 
 /// Builds the HTTP Basic `Authorization` header from the `user:password` part of a URL.
 fn basic(login: &str) -> String {
-    let mut bytes = percent_decoded(login);
+    let mut bytes: Vec<u8> = percent_decode_str(login).collect();
     bytes.extend((!login.contains(':')).then_some(b':'));
     format!("Basic {}", data_encoding::BASE64.encode(&bytes))
 }
 
-fn percent_decoded(text: &str) -> Vec<u8> {
-    let mut parts = text.as_bytes().split(|byte| *byte == b'%');
-    let mut bytes = parts.next().unwrap_or_default().to_vec();
-    for part in parts {
-        match part.get(..2).and_then(|hex| data_encoding::HEXLOWER_PERMISSIVE.decode(hex).ok()) {
-            Some(byte) => bytes.extend(byte.iter().chain(&part[2..])),
-            None => bytes.extend(b"%".iter().chain(part)),
-        }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_keeps_a_stray_percent_sign_a_plus_and_bytes_that_are_not_utf_8() {
+        let expected = data_encoding::BASE64.encode(b"me:a+%zz%A\xff@%4");
+        assert_eq!(basic("me:a+%zz%%41%fF%40%4"), format!("Basic {expected}"));
     }
-    bytes
 }

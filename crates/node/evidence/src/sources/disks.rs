@@ -6,6 +6,7 @@ use super::files::{self, size};
 use crate::document::Lines;
 use crate::limit;
 use futures_util::future::join_all;
+use procfs_core::process::MountInfo;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -71,24 +72,19 @@ pub(super) fn mounts(table: &str) -> Vec<Mount> {
     merged.into_iter().map(|(_, mount)| mount).collect()
 }
 
-fn parse(line: &str) -> Option<(&str, Mount)> {
-    let (of_mount, of_file_system) = line.split_once(" - ")?;
-    let [_, _, device, _, path, options, ..] = of_mount.split(' ').collect::<Vec<_>>()[..] else { return None };
-    let [kind, _, shared_options, ..] = of_file_system.split(' ').collect::<Vec<_>>()[..] else { return None };
+/// A mount and its device. `procfs-core` leaves the kernel's escapes in the path.
+fn parse(line: &str) -> Option<(String, Mount)> {
+    let info = MountInfo::from_line(line).ok()?;
+    let mut options = info.mount_options.keys().chain(info.super_options.keys());
 
-    let is_read_only =
-        options.split(',').chain(shared_options.split(',')).any(|it| matches!(it, "ro" | "emergency_ro"));
-    let is_noexec = options.split(',').any(|it| it == "noexec");
-    Some((
-        device,
-        Mount {
-            path: path.replace("\\040", " "),
-            other_paths: Vec::new(),
-            kind: kind.to_owned(),
-            is_read_only,
-            is_noexec,
-        },
-    ))
+    let mount = Mount {
+        path: info.mount_point.to_string_lossy().replace("\\040", " "),
+        other_paths: Vec::new(),
+        kind: info.fs_type,
+        is_read_only: options.any(|option| matches!(option.as_str(), "ro" | "emergency_ro")),
+        is_noexec: info.mount_options.contains_key("noexec"),
+    };
+    Some((info.majmin, mount))
 }
 
 fn is_relevant(mount: &Mount) -> bool {

@@ -106,6 +106,16 @@ fn a_mount_is_read_only_by_its_own_or_its_file_systems_options() {
 }
 
 #[test]
+fn a_damaged_line_or_an_unusual_mount_hides_no_other_mount() {
+    let table = "1 0 8:1 / /a rw shared:1 unknown:2 - ext4 /dev/a rw\n2 1 8:2 / /cut rw\n\
+                 3 1 0:3 / /no-source rw - tmpfs  rw\n4 1 8:4 / /caf\u{fffd} rw - ext4 /dev/b rw,emergency_ro";
+
+    let mounts = disks::mounts(table);
+    let found: Vec<_> = mounts.iter().map(|mount| (mount.path.as_str(), mount.is_read_only)).collect();
+    assert_eq!(found, [("/a", false), ("/caf\u{fffd}", true), ("/no-source", false)]);
+}
+
+#[test]
 fn the_holder_of_a_port_that_an_error_names_comes_first() {
     let table =
         "0: 00000000:0016 00000000:0000 0A 0:0 0:0 0 0 0 11\n1: 0100007F:192B 00000000:0000 0A 0:0 0:0 0 0 0 12";
