@@ -34,7 +34,13 @@ fn random_proposals_of_steps_break_no_safety_rule() {
     let seeds = seeds(25, 100);
     let mut acts = 0;
     for seed in seeds.clone() {
-        let mut world = World::new(seed, Plan::hostile(seed));
+        // A warden allows no retry in its first minute.
+        let delay = Duration::from_secs(if seed % 4 == 0 { 61 } else { 0 });
+        let mut plan = Plan::hostile(seed);
+        plan.faults.iter_mut().for_each(|(at, _)| *at += delay);
+        plan.heal_at += delay;
+
+        let mut world = World::new(seed, plan);
         world.step_machine = proposer::start(seed);
         world.checker.judges_proposers = false;
 
