@@ -120,15 +120,15 @@ pub(super) fn mode(paths: &Paths, args: ModeArgs) -> Result<ExitCode, Failure> {
 }
 
 fn show_mode(paths: &Paths) -> Result<ExitCode, Failure> {
-    let configured = zeta_bft_config::load(paths).map(|settings| settings.policy.mode.as_str());
+    let configured = zeta_bft_config::load(paths).map(|settings| settings.policy.mode);
     let Some(view) = change::committee::view(paths) else {
-        say!("{}", configured.map_err(super::misconfigured)?);
+        say!("{}", configured.map_err(super::misconfigured)?.as_str());
         complain!("note: this is the configured mode; the warden does not answer");
         return Ok(ExitCode::SUCCESS);
     };
     say!("{}", super::ask::plain(&view.mode));
-    if let Some(configured) = configured.ok().filter(|configured| *configured != view.mode) {
-        complain!("note: the configuration says {configured}; load it with `zeta-bft apply`");
+    if let Some(configured) = configured.ok().filter(|configured| view.mode != *configured) {
+        complain!("note: the configuration says {}; load it with `zeta-bft apply`", configured.as_str());
     }
     Ok(ExitCode::SUCCESS)
 }

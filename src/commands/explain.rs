@@ -18,7 +18,9 @@ use last_ticks::LastTicks;
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::EpisodeId;
+use zeta_bft_core::wire::Known;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{ExplainRequest, Explanation, HistoryEntry, LookView, QuorumRequest, SubjectView, VerdictView};
 use zeta_bft_report::Report;
@@ -156,7 +158,7 @@ async fn explain(
     let episode = if past_episode { about } else { &subject.episode };
     let found = (!past_episode).then(|| health::assess(&view, &subject));
     let diagnoses = Diagnoses::read(paths, &subject.name, episode, found, report.since_ms);
-    let shows_ticks = subject.kind == "persona" && !past_episode;
+    let shows_ticks = subject.kind == KindName::Persona && !past_episode;
     let last_ticks = if shows_ticks { LastTicks::read(paths, &subject.name) } else { LastTicks::default() };
 
     if !json {
@@ -175,7 +177,7 @@ async fn explain(
     let mut json = serde_json::to_value(Json { explanation: &explanation, report: &report })?;
     json["receipts"] = receipts_json(&explanation.receipts)?;
     json["subject"] = subject_json(&view, &subject)?;
-    if subject.kind == "k3s" {
+    if subject.kind == KindName::K3s {
         json["warnings"] = warnings.iter().map(Problem::to_json).collect();
     }
     if let Some(ticks) = &last_ticks.ticks {
@@ -271,7 +273,7 @@ fn render(
     text += &section(last_ticks::TITLE, indented(last_ticks.lines(), terminal), terminal);
     let verdicts = subject.verdicts.iter().map(|said| verdict_line(subject, said)).chain(detail_lines(subject));
     text += &section("Agent reports", indented(verdicts, terminal), terminal);
-    let checks = if subject.kind == "unit" { "Probes" } else { "k3s checks" };
+    let checks = if subject.kind == KindName::Unit { "Probes" } else { "k3s checks" };
     text += &section(checks, indented(explanation.looks.iter().flat_map(look_lines), terminal), terminal);
     text += &section("Node facts", indented(report.node_facts.iter().cloned(), terminal), terminal);
     text + &render_past(explanation, terminal)
@@ -296,11 +298,12 @@ fn ago(ms: u64) -> String {
 }
 
 fn verdict_line(subject: &SubjectView, said: &VerdictView) -> String {
-    let class = said.fault_class.as_ref().filter(|class| **class != said.verdict);
+    let class = said.fault_class.as_ref().filter(|class| class.as_str() != said.verdict.as_str());
     let class = class.map(|class| format!(" {class}")).unwrap_or_default();
-    let reason = match Reason::from_word(&said.reason) {
-        Some(Reason::NotFound) if subject.kind == "persona" => wording::NO_WRAPPER,
-        reason => reason.map_or(said.reason.as_str(), |reason| wording::cause(reason)),
+    let reason = match &said.reason {
+        Known(Reason::NotFound) if subject.kind == KindName::Persona => wording::NO_WRAPPER,
+        Known(reason) => wording::cause(*reason),
+        other => other,
     };
     format!("{} ({}), {}: {}{class}, {reason}", said.persona, said.vendor, ago(said.age_ms), said.verdict)
 }

@@ -19,6 +19,7 @@ use tonic::Streaming;
 use trail::{Event, Trail};
 use zeta_bft_cli::error::with_default_hint;
 use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{HistoryEntry, QuorumRequest};
@@ -250,7 +251,7 @@ fn detail(entry: &HistoryEntry) -> String {
     // Earlier releases stored the detail unmasked.
     let detail = zeta_bft_untrusted::mask::mask_lines(&entry.detail);
     let mut lines = detail.lines().map(str::trim).filter(|line| !line.is_empty()).peekable();
-    match (entry.outcome.as_deref() == Some(Outcome::Failed.as_str()), lines.peek()) {
+    match (entry.outcome == Some(Known(Outcome::Failed)), lines.peek()) {
         (true, None) => "no reason was recorded (written by an older zeta-bft)".to_owned(),
         (true, Some(_)) => lines.collect::<Vec<_>>().join(" | "),
         (false, _) => lines.next().unwrap_or_default().to_owned(),

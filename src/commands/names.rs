@@ -7,6 +7,7 @@ use super::ask::{ask_quorum, block_on, plain};
 use super::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_config::{self as config, Settings};
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
@@ -55,7 +56,7 @@ impl Names {
             let name = &subject.name;
             let unit = match name.strip_suffix("/agent") {
                 Some(persona) => format!("zeta-bft-agent@{persona}.service"),
-                None if subject.kind == "persona" => format!("zeta-{name}.service"),
+                None if subject.kind == KindName::Persona => format!("zeta-{name}.service"),
                 None => format!("{name}.service"),
             };
             names.add(name, Some(&unit));

@@ -15,6 +15,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
 use zeta_bft_host::paths::Paths;
@@ -224,7 +225,7 @@ async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<E
 }
 
 pub(super) fn exit_code(view: &QuorumView) -> u8 {
-    match Status::from_word(&view.status).filter(|_| view.verified) {
+    match view.status.known().filter(|_| view.verified) {
         Some(Status::Healthy) => 0,
         Some(Status::Degraded) => 1,
         Some(Status::Lost) => 2,
@@ -241,7 +242,7 @@ fn repairability(overview: &Overview) -> String {
         _ if has(&[Kind::Journal, Kind::ExecutorDown]) || is_all_held => "nothing can be repaired".to_owned(),
         n if n < 0 => format!("some subjects cannot be repaired: {}", votes_missing(n)),
         _ if !view.verified => "only the warden can tell whether a failure would be repaired".to_owned(),
-        _ if view.mode == Mode::Observe.as_str() => "observe mode repairs nothing".to_owned(),
+        _ if view.mode == Mode::Observe => "observe mode repairs nothing".to_owned(),
         _ if has(&[Kind::Budget, Kind::Hold]) || view.subjects.iter().any(|subject| subject.held_by.is_some()) => {
             "repairs of some subjects are paused".to_owned()
         }
@@ -334,7 +335,7 @@ fn lines_with(subject: &SubjectView, results: &Results) -> Vec<String> {
         ));
     }
     if let Some(last) = &subject.last_action {
-        let why = if last.outcome == "failed" { "; `zeta-bft history` gives the reason" } else { "" };
+        let why = if last.outcome == Outcome::Failed { "; `zeta-bft history` gives the reason" } else { "" };
         let outcome = wording::outcome(results.last_outcome(last));
         lines.push(format!("last repair: {}, {outcome}, at {} (episode {}){why}", last.action, last.at, last.episode));
     }

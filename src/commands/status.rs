@@ -110,7 +110,7 @@ async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Over
     }
 
     notes.extend(quiet::last_runs(paths, view, wanted));
-    if view.mode == Mode::Observe.as_str() {
+    if view.mode == Mode::Observe {
         notes.push("observe mode: faults are recorded but not repaired".to_owned());
     }
     if view.drill {
@@ -120,10 +120,10 @@ async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Over
     let posts = settings.and_then(|settings| settings.posts.as_ref());
     let staffing = posts.map(|posts| format!("; {}", zeta_bft_posts::status::summary(paths, posts.plan.count)));
     Answer {
-        status: view.status.clone(),
+        status: view.status.to_string(),
         starting: overview.is_starting(),
         node: Some(view.node.clone()),
-        mode: Some(view.mode.clone()),
+        mode: Some(view.mode.to_string()),
         summary: wording::counts(view) + &staffing.unwrap_or_default(),
         problems: problems::with_details(paths, settings, overview).await,
         notes,

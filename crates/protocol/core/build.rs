@@ -1,8 +1,10 @@
 //! Generates the protobuf messages with protox, so that no system `protoc` is needed.
 
+use protox::prost_reflect::prost_types::FileDescriptorSet;
+use protox::prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use std::error::Error;
 use std::path::{Path, PathBuf};
-use tonic_prost_build::Builder;
+use tonic_prost_build::{Builder, Config};
 
 const PROTO: &str = "../../../proto";
 const FROZEN: &str = "../../../proto/compat";
@@ -25,6 +27,25 @@ const VIEWS: [&str; 12] = [
 ];
 /// The enums that older peers exchange as JSON.
 const JSON_ENUMS: [&str; 3] = ["Severity", "Attention", "Finding"];
+/// The string fields that are an `OpenEnum` in Rust: message, field, and the enum's path in `protocol`.
+const OPEN_ENUMS: [(&str, &str, &str); 16] = [
+    ("QuorumView", "status", "view::Status"),
+    ("QuorumView", "mode", "policy::Mode"),
+    ("SubjectView", "kind", "policy::KindName"),
+    ("SubjectView", "state", "statement::StateName"),
+    ("SubjectView", "fault_class", "evidence::FaultClass"),
+    ("SubjectView", "held_by", "view::HeldBy"),
+    ("VerdictView", "verdict", "evidence::Verdict"),
+    ("VerdictView", "fault_class", "evidence::FaultClass"),
+    ("VerdictView", "evidence", "evidence::Evidence"),
+    ("VerdictView", "reason", "evidence::Reason"),
+    ("VoteView", "fault_class", "evidence::FaultClass"),
+    ("ActionView", "outcome", "statement::Outcome"),
+    ("LookView", "fault_class", "evidence::FaultClass"),
+    ("HistoryEntry", "kind", "statement::ReceiptKind"),
+    ("HistoryEntry", "fault_class", "evidence::FaultClass"),
+    ("HistoryEntry", "outcome", "statement::Outcome"),
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={PROTO}");
@@ -37,12 +58,32 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 fn generate_current(files: &[String], out: &Path) -> Result<(), Box<dyn Error>> {
     let packages = ["runbook", "diagnosis"].map(|name| format!("zeta/bft/{name}/v1/{name}.proto"));
-    let descriptors = protox::compile(files.iter().chain(&packages), [PROTO])?;
+    let mut descriptors = protox::compile(files.iter().chain(&packages), [PROTO])?;
     std::fs::write(out.join("descriptors.bin"), protox::prost::Message::encode_to_vec(&descriptors))?;
 
     let config = messages_with_serde(VIEWS.into_iter().chain(JSON_ENUMS));
     let config = config.field_attribute(".zeta.bft.v1.QuorumView.problem_list", "#[serde(skip)]");
-    Ok(config.compile_fds(descriptors)?)
+    let open_enums = declare_open_enums(&mut descriptors);
+    Ok(config.compile_fds_with_config(descriptors, open_enums)?)
+}
+
+/// Gives the fields of [`OPEN_ENUMS`] their Rust types. `wire/open_enum.rs` says how they still encode as strings.
+fn declare_open_enums(descriptors: &mut FileDescriptorSet) -> Config {
+    let mut config = Config::new();
+    config.prost_path("crate::wire::open_enum::runtime");
+
+    for (message, name, path) in OPEN_ENUMS {
+        let messages = descriptors.file.iter_mut().flat_map(|file| &mut file.message_type);
+        let mut fields = messages.filter(|it| it.name() == message).flat_map(|it| &mut it.field);
+        let field = fields.find(|field| field.name() == name).expect("OPEN_ENUMS lists only declared fields");
+        field.set_type(Type::Group);
+        field.type_name = Some(format!(".open_enum.{message}.{name}"));
+        if !field.proto3_optional() {
+            field.set_label(Label::Required);
+        }
+        config.extern_path(field.type_name(), format!("crate::wire::OpenEnum<crate::protocol::{path}>"));
+    }
+    config
 }
 
 /// Generates the unsigned messages from their frozen copy. The signed ones have no copy, and keep their one Rust type.

@@ -190,7 +190,7 @@ fn a_malicious_view_cannot_inject_escapes_or_exhaust_memory() {
     view.notes.push(evil.clone());
     view.personas[0].persona.clone_from(&evil);
     view.subjects[0].name = evil.clone() + &"x".repeat(70_000);
-    view.subjects[0].state.clone_from(&evil);
+    view.subjects[0].state = evil.as_str().into();
     view.subjects[0].reason = Some(evil.clone());
     view.subjects[1].verdicts.push(verdict(&evil, "DOWN", Some(&evil)));
     let text = render(&view);

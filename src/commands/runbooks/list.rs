@@ -4,7 +4,7 @@ use super::Node;
 use crate::commands::ask::{self, json_line, plain};
 use crate::commands::error::Failure;
 use crate::commands::terminal::{Terminal, Tone};
-use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::runbook::entry::Mark;
 use zeta_bft_core::protocol::runbook::status::RunbookStatus;
 use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook};
@@ -130,7 +130,7 @@ fn assess(node: &Node<'_>, it: &RunbookStatus, as_root: bool) -> (State, String)
     match it.precondition {
         _ if is_healthy && it.runbook.preventive => (State::Idle, "no quorum finds its precondition true".to_owned()),
         _ if is_healthy => (State::Idle, format!("{subject} is healthy. Agents check only during a fault")),
-        Some(false) if shown.is_some_and(|shown| shown.kind == "k3s") => {
+        Some(false) if shown.is_some_and(|shown| shown.kind == KindName::K3s) => {
             (State::DoesNotApply, format!("its precondition is false, or it cannot fix this fault{hint}"))
         }
         Some(false) => (State::DoesNotApply, format!("its precondition is false{hint}")),
@@ -146,7 +146,7 @@ fn assess(node: &Node<'_>, it: &RunbookStatus, as_root: bool) -> (State, String)
 fn assess_applicable(node: &Node<'_>, it: &RunbookStatus) -> (State, String) {
     let run = format!("`zeta-bft runbooks run {}`", it.runbook.name);
     let blocked = it.blocker.as_ref().map(|blocker| format!("it cannot start by itself now: {blocker}"));
-    if node.view.mode == Mode::Observe.as_str() {
+    if node.view.mode == Mode::Observe {
         (State::Applies, "its precondition holds, but this node is in observe mode".to_owned())
     } else if it.mark == Some(Mark::Tried) {
         (State::Tried, format!("it was already tried in this episode. To repeat it, run {run}"))

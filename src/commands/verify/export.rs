@@ -10,7 +10,7 @@ use std::io::{self, BufRead, Read as _};
 use zeta_bft_core::protocol::certificate::{CheckedCertificate, CheckedReceipt, ReceiptSequence, SequenceError};
 use zeta_bft_core::protocol::statement::ReceiptKind;
 use zeta_bft_core::protocol::types::Digest;
-use zeta_bft_core::wire::{Proto, decode_envelope};
+use zeta_bft_core::wire::{Known, Proto, decode_envelope};
 use zeta_bft_net::v1::HistoryEntry;
 use zeta_bft_status::rfc3339_ms;
 use zeta_bft_status::runbooks::record::RunbookRecord;
@@ -158,14 +158,14 @@ fn differing_field(
 
     let facts = [
         (entry.seq == receipt.seq, "seq"),
-        (entry.kind == receipt.kind.as_str(), "kind"),
+        (entry.kind == receipt.kind, "kind"),
         (entry.episode == receipt.episode.to_string(), "episode"),
         (entry.round == receipt.round.0, "round"),
         (entry.rung == receipt.rung.0, "rung"),
         (entry.subject == receipt.subject.as_str(), "subject"),
         (entry.action == receipt.action.as_str(), "action"),
-        (entry.fault_class == receipt.class.as_str(), "fault_class"),
-        (entry.outcome.as_deref() == receipt.outcome.map(|outcome| outcome.as_str()), "outcome"),
+        (entry.fault_class == receipt.class, "fault_class"),
+        (entry.outcome == receipt.outcome.map(Known), "outcome"),
         (entry.at == rfc3339_ms(receipt.wall_ms), "at"),
         (entry.before == receipt.before.to_string(), "before"),
         (entry.after == receipt.after.map(|after| after.to_string()), "after"),

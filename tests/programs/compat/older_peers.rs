@@ -191,7 +191,8 @@ async fn an_older_wardens_problem_list_is_read_from_a_query_and_from_a_watch() {
         assert_eq!(problems, expected);
         assert_eq!(results.newest_runbook_receipt, 9);
 
-        let outcomes = ["1.1", "1.2", "1.3"].map(|episode| results.outcome(episode, "ok"));
+        let ok = "ok".into();
+        let outcomes = ["1.1", "1.2", "1.3"].map(|episode| results.outcome(episode, &ok));
         assert_eq!(outcomes, ["ran and helped", "ran but did not help", "ran, result pending"]);
     }
 }

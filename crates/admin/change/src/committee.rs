@@ -8,8 +8,10 @@ use super::{Failure, Options, refusal};
 use std::time::Duration;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
-use zeta_bft_core::wire::Proto;
+use zeta_bft_core::protocol::view::HeldBy;
+use zeta_bft_core::wire::{Known, Proto};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{PersonaView, QuorumView, SubjectView};
@@ -143,7 +145,7 @@ impl Committee<'_> {
         let running = files.iter().find_map(|file| zeta_bft_config::roster::load(file, &Proto).ok());
         let has_new_key = running.is_some_and(|running| running.statement().warden != next.statement().warden);
         let check_journal = |subjects: &[SubjectView]| {
-            if has_new_key && subjects.iter().any(|subject| subject.held_by.as_deref() == Some("journal")) {
+            if has_new_key && subjects.iter().any(|subject| subject.held_by == Some(Known(HeldBy::Journal))) {
                 return Err(refusal(
                     "the warden's key cannot be replaced while its journal has a problem",
                     "see `zeta-bft quorum`, and repair the journal as recovery.md describes",
@@ -153,14 +155,14 @@ impl Committee<'_> {
         };
         check_journal(&first.subjects)?;
 
-        let is_open = |state: &str| {
+        let is_open = |state: StateName| {
             match state {
-                "acting" => true,
-                // "settling" means that the warden is still judging whether a step helped. That state is not in the
+                StateName::Acting => true,
+                // `Settling` means that the warden is still judging whether a step helped. That state is not in the
                 // journal, so a restarted warden could repeat the step. Wait for it to end in act mode, or if the
                 // warden's key changes.
-                "settling" => acts || has_new_key,
-                "unconfirmed" | "reconciling" => has_new_key,
+                StateName::Settling => acts || has_new_key,
+                StateName::Unconfirmed | StateName::Reconciling => has_new_key,
                 _ => false,
             }
         };
@@ -174,7 +176,7 @@ impl Committee<'_> {
             };
             check_journal(&subjects)?;
 
-            let subject = subjects.into_iter().find(|subject| is_open(&subject.state));
+            let subject = subjects.into_iter().find(|subject| subject.state.known().is_some_and(is_open));
             let repair = subject.map(|subject| format!("the repair of {}", subject.name));
             let repair = repair.or_else(|| self.services.runs_repair_step().then(|| "a repair step".to_owned()));
             if let Some(repair) = repair.as_ref().filter(|_| !std::mem::replace(&mut announced, true)) {

@@ -100,7 +100,7 @@ impl Plan {
                 State::Running { pid }
                     if !core.is_empty() || committee.is_outdated(&Daemon::Executor, pid, draft)? =>
                 {
-                    let acts = view.as_ref().is_some_and(|view| view.mode == Mode::Act.as_str());
+                    let acts = view.as_ref().is_some_and(|view| view.mode == Mode::Act);
                     let place = if acts { core.len() } else { 0 };
                     core.insert(place, Step::Restart { daemon: Daemon::Executor, outdated: Some(pid) });
                 }

@@ -3,6 +3,7 @@
 
 use super::finding::{Level, Section};
 use super::runtime::PATIENCE;
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_report::Report;
@@ -94,7 +95,7 @@ fn explain(subject: &str) -> String {
 }
 
 fn pause(subject: &SubjectView, section: &mut Section) {
-    if let Some(limit @ ("ladder" | "budget")) = subject.held_by.as_deref() {
+    if let Some(limit) = subject.held_by.as_ref().filter(|_| subject.is_out_of_repairs()) {
         let name = &subject.name;
         let text = format!("repairs are paused: the {limit} is exhausted");
         let fix = format!("run `zeta-bft status {name}` to see how to resume them");
@@ -106,7 +107,7 @@ fn pause(subject: &SubjectView, section: &mut Section) {
 fn shared_cause(view: &QuorumView, problems: &[Problem], section: &mut Section) {
     let is_down =
         |persona| problems.iter().any(|problem| is_health_of(problem, persona) && NOT_WORKING.contains(&problem.kind));
-    let mut personas = view.subjects.iter().filter(|subject| subject.kind == "persona").peekable();
+    let mut personas = view.subjects.iter().filter(|subject| subject.kind == KindName::Persona).peekable();
 
     if personas.peek().is_some() && personas.all(is_down) {
         let text = "every persona is failing or blocked";

@@ -14,12 +14,12 @@ const APPLY: &str = "run `zeta-bft apply`";
 
 pub fn check(settings: &Settings, asked: &Asked) -> Section {
     let mut section = Section::new(Group::Mode);
-    let written = settings.policy.mode.as_str();
+    let written = settings.policy.mode;
     if let Ok(running) = &asked.view
         && running.verified
         && running.mode != written
     {
-        let text = format!("the warden is running in {} mode, but node.toml says {written}", running.mode);
+        let text = format!("the warden is running in {} mode, but node.toml says {}", running.mode, written.as_str());
         section.warning("mode-not-in-force", "mode", text, APPLY);
     }
 
@@ -72,8 +72,8 @@ fn report_would_act(history: &Result<Vec<HistoryEntry>, String>, section: &mut S
     };
 
     let mut would = BTreeMap::<_, Vec<_>>::new();
-    for entry in entries.iter().filter(|entry| entry.kind == ReceiptKind::WouldAct.as_str()) {
-        would.entry((&entry.subject, &entry.fault_class, &entry.action)).or_default().push(entry);
+    for entry in entries.iter().filter(|entry| entry.kind == ReceiptKind::WouldAct) {
+        would.entry((&entry.subject, entry.fault_class.as_str(), &entry.action)).or_default().push(entry);
     }
 
     let summary = match would.values().map(Vec::len).sum::<usize>() {

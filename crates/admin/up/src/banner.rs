@@ -5,6 +5,7 @@ use super::folder::Folder;
 use std::collections::BTreeMap;
 use std::path::Path;
 use zeta_bft_config::{self as config, Settings, default_up_toml};
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::files;
@@ -41,7 +42,7 @@ fn ready_line(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> String 
     let q = folder.settings.q;
     let limit = READY_LIMIT.as_secs();
     let vendors = match view {
-        Some(view) if view.status == Status::Healthy.as_str() => format!("{} vendors", view.vendors_live),
+        Some(view) if view.status == Status::Healthy => format!("{} vendors", view.vendors_live),
         Some(view) => {
             format!(
                 "{} vendors can vote, but {} after {limit} s (see `zeta-bft quorum`)",
@@ -98,7 +99,8 @@ fn suggestions(zeta_bft: &str, view: Option<&QuorumView>, observing: bool) -> Ve
         (format!("{zeta_bft} status"), "show what is wrong, if anything".to_owned()),
         (format!("{zeta_bft} quorum"), "show the health of every subject".to_owned()),
     ];
-    let mut personas = view.into_iter().flat_map(|view| &view.subjects).filter(|subject| subject.kind == "persona");
+    let mut personas =
+        view.into_iter().flat_map(|view| &view.subjects).filter(|subject| subject.kind == KindName::Persona);
     if let Some((name, pid)) = personas.find_map(|persona| Some((&persona.name, persona.pid?))) {
         let result = if observing { "detected" } else { "repaired" };
         commands.push((format!("kill -9 {pid}"), format!("crash {name} and watch it get {result}")));

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use tokio::sync::broadcast::error::RecvError;
 use zeta_bft_core::protocol::evidence::{LastExit, UnitState};
+use zeta_bft_core::protocol::view::HeldBy;
+use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::Backoff;
@@ -224,12 +226,14 @@ impl Reported {
     fn update_pause(&mut self, view: &QuorumView, subject: &SubjectView) {
         let name = &subject.name;
         let topic = Topic::Pause(subject.name.clone());
-        match (subject.held_by.as_deref(), wording::repair(subject, view.threshold as usize, false, None)) {
-            (Some(cause @ "ladder"), _) if self.with_runbooks.contains(name) => {
+        match (&subject.held_by, wording::repair(subject, view.threshold as usize, false, None)) {
+            (Some(cause @ Known(HeldBy::Ladder)), _) if self.with_runbooks.contains(name) => {
                 let line = format!("{name}: no repair step is left, but a runbook may follow. See `zeta-bft runbooks`");
                 self.enter(topic, cause, line);
             }
-            (Some(cause @ ("ladder" | "budget")), Some(text)) => self.enter(topic, cause, format!("{name}: {text}")),
+            (Some(cause), Some(text)) if subject.is_out_of_repairs() => {
+                self.enter(topic, cause, format!("{name}: {text}"))
+            }
             (None, _) if progress::is_under_way(subject) => drop(self.states.remove(&topic)),
             (None, _) => self.leave(&topic, format!("{name}: repairs resumed")),
             _ => {}

@@ -192,7 +192,7 @@ async fn readiness(folder: &Folder) -> Option<QuorumView> {
     let watch = async {
         loop {
             if let Some(view) = zeta_bft_report::client::quorum(&folder.paths).await {
-                let healthy = view.status == Status::Healthy.as_str();
+                let healthy = view.status == Status::Healthy;
                 last = Some(view);
                 let count = posts::layout::count(&folder.settings.policy);
                 if healthy && (count == 0 || !posts::status::summary(&folder.paths, count).is_understaffed()) {

@@ -6,8 +6,10 @@ use super::site::{Site, unmask_command};
 use super::wrapper_notes::Obstacle;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::markers::Holder;
-use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::statement::{Outcome, StateName};
+use zeta_bft_core::protocol::view::HeldBy;
+use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView};
 use zeta_bft_settings::platform::platform;
 
@@ -79,7 +81,7 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
     let systemctl = |verb| systemctl(verb, name, site);
     let as_user = site.user(name).map(|user| format!(" as user {user}")).unwrap_or_default();
 
-    let is_unattended = view.mode == Mode::Observe.as_str() || subject.held_by.is_some() || subject.margin < 0;
+    let is_unattended = view.mode == Mode::Observe || subject.held_by.is_some() || subject.margin < 0;
     let ticks_fail =
         found.health == Health::Failing && subject.pid.is_some() && found.reason != Some(Reason::PingSilent);
     if let Some(restore) = site.bad_updates.get(name).filter(|_| is_unattended && ticks_fail) {
@@ -96,12 +98,12 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
             format!("Install the CLI, or correct `program` or `command` in {}.", platform().persona(name))
         }
         _ if found.first_tick.is_some() => format!("Run the CLI{as_user} and fix what it reports, or see {log}."),
-        (_, Some(Reason::NotFound)) if subject.kind == "persona" && platform().is_nixos() => format!(
+        (_, Some(Reason::NotFound)) if subject.kind == KindName::Persona && platform().is_nixos() => format!(
             "After a switch, zeta-bft-rollout.service replaces the unit's earlier program when its tick ends. To replace it \
              now, run `systemctl restart {unit}`. If that does not help, {}.",
             platform().adopt()
         ),
-        (_, Some(Reason::NotFound)) if subject.kind == "persona" => format!(
+        (_, Some(Reason::NotFound)) if subject.kind == KindName::Persona => format!(
             "`zeta-bft adopt` shows what {unit} runs and how to switch it to the wrapper. If it is the wrong unit, correct `unit` in node.toml."
         ),
         (_, Some(Reason::NotFound)) => format!(
@@ -116,7 +118,7 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
         },
         (_, Some(Reason::Masked)) => match site.unit(name) {
             Some(unit) => {
-                let persona = (subject.kind == "persona").then_some(name.as_str());
+                let persona = (subject.kind == KindName::Persona).then_some(name.as_str());
                 let command = format!("{} && systemctl start {unit}", unmask_command(unit));
                 format!("To guard it again, {}.", platform().unmask(unit, persona, &command))
             }
@@ -125,10 +127,10 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
         (_, Some(Reason::FrozenUnit)) => format!("To resume it, {}.", systemctl("thaw")),
         (_, Some(Reason::Dependency)) => "Find the failed unit with `systemctl --failed`.".to_owned(),
         (Health::Stopped, _) => format!("zeta-bft leaves it stopped. To start it, {}.", systemctl("start")),
-        (Health::Blocked, Some(reason)) if subject.kind == "persona" => unblock(reason, name, &as_user, site),
+        (Health::Blocked, Some(reason)) if subject.kind == KindName::Persona => unblock(reason, name, &as_user, site),
         (Health::Blocked, _) => format!("See {log}."),
         (Health::Unknown, _) => format!("If this lasts, see {log}. `zeta-bft doctor` checks the set-up."),
-        (Health::Failing, _) if view.mode == Mode::Observe.as_str() => {
+        (Health::Failing, _) if view.mode == Mode::Observe => {
             format!("Observe mode repairs nothing. See {log}, then {}.", systemctl("restart"))
         }
         (Health::Failing, _) => for_failing(view, subject, site),
@@ -143,11 +145,11 @@ fn for_failing(view: &QuorumView, subject: &SubjectView, site: &Site) -> String 
     let was_aborted = subject
         .last_action
         .as_ref()
-        .is_some_and(|last| last.episode == subject.episode && last.outcome == Outcome::Aborted.as_str());
+        .is_some_and(|last| last.episode == subject.episode && last.outcome == Outcome::Aborted);
 
-    match (subject.held_by.as_deref(), StateName::from_word(&subject.state), subject.reason.as_deref()) {
-        (Some("journal"), ..) => "Run `zeta-bft quorum` for the journal's recovery steps.".to_owned(),
-        (Some("operator"), ..) => {
+    match (&subject.held_by, subject.state.known(), subject.reason.as_deref()) {
+        (Some(Known(HeldBy::Journal)), ..) => "Run `zeta-bft quorum` for the journal's recovery steps.".to_owned(),
+        (Some(Known(HeldBy::Operator)), ..) => {
             let holds = view.holds.iter().filter(|hold| hold.subject.as_ref().is_none_or(|held| held == name));
             let commands: Vec<_> = holds.map(release_command).collect();
             format!("A hold prevents its repair. See {log}; when the work is done, run {}.", commands.join(" and "))

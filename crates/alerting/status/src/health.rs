@@ -10,7 +10,9 @@
 use super::agreement;
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict, closed_set};
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::wire::OpenEnum;
 use zeta_bft_core::wire::v1::{PersonaView, QuorumView, SubjectView, VerdictView};
 
 /// Whether this member of the roster is missing from the warden's configuration. `view` must cover the whole node.
@@ -56,7 +58,7 @@ pub enum FirstTick {
 
 fn first_tick(subject: &SubjectView, verdict: &VerdictView) -> Option<FirstTick> {
     use Reason::{Starting, TickFailed, TickNotStarted};
-    match Reason::from_word(&verdict.reason).filter(|_| subject.kind == "persona" && verdict.verdict == "UP")? {
+    match verdict.reason.known().filter(|_| subject.kind == KindName::Persona && verdict.verdict == Verdict::Up)? {
         Starting => Some(FirstTick::Running),
         TickFailed | TickNotStarted => Some(FirstTick::Failed),
         _ => None,
@@ -69,7 +71,7 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
     let voters: BTreeSet<&str> = voters.map(|voter| voter.persona.as_str()).collect();
     let found = tally(subject, view.threshold as usize, |verdict| voters.contains(verdict.persona.as_str()));
     // Only the warden remembers who stopped a unit. An agent that has restarted since can only guess.
-    let is_left_alone = subject.state == StateName::Operator.as_str();
+    let is_left_alone = subject.state == StateName::Operator;
     match (found.health, subject.reason.as_deref().and_then(Reason::from_word).filter(|_| subject.pid.is_none())) {
         (Health::Failing | Health::Blocked, reason @ Some(Reason::Stopped)) => {
             return Assessment { health: Health::Stopped, reason, ..found };
@@ -82,8 +84,7 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
         }
         _ => {}
     }
-    let is_frozen =
-        subject.state == StateName::Operator.as_str() && subject.reason.as_deref() == Some(Reason::FrozenUnit.as_str());
+    let is_frozen = is_left_alone && subject.reason.as_deref() == Some(Reason::FrozenUnit.as_str());
     if is_frozen { found.of_frozen_unit() } else { found }
 }
 
@@ -91,7 +92,8 @@ impl Assessment {
     /// Whether the subject is a service whose probe fails. Its unit is then active, even if it has no main process.
     pub fn is_from_probe(self, subject: &SubjectView) -> bool {
         use Reason::{CannotSee, HostInDoubt, ProbeFailed, WantsHuman};
-        subject.kind == "unit" && matches!(self.reason, Some(ProbeFailed | WantsHuman | CannotSee | HostInDoubt))
+        subject.kind == KindName::Unit
+            && matches!(self.reason, Some(ProbeFailed | WantsHuman | CannotSee | HostInDoubt))
     }
 
     /// Changes `Failing` to `Stopped`, for a unit that is known to be suspended with `systemctl freeze`. Agents can
@@ -122,7 +124,7 @@ pub fn tally(subject: &SubjectView, threshold: usize, counts: impl Fn(&VerdictVi
     let down = quorum_finds(&|health, _| !matches!(health, Health::Ok | Health::Unknown));
     let health = [Health::Failing, Health::Blocked, Health::Stopped].into_iter().find(agreed);
     let health = health.unwrap_or(if !down && agreed(&Health::Ok) { Health::Ok } else { Health::Unknown });
-    let named = |reason: &Reason| quorum_finds(&|of, v| of == health && v.reason == reason.as_str());
+    let named = |reason: &Reason| quorum_finds(&|of, v| of == health && v.reason == *reason);
     let reason = Reason::ALL.iter().copied().find(named);
     let agreeing = agreement::count_vendors(vendors(&|of, _| of == health));
 
@@ -136,8 +138,8 @@ pub fn tally(subject: &SubjectView, threshold: usize, counts: impl Fn(&VerdictVi
 
 /// The health that one agent's verdict implies.
 pub fn reported(subject: &SubjectView, verdict: &VerdictView) -> Health {
-    let class = verdict.fault_class.as_deref().and_then(FaultClass::from_word);
-    match (Verdict::from_word(&verdict.verdict), class, Reason::from_word(&verdict.reason)) {
+    let class = verdict.fault_class.as_ref().and_then(OpenEnum::known);
+    match (verdict.verdict.known(), class, verdict.reason.known()) {
         (_, Some(FaultClass::Environment), _) => Health::Blocked,
         // Show a unit that systemd is auto-restarting as failing. It has crashed, even though the agents leave the
         // restart to systemd and do not vote.

@@ -34,29 +34,19 @@ pub mod wording;
 pub mod wrapper_notes;
 
 pub use wording::votes_missing;
+pub use zeta_bft_core::protocol::view::Status;
 
 use overview::Overview;
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict, closed_set};
-use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind};
+use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
+use zeta_bft_core::protocol::policy::{KindName, Mode, Policy};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::statement::Vote;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::{HoldStatus, PersonaStatus, SubjectStatus, WardenView};
 use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_core::wire::v1;
-
-closed_set!(
-    /// The overall status of a node.
-    Status {
-        /// There are no warnings or errors.
-        Healthy = "healthy",
-        /// There is a quorum, but also a warning or an error.
-        Degraded = "degraded",
-        /// Too few vendors are live to form a quorum, so nothing can be repaired.
-        Lost = "lost",
-    }
-);
+use zeta_bft_core::wire::{Known, OpenEnum};
 
 /// The inputs for building a status view, apart from the warden's state.
 #[derive(Clone, Copy, Debug)]
@@ -104,7 +94,7 @@ pub fn keep_only(view: &mut v1::QuorumView, subject: Option<&SubjectName>) {
     view.subjects.retain(|shown| subject.is_none_or(|wanted| wanted.as_str() == shown.name));
 }
 
-/// Converts the warden's view to its protobuf form. The overall status and the notes are left for [`Overview::new`] to
+/// Converts the warden's view to the status message. The overall status and the notes are left for [`Overview::new`] to
 /// set.
 pub fn without_status(
     view: &WardenView,
@@ -120,11 +110,11 @@ pub fn without_status(
         f: count(roster.f()),
         threshold: count(roster.q()),
         vendors_live: count(view.vendors_live),
-        status: String::new(),
+        status: OpenEnum::default(),
         margin: view.subjects.iter().map(|status| status.margin).min().unwrap_or(0),
         holds: view.holds.iter().map(hold_view).collect(),
         subjects,
-        mode: policy.mode.as_str().to_owned(),
+        mode: Known(policy.mode),
         drill: policy.drill,
         isolation,
         verified: true,
@@ -156,13 +146,13 @@ pub fn subject_view(
     let policy = background.policy.subject(&status.subject);
     v1::SubjectView {
         name: status.subject.to_string(),
-        kind: policy.map_or(SubjectKind::Unit.as_str(), |policy| policy.kind.as_str()).to_owned(),
+        kind: Known(policy.map_or(KindName::Unit, |policy| KindName::of(&policy.kind))),
         vendor: policy.and_then(|policy| policy.vendor.as_ref()).map(ToString::to_string),
-        state: status.state.to_string(),
+        state: Known(status.state),
         incarnation: status.incarnation.to_string(),
         pid: status.pid,
         rung: status.rung.0,
-        fault_class: status.class.map(|class| class.to_string()),
+        fault_class: status.class.map(Known),
         verdicts: current(status)
             .map(|(persona, said)| verdict_view(persona, &background.vendor_of(persona), said, background.now))
             .collect(),
@@ -171,7 +161,7 @@ pub fn subject_view(
         episode: status.episode.to_string(),
         round: status.round.0,
         budget: status.budget,
-        held_by: status.held_by.map(|by| by.as_str().to_owned()),
+        held_by: status.held_by.map(Known),
         reason: Some(status.reason.to_owned()).filter(|reason| !reason.is_empty()),
         margin: status.margin,
         resume_at: resume_at(status).map(rfc3339_s),
@@ -184,11 +174,11 @@ pub fn verdict_view(persona: &PersonaId, vendor: &str, said: &Attestation, now: 
     v1::VerdictView {
         persona: persona.to_string(),
         vendor: vendor.to_owned(),
-        verdict: said.verdict.to_string(),
-        fault_class: said.class.map(|class| class.to_string()),
-        evidence: said.evidence.to_string(),
+        verdict: Known(said.verdict),
+        fault_class: said.class.map(Known),
+        evidence: Known(said.evidence),
         age_ms: millis(now.saturating_since(said.observed_at)),
-        reason: said.reason.to_string(),
+        reason: Known(said.reason),
     }
 }
 
@@ -197,7 +187,7 @@ fn vote_view(vote: &Vote, background: Background<'_>) -> v1::VoteView {
     v1::VoteView {
         persona: persona.to_string(),
         vendor: background.vendor_of(persona),
-        fault_class: vote.class.to_string(),
+        fault_class: Known(vote.class),
         age_ms: background.age_ms(vote.header.observed_at),
         challenged: vote.challenge.is_some(),
     }
@@ -231,9 +221,9 @@ pub fn summary(status: &SubjectStatus, background: Background<'_>) -> String {
     let subject = subject_view(status, background, None);
     // This function does not know which agents are still live. To keep a dead agent's last UP verdict from counting,
     // ignore UP verdicts that are older than a vote's lifetime.
-    let probed = [SubjectKind::K3s, SubjectKind::Unit].iter().any(|kind| subject.kind == kind.as_str());
-    let ttl = if probed { policy.timing.broken_k3s.vote_ttl } else { policy.timing.broken.vote_ttl };
-    let found = health::tally(&subject, roster.q(), |verdict| verdict.verdict != "UP" || verdict.age_ms <= millis(ttl));
+    let ttl = if subject.is_probed() { policy.timing.broken_k3s.vote_ttl } else { policy.timing.broken.vote_ttl };
+    let found =
+        health::tally(&subject, roster.q(), |verdict| verdict.verdict != Verdict::Up || verdict.age_ms <= millis(ttl));
     let step = policy.subject(&status.subject).and_then(|own| own.ladder.get(status.rung.0 as usize));
     let action = step.map(|step| &step.action);
     let repair = wording::repair(&subject, roster.q(), policy.mode == Mode::Observe, action);

@@ -7,6 +7,7 @@ use crate::{missing_votes, wording};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 use zeta_bft_settings::duration::span;
@@ -87,8 +88,8 @@ fn state(subject: &SubjectView, found: Assessment, cause: PageCause) -> &'static
         (Health::Failing | Health::Blocked, reason) if subject.pid.is_none() && reason != Some(Reason::ProbeFailed) => {
             "is down"
         }
-        (Health::Blocked, _) if subject.kind == "persona" => "is blocked",
-        (Health::Failing | Health::Blocked, _) if subject.kind == "k3s" => "is not ready",
+        (Health::Blocked, _) if subject.kind == KindName::Persona => "is blocked",
+        (Health::Failing | Health::Blocked, _) if subject.kind == KindName::K3s => "is not ready",
         (Health::Failing | Health::Blocked, _) => "is failing",
         _ if found.first_tick == Some(FirstTick::Failed) => "is failing",
         _ if matches!(cause, PageCause::NoQuorum | PageCause::Unheard) => "is reported down",
@@ -101,7 +102,7 @@ fn why(subject: &SubjectView, found: Assessment) -> Option<String> {
     let reason = found.reason.filter(|_| found.health != Health::Ok)?;
     match reason {
         Reason::AutoRestart | Reason::PingSilent | Reason::Stopped | Reason::WantsHuman => None,
-        Reason::NotFound if subject.kind == "persona" => Some(wording::NO_WRAPPER.to_owned()),
+        Reason::NotFound if subject.kind == KindName::Persona => Some(wording::NO_WRAPPER.to_owned()),
         Reason::CannotSee if found.health == Health::Failing => Some("the cause is unknown".to_owned()),
         _ => {
             let until = subject.resume_at.as_ref().filter(|_| found.health == Health::Blocked);

@@ -4,6 +4,7 @@ use super::Status;
 use super::problems::{self, Kind, Problem, Severity};
 use super::results::Results;
 use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{ProblemList, QuorumRequest, QuorumView};
 use zeta_bft_net::grpc::older_peers;
 
@@ -25,7 +26,7 @@ impl Overview {
             Some(worst) if worst.severity > Severity::Notice => Status::Degraded,
             _ => Status::Healthy,
         };
-        view.status = status.to_string();
+        view.status = Known(status);
         view.notes = problems.iter().flat_map(notes).chain(settings_notes(&view).map(str::to_owned)).collect();
         Self { view, problems, results }
     }
@@ -45,7 +46,7 @@ impl Overview {
     /// Whether the node is degraded, but only by warnings about a k3s node's resources and pods, or by a rollback of k3s.
     pub fn has_only_warnings(&self) -> bool {
         let mut degrading = self.problems.iter().filter(|problem| problem.severity > Severity::Notice).peekable();
-        self.view.status == Status::Degraded.as_str() && degrading.peek().is_some() && degrading.all(is_mere_warning)
+        self.view.status == Status::Degraded && degrading.peek().is_some() && degrading.all(is_mere_warning)
     }
 
     /// Whether the node or a persona is starting, and nothing else degrades the node.
@@ -92,7 +93,7 @@ impl Overview {
 
 fn problems_of_notes(view: &QuorumView) -> Vec<Problem> {
     let is_setting = |note: &str| settings_notes(view).any(|setting| setting == note);
-    let notes = view.notes.iter().filter(|note| view.status != Status::Healthy.as_str() && !is_setting(note));
+    let notes = view.notes.iter().filter(|note| view.status != Status::Healthy && !is_setting(note));
     notes.map(|note| Problem::new(Kind::Other, Severity::Warning, note, "Run `zeta-bft doctor`.")).collect()
 }
 
@@ -109,7 +110,7 @@ fn notes(problem: &Problem) -> impl Iterator<Item = String> {
 /// Notes on settings that weaken the committee but do not count as problems.
 pub fn settings_notes(view: &QuorumView) -> impl Iterator<Item = &'static str> + use<> {
     let notes = [
-        (view.mode == Mode::Observe.as_str(), "mode observe: faults are recorded but not repaired"),
+        (view.mode == Mode::Observe, "mode observe: faults are recorded but not repaired"),
         (view.drill, "drill: repair budgets and cool-downs are disabled"),
         (!view.isolation, "isolation off: personas share a user, and one could stop another or read its key"),
     ];

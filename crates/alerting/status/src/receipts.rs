@@ -10,7 +10,7 @@ use std::ops::{Bound, Range};
 use zeta_bft_core::protocol::statement::{Codec, Envelope, Receipt, ReceiptKind, Vote};
 use zeta_bft_core::protocol::types::{EpisodeId, SubjectName};
 use zeta_bft_core::wire::v1;
-use zeta_bft_core::wire::{Proto, encode_envelope};
+use zeta_bft_core::wire::{Known, Proto, encode_envelope};
 
 /// Maximum bytes that protobuf needs for one entry's tag and length.
 const FIELD: usize = 8;
@@ -123,7 +123,7 @@ pub fn last_action(receipts: &Receipts, durable: u64, subject: &SubjectName) -> 
         episode: receipt.episode.to_string(),
         rung: receipt.rung.0,
         action,
-        outcome: outcome.to_owned(),
+        outcome: outcome.into(),
         at: rfc3339_ms(receipt.wall_ms),
         certificate: receipts.intent_of(receipt).map_or(sealed, |(_, intent)| intent).digest().to_string(),
     })
@@ -148,14 +148,14 @@ pub fn history_entry(end: &Receipt, sealed: &Envelope, intent: Option<&(Receipt,
     let runbook = RunbookRecord::new(sealed, intent.map(|(_, sealed)| sealed));
     v1::HistoryEntry {
         seq: end.seq,
-        kind: end.kind.to_string(),
+        kind: Known(end.kind),
         episode: end.episode.to_string(),
         round: end.round.0,
         rung: end.rung.0,
         subject: end.subject.to_string(),
         action: end.action.to_string(),
-        fault_class: end.class.to_string(),
-        outcome: end.outcome.map(|outcome| outcome.to_string()),
+        fault_class: Known(end.class),
+        outcome: end.outcome.map(Known),
         at: rfc3339_ms(end.wall_ms),
         before: end.before.to_string(),
         after: end.after.map(|after| after.to_string()),

@@ -109,7 +109,7 @@ impl Response {
     fn with_offer(self, scene: Scene<'_>, names: &[String], because: Option<&str>) -> Self {
         let runbooks = names.join(" or ");
         let because = because.map(|because| format!(". {because}")).unwrap_or_default();
-        if scene.view.mode == Mode::Observe.as_str() {
+        if scene.view.mode == Mode::Observe {
             return self.with_repair(format!("runbook {runbooks} applies, but this node is in observe mode{because}"));
         }
 
@@ -179,8 +179,7 @@ impl Response {
 /// Whether there is no repair to describe: the subject is healthy, or an operator's hold or an unusable journal blocks
 /// repairs. Those two causes are listed as separate problems.
 pub(crate) fn is_idle(subject: &SubjectView) -> bool {
-    let is_paused = matches!(subject.held_by.as_deref(), Some("ladder" | "budget"));
-    subject.state == StateName::Healthy.as_str() || (subject.held_by.is_some() && !is_paused)
+    subject.state == StateName::Healthy || (subject.held_by.is_some() && !subject.is_out_of_repairs())
 }
 
 fn attention(scene: Scene<'_>, facts: &SubjectFacts) -> Attention {

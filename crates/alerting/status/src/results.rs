@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zeta_bft_core::protocol::statement::{Outcome, StateName};
 use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_core::wire::v1::{ActionView, EpisodeResult, Finding, HistoryEntry, QuorumView};
+use zeta_bft_core::wire::{Known, OpenEnum};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::stored::StoredFile;
 
@@ -91,7 +93,7 @@ impl Results {
     /// Adds results that were not saved. If a subject is held because it has no repair step
     /// left, its last step cannot have helped.
     pub(crate) fn with_spent_ladders(mut self, view: &QuorumView) -> Self {
-        let spent = view.subjects.iter().filter(|subject| subject.held_by.as_deref() == Some("ladder"));
+        let spent = view.subjects.iter().filter(|subject| subject.held_by == Some(Known(HeldBy::Ladder)));
         for last in spent.filter_map(|subject| subject.last_action.as_ref()) {
             self.episodes.push_back((last.episode.clone(), Finding::DidNotHelp));
         }
@@ -99,7 +101,7 @@ impl Results {
     }
 
     /// The display text for the outcome of the last step of `episode`.
-    pub fn outcome<'a>(&self, episode: &str, outcome: &'a str) -> &'a str {
+    pub fn outcome<'a>(&self, episode: &str, outcome: &'a OpenEnum<Outcome>) -> &'a str {
         let finding = self.episodes.iter().find(|(known, _)| known == episode).map(|(_, finding)| *finding);
         words(outcome, finding)
     }
@@ -115,18 +117,18 @@ impl Results {
         if runbooks::is_step_number(entry.rung) {
             return entry;
         }
-        entry.outcome = entry.outcome.as_deref().map(|outcome| {
+        entry.outcome = entry.outcome.as_ref().map(|outcome| {
             let is_followed = followed.0.contains(&entry.seq);
             if is_followed { words(outcome, Some(Finding::DidNotHelp)) } else { self.outcome(&entry.episode, outcome) }
-                .to_owned()
+                .into()
         });
         entry
     }
 }
 
-fn words(outcome: &str, finding: Option<Finding>) -> &str {
+fn words(outcome: &OpenEnum<Outcome>, finding: Option<Finding>) -> &str {
     match finding {
-        _ if outcome != Outcome::Ok.as_str() => outcome,
+        _ if *outcome != Outcome::Ok => outcome,
         Some(Finding::Helped) => "ran and helped",
         Some(Finding::DidNotHelp) => "ran but did not help",
         Some(Finding::Pending) => "ran, result pending",
@@ -149,7 +151,7 @@ impl Followed {
             let HistoryEntry { subject, episode, seq, outcome, rung, voters, .. } = entry.borrow();
             // Skip an `Unconfirmed` record, because it is not a new step. It only says that no quorum confirmed the
             // previous step's result.
-            if outcome.as_deref() == Some(Outcome::Unconfirmed.as_str()) {
+            if *outcome == Some(Known(Outcome::Unconfirmed)) {
                 continue;
             }
             // A later step is taken as evidence that the previous one did not help. A runbook entry is such evidence

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
+use zeta_bft_core::protocol::policy::{KindName, Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::wire::v1::SubjectView;
 use zeta_bft_host::paths::{Manager, Paths};
@@ -18,7 +18,7 @@ impl Assessment {
     /// NixOS masks the unit of such a persona, and a unit cannot be masked there in any other way.
     pub fn is_declared_stopped(self, subject: &SubjectView, platform: Platform) -> bool {
         let is_masked = self.health == Health::Stopped && self.reason == Some(Reason::Masked);
-        is_masked && subject.kind == "persona" && platform.is_nixos()
+        is_masked && subject.kind == KindName::Persona && platform.is_nixos()
     }
 }
 

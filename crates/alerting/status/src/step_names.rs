@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use zeta_bft_core::protocol::policy::{Action, ActionKind, Policy, RungPolicy};
 use zeta_bft_core::protocol::statement::{Codec as _, EpisodeStatement, StateName};
 use zeta_bft_core::protocol::types::Digest;
-use zeta_bft_core::wire::Proto;
 use zeta_bft_core::wire::v1::{HistoryEntry, QuorumView, SubjectView};
+use zeta_bft_core::wire::{Known, Proto};
 use zeta_bft_policy::encoding::ROLLBACK_OUTPUT;
 
 /// The ladders that are configured now. The default has none, for a configuration that cannot be loaded.
@@ -61,7 +61,7 @@ impl StepNames {
 
     /// The name of the ladder step that is running on `subject`, if one is.
     pub fn running(&self, subject: &SubjectView) -> Option<&'static str> {
-        let is_open = matches!(StateName::from_word(&subject.state), Some(StateName::Acting | StateName::Reconciling));
+        let is_open = matches!(subject.state, Known(StateName::Acting | StateName::Reconciling));
         let is_running = is_open && !progress::is_under_way(subject);
         self.configured(&subject.name, subject.rung).filter(|_| is_running).map(Action::name)
     }

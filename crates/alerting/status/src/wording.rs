@@ -8,11 +8,13 @@ use super::runbooks::progress;
 use super::site::Site;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::evidence::{Reason, Verdict};
 use zeta_bft_core::protocol::markers::Holder;
-use zeta_bft_core::protocol::policy::{Action, Mode};
+use zeta_bft_core::protocol::policy::{Action, KindName, Mode};
 use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::gate::WAITS_FOR_SLOT;
+use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView, VerdictView};
 use zeta_bft_settings::duration::span;
 use zeta_bft_settings::platform::platform;
@@ -26,7 +28,7 @@ pub fn headline(subject: &SubjectView, found: Assessment) -> String {
     let name = &subject.name;
     let health = found.health.as_str();
     match (found.health, found.reason) {
-        (_, Some(Reason::NotFound)) if subject.kind == "persona" => {
+        (_, Some(Reason::NotFound)) if subject.kind == KindName::Persona => {
             let advice = if platform().is_nixos() { "" } else { ". Run `zeta-bft adopt`" };
             format!("{name}: misconfigured: {NO_WRAPPER}, so it is not checked or restarted{advice}")
         }
@@ -57,7 +59,7 @@ pub fn counts(view: &QuorumView) -> String {
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
 
     let should_work = |subject: &&SubjectView| {
-        subject.kind == "persona" && !health::assess(view, subject).is_declared_stopped(subject, platform())
+        subject.kind == KindName::Persona && !health::assess(view, subject).is_declared_stopped(subject, platform())
     };
     let personas: Vec<_> = view.subjects.iter().filter(should_work).collect();
     let is_down = |persona: &&SubjectView| {
@@ -79,7 +81,7 @@ pub fn since(since_ms: u64, now_ms: u64) -> String {
 pub fn status_line(status: &str, view: &QuorumView, journal_trouble: bool) -> String {
     let mut parts = vec![format!("{status}: {}", counts(view))];
     parts.extend(journal_trouble.then(|| "repairs paused: the journal cannot be written".to_owned()));
-    parts.extend((view.mode == Mode::Observe.as_str()).then(|| "observe mode".to_owned()));
+    parts.extend((view.mode == Mode::Observe).then(|| "observe mode".to_owned()));
     parts.extend(view.holds.iter().map(|hold| format!("{} held", hold.subject.as_deref().unwrap_or("everything"))));
     for subject in &view.subjects {
         let health = health::assess(view, subject).health;
@@ -138,17 +140,17 @@ pub const fn cause(reason: Reason) -> &'static str {
 
 /// Describes the warden's repair activity for a subject; `None` if there is none.
 pub fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<String> {
-    let is_waiting = subject.state == StateName::Certified.as_str() && view.mode == Mode::Act.as_str();
+    let is_waiting = subject.state == StateName::Certified && view.mode == Mode::Act;
     if is_waiting && site.executor_down.is_some() {
         return Some("its repair is waiting for the executor".to_owned());
     }
 
-    let lacks_votes = subject.state == StateName::Suspect.as_str() && subject.margin < 0;
+    let lacks_votes = subject.state == StateName::Suspect && subject.margin < 0;
     if let Some(absent) = missing_votes::absent_agents(view, subject).filter(|_| lacks_votes) {
         return Some(format!("it cannot be repaired while {absent}"));
     }
 
-    let observing = view.mode == Mode::Observe.as_str();
+    let observing = view.mode == Mode::Observe;
     let action = site.steps.configured(&subject.name, subject.rung);
     progress::repair(&site.runbooks, subject).or_else(|| repair(subject, view.threshold as usize, observing, action))
 }
@@ -175,7 +177,7 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
         None => format!("A person must act: fix the cause, then run `zeta-bft release {name}`"),
     };
 
-    Some(match StateName::from_word(&subject.state)? {
+    Some(match subject.state.known()? {
         _ if progress::is_under_way(subject) => "a runbook is in progress. See `zeta-bft runbooks`".to_owned(),
         StateName::Healthy | StateName::Operator => return None,
         StateName::Suspect => format!("collecting votes for {class}: {} cast, {threshold} needed", subject.votes.len()),
@@ -195,10 +197,10 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
         StateName::Unconfirmed => format!("{step} ran for {class}; no quorum has confirmed the result yet"),
         StateName::Reconciling => format!("the warden restarted during a repair and is checking its result{left}"),
         StateName::Frozen => "only crashes are repaired for now, because the host itself may be at fault".to_owned(),
-        StateName::Held => match subject.held_by.as_deref() {
-            Some("ladder") => format!("repairs paused: no repair step is left. {outlook}"),
-            Some("budget") => format!("repairs paused: the budget is spent. {outlook}"),
-            Some("journal") => "repairs paused: the warden's journal is unusable".to_owned(),
+        StateName::Held => match subject.held_by {
+            Some(Known(HeldBy::Ladder)) => format!("repairs paused: no repair step is left. {outlook}"),
+            Some(Known(HeldBy::Budget)) => format!("repairs paused: the budget is spent. {outlook}"),
+            Some(Known(HeldBy::Journal)) => "repairs paused: the warden's journal is unusable".to_owned(),
             Some(_) => "repairs paused by an operator's hold".to_owned(),
             None => "repairs paused".to_owned(),
         },
@@ -209,16 +211,16 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
 pub fn verdict(reported: Health, said: &VerdictView) -> &str {
     match (reported, said.fault_class.as_deref()) {
         (Health::Ok, _) => "up",
-        (_, Some(class)) if said.verdict == "DOWN" => class,
+        (_, Some(class)) if said.verdict == Verdict::Down => class,
         (health, _) => health.as_str(),
     }
 }
 
 /// A subject's repair state as a table cell.
 pub fn repair_state(subject: &SubjectView) -> &str {
-    match subject.state.as_str() {
-        "healthy" => "idle",
-        "operator" => "off",
+    match &subject.state {
+        Known(StateName::Healthy) => "idle",
+        Known(StateName::Operator) => "off",
         state => state,
     }
 }

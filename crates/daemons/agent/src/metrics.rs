@@ -134,7 +134,7 @@ impl AgentMetrics {
             GuardianEvent::Voted { subject, kind, .. } => self.committee.votes.count([subject.as_str(), kind]),
             GuardianEvent::Equivocated { persona, .. } => self.committee.equivocations.count([persona.as_str()]),
             GuardianEvent::EpisodeChanged { subject, state } => {
-                self.committee.show_state(subject.as_str(), state.as_str());
+                self.committee.show_state(subject.as_str(), Some(*state));
             }
             GuardianEvent::SessionOpened | GuardianEvent::Abstains { .. } => {}
         }

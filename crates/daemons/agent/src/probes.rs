@@ -28,10 +28,11 @@ use tracing::{info, warn};
 use zeta_bft_backend::starvation::{Service, Starvation};
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_config::probe::{Probe, Target};
-use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, ServiceReading, UnitReading, classify_unit};
+use zeta_bft_core::protocol::evidence::{ExitZero, ServiceReading, UnitReading, classify_unit};
 use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::policy::ClassTiming;
 use zeta_bft_core::protocol::types::{Digest, Incarnation, Nonce, PersonaId, SubjectName, Timestamp};
+use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_k3s::changes::Changes;
 use zeta_bft_k3s::observation::Observation;
@@ -250,7 +251,7 @@ impl Prober {
         };
         let view = LookView {
             row: status.name().to_owned(),
-            fault_class: status.verdict().1.map(FaultClass::as_str).map(str::to_owned),
+            fault_class: status.verdict().1.map(Known),
             says: status.describe(&self.probe),
             seen: untrusted::line(&seen),
             ..LookView::default()

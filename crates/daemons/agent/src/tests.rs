@@ -545,7 +545,7 @@ async fn an_agents_own_view_is_marked_unverified() {
     let mut client = v1::inspect_service_client::InspectServiceClient::new(reach(&node, "vera").await);
     let view = client.quorum(v1::QuorumRequest::default()).await.unwrap().into_inner();
     assert!(!view.verified);
-    assert_eq!(view.status, "lost", "no agent has a session without a warden");
+    assert_eq!(view.status.as_str(), "lost", "no agent has a session without a warden");
     assert_eq!(view.subjects.len(), node.settings.policy.subjects.len());
     let otto = client.subject(v1::SubjectRequest { subject: "otto".into() }).await.unwrap().into_inner();
     assert_eq!((otto.name.as_str(), otto.vendor.as_deref()), ("otto", Some("anthropic")));

@@ -127,7 +127,7 @@ impl WardenMetrics {
     /// Updates the metrics for an event from the core.
     pub fn on_event(&self, event: &WardenEvent) {
         match event {
-            WardenEvent::StateChanged { subject, to, .. } => self.committee.show_state(subject.as_str(), to.as_str()),
+            WardenEvent::StateChanged { subject, to, .. } => self.committee.show_state(subject.as_str(), Some(*to)),
             WardenEvent::Rejected { reason, .. } => self.committee.reject(*reason),
             WardenEvent::VoteCounted { subject, kind, .. } => self.committee.votes.count([subject.as_str(), kind]),
             WardenEvent::SessionOpened { .. } => {}
@@ -174,16 +174,16 @@ impl WardenMetrics {
 
     pub(crate) fn show_view(&self, view: &QuorumView) {
         for status in Status::ALL {
-            self.status.set([status.as_str()], (status.as_str() == view.status).into());
+            self.status.set([status.as_str()], (view.status == *status).into());
         }
         self.vendors_live.set(view.vendors_live.into());
         self.threshold.set(view.threshold.into());
 
         for subject in &view.subjects {
             let name = subject.name.as_str();
-            self.committee.show_state(name, &subject.state);
+            self.committee.show_state(name, subject.state.known());
             for verdict in Verdict::ALL {
-                let count = subject.verdicts.iter().filter(|v| v.verdict == verdict.as_str()).count();
+                let count = subject.verdicts.iter().filter(|v| v.verdict == *verdict).count();
                 self.committee.verdict.set([name, verdict.as_str()], i64::try_from(count).unwrap_or(i64::MAX));
             }
 

@@ -3,8 +3,9 @@
 
 use std::path::Path;
 use std::time::Duration;
-use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
+use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::wire::Known;
 use zeta_bft_harness::pace::untested_repair;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::connect;
@@ -36,8 +37,7 @@ pub(crate) async fn subject_under_repair(paths: &Paths, own: &str) -> String {
 pub(crate) async fn is_allowed(inspect: &Path, own: &str) -> bool {
     let view = tokio::time::timeout(LONG_LIMIT, ask(inspect, None)).await.ok().flatten();
     view.is_some_and(|view| {
-        view.mode == Mode::Act.as_str()
-            && view.holds.iter().all(|hold| hold.subject.as_ref().is_some_and(|held| held != own))
+        view.mode == Mode::Act && view.holds.iter().all(|hold| hold.subject.as_ref().is_some_and(|held| held != own))
     })
 }
 
@@ -64,10 +64,10 @@ async fn ask(inspect: &Path, subject: Option<&str>) -> Option<QuorumView> {
 /// Picks one of the subjects under repair to name to a tick, so that the persona does not repair it too. Prefers k3s
 /// and plain units, because a persona is more likely to work on those than on another persona.
 fn most_relevant<'a>(view: &'a QuorumView, own: &str) -> Option<&'a SubjectView> {
-    let repaired = [StateName::Acting, StateName::Settling, StateName::Reconciling].map(StateName::as_str);
-    let mut subjects = view.subjects.iter().filter(|s| repaired.contains(&s.state.as_str()) && s.name != own);
-    let units = [SubjectKind::K3s, SubjectKind::Unit].map(|kind| kind.as_str());
-    subjects.clone().find(|s| units.contains(&s.kind.as_str())).or_else(|| subjects.next())
+    use StateName::{Acting, Reconciling, Settling};
+    let is_repaired = |subject: &SubjectView| matches!(subject.state, Known(Acting | Settling | Reconciling));
+    let mut subjects = view.subjects.iter().filter(|s| is_repaired(s) && s.name != own);
+    subjects.clone().find(|s| s.is_probed()).or_else(|| subjects.next())
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use crate::{Reader, client, sources};
 use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::policy::{KindName, SubjectKind};
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_status::health::{self, Health};
@@ -52,5 +52,5 @@ fn may_have_crashed(view: &QuorumView, subject: &SubjectView) -> bool {
         Health::Unknown => true,
         Health::Ok | Health::Blocked | Health::Stopped => false,
     };
-    is_down && subject.kind == SubjectKind::Unit.as_str()
+    is_down && subject.kind == KindName::Unit
 }

@@ -19,8 +19,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason, TickState, closed_set};
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
+use zeta_bft_core::wire::Known;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::changes::Changes;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
@@ -145,7 +147,8 @@ impl Report {
         let exit = async { sources::last_exit(paths, policy.as_ref().filter(|_| is_down)?, subject, limit).await };
         // A unit in a crash loop runs between its crashes.
         let is_looping = found.reason == Some(Reason::AutoRestart);
-        let may_be_looping = paged_since_ms.is_some() && (subject.kind == "k3s" || found.health == Health::Unknown);
+        let may_be_looping =
+            paged_since_ms.is_some() && (subject.kind == KindName::K3s || found.health == Health::Unknown);
         let reads_log = is_down || is_looping || may_be_looping;
         let crash = async { sources::crash(reader, settings.as_ref().filter(|_| reads_log)?, subject, limit).await };
 
@@ -156,8 +159,7 @@ impl Report {
             sources::is_frozen(paths, policy, subject, limit).await
         };
         let has_fault = is_k3s_finding(found) || found.first_tick == Some(health::FirstTick::Failed);
-        let is_under_repair =
-            matches!(StateName::from_word(&subject.state), Some(StateName::Acting | StateName::Reconciling));
+        let is_under_repair = matches!(subject.state, Known(StateName::Acting | StateName::Reconciling));
         let has_steps = has_fault || paged_since_ms.is_some() || is_under_repair;
         let receipts = async { if has_steps { sources::receipts(paths, subject, limit).await } else { None } };
         // The unit may have gone down while no warden ran.
@@ -206,7 +208,8 @@ impl Report {
             report.next_step = no_quorum.next_step;
         }
 
-        let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona" && subject.pid.is_some());
+        let persona =
+            PersonaId::new(&subject.name).ok().filter(|_| subject.kind == KindName::Persona && subject.pid.is_some());
         report.notes = persona.as_ref().and_then(|persona| Notes::read(paths, persona)).unwrap_or_default();
         if is_frozen {
             report.next_step = advice::next_step(view, subject, found.of_frozen_unit(), &site);
@@ -217,7 +220,7 @@ impl Report {
 
         // `add_agreed_finding` replaces the error line with what the agents observed. Skip that in a crash loop, unless
         // k3s's probes explain it, because the subject's own error line is more useful.
-        let has_finding = if subject.kind == "unit" {
+        let has_finding = if subject.kind == KindName::Unit {
             !is_looping && findings::is_probe_failing(view, &report.looks)
         } else {
             is_k3s_finding(found) && !(is_looping && findings::is_k3s_well(view, &report.looks))
@@ -267,7 +270,7 @@ impl Report {
         let is_running = subject.pid.is_some() && found.health == Health::Failing;
         let repaired_ms = subject.last_action.as_ref().and_then(|last| unix_ms(&last.at));
         let was_repaired = repaired_ms.is_some() && repaired_ms >= self.since_ms;
-        let is_left_alone = subject.state == StateName::Healthy.as_str() && found.reason == Some(Reason::WantsHuman);
+        let is_left_alone = subject.state == StateName::Healthy && found.reason == Some(Reason::WantsHuman);
 
         if is_running && is_left_alone && !was_repaired && findings::may_restart(view, subject, &self.looks, settings) {
             self.repair = Some("none yet. If this lasts, a restart may follow".to_owned());
@@ -402,7 +405,7 @@ impl Report {
 /// message that says why this cannot be determined.
 pub async fn k3s_changes(paths: &Paths, limit: Duration) -> Result<Option<Changes>, &'static str> {
     let view = client::within(limit, client::quorum(paths)).await.ok_or("the warden does not answer")?;
-    let k3s = view.subjects.iter().find(|subject| subject.kind == "k3s").ok_or("it guards no k3s")?;
+    let k3s = view.subjects.iter().find(|subject| subject.kind == KindName::K3s).ok_or("it guards no k3s")?;
     let observations = sources::observations(paths, k3s, limit).await;
     let looks: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
 
@@ -420,7 +423,11 @@ fn of_earlier_run(crash: Crash, subject: &SubjectView) -> Option<Crash> {
     if age_ms > CRASH_LIFE_MS || crash.signal == Some(crash::SIGKILL) {
         return None;
     }
-    Some(if subject.kind == "k3s" { Crash { port_holder: crash.port_holder, ..Crash::default() } } else { crash })
+    Some(if subject.kind == KindName::K3s {
+        Crash { port_holder: crash.port_holder, ..Crash::default() }
+    } else {
+        crash
+    })
 }
 
 /// Whether the subject is unhealthy or needs the operator, so that the matching k3s rule's advice should be shown.

@@ -9,6 +9,7 @@ use crate::client;
 use std::time::Duration;
 use zeta_bft_alerter::rules::{Case, End};
 use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
@@ -149,7 +150,7 @@ async fn await_finding(
         let is_blocked = cause == Some(PageCause::Environment);
         let names_cause =
             report.finding.is_some() && rule.is_some_and(|rule| !is_blocked || rule.fault_class.is_some());
-        if !is_from_rule || subject.kind != "k3s" || names_cause || clock::now() >= deadline {
+        if !is_from_rule || subject.kind != KindName::K3s || names_cause || clock::now() >= deadline {
             return (overview, Some(report));
         }
         tokio::time::sleep(FINDING_POLL).await;

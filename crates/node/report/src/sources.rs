@@ -10,7 +10,7 @@ use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_backend::{Backend as _, BackendEvent};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::{LastExit, TickState, UnitState};
-use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
+use zeta_bft_core::protocol::policy::{KindName, Policy};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_diagnosis::fingerprint;
 use zeta_bft_host::clock;
@@ -42,7 +42,7 @@ pub(super) struct TickReport {
 }
 
 pub(super) async fn ticks(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<TickReport> {
-    let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona")?;
+    let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == KindName::Persona)?;
     let response = within(limit, client::ticks(paths, &persona)).await?;
 
     // Mask secrets again: the wrapper runs as the persona's user and is not trusted.
@@ -53,8 +53,7 @@ pub(super) async fn ticks(paths: &Paths, subject: &SubjectView, limit: Duration)
 /// Asks the agents about k3s or another watched service. The answers are sorted by persona.
 pub(super) async fn observations(paths: &Paths, subject: &SubjectView, limit: Duration) -> Vec<Observation> {
     let mut requests = tokio::task::JoinSet::new();
-    let probed = [SubjectKind::K3s, SubjectKind::Unit].iter().any(|kind| subject.kind == kind.as_str());
-    let verdicts = subject.verdicts.iter().filter(|_| probed);
+    let verdicts = subject.verdicts.iter().filter(|_| subject.is_probed());
     for persona in verdicts.filter_map(|verdict| PersonaId::new(&verdict.persona).ok()) {
         let socket = paths.agent_socket(&persona);
         let request = ExplainRequest { about: subject.name.clone() };
@@ -107,7 +106,7 @@ pub(super) async fn crash(
             let read_ns = clock::now().as_nanos();
             let crash = within(CRASH_READER_LIMIT, crash::service::ask(&settings.paths, &run)).await?;
 
-            if let Some(line) = crash.error_line.as_deref().filter(|_| subject.kind == SubjectKind::Unit.as_str()) {
+            if let Some(line) = crash.error_line.as_deref().filter(|_| subject.kind == KindName::Unit) {
                 // A page must go out even if this fails. The next read tries again.
                 let digest = ErrorDigest { digest: fingerprint::of(line), read_ns };
                 let _ = error_digests::save(&settings.paths, &subject.name, digest);

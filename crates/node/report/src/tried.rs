@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::wire::Known;
 use zeta_bft_net::v1::HistoryEntry;
 use zeta_bft_status::receipts;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
@@ -34,8 +35,7 @@ pub(super) fn summary(
 
 /// `None` if the receipt is not of a step that ran.
 fn step_name(entry: &HistoryEntry, site: &Site) -> Option<String> {
-    let outcome = Outcome::from_word(entry.outcome.as_deref()?)?;
-    if !matches!(outcome, Outcome::Ok | Outcome::Failed | Outcome::Inferred) {
+    if !matches!(entry.outcome, Some(Known(Outcome::Ok | Outcome::Failed | Outcome::Inferred))) {
         return None;
     }
 

@@ -10,11 +10,14 @@
 mod attestation;
 mod envelope;
 mod fields;
+mod open_enum;
 mod record;
 mod statement;
+mod subject_view;
 mod ticks;
 
 pub use envelope::{MAX_PAYLOAD, decode_envelope, encode_envelope, max_payload};
+pub use open_enum::OpenEnum::{self, Known};
 
 use crate::protocol::record::{CompactedHead, Record};
 use crate::protocol::roster::RosterStatement;

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::markers::Holder;
-use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::inspector::inspector;
@@ -120,7 +120,7 @@ async fn problems(sources: Sources, paths: &Paths, incident: Option<&str>, view:
     let is_incident = |subject: &SubjectView| incident == Some(subject.name.as_str());
     let has_problem = |subject: &&SubjectView| match assess(view, subject).health {
         Health::Failing | Health::Blocked => true,
-        Health::Unknown => subject.state != StateName::Healthy.as_str(),
+        Health::Unknown => subject.state != StateName::Healthy,
         Health::Ok | Health::Stopped => is_incident(subject),
     };
     let mut subjects: Vec<_> = view.subjects.iter().filter(has_problem).collect();
@@ -170,7 +170,7 @@ fn incident_start(overview: &Overview, subject: &SubjectView) -> u64 {
 /// Lists the warnings about this node's pods and resources. [`problems`] omits them, because they are not faults of k3s
 /// itself.
 async fn cluster(paths: &Paths, view: &QuorumView) -> Vec<String> {
-    if !view.subjects.iter().any(|subject| subject.kind == SubjectKind::K3s.as_str()) {
+    if !view.subjects.iter().any(|subject| subject.kind == KindName::K3s) {
         return Vec::new();
     }
     match overview(paths, DETAILS_LIMIT).await {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::SubjectView;
 
 const MAX_SLOW_DOWN: u32 = 64;
@@ -42,8 +43,8 @@ impl Pace {
 
 /// Identifies the finished repair of a persona that the warden can judge only after another tick.
 pub fn untested_repair(subject: &SubjectView) -> Option<String> {
-    let awaits_tick = subject.fault_class.as_deref() == Some(FaultClass::Broken.as_str())
-        && [StateName::Settling, StateName::Unconfirmed].iter().any(|state| state.as_str() == subject.state);
+    let awaits_tick = subject.fault_class == Some(Known(FaultClass::Broken))
+        && matches!(subject.state, Known(StateName::Settling | StateName::Unconfirmed));
     awaits_tick.then(|| format!("{} {} {} {}", subject.episode, subject.round, subject.rung, subject.incarnation))
 }
 

@@ -15,7 +15,7 @@ const SAME_BINARY: &str = "same-binary";
 /// How older agents, which leave that field empty, describe a new binary. Do not reword these with the messages.
 const RELEASED_NEW_BINARY: [&str; 2] = ["k3s changed from ", "the k3s binary changed"];
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Observation {
     /// The matching k3s rule or the probe's result. It also carries the observation's author and age.
     pub finding: LookView,

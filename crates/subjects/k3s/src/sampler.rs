@@ -36,6 +36,7 @@ use zeta_bft_core::protocol::cpu::Kept;
 use zeta_bft_core::protocol::evidence::{Activity, ExitZero, FaultClass, LastExit, ServiceReading, UnitState};
 use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::LookView;
 use zeta_bft_host::clock;
 use zeta_bft_status::warnings::Board;
@@ -368,7 +369,7 @@ fn facts(sample: &Sample) -> Vec<String> {
 fn view(finding: &Finding, unseen: &[String]) -> LookView {
     LookView {
         row: finding.row.clone(),
-        fault_class: finding.class.map(|class| class.to_string()),
+        fault_class: finding.class.map(Known),
         says: finding.says.clone(),
         seen: finding.detail.clone(),
         held_back: finding.withheld.as_ref().map(ToString::to_string),

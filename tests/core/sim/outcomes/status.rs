@@ -22,15 +22,15 @@ pub fn says_healthy(world: &World, subject: &SubjectName) -> bool {
         let agent = view.personas.iter().find(|agent| agent.persona == *persona && agent.live)?;
         Some(VerdictView {
             vendor: agent.vendor.to_string(),
-            verdict: verdict.verdict.to_string(),
-            fault_class: verdict.class.map(|class| class.to_string()),
-            reason: verdict.reason.to_string(),
+            verdict: verdict.verdict.as_str().into(),
+            fault_class: verdict.class.map(|class| class.as_str().into()),
+            reason: verdict.reason.as_str().into(),
             ..VerdictView::default()
         })
     });
 
     let shown = SubjectView {
-        kind: world.systemd.unit(subject).kind.as_str().to_owned(),
+        kind: world.systemd.unit(subject).kind.as_str().into(),
         pid: status.pid,
         verdicts: verdicts.collect(),
         ..SubjectView::default()

@@ -45,7 +45,7 @@ impl World {
             persona: persona.into(),
             vendor: vendor.into(),
             verdict: if class.is_some() { "DOWN" } else { "UP" }.into(),
-            fault_class: class.map(str::to_owned),
+            fault_class: class.map(Into::into),
             reason: reason.into(),
             ..VerdictView::default()
         });

@@ -5,6 +5,7 @@ use crate::error_digests;
 use crate::notice::Topic;
 use std::collections::BTreeMap;
 use zeta_bft_alerter::NodeFacts;
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_host::paths::Paths;
@@ -50,7 +51,7 @@ impl Survey {
 
         let sources = self.overview.view.subjects.iter().filter(|subject| match &topic.subject {
             Some(name) => subject.name == *name,
-            None => warnings::kind(cause).is_node_warning() && subject.kind == "k3s",
+            None => warnings::kind(cause).is_node_warning() && subject.kind == KindName::K3s,
         });
         sources.filter_map(|subject| reports.get(&subject.name)).all(|reports| reports.has_ended(cause, key))
     }

@@ -7,6 +7,7 @@ use crate::overview::Overview;
 use crate::problems::{Kind, Problem, Severity, committee, fleet};
 use std::time::Duration;
 use zeta_bft_alerter::{Page, Why};
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_settings::duration::span;
@@ -73,7 +74,7 @@ fn of_agent(name: &str, cause: PageCause, lasted: Duration, overview: &Overview)
         return listed;
     }
 
-    let stuck = overview.view.subjects.iter().filter(|it| it.margin < 0 && it.kind != "agent");
+    let stuck = overview.view.subjects.iter().filter(|it| it.margin < 0 && it.kind != KindName::Agent);
     let effect = match &Vec::from_iter(stuck.map(|it| it.name.as_str()))[..] {
         [] => "which can block repairs".to_owned(),
         names => format!("so {} cannot be repaired", names.join(", ")),

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
-use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::facts::{self, Facts, SubjectFacts};
@@ -85,7 +85,8 @@ fn no_quorum(view: &QuorumView, agents: &[Problem]) -> Problem {
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
     let live = view.vendors_live;
     let threshold = view.threshold;
-    let unseen: Vec<_> = view.subjects.iter().filter(|it| it.kind != "agent").map(|it| it.name.as_str()).collect();
+    let unseen: Vec<_> =
+        view.subjects.iter().filter(|it| it.kind != KindName::Agent).map(|it| it.name.as_str()).collect();
     let text = format!(
         "no quorum: {live} of {vendors} vendors can vote, {threshold} must agree; nothing is repaired. The health of {} \
          is unknown",
@@ -208,7 +209,7 @@ fn of_scene(scene: Scene<'_>, facts: Option<&SubjectFacts>) -> Option<Problem> {
 /// The warning that a subject has used up its repair budget. `None` in observe mode. Also `None` if the subject is
 /// held, because the subject's own problem entry already says why repairs are paused.
 pub(crate) fn of_budget(view: &QuorumView, subject: &SubjectView, spent: BudgetSpent) -> Option<Problem> {
-    if view.mode == Mode::Observe.as_str() || subject.held_by.is_some() {
+    if view.mode == Mode::Observe || subject.held_by.is_some() {
         return None;
     }
     let name = &subject.name;

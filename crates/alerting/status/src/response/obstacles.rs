@@ -4,6 +4,7 @@ use super::{RECOVER_DATASTORE, Response, Scene};
 use crate::advice;
 use crate::health::{Assessment, Health};
 use zeta_bft_core::protocol::evidence::{DownCause, FaultClass, LastExit, Reason};
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{Obstacle, Restraint};
@@ -22,7 +23,7 @@ pub(super) fn describe(shown: Response, scene: Scene<'_>, obstacle: &Obstacle) -
             shown.with_repair(NO_STEP).adding_step("When the cause is fixed, start it.")
         }
         // The advice for a blocked persona says whether a restart helps.
-        Obstacle::Environment { .. } if scene.subject.kind == "persona" => Response { repair: None, ..shown },
+        Obstacle::Environment { .. } if scene.subject.kind == KindName::Persona => Response { repair: None, ..shown },
         Obstacle::Environment { .. } | Obstacle::NoStep(_) => shown.with_repair(NO_STEP),
         Obstacle::ObserveMode { .. } => shown.with_repair("none, because this node is in observe mode"),
         Obstacle::FleetHold => shown.with_repair("none, because the fleet is on hold"),

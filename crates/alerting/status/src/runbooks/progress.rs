@@ -4,13 +4,14 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::entry::{Mark, Phase, Transaction};
 use zeta_bft_core::protocol::runbook::status::{RunbookStatus, Status};
 use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 use zeta_bft_settings::duration::span;
 
 /// Whether a runbook of the subject has started and is not yet kept or undone.
 pub fn is_under_way(subject: &SubjectView) -> bool {
     subject.reason.as_deref() == Some("runbook")
-        && matches!(StateName::from_word(&subject.state), Some(StateName::Acting | StateName::Settling))
+        && matches!(subject.state, Known(StateName::Acting | StateName::Settling))
 }
 
 /// Whether the warden is currently asking the models to choose a runbook for the subject.
@@ -42,7 +43,7 @@ fn of<'a>(status: &'a Status, subject: &'a SubjectView) -> impl Iterator<Item = 
 
 /// The runbook that will take over from a spent ladder or budget.
 fn about_to_start<'a>(status: &'a Status, subject: &'a SubjectView) -> Option<&'a RunbookStatus> {
-    let is_paused = matches!(subject.held_by.as_deref(), Some("ladder" | "budget"));
+    let is_paused = subject.is_out_of_repairs();
     of(status, subject).find(|it| is_paused && it.applies && it.mark.is_none() && !it.needs_operator)
 }
 
@@ -80,12 +81,12 @@ pub(crate) fn next_step(status: &Status, view: &QuorumView, subject: &SubjectVie
         let undo = format!("`zeta-bft runbooks undo {}`", it.runbook.name);
         return Some(format!("Undo the step by hand or with {undo}, then run `zeta-bft release {name}`."));
     }
-    try_again(status, subject).filter(|_| view.mode == Mode::Act.as_str())
+    try_again(status, subject).filter(|_| view.mode == Mode::Act)
 }
 
 /// Advice for a runbook that did not help and still applies, so that a retry alone is unlikely to work.
 fn try_again(status: &Status, subject: &SubjectView) -> Option<String> {
-    let is_paused = matches!(subject.held_by.as_deref(), Some("ladder" | "budget"));
+    let is_paused = subject.is_out_of_repairs();
     let tried =
         of(status, subject).find(|it| is_paused && it.applies && it.mark == Some(Mark::Tried) && !it.can_undo)?;
     let name = &tried.runbook.name;

@@ -221,7 +221,7 @@ pub fn is_checkpoint(entry: &HistoryEntry) -> bool {
 pub fn as_repair(entry: &HistoryEntry) -> Option<HistoryEntry> {
     let Some(record) = RunbookRecord::of(entry) else { return Some(entry.clone()) };
     let (action, outcome) = record.as_repair()?;
-    let outcome = entry.outcome.as_ref().map(|_| history_fields::outcome(outcome).to_owned());
+    let outcome = entry.outcome.as_ref().map(|_| history_fields::outcome(outcome).into());
     Some(HistoryEntry { action, outcome, ..entry.clone() })
 }
 

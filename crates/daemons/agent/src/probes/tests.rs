@@ -8,6 +8,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket};
 use zeta_bft_backend::starvation::Processes;
 use zeta_bft_core::protocol::cpu::Kept;
+use zeta_bft_core::protocol::evidence::FaultClass;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_millis(100);

@@ -7,6 +7,7 @@ use super::tick_log::Ticks;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd};
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_diagnosis::store;
 use zeta_bft_host::clock;
@@ -30,7 +31,7 @@ pub(super) fn build(facts: Facts) -> Value {
     let facts = &facts;
     let view = &facts.overview.view;
 
-    let personas = view.subjects.iter().filter(|subject| subject.kind == "persona");
+    let personas = view.subjects.iter().filter(|subject| subject.kind == KindName::Persona);
     let personas: Vec<_> = personas.map(|persona| health::assess(view, persona)).collect();
     let is_down = |found: &&Assessment| {
         matches!(found.health, Health::Failing | Health::Blocked | Health::Stopped)
@@ -129,7 +130,7 @@ fn subject(facts: &Facts, subject: &SubjectView) -> Value {
         Some(json!({
             "health": reported.as_str(),
             "word": wording::verdict(reported, said),
-            "cause": Reason::from_word(&said.reason).filter(|_| reported != Health::Ok).map(wording::cause),
+            "cause": said.reason.known().filter(|_| reported != Health::Ok).map(wording::cause),
         }))
     });
     let has_process = subject.pid.is_some() || !view.verified;

@@ -82,7 +82,7 @@ fn last_repair(view: &QuorumView) -> Option<Repair> {
     let actions = view.subjects.iter().filter_map(|subject| Some((subject, subject.last_action.as_ref()?)));
     let (subject, action) = actions.max_by_key(|(_, action)| action.at.parse::<jiff::Timestamp>().ok())?;
     let subject = subject.name.clone();
-    let outcome = action.outcome.clone();
+    let outcome = action.outcome.to_string();
     let at = action.at.clone();
     Some(Repair { subject, action: action.action.clone(), outcome, at })
 }

@@ -15,6 +15,7 @@ use zeta_bft_core::protocol::evidence::{ExitZero, Reason, UnitReading, UnitState
 use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
+use zeta_bft_core::wire::Known;
 use zeta_bft_harness::pace::untested_repair;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
@@ -258,7 +259,7 @@ impl<B: Backend> Observer<B> {
 }
 
 fn is_held_by(subject: &SubjectView, by: HeldBy) -> bool {
-    subject.held_by.as_deref() == Some(by.as_str())
+    subject.held_by == Some(Known(by))
 }
 
 /// Forwards unit states from systemd to `units`. While systemd cannot be reached, each unit keeps its last known state.

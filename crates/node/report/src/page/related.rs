@@ -3,6 +3,7 @@
 use crate::{Report, findings, is_k3s_finding};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_paging::notice::{Notice, Topic};
 use zeta_bft_runbooks::hints;
@@ -23,7 +24,8 @@ pub(super) fn runbook_hint(
     let runbooks = settings.map(|settings| &settings.runbooks[..]).unwrap_or_default();
 
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == notice.topic.subject.as_ref());
-    let has_k3s_finding = subject.is_some_and(|it| it.kind == "k3s" && is_k3s_finding(health::assess(view, it)));
+    let has_k3s_finding =
+        subject.is_some_and(|it| it.kind == KindName::K3s && is_k3s_finding(health::assess(view, it)));
     if let Some(report) = report.filter(|_| has_k3s_finding) {
         let look = findings::agreed(view, &report.looks, |one, other| one.row == other.row)?;
         let has_new_binary = report.changes.as_ref().is_some_and(|changes| changes.has_new_binary);

@@ -2,6 +2,7 @@
 
 use crate::{Report, findings};
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_k3s::classify::NO_ROW;
@@ -39,12 +40,12 @@ pub(super) fn update(
     let finding = findings::agreed(view, &report.looks, |one, other| one.says == other.says).cloned();
     let finding = finding.filter(|look| look.row != NO_ROW && (look.fault_class.is_some() || needs_attention));
     match &finding {
-        Some(_) if is_explained && subject.kind == "unit" => {
+        Some(_) if is_explained && subject.kind == KindName::Unit => {
             let answer = report.error_line.take().map(|line| untrusted::quoted(&line));
             outage.why = answer.into_iter().chain(outage.why).reduce(|answer, why| format!("{answer}; {why}"));
         }
         _ if is_explained => {}
-        Some(look) if subject.kind == "k3s" => outage.why = Some(findings::cause(look)),
+        Some(look) if subject.kind == KindName::K3s => outage.why = Some(findings::cause(look)),
         _ => outage.why = with_evidence(outage.why, report, subject),
     }
     text.headline = outage.headline(Some(clock::unix_ms()));

@@ -52,10 +52,10 @@ impl CommitteeMetrics {
         Self { subject_state, verdict, peer_heartbeat, votes, rejected, equivocations }
     }
 
-    /// Sets a subject's current repair state.
-    pub fn show_state(&self, subject: &str, current: &str) {
+    /// Sets a subject's current repair state. `None` clears it.
+    pub fn show_state(&self, subject: &str, current: Option<StateName>) {
         for state in StateName::ALL {
-            self.subject_state.set([subject, state.as_str()], (state.as_str() == current).into());
+            self.subject_state.set([subject, state.as_str()], (current == Some(*state)).into());
         }
     }
 

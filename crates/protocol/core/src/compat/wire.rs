@@ -44,3 +44,31 @@ impl TryFrom<v1::TickEnd> for TickEnd {
         recode::<current::TickEnd>(&message).try_into()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{recode, v1 as released};
+    use crate::protocol::statement::StateName;
+    use crate::protocol::view::HeldBy;
+    use crate::wire::OpenEnum::{self, Known, Other};
+    use crate::wire::v1::SubjectView;
+    use prost::Message as _;
+
+    #[test]
+    fn known_unknown_and_unset_names_have_the_bytes_and_json_of_strings() {
+        let cases = [("held", Known(StateName::Held)), ("later", Other("later".into())), ("", OpenEnum::default())];
+        for (text, state) in cases {
+            let held_by = Some("ladder".into());
+            let sent = released::SubjectView { state: text.into(), held_by, pid: Some(7), ..Default::default() };
+            let read: SubjectView = recode(&sent);
+            assert_eq!((&read.state, &read.held_by), (&state, &Some(Known(HeldBy::Ladder))));
+
+            assert_eq!(read.encode_to_vec(), sent.encode_to_vec());
+            assert_eq!(read.encoded_len(), sent.encoded_len());
+
+            let json = serde_json::to_string(&sent).unwrap();
+            assert_eq!(serde_json::to_string(&read).unwrap(), json);
+            assert_eq!(serde_json::from_str::<SubjectView>(&json).unwrap(), read);
+        }
+    }
+}

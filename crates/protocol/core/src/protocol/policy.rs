@@ -5,7 +5,9 @@
 
 pub use zeta_bft_policy::action::{Action, ActionKind, Consent, RungPolicy};
 
-use super::evidence::{Attestation, ExitZero, FaultClass, Reason, UnitReading, UnitState, Verdict, is_starting};
+use super::evidence::{
+    Attestation, ExitZero, FaultClass, Reason, UnitReading, UnitState, Verdict, closed_set, is_starting,
+};
 use super::types::{Digest, PersonaId, Rung, SubjectName, VendorId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -44,12 +46,7 @@ pub enum SubjectKind {
 
 impl SubjectKind {
     pub const fn as_str(&self) -> &'static str {
-        match self {
-            Self::Wrapper(_) => "persona",
-            Self::Agent(_) => "agent",
-            Self::K3s => "k3s",
-            Self::Unit => "unit",
-        }
+        KindName::of(self).as_str()
     }
 
     /// The persona that the subject belongs to, if any.
@@ -57,6 +54,27 @@ impl SubjectKind {
         match self {
             Self::Wrapper(persona) | Self::Agent(persona) => Some(persona),
             Self::K3s | Self::Unit => None,
+        }
+    }
+}
+
+closed_set!(
+    /// A [`SubjectKind`] without its persona.
+    KindName {
+        Persona = "persona",
+        Agent = "agent",
+        K3s = "k3s",
+        Unit = "unit",
+    }
+);
+
+impl KindName {
+    pub const fn of(kind: &SubjectKind) -> Self {
+        match kind {
+            SubjectKind::Wrapper(_) => Self::Persona,
+            SubjectKind::Agent(_) => Self::Agent,
+            SubjectKind::K3s => Self::K3s,
+            SubjectKind::Unit => Self::Unit,
         }
     }
 }

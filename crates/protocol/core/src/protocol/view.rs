@@ -1,11 +1,23 @@
 //! Snapshots of the warden and the agents, for `quorum`, `explain` and metrics. No decision depends on them.
 
-use super::evidence::{Attestation, FaultClass, TickState};
+use super::evidence::{Attestation, FaultClass, TickState, closed_set};
 use super::statement::{EpisodeStatement, JournalHead, StateName, Vote};
 use super::types::{
     EpisodeId, Incarnation, PersonaId, Round, Rung, SessionIncarnation, SubjectName, Timestamp, VendorId,
     WardenInstance,
 };
+
+closed_set!(
+    /// The overall status of a node.
+    Status {
+        /// There are no warnings or errors.
+        Healthy = "healthy",
+        /// There is a quorum, but also a warning or an error.
+        Degraded = "degraded",
+        /// Too few vendors are live to form a quorum, so nothing can be repaired.
+        Lost = "lost",
+    }
+);
 
 /// A snapshot of the warden.
 #[derive(Clone, Debug)]

@@ -1,0 +1,161 @@
+//! Fields that are enums in a process, and strings in protobuf and JSON. `build.rs` lists them.
+
+use crate::protocol::evidence::{Evidence, FaultClass, Reason, Verdict};
+use crate::protocol::policy::{KindName, Mode};
+use crate::protocol::statement::{Outcome, ReceiptKind, StateName};
+use crate::protocol::view::{HeldBy, Status};
+use serde::{Deserialize, Serialize, Serializer};
+use std::fmt;
+use std::ops::Deref;
+
+/// An enum whose variants have names on the wire.
+pub trait ClosedSet: Copy + PartialEq + 'static {
+    const MEMBERS: &'static [Self];
+
+    fn name(self) -> &'static str;
+}
+
+macro_rules! closed_sets {
+    ($($type:ty = $members:expr,)+) => {$(
+        impl ClosedSet for $type {
+            const MEMBERS: &'static [Self] = $members;
+
+            fn name(self) -> &'static str {
+                self.as_str()
+            }
+        }
+    )+};
+}
+
+closed_sets! {
+    Evidence = Self::ALL,
+    FaultClass = Self::ALL,
+    HeldBy = &[Self::Operator, Self::Journal, Self::Ladder, Self::Budget],
+    KindName = Self::ALL,
+    Mode = &[Self::Observe, Self::Act],
+    Outcome = Self::ALL,
+    Reason = Self::ALL,
+    ReceiptKind = Self::ALL,
+    StateName = Self::ALL,
+    Status = Self::ALL,
+    Verdict = Self::ALL,
+}
+
+/// A variant of `T`, or text that names none. It dereferences to its text, for display.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(from = "String", bound = "T: ClosedSet")]
+pub enum OpenEnum<T> {
+    Known(T),
+    /// Untrusted text, such as a name from another version. It equals no variant, and is passed on unchanged.
+    Other(String),
+}
+
+impl<T: ClosedSet> OpenEnum<T> {
+    pub fn known(&self) -> Option<T> {
+        match self {
+            Self::Known(member) => Some(*member),
+            Self::Other(_) => None,
+        }
+    }
+
+    pub fn as_str(&self) -> &str {
+        match self {
+            Self::Known(member) => member.name(),
+            Self::Other(text) => text,
+        }
+    }
+
+    /// Resets the field, for `prost::Message::clear`.
+    pub(super) fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+/// The empty string, which is protobuf's default.
+impl<T> Default for OpenEnum<T> {
+    fn default() -> Self {
+        Self::Other(String::new())
+    }
+}
+
+impl<T: ClosedSet> From<&str> for OpenEnum<T> {
+    fn from(text: &str) -> Self {
+        let member = T::MEMBERS.iter().find(|member| member.name() == text);
+        member.map_or_else(|| Self::Other(text.to_owned()), |member| Self::Known(*member))
+    }
+}
+
+impl<T: ClosedSet> From<String> for OpenEnum<T> {
+    fn from(text: String) -> Self {
+        text.as_str().into()
+    }
+}
+
+impl<T: ClosedSet> PartialEq<T> for OpenEnum<T> {
+    fn eq(&self, member: &T) -> bool {
+        self.known() == Some(*member)
+    }
+}
+
+impl<T: ClosedSet> Deref for OpenEnum<T> {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        self.as_str()
+    }
+}
+
+impl<T: ClosedSet> fmt::Display for OpenEnum<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self)
+    }
+}
+
+impl<T: ClosedSet> Serialize for OpenEnum<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self)
+    }
+}
+
+/// The prost runtime that the generated messages call.
+///
+/// prost has no custom field types. `build.rs` therefore declares these fields as groups, which proto3 does not use,
+/// and this module encodes a group as a string.
+pub(super) mod runtime {
+    pub use prost::*;
+
+    pub mod encoding {
+        pub use prost::encoding::*;
+
+        pub mod group {
+            use crate::wire::open_enum::{ClosedSet, OpenEnum};
+            use prost::DecodeError;
+            use prost::bytes::{Buf, BufMut};
+            use prost::encoding::{DecodeContext, WireType, string};
+
+            /// Omits an empty string, as proto3 does.
+            pub fn encode<T: ClosedSet>(tag: u32, field: &OpenEnum<T>, buf: &mut impl BufMut) {
+                if !field.is_empty() {
+                    string::encode(tag, &field.to_string(), buf);
+                }
+            }
+
+            pub fn encoded_len<T: ClosedSet>(tag: u32, field: &OpenEnum<T>) -> usize {
+                if field.is_empty() { 0 } else { string::encoded_len(tag, &field.to_string()) }
+            }
+
+            pub fn merge<T: ClosedSet>(
+                _tag: u32,
+                wire_type: WireType,
+                field: &mut OpenEnum<T>,
+                buf: &mut impl Buf,
+                context: DecodeContext,
+            ) -> Result<(), DecodeError> {
+                let mut text = String::new();
+                string::merge(wire_type, &mut text, buf, context)?;
+                *field = text.into();
+                Ok(())
+            }
+        }
+    }
+}
