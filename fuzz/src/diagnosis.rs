@@ -3,7 +3,7 @@
 use super::{Reader, framed, is_plain};
 use zeta_bft_harness::question::final_output;
 use zeta_bft_harness::{Classifier, Harness};
-use zeta_bft_status::opinion::{HEADING, MAX_EVIDENCE, Opinion, Reply, render_with_quotes};
+use zeta_bft_published::opinion::{HEADING, MAX_EVIDENCE, Opinion, Reply, render_with_quotes};
 
 const SECRET: &str = "Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7";
 const MAX_FIELD_CHARS: usize = 300;

@@ -17,8 +17,8 @@ use zeta_bft_k3s::datastore;
 use zeta_bft_k3s::diagnose::{Scene, State, diagnose, is_k3s_log};
 use zeta_bft_k3s::log::input;
 use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_published::opinion::{self, Opinion};
 use zeta_bft_report as report;
-use zeta_bft_status::opinion::{self, Opinion};
 use zeta_bft_untrusted as untrusted;
 
 /// The explanation for a k3s that never ran, because `command`, one of its unit's `ExecStartPre=` commands, failed.

@@ -46,7 +46,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         // Check that the warden answers before reading its status file, because a stopped warden leaves a stale file
         // behind.
         let view = ask_view(paths).await.map_err(Silence::into_failure)?;
-        let node = Node { paths, view, status: zeta_bft_status::runbooks::read(paths).unwrap_or_default() };
+        let node = Node { paths, view, status: zeta_bft_published::runbooks::read(paths).unwrap_or_default() };
         match &args.command {
             None => list::print(&node, args.json),
             Some(Command::Run(order)) => order::give(&node, order, false).await,

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
+use zeta_bft_published::opinion::{MAX_EVIDENCE, Reply};
 use zeta_bft_settings::toml_source::{self, Source};
-use zeta_bft_status::opinion::{MAX_EVIDENCE, Reply};
 
 const EVIDENCE: &str = "txt";
 const LABEL: &str = "toml";

@@ -7,7 +7,7 @@ use std::time::Duration;
 use zeta_bft_harness::Harness;
 use zeta_bft_harness::question::runs_without_tools;
 use zeta_bft_host::{files, runtime};
-use zeta_bft_status::opinion::{Opinion, Reply};
+use zeta_bft_published::opinion::{Opinion, Reply};
 use zeta_bft_wrapper::Model;
 
 /// How many models should answer if the user names none.

@@ -7,7 +7,7 @@ use crate::commands::error::Failure;
 use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use zeta_bft_status::opinion::{HEADING, Opinion};
+use zeta_bft_published::opinion::{HEADING, Opinion};
 use zeta_bft_untrusted as untrusted;
 
 /// The subject that the model is told. A case's name would give its cause away.

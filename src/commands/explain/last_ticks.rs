@@ -5,8 +5,8 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
+use zeta_bft_published::tick_log::{KEPT, LoggedTick, TickLog};
 use zeta_bft_settings::duration::span;
-use zeta_bft_status::tick_log::{KEPT, LoggedTick, TickLog};
 use zeta_bft_untrusted as untrusted;
 
 pub(super) const TITLE: &str = "Last ticks";

@@ -5,8 +5,8 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
+use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_settings::duration::span;
-use zeta_bft_status::wrapper_notes::Notes;
 
 /// One line about all quiet personas, or only about `wanted`. `None` if there is none.
 pub(super) fn last_runs(paths: &Paths, view: &QuorumView, wanted: Option<&str>) -> Option<String> {

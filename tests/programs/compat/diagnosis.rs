@@ -10,7 +10,7 @@ use std::fs;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_paging::notice::Notice;
-use zeta_bft_status::tick_log::TickLog;
+use zeta_bft_published::tick_log::TickLog;
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_default()

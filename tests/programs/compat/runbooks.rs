@@ -86,7 +86,7 @@ fn a_kept_runbook_can_still_be_undone_and_an_undone_one_stays_off() {
     node.start();
     await_kept(&node);
 
-    let status = zeta_bft_status::runbooks::read(&Paths::below(&node.path(""))).unwrap();
+    let status = zeta_bft_published::runbooks::read(&Paths::below(&node.path(""))).unwrap();
     let undone = status.runbooks.iter().find(|it| it.runbook.name == "unlock-vera").unwrap();
     assert_eq!((undone.mark, undone.can_undo), (Some(Mark::Undone), false));
 

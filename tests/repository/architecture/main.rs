@@ -137,6 +137,7 @@ fn the_program_signs_and_verifies_only_with_ed25519() {
 fn the_warden_opens_no_connection_and_starts_no_process() {
     let warden = all_sources(&[
         "crates/daemons/warden/src",
+        "crates/alerting/published/src",
         "crates/alerting/status/src",
         "crates/alerting/diagnosis/src",
         "crates/alerting/paging/src/pager",

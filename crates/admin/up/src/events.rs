@@ -73,7 +73,7 @@ async fn report_views(paths: &Paths) -> Infallible {
                     reported.update_runbooks(paths, results.newest_runbook_receipt).await;
                 }
                 if view.subjects.iter().any(|subject| subject.held_by.is_some()) {
-                    let all = runbooks::read(paths).into_iter().flat_map(|status| status.runbooks);
+                    let all = zeta_bft_published::runbooks::read(paths).into_iter().flat_map(|status| status.runbooks);
                     reported.with_runbooks = all.map(|it| it.runbook.subject.to_string()).collect();
                 }
                 reported.update(&view).iter().for_each(|line| tracing::info!("{line}"));

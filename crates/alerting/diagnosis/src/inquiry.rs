@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use zeta_bft_paging::notice::Topic;
-use zeta_bft_status::opinion::{Opinion, Reply};
+use zeta_bft_published::opinion::{Opinion, Reply};
 use zeta_bft_untrusted as untrusted;
 
 /// A subject, or one workload of a k3s subject.

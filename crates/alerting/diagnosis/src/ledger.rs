@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_paging::notice::Topic;
-use zeta_bft_status::opinion::Reply;
+use zeta_bft_published::opinion::Reply;
 use zeta_bft_status::overview::Overview;
 
 const HOUR_MS: u64 = 3600 * 1000;

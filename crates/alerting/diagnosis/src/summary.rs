@@ -6,7 +6,7 @@ use crate::selection::VENDORS;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zeta_bft_paging::notice::{SEPARATOR, time};
-use zeta_bft_status::opinion::{self, Diagnosis, Opinion, Reply};
+use zeta_bft_published::opinion::{self, Diagnosis, Opinion, Reply};
 use zeta_bft_untrusted as untrusted;
 
 const RECURRED: &str = "These answers are about an earlier fault with the same error";

@@ -3,7 +3,6 @@
 use super::health::{Assessment, FirstTick, Health};
 use super::runbooks::progress;
 use super::site::{Site, unmask_command};
-use super::wrapper_notes::Obstacle;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
@@ -11,6 +10,7 @@ use zeta_bft_core::protocol::statement::{Outcome, StateName};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView};
+use zeta_bft_published::wrapper_notes::Obstacle;
 use zeta_bft_settings::platform::platform;
 
 pub(crate) const RESET_DAILY_LIMITS: &str =

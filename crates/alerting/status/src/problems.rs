@@ -31,6 +31,7 @@ mod handling;
 pub mod journal;
 mod overrides;
 mod pages;
+pub mod posts;
 pub mod slowness;
 pub mod ticks;
 pub(crate) mod unchecked;

@@ -1,37 +1,11 @@
-//! Defines the file in which the warden publishes the runbooks' state, and describes that state in text for the
-//! operator.
+//! Describes the runbooks' state and receipts for the operator.
 
 pub mod progress;
 pub mod record;
 
-use std::io;
-use zeta_bft_core::protocol::runbook::status::Status;
-use zeta_bft_host::paths::Paths;
-use zeta_bft_host::polled::PolledFile;
 use zeta_bft_policy::steps::StepId;
-
-const MAX_BYTES: u64 = 2 * 1024 * 1024;
 
 /// Whether a receipt's step number belongs to a runbook instead of a ladder.
 pub fn is_step_number(rung: u32) -> bool {
     StepId::decode(rung as usize).runbook().is_some()
-}
-
-fn file(paths: &Paths) -> PolledFile<Status> {
-    PolledFile::new(paths.warden_socket().with_file_name("runbooks.json"), MAX_BYTES)
-}
-
-pub fn publish(paths: &Paths, status: &Status) -> io::Result<()> {
-    file(paths).write(status)
-}
-
-/// Removes the runbook status file that an earlier warden may have left.
-pub fn withdraw(paths: &Paths) {
-    let _ = file(paths).remove();
-}
-
-/// Reads the runbook state that the warden published. `None` if the warden has no runbooks. The state may be stale,
-/// because the file can outlive the warden.
-pub fn read(paths: &Paths) -> Option<Status> {
-    file(paths).read().ok()
 }

@@ -58,7 +58,7 @@ impl Site {
         let subjects = policy.into_iter().flat_map(|policy| &policy.subjects);
         let subjects = subjects.map(|(name, subject)| (name.to_string(), describe(subject))).collect();
         let steps = policy.map(StepNames::new).unwrap_or_default();
-        let runbooks = crate::runbooks::read(paths).unwrap_or_default();
+        let runbooks = zeta_bft_published::runbooks::read(paths).unwrap_or_default();
         Self {
             on_systemd,
             executor_down: executor_down(paths),

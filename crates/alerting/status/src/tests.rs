@@ -15,6 +15,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{self, Next, Obstacle, Restraint, SubjectFacts};
 use zeta_bft_core::protocol::warden::gate::FleetAlert;
 use zeta_bft_core::wire::decode_envelope;
+use zeta_bft_published::warnings::Warning;
 
 fn shown(view: &WardenView) -> v1::QuorumView {
     shown_by(view, &policy(), true)
@@ -367,8 +368,8 @@ fn an_out_of_range_time_is_shown_as_a_number() {
 }
 
 fn workload_warning(key: &str) -> problems::Problem {
-    let warning = warnings::Warning { key: key.into(), text: key.into(), page: true, ..warnings::Warning::default() };
-    warning.problem(PageCause::Workload, &subject("k3s"))
+    let warning = Warning { key: key.into(), text: key.into(), page: true, ..Warning::default() };
+    warnings::problem(&warning, PageCause::Workload, &subject("k3s"))
 }
 
 #[test]

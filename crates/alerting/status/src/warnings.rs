@@ -3,7 +3,7 @@
 //! Warnings page and appear in the problem list. They never affect a verdict or a ladder step, but a runbook's
 //! precondition can require a warning.
 //!
-//! * Each agent collects its warnings on a [`Board`], and publishes them in its runtime directory.
+//! * Each agent collects its warnings on a [`Board`](zeta_bft_published::warnings::Board), which publishes them.
 //! * The warden reads all agents' files ([`Reports`]). A warning counts once a quorum of vendors gives the same cause,
 //!   [`Warning::key`] and next step. One agent alone can therefore neither page nor choose the command that the
 //!   operator is told to run.
@@ -13,26 +13,14 @@
 
 use crate::agreement;
 use crate::problems::{Kind, Problem, Severity};
-use crate::sentence::Sentence;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 use zeta_bft_core::protocol::roster::Roster;
-use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp, VendorId};
+use zeta_bft_core::protocol::types::{SubjectName, VendorId};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::polled::{Dated, PolledFile};
+use zeta_bft_published::sentence::Sentence;
+use zeta_bft_published::warnings::{Published, Warning};
 use zeta_bft_untrusted as untrusted;
-
-/// Maximum number of warnings per cause.
-pub(crate) const MAX_WARNINGS: usize = 32;
-const MAX_BYTES: u64 = 256 * 1024;
-/// An agent rewrites its warnings file this often even if nothing changed, so that readers know that it is current.
-const REWRITE: Duration = Duration::from_secs(30);
-/// An agent's warnings file is ignored once it is older than this.
-const FRESH: Duration = Duration::from_secs(90);
 
 /// The kind of problem under which a warning is listed.
 pub const fn kind(cause: PageCause) -> Kind {
@@ -60,188 +48,18 @@ const fn headline(cause: PageCause) -> &'static str {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Warning {
-    /// Distinguishes this warning from others with the same cause, and is sent as the page's reason. It must not
-    /// contain counts or ages, because agents have to agree on it exactly.
-    pub key: String,
-    /// The description. Agents' descriptions count as equal if they differ only in their figures.
-    #[serde(flatten)]
-    pub text: Sentence,
-    /// The advice to the operator. It must not contain counts or ages, because agents have to agree on it exactly.
-    pub next_step: String,
-    /// The error message behind the warning. It is untrusted text.
-    pub error: Option<String>,
-    /// Whether to page the operator. If false, the warning is only listed and the node still counts as healthy.
-    pub page: bool,
-    /// Whether the workload that `key` names is in a crash loop, which a restart may end.
-    #[serde(default)]
-    pub is_crash_loop: bool,
-}
-
-impl Warning {
-    pub fn problem(&self, cause: PageCause, subject: &SubjectName) -> Problem {
-        let severity = match cause {
-            _ if !self.page => Severity::Notice,
-            PageCause::Credential => Severity::Error,
-            _ => Severity::Warning,
-        };
-        let problem = Problem::new(kind(cause), severity, self.text.line(), &self.next_step).about(subject.as_str());
-        Problem {
-            error: self.error.clone(),
-            key: Some(self.key.clone()),
-            is_crash_loop: self.is_crash_loop,
-            ..problem.paged_as(cause)
-        }
-    }
-}
-
-/// Limits the number of warnings and makes their text safe to show.
-fn sanitise(warnings: &mut Vec<Warning>) {
-    warnings.truncate(MAX_WARNINGS);
-    for Warning { key, text, next_step, error, .. } in warnings {
-        text.sanitise();
-        [key, next_step].into_iter().chain(error).for_each(|text| *text = untrusted::line(text));
-    }
-}
-
-/// The content of one agent's warnings file.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Published {
-    /// When the file was written, in nanoseconds on `CLOCK_BOOTTIME`.
-    taken_at: u64,
-    /// The warnings for each cause. `None` means that the agent could not check that cause. A cause that is absent from
-    /// the map has no warnings.
-    causes: BTreeMap<String, Option<Vec<Warning>>>,
-    /// For each cause that was only partly checked, the items that the agent could not check, named by
-    /// [`Warning::key`].
-    #[serde(default)]
-    unknown: BTreeMap<String, Vec<String>>,
-}
-
-impl Dated for Published {
-    const MAX_AGE: Duration = FRESH;
-
-    fn date(&self) -> Timestamp {
-        Timestamp::from_nanos(self.taken_at)
-    }
-}
-
-impl Published {
-    fn read(path: &Path) -> Option<Self> {
-        let mut published: Self = PolledFile::new(path, MAX_BYTES).read_fresh().ok()?;
-        published.causes.retain(|name, _| PageCause::WARNINGS.iter().any(|cause| cause.as_str() == name));
-        published.causes.values_mut().flatten().for_each(sanitise);
-        Some(published)
-    }
-
-    /// The part of an agent's [`probes_file`] that concerns `subject`. It says nothing about other causes.
-    fn about_probe(&self, subject: &SubjectName) -> Self {
-        let own = self.find(PageCause::CheckFails, subject.as_str());
-        let warnings = |cause: PageCause| (cause == PageCause::CheckFails).then(|| own.into_iter().cloned().collect());
-        let causes = PageCause::WARNINGS.iter().map(|&cause| (cause.to_string(), warnings(cause))).collect();
-        Self { causes, ..Self::default() }
-    }
-
-    fn of(&self, cause: PageCause) -> Option<&[Warning]> {
-        self.causes.get(cause.as_str()).map_or(Some(&[]), Option::as_deref)
-    }
-
-    fn unknown_keys(&self, cause: PageCause) -> &[String] {
-        self.unknown.get(cause.as_str()).map(Vec::as_slice).unwrap_or_default()
-    }
-
-    fn find(&self, cause: PageCause, key: &str) -> Option<&Warning> {
-        self.of(cause)?.iter().find(|warning| warning.key == key)
-    }
-}
-
-fn file(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> PathBuf {
-    paths.agent_socket(persona).with_file_name(format!("warnings-{}.json", subject.as_str().replace('/', "@")))
-}
-
-/// All units share one file, because an agent's runtime directory has few inodes.
-fn probes_file(paths: &Paths, persona: &PersonaId) -> PathBuf {
-    paths.agent_socket(persona).with_file_name("probe-warnings.json")
-}
-
-/// One agent's warnings about one k3s subject, or about the probes of all units. Clones share them.
-#[derive(Clone, Debug)]
-pub struct Board(Arc<Mutex<State>>);
-
-#[derive(Debug)]
-struct State {
-    file: PathBuf,
-    published: Published,
-    has_changed: bool,
-}
-
-impl Board {
-    pub fn new(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Self {
-        Self::at(file(paths, persona, subject))
-    }
-
-    /// The board for [`PageCause::CheckFails`] of all units. Each warning's key is its subject's name.
-    pub fn of_probes(paths: &Paths, persona: &PersonaId) -> Self {
-        Self::at(probes_file(paths, persona))
-    }
-
-    fn at(file: PathBuf) -> Self {
-        let state = State { file, published: Published::default(), has_changed: true };
-        Self(Arc::new(Mutex::new(state)))
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Replaces all warnings of `cause`. Pass `None` if the agent could not check, so that an existing page is not
-    /// resolved.
-    pub fn set(&self, cause: PageCause, mut warnings: Option<Vec<Warning>>) {
-        warnings.iter_mut().for_each(sanitise);
-        let mut state = self.state();
-        if state.published.of(cause) != warnings.as_deref() {
-            state.published.causes.insert(cause.to_string(), warnings);
-            state.has_changed = true;
-        }
-    }
-
-    /// Records which warnings of `cause` this agent could not check, identified by their keys. Existing pages for those
-    /// warnings are then not resolved.
-    pub fn set_unknown(&self, cause: PageCause, keys: Vec<String>) {
-        let mut state = self.state();
-        if state.published.unknown_keys(cause) != keys.as_slice() {
-            state.published.unknown.insert(cause.to_string(), keys);
-            state.has_changed = true;
-        }
-    }
-
-    /// The number of warnings of `cause`. `None` if the agent found none but could not check everything.
-    pub fn count(&self, cause: PageCause) -> Option<usize> {
-        let state = self.state();
-        let count = state.published.of(cause)?.len();
-        (count > 0 || state.published.unknown_keys(cause).is_empty()).then_some(count)
-    }
-
-    /// Whether a warning of `cause` has a key that starts with `prefix`. `None` if the agent cannot tell.
-    pub fn has(&self, cause: PageCause, prefix: &str) -> Option<bool> {
-        let state = self.state();
-        let found = state.published.of(cause)?.iter().any(|warning| warning.key.starts_with(prefix));
-        (found || !state.published.unknown_keys(cause).iter().any(|key| key.starts_with(prefix))).then_some(found)
-    }
-
-    /// If the file is out of date, returns a blocking function that writes it.
-    pub fn pending_write(&self, now: Timestamp) -> Option<impl FnOnce() -> std::io::Result<()> + Send + use<>> {
-        let mut state = self.state();
-        let is_old = now.saturating_since(Timestamp::from_nanos(state.published.taken_at)) >= REWRITE;
-        if !std::mem::take(&mut state.has_changed) && !is_old {
-            return None;
-        }
-        state.published.taken_at = now.as_nanos();
-
-        let file = PolledFile::new(&state.file, MAX_BYTES);
-        let published = state.published.clone();
-        Some(move || file.write(&published))
+pub fn problem(warning: &Warning, cause: PageCause, subject: &SubjectName) -> Problem {
+    let severity = match cause {
+        _ if !warning.page => Severity::Notice,
+        PageCause::Credential => Severity::Error,
+        _ => Severity::Warning,
+    };
+    let problem = Problem::new(kind(cause), severity, warning.text.line(), &warning.next_step).about(subject.as_str());
+    Problem {
+        error: warning.error.clone(),
+        key: Some(warning.key.clone()),
+        is_crash_loop: warning.is_crash_loop,
+        ..problem.paged_as(cause)
     }
 }
 
@@ -258,8 +76,7 @@ impl Reports {
     /// stale.
     pub fn read(paths: &Paths, roster: &Roster, subject: &SubjectName) -> Self {
         let files = roster.members().filter_map(|member| {
-            let of_probe = || Some(Published::read(&probes_file(paths, &member.persona))?.about_probe(subject));
-            let published = Published::read(&file(paths, &member.persona, subject)).or_else(of_probe)?;
+            let published = Published::about(paths, &member.persona, subject)?;
             Some((member.vendor.clone(), published))
         });
         Self { files: files.collect(), quorum: roster.q() }
@@ -332,9 +149,10 @@ impl Reports {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sentence::Figure;
+    use serde::Deserialize as _;
     use serde_json::json;
     use zeta_bft_core::wire::v1::ProblemView;
+    use zeta_bft_published::sentence::Figure;
 
     const CAUSE: PageCause = PageCause::EvictionNear;
 
@@ -370,7 +188,7 @@ mod tests {
         for said in [[true, false], [false, true], [true, true]] {
             let [one, other] = said.map(|is_crash_loop| Some(vec![Warning { is_crash_loop, ..warning("x") }]));
             let (cause, agreed) = reports(&[("a", one), ("b", other)]).agreed().remove(0);
-            let sent = ProblemView::from(agreed.problem(cause, &SubjectName::new("k3s").unwrap()));
+            let sent = ProblemView::from(problem(&agreed, cause, &SubjectName::new("k3s").unwrap()));
 
             let received = Problem::from(sent);
             assert_eq!((received.key.as_deref(), received.is_crash_loop), (Some("/"), said == [true, true]));
@@ -386,13 +204,19 @@ mod tests {
             )
         });
         let (cause, warning) = reports(&lists.collect::<Vec<_>>()).agreed().remove(0);
-        let problem = warning.problem(cause, &SubjectName::new("k3s").unwrap());
+        let problem = problem(&warning, cause, &SubjectName::new("k3s").unwrap());
         let text = crate::page_text::PageText::of_problem(&problem).to_string();
         text.replace(" | Action: a person must act", "")
     }
 
     fn fills(mebibytes: u64, permille: u64) -> Sentence {
-        crate::sentence!["fills at ", Figure::Bytes(mebibytes << 20), " (", Figure::Permille(permille), ")"]
+        zeta_bft_published::sentence![
+            "fills at ",
+            Figure::Bytes(mebibytes << 20),
+            " (",
+            Figure::Permille(permille),
+            ")"
+        ]
     }
 
     #[test]
@@ -414,16 +238,6 @@ mod tests {
 
         released["parts"] = json!([{ "unknown_figure": 1 }]);
         assert_eq!(Warning::deserialize(&released).unwrap(), old);
-    }
-
-    #[test]
-    fn a_published_sentence_has_no_secret_in_any_field() {
-        let text = crate::sentence![Figure::Count(2), " pods cannot reach postgres://app:hunter2@db"];
-        let mut warnings = vec![Warning { text, ..warning("x") }];
-        sanitise(&mut warnings);
-
-        let written = json!(warnings).to_string();
-        assert!(written.contains("2 pods cannot reach") && !written.contains("hunter2"), "{written}");
     }
 
     #[test]
@@ -467,28 +281,5 @@ mod tests {
         let clear = Some(Vec::new());
         assert!(!reports(&[("a", clear.clone()), ("b", None)]).has_ended(CAUSE, "/"));
         assert!(reports(&[("a", clear.clone()), ("b", clear), ("c", Some(vec![warning("x")]))]).has_ended(CAUSE, "/"));
-    }
-
-    #[test]
-    fn a_board_is_written_when_it_changes_or_ages_and_an_old_file_is_ignored() {
-        let dir = tempfile::tempdir().unwrap();
-        let paths = Paths::below(dir.path());
-        let otto = PersonaId::new("otto").unwrap();
-        let subject = SubjectName::new("k3s").unwrap();
-        let board = Board::new(&paths, &otto, &subject);
-        let path = file(&paths, &otto, &subject);
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
-        let writes = |seconds| board.pending_write(at(seconds)).map(|write| write().unwrap()).is_some();
-        assert_eq!([0, 5, 30].map(writes), [true, false, true]);
-        board.set(CAUSE, Some(vec![warning("free\u{1b}[2J space"); 100]));
-        assert_eq!([35, 40].map(writes), [true, false]);
-        let read = PolledFile::<Published>::new(&path, MAX_BYTES).read().unwrap();
-        assert_eq!(read.of(CAUSE), Some(&vec![warning("free space"); MAX_WARNINGS][..]));
-        assert_eq!(read.of(PageCause::Workload), Some(&[][..]));
-        assert_eq!([40, 126].map(|seconds| read.check_age(at(seconds)).is_ok()), [true, false]);
-
-        assert!(writes(u32::MAX.into()));
-        assert!(Published::read(&path).is_none(), "the file is dated in the future");
     }
 }

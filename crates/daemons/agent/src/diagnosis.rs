@@ -16,8 +16,8 @@ use zeta_bft_diagnosis::request::{self, Request};
 use zeta_bft_net::diagnosis_v1::ReportRequest;
 use zeta_bft_net::diagnosis_v1::diagnosis_service_client::DiagnosisServiceClient;
 use zeta_bft_net::grpc::client::connect_quietly;
+use zeta_bft_published::opinion::Reply;
 use zeta_bft_runbooks::ask_wrapper;
-use zeta_bft_status::opinion::Reply;
 
 const IDLE_POLL: Duration = Duration::from_secs(2);
 const BUSY_POLL: Duration = Duration::from_millis(250);

@@ -10,8 +10,8 @@ use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
 use zeta_bft_k3s::observation::Observation;
 use zeta_bft_k3s::{Sample, pods, sampler};
+use zeta_bft_published::warnings::Board;
 use zeta_bft_runbooks::diagnosis::Diagnosis;
-use zeta_bft_status::warnings::Board;
 
 #[derive(Clone)]
 pub(super) struct Link {

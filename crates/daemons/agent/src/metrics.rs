@@ -15,7 +15,7 @@ use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::grpc::tls::{Material, Outcome};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, Meanings};
 use zeta_bft_net::metrics::{Closed, FloatGauge, register, registry, unix_seconds};
-use zeta_bft_status::warnings::Board;
+use zeta_bft_published::warnings::Board;
 
 /// The value of the `check` label for the containerd probe. It is not a variant of [`Check`], because adding one would
 /// break the public API.

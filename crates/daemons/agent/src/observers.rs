@@ -21,7 +21,7 @@ use zeta_bft_k3s::changes::record::Record;
 use zeta_bft_k3s::collected::CollectedFile;
 use zeta_bft_k3s::restart_trial;
 use zeta_bft_k3s::sampler::Sampler;
-use zeta_bft_status::warnings::Board;
+use zeta_bft_published::warnings::Board;
 
 /// What the observer tasks share with the rest of the agent.
 #[derive(Default)]

@@ -88,7 +88,7 @@ impl WardenMetrics {
         let held = Closed::of(&mut r, "zeta_bft_held", help, "subject", &subjects);
         let help = "1 for the health that a quorum of vendors reports for the subject, 0 for all others";
         let health = Closed::per_subject(&mut r, "zeta_bft_subject_health", help, &subjects, "health", Health::ALL);
-        let post_count = zeta_bft_status::staffing::count(policy);
+        let post_count = zeta_bft_published::staffing::count(policy);
         let posts = PostsMetrics::new(&mut r, post_count);
         let causes =
             Vec::from_iter(PAGES.iter().copied().filter(|cause| post_count > 0 || !posts::PAGES.contains(cause)));
@@ -168,7 +168,7 @@ impl WardenMetrics {
         }
     }
 
-    pub(crate) fn set_staffing(&self, summary: zeta_bft_status::staffing::Summary) {
+    pub(crate) fn set_staffing(&self, summary: zeta_bft_published::staffing::Summary) {
         self.posts.set(summary);
     }
 

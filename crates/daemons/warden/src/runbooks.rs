@@ -19,7 +19,7 @@ use zeta_bft_host::rate::Sparing;
 use zeta_bft_net::grpc::server::peer;
 use zeta_bft_net::runbook_v1 as v1;
 use zeta_bft_net::runbook_v1::runbook_service_server::{RunbookService, RunbookServiceServer};
-use zeta_bft_status::runbooks;
+use zeta_bft_published::runbooks;
 
 pub(super) use zeta_bft_net::runbook_v1::runbook_service_server::SERVICE_NAME as NAME;
 

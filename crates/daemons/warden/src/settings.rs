@@ -10,8 +10,8 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_paging::courier::{Courier, Routes};
+use zeta_bft_published::staffing::Summary;
 use zeta_bft_status::problems::{Node, Problem};
-use zeta_bft_status::staffing::Summary;
 
 pub struct Settings {
     pub paths: Paths,

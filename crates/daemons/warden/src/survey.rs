@@ -9,8 +9,8 @@ use tokio::sync::watch;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_host::clock;
 use zeta_bft_paging::pager::Pager;
+use zeta_bft_published::staffing;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity, executor, journal, survey};
-use zeta_bft_status::staffing;
 use zeta_bft_status::tracker::{START_LIMIT, Tracker};
 
 const POLL: Duration = Duration::from_secs(2);

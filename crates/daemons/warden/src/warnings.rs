@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_paging::pager::Pager;
 use zeta_bft_status::tracker::Tracker;
-use zeta_bft_status::warnings::Reports;
+use zeta_bft_status::warnings::{self, Reports};
 
 const POLL: Duration = Duration::from_secs(5);
 
@@ -23,7 +23,9 @@ pub(super) async fn watch(settings: Arc<Settings>, roster: Arc<Roster>, pager: P
         let mut all = BTreeMap::new();
         for subject in &probed {
             let reports = Reports::read(&settings.paths, &roster, subject);
-            problems.extend(reports.agreed().into_iter().map(|(cause, warning)| warning.problem(cause, subject)));
+            problems.extend(
+                reports.agreed().into_iter().map(|(cause, warning)| warnings::problem(&warning, cause, subject)),
+            );
             all.insert(subject.to_string(), reports);
         }
         tracker.set_warnings(problems);

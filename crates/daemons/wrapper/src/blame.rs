@@ -9,8 +9,8 @@ use super::tool_watch::{FAILED_TICKS, Verdict};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::markers::{Cli, CliReport as _};
 use zeta_bft_harness::{Ended, Reading, Report, ToolUse, configured_patterns, is_request_too_large, reading};
-use zeta_bft_status::settings_note::Damage;
-use zeta_bft_status::wrapper_notes::{Obstacle, Stage};
+use zeta_bft_published::settings_note::Damage;
+use zeta_bft_published::wrapper_notes::{Obstacle, Stage};
 
 /// How much of an error line is kept when the names of changed files follow it.
 const ERROR_CHARS: usize = 200;

@@ -77,7 +77,7 @@ use zeta_bft_net::runbook_v1::question_service_server::{self, QuestionServiceSer
 use zeta_bft_net::v1::host_service_server::{self, HostServiceServer};
 use zeta_bft_net::v1::wrapper_service_server::{SERVICE_NAME, WrapperServiceServer};
 use zeta_bft_posts::settings::PostsConfig;
-use zeta_bft_status::recent_ticks::RecentTicks;
+use zeta_bft_published::recent_ticks::RecentTicks;
 
 /// The socket is open to all users, because agents run as other users. The socket's directory controls access.
 const SOCKET_MODE: u32 = 0o666;

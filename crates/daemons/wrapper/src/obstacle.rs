@@ -11,7 +11,7 @@ use crate::tick::{Finished, Job, TickLoop};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::reading;
 use zeta_bft_host::paths::Manager;
-use zeta_bft_status::wrapper_notes::Obstacle;
+use zeta_bft_published::wrapper_notes::Obstacle;
 
 /// Directories that systemd can empty when it restarts a wrapper (`PrivateTmp=`, `RuntimeDirectory=`).
 const EMPTIED_BY_RESTART: [&str; 3] = ["/tmp", "/var/tmp", "/run"];

@@ -9,8 +9,8 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::{Probe, Report, reading};
 use zeta_bft_host::clock;
+use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_status::overview::Overview;
-use zeta_bft_status::wrapper_notes::Notes;
 
 impl TickLoop {
     /// Runs the tick and publishes its result. `None` if the job is stopped first.

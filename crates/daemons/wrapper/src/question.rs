@@ -31,7 +31,7 @@ use zeta_bft_net::grpc::{Peer, server};
 use zeta_bft_net::runbook_v1::diagnose_response::Outcome;
 use zeta_bft_net::runbook_v1::question_service_server::QuestionService;
 use zeta_bft_net::runbook_v1::{Answer, AskRequest, AskResponse, DiagnoseRequest, DiagnoseResponse};
-use zeta_bft_status::opinion::MAX_EVIDENCE;
+use zeta_bft_published::opinion::MAX_EVIDENCE;
 use zeta_bft_untrusted as untrusted;
 
 /// How long the model may take to choose a runbook. This is less than the warden waits, so that the warden learns of a
@@ -138,7 +138,7 @@ impl Questions {
     async fn published(&self, digest: &str) -> Option<runbook::Question> {
         let paths = self.asker.wrapper.paths.clone();
         let persona = self.asker.wrapper.persona.to_string();
-        let status = tokio::task::spawn_blocking(move || zeta_bft_status::runbooks::read(&paths)).await.ok()??;
+        let status = tokio::task::spawn_blocking(move || zeta_bft_published::runbooks::read(&paths)).await.ok()??;
         let calls = status.calls.into_iter().filter(|call| call.asked.contains(&persona));
         calls.filter_map(|call| call.question).find(|question| question.digest() == digest)
     }

@@ -26,8 +26,8 @@ use zeta_bft_harness::{
     self as harness, Capture, Classifier, Ended, Harness, Report, RetryWatch, ShellState, ToolUse, reading,
 };
 use zeta_bft_net::grpc::server::SocketFile;
-use zeta_bft_status::recent_ticks::RecentTicks;
-use zeta_bft_status::wrapper_notes::{Notes, Obstacle};
+use zeta_bft_published::recent_ticks::RecentTicks;
+use zeta_bft_published::wrapper_notes::{Notes, Obstacle};
 
 /// How long a CLI may take to exit after reporting success, capped at a tenth of the tick limit.
 const EXIT_GRACE: Duration = Duration::from_secs(15);

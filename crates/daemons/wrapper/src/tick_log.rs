@@ -4,7 +4,7 @@ use crate::tick::{Finished, TickLoop};
 use std::io;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::clock;
-use zeta_bft_status::tick_log::{LoggedTick, TickLog};
+use zeta_bft_published::tick_log::{LoggedTick, TickLog};
 
 impl TickLoop {
     /// Records a tick of `persona`, which may be a guest of this wrapper.

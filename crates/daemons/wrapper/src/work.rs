@@ -17,7 +17,7 @@ use zeta_bft_harness::settings::WorkSettings;
 use zeta_bft_harness::{Capture, Ended};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_status::wrapper_notes::{Idle, Notes, Stall};
+use zeta_bft_published::wrapper_notes::{Idle, Notes, Stall};
 use zeta_bft_untrusted as untrusted;
 
 const CHECK_LIMIT: Limits = Limits { total: Duration::from_secs(60), after_success: None };

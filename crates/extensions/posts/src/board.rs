@@ -4,8 +4,8 @@
 use crate::plan::{RefusedPlacement, Tier};
 use crate::state::{Cause, DailyUsage, Diagnosis};
 use serde::{Deserialize, Serialize};
-use zeta_bft_status::recent_ticks::FailingTicks;
-use zeta_bft_status::staffing::Summary;
+use zeta_bft_published::recent_ticks::FailingTicks;
+use zeta_bft_published::staffing::Summary;
 
 /// The output of `zeta-bft posts --json`. Times are RFC 3339.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

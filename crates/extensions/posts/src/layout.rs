@@ -1,6 +1,6 @@
 //! The unit names, user name and file paths of the guard posts.
 
-pub use zeta_bft_status::staffing::{MAX_POSTS, MIN_POSTS, count, subject, unit};
+pub use zeta_bft_published::staffing::{MAX_POSTS, MIN_POSTS, count, subject, unit};
 
 use std::path::PathBuf;
 use zeta_bft_host::paths::Paths;

@@ -8,7 +8,7 @@ use crate::status;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_status::problems::disk::FullDisk;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity, ticks, unix_ms};
+use zeta_bft_status::problems::{Kind, Node, Problem, Severity, posts, ticks, unix_ms};
 use zeta_bft_untrusted as untrusted;
 
 const SEE_POSTS: &str = "Run `zeta-bft posts`.";
@@ -36,7 +36,7 @@ pub fn problems(node: &Node) -> Vec<Problem> {
         ];
     }
 
-    let mut problems = Vec::from_iter(summary.shortage());
+    let mut problems = Vec::from_iter(posts::shortage(summary));
     let rows = board.posts.iter().take(MAX_POSTS as usize).filter(|row| !row.staffed || row.failed_over);
     problems.extend(rows.map(|row| problem(Severity::Notice, &describe(row)).normal_at_start(!row.staffed)));
     problems.extend(board.failing_ticks.iter().take(MAX_ROWS).filter_map(|row| of_failing(node, row)));

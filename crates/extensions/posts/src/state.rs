@@ -5,7 +5,7 @@ use super::plan::{PersonaPlan, Placement, Plan, millis};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_harness::daily::{DayCount, Used};
-use zeta_bft_status::recent_ticks::RecentTicks;
+use zeta_bft_published::recent_ticks::RecentTicks;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct State {

@@ -3,7 +3,7 @@
 //!
 //! Every post's board describes all posts. Readers use the board of the post with the newest heartbeat.
 
-pub use zeta_bft_status::staffing::Summary;
+pub use zeta_bft_published::staffing::Summary;
 
 use super::layout;
 use crate::board::Board;

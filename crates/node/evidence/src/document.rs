@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use zeta_bft_untrusted::mask::Secrets;
 
 pub(crate) const MAX_BYTES: usize = 24 * 1024;
-const _: () = assert!(MAX_BYTES <= zeta_bft_status::opinion::MAX_EVIDENCE, "a wrapper must accept the document");
+const _: () = assert!(MAX_BYTES <= zeta_bft_published::opinion::MAX_EVIDENCE, "a wrapper must accept the document");
 /// The bytes that the indent and the line break add to a line.
 pub(crate) const LINE_OVERHEAD: usize = 3;
 /// The bytes reserved for a note on omitted lines.

@@ -173,7 +173,7 @@ fn open_questions(paths: &Paths) -> Vec<OpenQuestion> {
         workload,
     });
 
-    let calls = zeta_bft_status::runbooks::read(paths).unwrap_or_default().calls;
+    let calls = zeta_bft_published::runbooks::read(paths).unwrap_or_default().calls;
     let runbooks = calls.into_iter().filter_map(|call| {
         let question = Question::Runbook { digest: call.question?.digest() };
         Some(OpenQuestion { question, subject: call.subject.to_string(), workload: None })

@@ -26,6 +26,7 @@ use zeta_bft_core::wire::Known;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::changes::Changes;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
+use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::advice;
 use zeta_bft_status::attention::Attention;
@@ -33,7 +34,6 @@ use zeta_bft_status::health::{self, Assessment, Health};
 use zeta_bft_status::problems::{Kind, Problem, Severity, committee, unix_ms};
 use zeta_bft_status::site::Site;
 use zeta_bft_status::wording;
-use zeta_bft_status::wrapper_notes::Notes;
 
 closed_set!(
     /// The heading of one line of a [`Report`].

@@ -199,8 +199,8 @@ impl Report {
 mod tests {
     use super::*;
     use zeta_bft_paging::destination::Destination;
+    use zeta_bft_published::wrapper_notes::Notes;
     use zeta_bft_status::outage::Outage;
-    use zeta_bft_status::wrapper_notes::Notes;
 
     #[test]
     fn the_resolved_notice_of_an_outage_gives_its_length_and_no_cause() {

@@ -1,7 +1,7 @@
 //! Reads the conditions of this node's Kubernetes Node object, and derives warnings from them.
 
 use serde::Deserialize;
-use zeta_bft_status::warnings::Warning;
+use zeta_bft_published::warnings::Warning;
 use zeta_bft_untrusted as untrusted;
 
 /// The maximum number of Kubernetes node conditions that are kept, not counting `Ready`.

@@ -28,8 +28,8 @@ use warnings::Pages;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
-use zeta_bft_status::sentence::Sentence;
-use zeta_bft_status::warnings::Board;
+use zeta_bft_published::sentence::Sentence;
+use zeta_bft_published::warnings::Board;
 
 /// The entry of `pod_namespaces` that stands for every namespace.
 pub(crate) const ALL_NAMESPACES: &str = "*";

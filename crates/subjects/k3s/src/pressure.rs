@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_status::sentence;
-use zeta_bft_status::sentence::{Figure, Sentence};
-use zeta_bft_status::warnings::Warning;
+use zeta_bft_published::sentence;
+use zeta_bft_published::sentence::{Figure, Sentence};
+use zeta_bft_published::warnings::Warning;
 
 /// Forecasts for a filling disk, as (period, horizon). The fill rate is measured over three consecutive periods. A
 /// warning is due if even the slowest rate would use up the headroom within the horizon. The first pair detects fast

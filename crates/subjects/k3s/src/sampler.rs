@@ -39,7 +39,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::LookView;
 use zeta_bft_host::clock;
-use zeta_bft_status::warnings::Board;
+use zeta_bft_published::warnings::Board;
 
 /// Delay before an incomplete sample is retried, and the maximum number of consecutive retries.
 const RETRY_DELAY: Duration = Duration::from_millis(300);

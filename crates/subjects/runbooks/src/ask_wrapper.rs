@@ -11,7 +11,7 @@ use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::runbook_v1::diagnose_response::Outcome;
 use zeta_bft_net::runbook_v1::question_service_client::QuestionServiceClient;
 use zeta_bft_net::runbook_v1::{Answer, AskRequest, DiagnoseRequest};
-use zeta_bft_status::opinion::{MAX_ANSWER, Reply};
+use zeta_bft_published::opinion::{MAX_ANSWER, Reply};
 use zeta_bft_untrusted as untrusted;
 
 /// If the wrapper is unreachable for this long, the agent reports that the model gave no answer.

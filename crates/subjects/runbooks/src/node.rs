@@ -22,7 +22,7 @@ impl Node {
     /// status identifies runbooks by index, so it could then refer to the wrong ones.
     pub(crate) async fn status(&self) -> Status {
         let paths = self.paths.clone();
-        let read = tokio::task::spawn_blocking(move || zeta_bft_status::runbooks::read(&paths)).await;
+        let read = tokio::task::spawn_blocking(move || zeta_bft_published::runbooks::read(&paths)).await;
         read.ok().flatten().filter(|status| status.policy == self.policy.digest.to_string()).unwrap_or_default()
     }
 }

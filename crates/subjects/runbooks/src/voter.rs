@@ -32,7 +32,7 @@ use zeta_bft_host::paths::Manager;
 use zeta_bft_net::grpc::client::connect_quietly;
 use zeta_bft_net::runbook_v1::VoteRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
-use zeta_bft_status::warnings::Board;
+use zeta_bft_published::warnings::Board;
 use zeta_bft_untrusted as untrusted;
 
 /// How long to wait for the collector's results before voting without them.

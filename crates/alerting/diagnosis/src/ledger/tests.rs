@@ -2,7 +2,7 @@ use super::*;
 use crate::summary::{self, Summary};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, SubjectView, VerdictView};
-use zeta_bft_status::opinion::Diagnosis;
+use zeta_bft_published::opinion::Diagnosis;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
 /// Personas and their vendors.

@@ -1,9 +1,9 @@
-//! Describes a persona whose ticks [often fail](crate::recent_ticks).
+//! Describes a persona whose ticks [often fail](zeta_bft_published::recent_ticks).
 
 use super::{Kind, Node, Problem, Severity};
-use crate::recent_ticks::FailingTicks;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Manager;
+use zeta_bft_published::recent_ticks::FailingTicks;
 use zeta_bft_untrusted as untrusted;
 
 /// `unit` names the unit or units whose log has the ticks' output, as an argument for `journalctl -u`.

@@ -2,11 +2,11 @@
 //! or failing ticks.
 
 use super::{Kind, Node, Problem, Severity, ticks};
-use crate::settings_note::{REJECTED_SLOTS, SettingsNote, SettingsStage};
-use crate::wrapper_notes::{CliChange, Idle, Notes, Stage, Stall, restore_cli};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Manager;
+use zeta_bft_published::settings_note::{REJECTED_SLOTS, SettingsNote, SettingsStage};
+use zeta_bft_published::wrapper_notes::{CliChange, Idle, Notes, Stage};
 use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
@@ -28,7 +28,9 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
 fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<Item = Problem> {
     let stall = notes.stall.map(|stall| {
         let text = format!("{name} is stalled: {stall}");
-        Problem::new(Kind::Stalled, Severity::Warning, text, Stall::NEXT_STEP).since(Some(stall.since_ms))
+        let next_step =
+            "Read its last answers in its log. Give it work, or change its prompt and run `zeta-bft apply`.";
+        Problem::new(Kind::Stalled, Severity::Warning, text, next_step).since(Some(stall.since_ms))
     });
     let check = notes.failed_check.as_ref().map(|error| {
         let next_step = format!("Correct the command in {}, then {}.", platform().persona(name), platform().apply());
@@ -82,6 +84,17 @@ fn of_cli(name: &PersonaId, change: &CliChange, uid: Option<u32>) -> Problem {
         Stage::FailsOnTrial => (Kind::BadUpdate, Severity::Warning),
         _ => (Kind::CliChanged, Severity::Notice),
     };
-    let next_step = change.next_step(name, uid).unwrap_or_else(|| NOTHING.to_owned());
+    let next_step = match change.stage {
+        Stage::OnTrial { .. } | Stage::RolledBack { .. } => NOTHING.to_owned(),
+        Stage::FailsOnTrial => format!("To roll the CLI back yourself, run `{}`.", restore_cli(name, uid)),
+        Stage::OldFailsToo { .. } => "Fix what the CLI's error reports, or install a later release of it.".to_owned(),
+    };
     Problem::new(kind, severity, format!("{name}'s CLI: {change}"), next_step)
+}
+
+/// The command that restores a persona's CLI. `uid` is the persona's user, or `None` under `up`.
+fn restore_cli(persona: &PersonaId, uid: Option<u32>) -> String {
+    let user = |uid| uzers::get_user_by_uid(uid).map_or(format!("'#{uid}'"), |user| user.name().display().to_string());
+    let sudo = uid.map(|uid| format!("sudo -u {} ", user(uid))).unwrap_or_default();
+    format!("{sudo}zeta-bft restore-cli {persona}")
 }

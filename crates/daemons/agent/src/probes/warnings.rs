@@ -7,8 +7,8 @@ use tracing::warn;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
+use zeta_bft_published::warnings::{Board, Warning};
 use zeta_bft_settings::platform::platform;
-use zeta_bft_status::warnings::{Board, Warning};
 
 const POLL: Duration = Duration::from_secs(5);
 

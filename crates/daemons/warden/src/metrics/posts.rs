@@ -3,7 +3,7 @@
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_status::staffing::Summary;
+use zeta_bft_published::staffing::Summary;
 
 /// The extra page causes that `zeta_bft_pages_total` is labelled with when `[posts]` is configured.
 pub(super) const PAGES: &[&str] = &[PageCause::PostsUnstaffed.as_str(), PageCause::FewVendors.as_str()];

@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::question::{self, Question};
 use zeta_bft_harness::{Classifier, Ended, Harness, Usage};
 use zeta_bft_host::{clock, files};
-use zeta_bft_status::opinion::{MAX_ANSWER, Opinion, Reply};
+use zeta_bft_published::opinion::{MAX_ANSWER, Opinion, Reply};
 use zeta_bft_untrusted as untrusted;
 
 /// How long a CLI may take to exit after its answer.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_published::recent_ticks::RECOVERY;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Severity};
-use zeta_bft_status::recent_ticks::RECOVERY;
 
 /// The most ticks that changes of the node's problems cause within one `quiet_interval`.
 const MAX_UPDATES: usize = 6;

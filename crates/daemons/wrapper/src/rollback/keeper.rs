@@ -20,7 +20,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_harness::{Probe, ToolUse, preset};
 use zeta_bft_host::clock;
-use zeta_bft_status::wrapper_notes::CliChange;
+use zeta_bft_published::wrapper_notes::CliChange;
 
 /// The longest that a scan may delay a tick. Reading a new installation takes seconds on a small machine.
 const SCAN_LIMIT: Duration = Duration::from_secs(30);

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::{Calls, Ended, Probe, ToolUse, reading};
-use zeta_bft_status::wrapper_notes::Stage;
+use zeta_bft_published::wrapper_notes::Stage;
 
 const PACKAGE: &str = "lib/node_modules/@v/cli";
 

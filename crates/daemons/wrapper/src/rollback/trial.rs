@@ -14,7 +14,7 @@ use super::settings::checksum;
 use super::tools::Worked;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::{Ended, Reading, ToolUse};
-use zeta_bft_status::wrapper_notes::{CliChange, Stage};
+use zeta_bft_published::wrapper_notes::{CliChange, Stage};
 
 pub(super) const GOOD_TICKS: u32 = 3;
 

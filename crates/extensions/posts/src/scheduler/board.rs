@@ -8,7 +8,7 @@ use crate::layout;
 use crate::plan::{PersonaPlan, Placement};
 use crate::state::{Cause, State};
 use std::collections::BTreeSet;
-use zeta_bft_status::staffing::Summary;
+use zeta_bft_published::staffing::Summary;
 
 /// A tick that has been reserved for this long is assumed to be running on its wrapper.
 const UNDER_WAY_MS: u64 = 5000;

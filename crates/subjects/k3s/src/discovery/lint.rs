@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use zeta_bft_status::warnings::Warning;
+use zeta_bft_published::warnings::Warning;
 
 /// Every user can read this, so it holds no value from the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,10 +8,10 @@ use super::{ALL_NAMESPACES, Failing, FailingPod, Fault, ReadError, Report, Unrea
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_published::sentence;
+use zeta_bft_published::sentence::{Figure, Sentence};
+use zeta_bft_published::warnings::Warning;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_status::sentence;
-use zeta_bft_status::sentence::{Figure, Sentence};
-use zeta_bft_status::warnings::Warning;
 
 /// Within [`BURST_TIME`], at most this many workloads get a page of their own.
 const BURST_SIZE: usize = 3;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
-use zeta_bft_status::warnings::Board;
+use zeta_bft_published::warnings::Board;
 
 const EXPIRED: &str = include_str!("../../../../../tests/fixtures/k3s/pods/expired.jsonl");
 const EMPTY: &str = r#"{"kind":"PodList","metadata":{"resourceVersion":"7"},"items":[]}"#;

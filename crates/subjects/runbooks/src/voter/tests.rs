@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::runbook::{MAX_RUNBOOKS, Runbook};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::runbook_v1::Answer;
-use zeta_bft_status::warnings::Warning;
+use zeta_bft_published::warnings::Warning;
 
 struct Crashed;
 

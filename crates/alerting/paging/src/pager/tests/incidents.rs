@@ -5,10 +5,10 @@ use crate::courier::Routes;
 use crate::destination::Destination::{Ntfy, PagerDuty};
 use crate::pager::dispatch::Dispatch;
 use zeta_bft_alerter::{self as alerter, Alerter, Facts, NodeFacts, Now, Page, Settings, Why};
+use zeta_bft_published::staffing::Summary;
 use zeta_bft_status::outage::Outage;
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
-use zeta_bft_status::staffing::Summary;
 
 pub(super) fn now(second: u64) -> Now {
     Now { boot: at(second), unix_ms: second * 1000 }
@@ -134,7 +134,7 @@ fn any_other_error_pages_after_five_minutes_at_most_and_is_repeated() {
 }
 
 fn posts(staffed: u32, vendors_working: u32, held: u32, failed_over: u32) -> Option<Problem> {
-    Summary { count: 3, staffed, vendors_working, held, failed_over }.shortage()
+    zeta_bft_status::problems::posts::shortage(Summary { count: 3, staffed, vendors_working, held, failed_over })
 }
 
 #[test]

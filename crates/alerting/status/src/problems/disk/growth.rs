@@ -4,7 +4,6 @@
 //! persona can write that file, so it only adds a notice, and its path is quoted.
 
 use crate::problems::{Kind, Node, Problem, Severity};
-use crate::sentence::Figure;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_net::grpc::sizes::MAX_LINE;
+use zeta_bft_published::sentence::Figure;
 use zeta_bft_untrusted as untrusted;
 
 /// A file counts as grown if it was written within this time.

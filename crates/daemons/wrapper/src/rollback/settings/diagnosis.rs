@@ -6,7 +6,7 @@ use super::restrictions::{self, Combined};
 use super::state::Suspicion;
 use super::{keys, merge, salvage};
 use zeta_bft_harness::settings_files::SettingsFile;
-use zeta_bft_status::settings_note::Damage;
+use zeta_bft_published::settings_note::Damage;
 
 /// What a file's content is compared with.
 pub(super) struct Baseline<'a> {

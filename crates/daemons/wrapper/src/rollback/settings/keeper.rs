@@ -13,7 +13,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::ToolUse;
 use zeta_bft_host::clock;
-use zeta_bft_status::settings_note::SettingsNote;
+use zeta_bft_published::settings_note::SettingsNote;
 
 /// The longest that reading or saving the files may delay a tick.
 const LIMIT: Duration = Duration::from_secs(30);

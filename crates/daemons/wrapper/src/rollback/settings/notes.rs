@@ -2,7 +2,7 @@
 
 use super::state::{self, Caution, Remedy, Restore, State, Version};
 use std::path::{Path, PathBuf};
-use zeta_bft_status::settings_note::{SettingsNote, SettingsStage};
+use zeta_bft_published::settings_note::{SettingsNote, SettingsStage};
 
 /// Describes the damaged files that are easiest to repair. Any others follow once these are repaired.
 pub(super) fn of_damage(state: &State, store: &Path) -> Option<SettingsNote> {

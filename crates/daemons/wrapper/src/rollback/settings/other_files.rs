@@ -6,7 +6,7 @@ use super::state::{Caution, Finding, Remedy, State, Tracked};
 use super::trial::{Trial, changed_content};
 use super::watched::{Role, Watched};
 use crate::rollback::error::RollbackError;
-use zeta_bft_status::settings_note::Damage;
+use zeta_bft_published::settings_note::Damage;
 
 impl Trial {
     /// Makes an unattended restore bring back the restrictions that other files have lost. If one of those files needs

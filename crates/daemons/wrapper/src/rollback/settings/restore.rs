@@ -12,7 +12,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::markers::ROLLBACK_OUTPUT;
 use zeta_bft_host::files;
-use zeta_bft_status::settings_note::{Damage, REJECTED_SLOTS};
+use zeta_bft_published::settings_note::{Damage, REJECTED_SLOTS};
 
 /// Restores the damaged files that `requester` may restore, and returns a line for the receipt. `None` if the last tick
 /// found no such file.

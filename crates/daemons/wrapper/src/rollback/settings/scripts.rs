@@ -2,7 +2,7 @@
 
 use super::diagnosis::Diagnosis;
 use super::hooks::HookScript;
-use zeta_bft_status::settings_note::Damage;
+use zeta_bft_published::settings_note::Damage;
 
 impl HookScript {
     /// Finds damage that needs no failed tick as proof. `good` is the script's copy.

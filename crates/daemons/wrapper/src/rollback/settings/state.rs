@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
 use zeta_bft_host::stored::StoredFile;
-use zeta_bft_status::settings_note::Damage;
+use zeta_bft_published::settings_note::Damage;
 
 /// The store's name in the persona's rollback directory.
 pub(super) const DIRECTORY: &str = "settings";

@@ -16,7 +16,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use zeta_bft_harness::settings_files::SettingsFile;
-use zeta_bft_status::settings_note::SettingsStage;
+use zeta_bft_published::settings_note::SettingsStage;
 
 const STATE: &str = ".claude.json";
 const JSON: &str = "settings.json";

@@ -11,7 +11,7 @@ use crate::rollback::error::RollbackError;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use zeta_bft_harness::ToolUse;
-use zeta_bft_status::settings_note::Damage;
+use zeta_bft_published::settings_note::Damage;
 
 /// A restore has not helped if this many ticks fail before one succeeds.
 pub(super) const FAILS_TOO: u32 = 2;

@@ -1,7 +1,7 @@
 //! Tests a tick that removes a deny rule from one file, and adds a broken hook to another.
 
 use super::*;
-use zeta_bft_status::settings_note::Damage;
+use zeta_bft_published::settings_note::Damage;
 
 fn with_rule(model: &str) -> Value {
     json!({"model": model, "permissions": {"deny": ["Read(/srv/**)"]}})

@@ -6,7 +6,7 @@ use crate::rollback::settings::state::{State, Suspicion};
 use crate::rollback::tests::released::whole::assert_whole;
 use crate::rollback::tests::released::{recorded, store_with};
 use std::path::Path;
-use zeta_bft_status::settings_note::{Damage, SettingsStage};
+use zeta_bft_published::settings_note::{Damage, SettingsStage};
 
 fn read(case: &str) -> State {
     let name = format!("settings-{case}");

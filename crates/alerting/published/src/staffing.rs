@@ -1,12 +1,9 @@
 //! Counts a node's guard posts (the services that schedule ticks). A post is *staffed* if it has a working persona. The
 //! posts publish this data, and the warden pages if too few are staffed.
 
-use crate::attention::Attention;
-use crate::problems::{Kind, Problem, Severity};
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_core::protocol::warden::PageCause;
 
 /// The minimum number of guard posts on a node. The warden pages if fewer posts than this have a working persona, or if
 /// those posts use fewer vendors than this.
@@ -45,26 +42,6 @@ pub struct Summary {
 impl Summary {
     pub fn is_understaffed(self) -> bool {
         self.staffed < MIN_POSTS
-    }
-
-    /// The shortage of working posts or vendors, if there is one. Posts that are configured to share a vendor are no
-    /// shortage.
-    pub fn shortage(self) -> Option<Problem> {
-        let problem = |severity, what: &str| {
-            let text = format!("fewer than {MIN_POSTS} {what}: {self}");
-            Problem::new(Kind::Post, severity, text, "Run `zeta-bft posts`.")
-        };
-
-        if self.is_understaffed() {
-            let is_due_to_hold = self.staffed.saturating_add(self.held) >= MIN_POSTS;
-            let severity = if self.staffed == 0 && !is_due_to_hold { Severity::Error } else { Severity::Warning };
-            let attention = is_due_to_hold.then_some(Attention::IfUnintended);
-            let problem = problem(severity, "guard posts are staffed").paged_as(PageCause::PostsUnstaffed);
-            return Some(Problem { is_due_to_hold, attention, ..problem.normal_at_start(true) });
-        }
-
-        let has_few_vendors = self.vendors_working.saturating_add(self.held) < MIN_POSTS && self.failed_over > 0;
-        has_few_vendors.then(|| problem(Severity::Notice, "vendors are working").paged_as(PageCause::FewVendors))
     }
 }
 

@@ -122,31 +122,6 @@ impl Notes {
     }
 }
 
-/// The command that restores a persona's CLI. `uid` is the persona's user, or `None` under `up`.
-pub(crate) fn restore_cli(persona: &PersonaId, uid: Option<u32>) -> String {
-    let user = |uid| uzers::get_user_by_uid(uid).map_or(format!("'#{uid}'"), |user| user.name().display().to_string());
-    let sudo = uid.map(|uid| format!("sudo -u {} ", user(uid))).unwrap_or_default();
-    format!("{sudo}zeta-bft restore-cli {persona}")
-}
-
-impl CliChange {
-    /// The operator's next step, if any. `uid` is the persona's user, or `None` under `up`.
-    pub fn next_step(&self, persona: &PersonaId, uid: Option<u32>) -> Option<String> {
-        match self.stage {
-            Stage::OnTrial { .. } | Stage::RolledBack { .. } => None,
-            Stage::FailsOnTrial => Some(format!("To roll the CLI back yourself, run `{}`.", restore_cli(persona, uid))),
-            Stage::OldFailsToo { .. } => {
-                Some("Fix what the CLI's error reports, or install a later release of it.".to_owned())
-            }
-        }
-    }
-}
-
-impl Stall {
-    pub const NEXT_STEP: &str =
-        "Read its last answers in its log. Give it work, or change its prompt and run `zeta-bft apply`.";
-}
-
 impl fmt::Display for CliChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let new = &self.new_version;

@@ -65,7 +65,7 @@ impl Sentence {
     }
 
     /// Whether two sentences differ only in the values of their figures.
-    pub(crate) fn has_same_words(&self, other: &Self) -> bool {
+    pub fn has_same_words(&self, other: &Self) -> bool {
         let is_alike = |pair: (&Part, &Part)| match pair {
             (Part::Figure(one), Part::Figure(other)) => std::mem::discriminant(one) == std::mem::discriminant(other),
             (one, other) => one == other,
@@ -75,7 +75,7 @@ impl Sentence {
 
     /// Takes the median of each figure. All `sentences` must have the same words. Two have no middle value, so the
     /// first is returned.
-    pub(crate) fn median(sentences: &[&Self]) -> Self {
+    pub fn median(sentences: &[&Self]) -> Self {
         if let [first, _] = sentences {
             return (*first).clone();
         }
@@ -89,7 +89,7 @@ impl Sentence {
     }
 
     /// Limits the size and masks the words, for a sentence that is published or was read from a file.
-    pub(crate) fn sanitise(&mut self) {
+    pub fn sanitise(&mut self) {
         self.0.truncate(MAX_PARTS);
         for part in &mut self.0 {
             let Part::Words(words) = part else { continue };
@@ -102,7 +102,7 @@ impl Sentence {
     }
 
     /// The sentence as one line that is safe to show.
-    pub(crate) fn line(&self) -> String {
+    pub fn line(&self) -> String {
         untrusted::line(&self.to_string())
     }
 }

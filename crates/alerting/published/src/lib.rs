@@ -1,0 +1,20 @@
+//! What the daemons publish for other processes to read: each format, its place, and the limits on its untrusted text.
+//!
+//! | Module | Publisher |
+//! |---|---|
+//! | [`wrapper_notes`], with [`settings_note`] and [`recent_ticks`]; [`tick_log`] | A wrapper |
+//! | [`warnings`], with [`sentence`](mod@sentence); [`opinion`] | An agent |
+//! | [`runbooks`] | The warden |
+//! | [`staffing`] | The guard posts |
+//!
+//! The status crate decides what these mean for the node, and what the operator should do.
+
+pub mod opinion;
+pub mod recent_ticks;
+pub mod runbooks;
+pub mod sentence;
+pub mod settings_note;
+pub mod staffing;
+pub mod tick_log;
+pub mod warnings;
+pub mod wrapper_notes;

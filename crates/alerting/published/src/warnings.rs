@@ -1,0 +1,247 @@
+//! An agent's warnings, which it collects on a [`Board`] and publishes in its runtime directory.
+
+use crate::sentence::Sentence;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_host::polled::{Dated, PolledFile};
+use zeta_bft_untrusted as untrusted;
+
+/// Maximum number of warnings per cause.
+const MAX_WARNINGS: usize = 32;
+const MAX_BYTES: u64 = 256 * 1024;
+/// An agent rewrites its warnings file this often even if nothing changed, so that readers know that it is current.
+const REWRITE: Duration = Duration::from_secs(30);
+/// An agent's warnings file is ignored once it is older than this.
+const FRESH: Duration = Duration::from_secs(90);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Warning {
+    /// Distinguishes this warning from others with the same cause, and is sent as the page's reason. It must not
+    /// contain counts or ages, because agents have to agree on it exactly.
+    pub key: String,
+    /// The description. Agents' descriptions count as equal if they differ only in their figures.
+    #[serde(flatten)]
+    pub text: Sentence,
+    /// The advice to the operator. It must not contain counts or ages, because agents have to agree on it exactly.
+    pub next_step: String,
+    /// The error message behind the warning. It is untrusted text.
+    pub error: Option<String>,
+    /// Whether to page the operator. If false, the warning is only listed and the node still counts as healthy.
+    pub page: bool,
+    /// Whether the workload that `key` names is in a crash loop, which a restart may end.
+    #[serde(default)]
+    pub is_crash_loop: bool,
+}
+
+/// Limits the number of warnings and makes their text safe to show.
+fn sanitise(warnings: &mut Vec<Warning>) {
+    warnings.truncate(MAX_WARNINGS);
+    for Warning { key, text, next_step, error, .. } in warnings {
+        text.sanitise();
+        [key, next_step].into_iter().chain(error).for_each(|text| *text = untrusted::line(text));
+    }
+}
+
+/// The content of one agent's warnings file.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Published {
+    /// When the file was written, in nanoseconds on `CLOCK_BOOTTIME`.
+    pub taken_at: u64,
+    /// The warnings for each cause. `None` means that the agent could not check that cause. A cause that is absent from
+    /// the map has no warnings.
+    pub causes: BTreeMap<String, Option<Vec<Warning>>>,
+    /// For each cause that was only partly checked, the items that the agent could not check, named by
+    /// [`Warning::key`].
+    #[serde(default)]
+    pub unknown: BTreeMap<String, Vec<String>>,
+}
+
+impl Dated for Published {
+    const MAX_AGE: Duration = FRESH;
+
+    fn date(&self) -> Timestamp {
+        Timestamp::from_nanos(self.taken_at)
+    }
+}
+
+impl Published {
+    /// What the agent of `persona` has published about `subject`. `None` if its file is missing, invalid or stale.
+    pub fn about(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Option<Self> {
+        let of_probe = || Some(Self::read(&probes_file(paths, persona))?.about_probe(subject));
+        Self::read(&file(paths, persona, subject)).or_else(of_probe)
+    }
+
+    fn read(path: &Path) -> Option<Self> {
+        let mut published: Self = PolledFile::new(path, MAX_BYTES).read_fresh().ok()?;
+        published.causes.retain(|name, _| PageCause::WARNINGS.iter().any(|cause| cause.as_str() == name));
+        published.causes.values_mut().flatten().for_each(sanitise);
+        Some(published)
+    }
+
+    /// The part of an agent's [`probes_file`] that concerns `subject`. It says nothing about other causes.
+    fn about_probe(&self, subject: &SubjectName) -> Self {
+        let own = self.find(PageCause::CheckFails, subject.as_str());
+        let warnings = |cause: PageCause| (cause == PageCause::CheckFails).then(|| own.into_iter().cloned().collect());
+        let causes = PageCause::WARNINGS.iter().map(|&cause| (cause.to_string(), warnings(cause))).collect();
+        Self { causes, ..Self::default() }
+    }
+
+    pub fn of(&self, cause: PageCause) -> Option<&[Warning]> {
+        self.causes.get(cause.as_str()).map_or(Some(&[]), Option::as_deref)
+    }
+
+    pub fn unknown_keys(&self, cause: PageCause) -> &[String] {
+        self.unknown.get(cause.as_str()).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    pub fn find(&self, cause: PageCause, key: &str) -> Option<&Warning> {
+        self.of(cause)?.iter().find(|warning| warning.key == key)
+    }
+}
+
+fn file(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> PathBuf {
+    paths.agent_socket(persona).with_file_name(format!("warnings-{}.json", subject.as_str().replace('/', "@")))
+}
+
+/// All units share one file, because an agent's runtime directory has few inodes.
+fn probes_file(paths: &Paths, persona: &PersonaId) -> PathBuf {
+    paths.agent_socket(persona).with_file_name("probe-warnings.json")
+}
+
+/// One agent's warnings about one k3s subject, or about the probes of all units. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Board(Arc<Mutex<State>>);
+
+#[derive(Debug)]
+struct State {
+    file: PathBuf,
+    published: Published,
+    has_changed: bool,
+}
+
+impl Board {
+    pub fn new(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Self {
+        Self::at(file(paths, persona, subject))
+    }
+
+    /// The board for [`PageCause::CheckFails`] of all units. Each warning's key is its subject's name.
+    pub fn of_probes(paths: &Paths, persona: &PersonaId) -> Self {
+        Self::at(probes_file(paths, persona))
+    }
+
+    fn at(file: PathBuf) -> Self {
+        let state = State { file, published: Published::default(), has_changed: true };
+        Self(Arc::new(Mutex::new(state)))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces all warnings of `cause`. Pass `None` if the agent could not check, so that an existing page is not
+    /// resolved.
+    pub fn set(&self, cause: PageCause, mut warnings: Option<Vec<Warning>>) {
+        warnings.iter_mut().for_each(sanitise);
+        let mut state = self.state();
+        if state.published.of(cause) != warnings.as_deref() {
+            state.published.causes.insert(cause.to_string(), warnings);
+            state.has_changed = true;
+        }
+    }
+
+    /// Records which warnings of `cause` this agent could not check, identified by their keys. Existing pages for those
+    /// warnings are then not resolved.
+    pub fn set_unknown(&self, cause: PageCause, keys: Vec<String>) {
+        let mut state = self.state();
+        if state.published.unknown_keys(cause) != keys.as_slice() {
+            state.published.unknown.insert(cause.to_string(), keys);
+            state.has_changed = true;
+        }
+    }
+
+    /// The number of warnings of `cause`. `None` if the agent found none but could not check everything.
+    pub fn count(&self, cause: PageCause) -> Option<usize> {
+        let state = self.state();
+        let count = state.published.of(cause)?.len();
+        (count > 0 || state.published.unknown_keys(cause).is_empty()).then_some(count)
+    }
+
+    /// Whether a warning of `cause` has a key that starts with `prefix`. `None` if the agent cannot tell.
+    pub fn has(&self, cause: PageCause, prefix: &str) -> Option<bool> {
+        let state = self.state();
+        let found = state.published.of(cause)?.iter().any(|warning| warning.key.starts_with(prefix));
+        (found || !state.published.unknown_keys(cause).iter().any(|key| key.starts_with(prefix))).then_some(found)
+    }
+
+    /// If the file is out of date, returns a blocking function that writes it.
+    pub fn pending_write(&self, now: Timestamp) -> Option<impl FnOnce() -> std::io::Result<()> + Send + use<>> {
+        let mut state = self.state();
+        let is_old = now.saturating_since(Timestamp::from_nanos(state.published.taken_at)) >= REWRITE;
+        if !std::mem::take(&mut state.has_changed) && !is_old {
+            return None;
+        }
+        state.published.taken_at = now.as_nanos();
+
+        let file = PolledFile::new(&state.file, MAX_BYTES);
+        let published = state.published.clone();
+        Some(move || file.write(&published))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sentence::Figure;
+    use serde_json::json;
+
+    const CAUSE: PageCause = PageCause::EvictionNear;
+
+    fn warning(next_step: &str) -> Warning {
+        Warning {
+            key: "/".into(),
+            text: "fills up".into(),
+            next_step: next_step.into(),
+            page: true,
+            ..Warning::default()
+        }
+    }
+
+    #[test]
+    fn a_published_sentence_has_no_secret_in_any_field() {
+        let text = crate::sentence![Figure::Count(2), " pods cannot reach postgres://app:hunter2@db"];
+        let mut warnings = vec![Warning { text, ..warning("x") }];
+        sanitise(&mut warnings);
+
+        let written = json!(warnings).to_string();
+        assert!(written.contains("2 pods cannot reach") && !written.contains("hunter2"), "{written}");
+    }
+
+    #[test]
+    fn a_board_is_written_when_it_changes_or_ages_and_an_old_file_is_ignored() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::below(dir.path());
+        let otto = PersonaId::new("otto").unwrap();
+        let subject = SubjectName::new("k3s").unwrap();
+        let board = Board::new(&paths, &otto, &subject);
+        let path = file(&paths, &otto, &subject);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
+        let writes = |seconds| board.pending_write(at(seconds)).map(|write| write().unwrap()).is_some();
+        assert_eq!([0, 5, 30].map(writes), [true, false, true]);
+        board.set(CAUSE, Some(vec![warning("free\u{1b}[2J space"); 100]));
+        assert_eq!([35, 40].map(writes), [true, false]);
+        let read = PolledFile::<Published>::new(&path, MAX_BYTES).read().unwrap();
+        assert_eq!(read.of(CAUSE), Some(&vec![warning("free space"); MAX_WARNINGS][..]));
+        assert_eq!(read.of(PageCause::Workload), Some(&[][..]));
+        assert_eq!([40, 126].map(|seconds| read.check_age(at(seconds)).is_ok()), [true, false]);
+
+        assert!(writes(u32::MAX.into()));
+        assert!(Published::read(&path).is_none(), "the file is dated in the future");
+    }
+}
