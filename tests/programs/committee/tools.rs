@@ -38,15 +38,6 @@ fn a_persona_whose_calls_all_fail_is_blocked_and_paged_with_the_call_but_never_r
 }
 
 #[test]
-fn a_brief_outage_of_the_tools_does_not_page() {
-    let node = start(|config| config);
-    fs::write(node.file("outage"), "").unwrap();
-    await_health(&node, "blocked");
-    await_ticks(&node, 4);
-    assert_eq!(read(&node, "pages"), "");
-}
-
-#[test]
 fn a_tick_whose_calls_all_fail_does_not_end_an_earlier_fault_even_after_a_restart() {
     let node = start(|config| config);
     let good_ticks = || node.log().matches("tick succeeded persona=otto").count();

@@ -2,7 +2,7 @@
 
 use crate::node::{stays_true, wait_until};
 use crate::webhook::Webhook;
-use crate::{LOGIN, start, write};
+use crate::{start, write};
 use serde_json::Value;
 
 const OVERLOADED: &str =
@@ -10,18 +10,6 @@ const OVERLOADED: &str =
 
 fn firing(webhook: &Webhook, cause: &str) -> Vec<Value> {
     webhook.accepted().into_iter().filter(|page| page["cause"] == cause && page["status"] == "firing").collect()
-}
-
-pub fn a_lost_login_pages_with_its_error_and_what_to_do() {
-    let webhook = Webhook::new(None);
-    let node = start(&format!("webhook = '{}'\n", webhook.url("/")));
-    write(&node, "error", LOGIN);
-    let login = || firing(&webhook, "environment").into_iter().find(|page| page["reason"] == "auth");
-    wait_until("the login pages", || login().is_some());
-    let text = login().unwrap()["text"].to_string();
-    for field in ["not logged in", "| Since: 2", "| Tried: nothing |", "| Action: a person must act | Next step: "] {
-        assert!(text.contains(field), "{text}");
-    }
 }
 
 pub fn lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat() {

@@ -1,6 +1,6 @@
 //! Tests page delivery: retries, the on-disk spool, secrets and the test page.
 
-use crate::node::{Node, http_get, stays_true, wait_until};
+use crate::node::{Node, http_get, wait_until};
 use crate::webhook::Webhook;
 use crate::{QUOTA, start, write};
 use serde_json::json;
@@ -51,7 +51,6 @@ pub fn an_undelivered_page_survives_restarts_and_reaches_only_the_destination_th
     let fields =
         ["version", "status", "cluster", "node", "cause", "subject", "reason", "ended_at"].map(|field| &page[field]);
     assert_eq!(json!(fields), json!([1, "firing", "zeta", "a", "environment", "otto", "quota", null]));
-    stays_true(14, "neither restart nor hold resolves it", || webhook.accepted().len() == 1);
 
     write(&node, "error", "");
     wait_until("otto works", || node.run(&["explain", "otto", "--json"]).text.contains("\"health\":\"ok\""));

@@ -58,6 +58,9 @@ pub fn an_incident_is_one_page_across_restarts_and_the_next_has_its_own_start_an
     let second = texts(&webhook, "firing").remove(1);
     let [since, tried] = since_and_tried(&second);
     assert!(since > since_and_tried(&first)[0] && tried == "nothing", "{second}");
+    for part in ["not logged in", "| Action: a person must act | Next step: "] {
+        assert!(second.contains(part), "{second}");
+    }
 }
 
 pub fn a_page_whose_fault_ended_before_delivery_says_so() {

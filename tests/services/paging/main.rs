@@ -73,7 +73,6 @@ fn main() -> ExitCode {
         incidents::a_page_whose_fault_ended_before_delivery_says_so: [],
         alertmanager::each_alert_keeps_firing_in_alertmanager_until_it_is_resolved: [servers::alertmanager],
         causes::lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat: [],
-        causes::a_lost_login_pages_with_its_error_and_what_to_do: [],
         causes::up_pages_about_a_warden_that_cannot_start_and_resolves_the_page: [],
         heartbeat::the_heartbeat_stops_without_a_quorum_a_running_warden_or_a_journal: [],
         sizes::a_page_that_names_every_subject_is_cut_and_keeps_its_next_step: [],

@@ -290,6 +290,25 @@ fn a_vendors_outage_pages_only_if_it_lasts_and_is_not_held() {
 }
 
 #[test]
+fn a_persona_whose_tool_calls_all_fail_pages_only_after_two_minutes() {
+    let mut bench = Bench::new();
+    bench.is_blocked("otto", Reason::TickFailed).run(119).recovers("otto").run(1);
+    bench.is_blocked("otto", Reason::TickFailed).run(200);
+    assert_eq!(bench.sent, ["240 environment"]);
+}
+
+#[test]
+fn neither_a_hold_nor_a_restart_resolves_or_repeats_a_page() {
+    let mut bench = Bench::new();
+    bench.is_blocked("otto", Reason::Quota).run(10).with("otto", |otto| otto.is_held = true);
+    bench.run(10).restart_warden().run(80).restart_warden().run(100);
+    assert_eq!(bench.sent, ["0 environment"]);
+
+    bench.recovers("otto").run(20);
+    assert_eq!(bench.sent, ["0 environment", "210 end of environment"]);
+}
+
+#[test]
 fn a_restarted_warden_continues_the_wait_and_repeats_a_page_only_when_that_is_due() {
     let mut bench = Bench::new();
     bench.fails("db", EXIT_1, Next::Step).run(200).restart_warden().run(200);
