@@ -9,7 +9,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(300);
 ///
 /// A check that starts a process is expensive, so during a long wait the pause grows to ten times the duration of a
 /// check. So that short waits end promptly, the pause is limited to a quarter of the time waited so far. The result is
-/// then clamped between `min_pause` and `MAX_PAUSE`.
+/// at most `MAX_PAUSE`, unless `min_pause` is longer.
 pub fn until(limit: Duration, min_pause: Duration, mut holds: impl FnMut() -> bool) -> bool {
     let start = clock::now();
     loop {
@@ -23,6 +23,6 @@ pub fn until(limit: Duration, min_pause: Duration, mut holds: impl FnMut() -> bo
         if waited >= limit {
             return false;
         }
-        std::thread::sleep((cost * 10).min(waited / 4).clamp(min_pause, MAX_PAUSE).min(limit - waited));
+        std::thread::sleep((cost * 10).min(waited / 4).min(MAX_PAUSE).max(min_pause).min(limit - waited));
     }
 }

@@ -107,5 +107,5 @@ fn open(release: Release) -> Result<Stage, Unavailable> {
     if std::env::var_os("ZETA_BFT_SYSTEM").is_some_and(|wanted| wanted == "0") {
         return Err(Unavailable::Unsupported("ZETA_BFT_SYSTEM=0".to_owned()));
     }
-    Stage::on(Lab::open()?, release)
+    Stage::on(Lab::open()?.frugal(), release)
 }

@@ -3,7 +3,7 @@
 #[path = "../../support/quorum.rs"]
 mod quorum;
 
-use crate::lab::{Done, Machine, Unavailable, await_true};
+use crate::lab::{Done, Machine, Unavailable, await_lasting, await_true};
 use crate::stage::{COUNTED, Stage};
 use quorum::Quorum;
 use serde_json::Value;
@@ -28,7 +28,7 @@ const JOURNAL: &str = "/var/lib/zeta-bft/warden/warden.journal";
 #[derive(Clone, Debug)]
 pub struct Config {
     head: String,
-    tick_interval: &'static str,
+    tick_interval: Option<&'static str>,
     tables: String,
     units: BTreeMap<String, String>,
 }
@@ -36,7 +36,7 @@ pub struct Config {
 impl Config {
     /// A configuration in act mode, with the default repair budgets.
     pub fn acting() -> Self {
-        Self { head: "mode = \"act\"\n".into(), tick_interval: "2s", tables: String::new(), units: BTreeMap::new() }
+        Self { head: "mode = \"act\"\n".into(), tick_interval: None, tables: String::new(), units: BTreeMap::new() }
     }
 
     pub fn observing() -> Self {
@@ -48,9 +48,15 @@ impl Config {
         Self::acting().with("[policy.drill]\nenabled = true\n")
     }
 
-    #[allow(dead_code, reason = "for the bench, which is to see an idle committee")]
+    /// Sets the personas' tick interval. The default is 2 s.
     pub fn ticking_every(mut self, interval: &'static str) -> Self {
-        self.tick_interval = interval;
+        self.tick_interval = Some(interval);
+        self
+    }
+
+    /// Lengthens the default tick interval, for a test in which the personas only vote.
+    pub fn with_rare_ticks(mut self) -> Self {
+        self.tick_interval.get_or_insert("15s");
         self
     }
 
@@ -68,10 +74,11 @@ impl Config {
     }
 
     pub fn text(&self) -> String {
+        let interval = self.tick_interval.unwrap_or("2s");
         let mut text = self.head.clone();
         for persona in PERSONAS {
             let command = "command = [\"/bin/sh\", \"-c\", \"date; sleep 0.2\"]";
-            let _ = write!(text, "[personas.{persona}]\n{command}\ntick_interval = \"{}\"\n", self.tick_interval);
+            let _ = write!(text, "[personas.{persona}]\n{command}\ntick_interval = \"{interval}\"\n");
         }
         text + &self.tables
     }
@@ -127,10 +134,12 @@ impl Node {
         }
         machine.boot()?;
         let node = Self { machine };
-        let units = config.units.keys().map(String::as_str);
         node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);
-        for unit in units {
-            node.ask(&["systemctl", "enable", "--now", "--no-block", unit]);
+
+        // One command for all units, because each `enable` reloads systemd.
+        let units: Vec<_> = config.units.keys().map(String::as_str).collect();
+        if !units.is_empty() {
+            node.ask(&[&["systemctl", "enable", "--now", "--no-block"], &units[..]].concat());
         }
         node.await_until("a committee of three vendors", || node.quorum().view["vendors_live"] == 3);
         Ok(node)
@@ -245,9 +254,15 @@ impl Node {
         assert!(await_true(PATIENCE, holds), "not within {PATIENCE:?}: {what}");
     }
 
+    /// Like [`Node::await_until`], but cheaper. It may return a second late, and miss a state that lasts less.
+    #[track_caller]
+    pub fn await_lasting(&self, what: &str, holds: impl FnMut() -> bool) {
+        assert!(await_lasting(PATIENCE, holds), "not within {PATIENCE:?}: {what}");
+    }
+
     #[track_caller]
     pub fn await_healthy(&self) {
-        self.await_until("everything is healthy", || self.quorum().code == 0);
+        self.await_lasting("everything is healthy", || self.quorum().code == 0);
     }
 
     /// Waits until a unit runs with a different invocation ID than `old`.

@@ -20,6 +20,18 @@ const PACKAGES: [&str; 10] = [
     "curl",
     "adduser",
 ];
+/// Generators that have nothing to do in a container. systemd would run them at each boot and each reload.
+const IDLE_GENERATORS: [&str; 9] = [
+    "cryptsetup",
+    "debug",
+    "gpt-auto",
+    "hibernate-resume",
+    "integritysetup",
+    "rc-local",
+    "run",
+    "system-update",
+    "veritysetup",
+];
 /// The path of the Debian package inside a test machine.
 pub const PACKAGE: &str = "/root/zeta-bft.deb";
 /// A drop-in that counts starts: each appends a line to `/run/starts/UNIT`.
@@ -137,6 +149,9 @@ impl Stage {
                 return Err(Unavailable::Broken(done.to_string()));
             }
         }
+        if self.lab.is_frugal() {
+            mask_idle_generators(&machine)?;
+        }
         machine.into_layer()
     }
 
@@ -145,6 +160,14 @@ impl Stage {
         *names += 1;
         format!("node{names}")
     }
+}
+
+fn mask_idle_generators(machine: &Machine<'_>) -> std::io::Result<()> {
+    let directory = machine.file("/etc/systemd/system-generators");
+    fs::create_dir_all(&directory)?;
+
+    let mask = |name| std::os::unix::fs::symlink("/dev/null", directory.join(format!("systemd-{name}-generator")));
+    IDLE_GENERATORS.into_iter().try_for_each(mask)
 }
 
 /// Installs the package. Skips the test if the binary needs a newer C library than the node has.

@@ -37,7 +37,7 @@ fn the_collector_publishes_root_only_facts_and_can_write_nowhere_else(
 
 fn an_exit_is_still_judged_and_the_collector_is_listed(kube: &Kube) {
     let status = || kube.exec(&["zeta-bft", "status", "--json"]).out;
-    kube.await_until("status lists the collector", || status().contains("collector_down"));
+    kube.await_lasting("status lists the collector", || status().contains("collector_down"));
 
     let exits = "[Service]\nRestart=no\nExecStart=\nExecStart=/bin/false\n";
     std::fs::write(kube.file("/run/systemd/system/k3s.service.d/exits.conf"), exits).expect("a drop-in");

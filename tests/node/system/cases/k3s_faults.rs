@@ -29,8 +29,8 @@ fn with(stage: &'static Stage, more: &str) -> Result<Kube, Unavailable> {
 /// Waits until the API server is ready and k3s stays healthy.
 #[track_caller]
 fn await_ready(kube: &Kube) {
-    kube.await_until("it is ready again", || kube.get(Client::Probe, "/readyz").status == 200);
-    kube.await_state("k3s", "healthy");
+    kube.await_lasting("it is ready again", || kube.get(Client::Probe, "/readyz").status == 200);
+    kube.await_lasting("k3s is healthy", || kube.state("k3s") == "healthy");
     kube.holds_for(WATCH / 2, "it is healthy", || kube.state("k3s") == "healthy");
 }
 
@@ -67,7 +67,7 @@ fn a_crashed_or_hung_k3s_is_restarted_but_an_unverifiable_one_is_not(stage: &'st
     kube.await_logged_rule("api-silent", "BROKEN");
     await_ready(&kube);
     let done = ["CRASH restart ok", "BROKEN restart ok"];
-    kube.await_until("the repair is judged", || kube.k3s_repairs() == done);
+    kube.await_lasting("the repair is judged", || kube.k3s_repairs() == done);
     assert!(kube.pages().is_empty(), "{:?}", kube.pages());
 
     // Rotate the CA, so that the agents cannot verify the server. Expect a page and no repair.
@@ -112,7 +112,7 @@ fn an_empty_k3s_key_is_moved_aside_and_an_expiring_certificate_is_renewed_once(
     kube.await_replaced(K3S, &old);
     await_ready(&kube);
     done.push("BROKEN restart ok");
-    kube.await_until("the repair is judged", || kube.k3s_repairs() == done);
+    kube.await_lasting("the repair is judged", || kube.k3s_repairs() == done);
     kube.await_logged_rule("renewal", "BROKEN");
 
     // If a restart does not renew the certificate, the committee must not restart k3s again.
@@ -123,7 +123,7 @@ fn an_empty_k3s_key_is_moved_aside_and_an_expiring_certificate_is_renewed_once(
     kube.await_replaced(K3S, &old);
     let starts = kube.starts(K3S);
     done.push("BROKEN restart ok");
-    kube.await_until("the repair is judged", || kube.k3s_repairs() == done);
+    kube.await_lasting("the repair is judged", || kube.k3s_repairs() == done);
     kube.await_until("it is healthy, and the renewal is not retried", || {
         let looks = kube.samples();
         !looks.is_empty() && looks.iter().all(|look| look["row"] == "renewal" && look["fault_class"].is_null())
@@ -146,7 +146,7 @@ fn a_k3s_that_hangs_during_startup_is_restarted_once(stage: &'static Stage) -> R
     kube.await_until("the hung start is replaced", || kube.starts(K3S) == 3);
     kube.await_logged_rule("slow", "BROKEN");
     await_ready(&kube);
-    kube.await_until("the repair is judged", || kube.k3s_repairs() == ["BROKEN restart ok"]);
+    kube.await_lasting("the repair is judged", || kube.k3s_repairs() == ["BROKEN restart ok"]);
     assert_no_more_repairs(&kube, 3, &["BROKEN restart ok"]);
     assert!(kube.pages().is_empty(), "{:?}", kube.pages());
     kube.verify();
@@ -220,7 +220,7 @@ fn a_k3s_with_a_dead_datastore_or_a_failing_dependency_is_left_alone(stage: &'st
     kube.await_state("k3s", "operator");
     assert!(!kube.exec(&["systemctl", "start", K3S]).ok());
     kube.await_rule("preflight-refused", "OPERATOR");
-    kube.await_until("the failed dependency is paged", || kube.pages().len() > earlier.len());
+    kube.await_lasting("the failed dependency is paged", || kube.pages().len() > earlier.len());
     assert_no_more_repairs(&kube, 1, &[]);
     assert_eq!(kube.pages()[earlier.len()..], ["wants_human"]);
     Ok(())
@@ -271,7 +271,7 @@ fn k3s_is_repaired_under_load_but_not_while_other_servers_fail_too(stage: &'stat
     kube.start_other();
     kube.await_replaced(K3S, &old);
     await_ready(&kube);
-    kube.await_until("the repair is judged", || kube.k3s_repairs() == ["CRASH restart ok", "BROKEN restart ok"]);
+    kube.await_lasting("the repair is judged", || kube.k3s_repairs() == ["CRASH restart ok", "BROKEN restart ok"]);
     assert_eq!(kube.pages(), ["wants_human"]);
     Ok(())
 }
@@ -327,7 +327,7 @@ fn a_k3s_worker_is_judged_by_its_kubelet_and_its_flannel_link(stage: &'static St
     let new = node.await_replaced(unit, &old);
     node.await_logged_rule("kubelet-gone", "BROKEN");
     node.await_healthy();
-    node.await_until("the repair is judged", || node.k3s_repairs() == ["BROKEN restart ok"]);
+    node.await_lasting("the repair is judged", || node.k3s_repairs() == ["BROKEN restart ok"]);
 
     node.signal(unit, "KILL");
     let third = node.await_replaced(unit, &new);
@@ -360,7 +360,7 @@ fn an_edit_and_a_power_cut_are_named_first_when_k3s_fails_after_a_reboot(
         kube.sh(&files).expect_ok();
     })?;
     let records = || kube.sh("cat /var/lib/zeta-bft/agent-*/stable-k3s.json").out;
-    kube.await_until("three agents have recorded the run", || records().matches(CONFIG).count() == 3);
+    kube.await_lasting("three agents have recorded the run", || records().matches(CONFIG).count() == 3);
     assert!(!records().contains("hunter2"));
 
     // Break the k3s configuration and reboot cleanly. The diagnosis must name the edit and must not report a power cut.
@@ -387,7 +387,7 @@ fn an_edit_and_a_power_cut_are_named_first_when_k3s_fails_after_a_reboot(
     kube.sh("sed -i 's/.*/0/' /var/lib/zeta-bft/agent-*/stable-k3s.running").expect_ok();
     kube.kill();
     kube.boot_until(&["systemctl", "is-active", "zeta-bft-warden.service"], &["active"])?;
-    kube.await_until("the power cut is named", || {
+    kube.await_lasting("the power cut is named", || {
         let text = shown("zeta-bft explain k3s");
         text.contains("without a clean shutdown") && text.contains(&changed)
     });

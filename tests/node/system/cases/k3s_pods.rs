@@ -24,7 +24,7 @@ const EVICTIONS: &str = "150 pods of 50 workloads evicted";
 fn failing_workloads_and_a_missing_right_page_once_each_and_restart_nothing(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
-    let config = Config::acting().with(&subject("pod_namespaces = ['apps']"));
+    let config = Config::acting().ticking_every("2s").with(&subject("pod_namespaces = ['apps']"));
     let kube = Kube::with_setup(stage, &config, |kube| {
         std::fs::write(kube.file("/etc/zeta-bft/conf.d/60-brief.toml"), BRIEF).expect("the node's disk is writable");
         kube.sh("systemctl stop zeta-bft.target && zeta-bft apply && systemctl start zeta-bft.target").expect_ok();
@@ -33,7 +33,7 @@ fn failing_workloads_and_a_missing_right_page_once_each_and_restart_nothing(
     let run = kube.unit("k3s.service").run().to_owned();
     let output = |command: &str| kube.sh(command).out.split_whitespace().collect::<Vec<_>>().join(" ");
     let await_output = |command: &str, text: &str| {
-        kube.await_until(&format!("`{command}` shows `{text}`"), || output(command).contains(text));
+        kube.await_lasting(&format!("`{command}` shows `{text}`"), || output(command).contains(text));
     };
     let status = "zeta-bft status";
     let metrics = "curl -s http://127.0.0.1:9465/metrics";
@@ -90,7 +90,7 @@ fn failing_workloads_and_a_missing_right_page_once_each_and_restart_nothing(
     });
 
     kube.kubectl("-n kube-system delete pod storage-manager-1 --force");
-    kube.await_until("only the evictions are listed", || {
+    kube.await_lasting("only the evictions are listed", || {
         let shown = output(status);
         shown.contains(EVICTIONS) && !shown.contains("crash loop") && !shown.contains("not watched")
     });

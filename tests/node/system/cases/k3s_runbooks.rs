@@ -90,8 +90,8 @@ fn a_k3s_runbook_rolls_back_a_bad_patch_release_but_leaves_an_unknown_one_to_the
     // and kept, and then run although k3s is healthy.
     kube.sh("mkdir -p /var/lib/cni/results && touch -d '1 hour ago' /var/lib/cni/results/stale");
     let kept = || kube.sh("zeta-bft history k3s").out.matches("was kept").count();
-    kube.await_until("the rollback is kept", || kept() >= 1);
-    kube.await_until("the cleared CNI cache is kept", || kept() == 2);
+    kube.await_lasting("the rollback is kept", || kept() >= 1);
+    kube.await_lasting("the cleared CNI cache is kept", || kept() == 2);
     assert!(!kube.file("/var/lib/cni/results/stale").exists());
     kube.await_state("k3s", "healthy");
     assert_eq!((binary(), kube.intents("k3s")), (healthy, 2));

@@ -42,7 +42,7 @@ fn a_k3s_on_another_port_is_found_and_guarded_with_one_command(stage: &'static S
         let samples = kube.samples();
         samples.len() == 3 && samples.iter().all(|sample| sample["fault_class"].is_null())
     };
-    kube.await_until("every agent finds k3s healthy", is_healthy);
+    kube.await_lasting("every agent finds k3s healthy", is_healthy);
 
     for file in ["ca.crt", "client.crt", "client.key"] {
         pad_to(&kube, &format!("{CREDENTIAL}/{file}"), 256 << 10)?;
@@ -77,7 +77,7 @@ fn a_k3s_that_retries_forever_pages_with_its_error_line(stage: &'static Stage) -
     kube.ask(&["systemctl", "restart", "--no-block", K3S]);
     kube.await_rule("etcd-membership", "ENVIRONMENT");
     let paged = || kube.ask(&["journalctl", "-q", "-t", "paged", "-o", "cat"]);
-    kube.await_until("a page is sent", || !paged().is_empty());
+    kube.await_lasting("a page is sent", || !paged().is_empty());
     let page = paged();
     let explained = kube.exec(&["zeta-bft", "explain", "k3s"]);
     assert!(page.contains(error) && explained.out.contains(error), "{page}\n{explained}");

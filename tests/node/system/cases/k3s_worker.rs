@@ -46,7 +46,7 @@ fn notices(kube: &Kube, start: &str) -> Vec<String> {
 
 #[track_caller]
 fn await_notice(kube: &Kube, start: &str, words: &str) {
-    kube.await_until(&format!("{start}: {words}"), || notices(kube, start).iter().any(|text| text.contains(words)));
+    kube.await_lasting(&format!("{start}: {words}"), || notices(kube, start).iter().any(|text| text.contains(words)));
 }
 
 #[track_caller]
@@ -119,7 +119,7 @@ fn a_filling_disk_pages_before_evictions_and_a_cut_off_worker_is_still_restarted
     suspend(&kube, "socket-proxyd");
     let new = kube.await_replaced(WORKER, &old);
     kube.await_logged_rule("worker-cut-off", "BROKEN");
-    kube.await_until("the repair is recorded", || kube.k3s_repairs() == ["BROKEN restart ok"]);
+    kube.await_lasting("the repair is recorded", || kube.k3s_repairs() == ["BROKEN restart ok"]);
     assert_eq!(notices(&kube, "resolved node_condition"), [""; 0], "an unknown condition has not ended");
 
     kube.ask(&["rm", "/var/lib/kubelet/filler"]);
@@ -137,7 +137,7 @@ fn a_filling_disk_pages_before_evictions_and_a_cut_off_worker_is_still_restarted
     set_condition(&kube, "Ready", "Unknown");
     kube.await_replaced(WORKER, &new);
     kube.set_ready(true);
-    kube.await_until("the repair is recorded", || kube.k3s_repairs() == ["BROKEN restart ok"; 2]);
+    kube.await_lasting("the repair is recorded", || kube.k3s_repairs() == ["BROKEN restart ok"; 2]);
     Ok(())
 }
 
@@ -146,12 +146,12 @@ fn a_hung_containerd_is_restarted_but_one_with_a_damaged_database_is_not(
 ) -> Result<(), Unavailable> {
     let kube = worker(stage)?;
     let answers = || metrics(&kube).contains(r#"zeta_bft_k3s_probe{subject="k3s",check="containerd"} 1"#);
-    kube.await_until("containerd answers", answers);
+    kube.await_lasting("containerd answers", answers);
     let old = kube.unit(WORKER);
     suspend(&kube, "containerd.sock");
     kube.await_replaced(WORKER, &old);
     kube.await_logged_rule("containerd-silent", "BROKEN");
-    kube.await_until("the repair is recorded", || kube.k3s_repairs() == ["BROKEN restart ok"]);
+    kube.await_lasting("the repair is recorded", || kube.k3s_repairs() == ["BROKEN restart ok"]);
 
     // With a zeroed or an emptied snapshot database, containerd answers but cannot create a container.
     std::fs::write(kube.file("/opt/support.sh"), include_str!("k3s_runbooks/support.sh"))?;
@@ -187,7 +187,7 @@ fn a_hung_containerd_is_restarted_but_one_with_a_damaged_database_is_not(
     // Move containerd's directory aside, as the page to the operator advises.
     kube.sh(&format!("cd /var/lib/rancher/k3s/agent && mv containerd containerd.damaged && systemctl start {WORKER}"))
         .expect_ok();
-    kube.await_until("containerd answers", answers);
+    kube.await_lasting("containerd answers", answers);
     kube.await_rule("well", "healthy");
     Ok(())
 }

@@ -72,7 +72,7 @@ fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(
     let config = config.service("looping", &format!("[Unit]\n{looping}"), "").with(page);
     let node = Node::with(stage, &config.with("[policy]\npage_interval = '20s'\n"))?;
     let pages = || node.ask(&["journalctl", "-t", "paged", "--no-pager", "-o", "cat"]);
-    node.await_until("a page", || pages().contains("worker"));
+    node.await_lasting("a page", || pages().contains("worker"));
     let about = |subject: &str| pages().lines().find(|page| page.contains(subject)).map(str::to_owned);
     let first = about("worker").unwrap_or_default();
     assert!(first.starts_with("zeta-bft-page "), "{first}");
@@ -83,7 +83,7 @@ fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(
     let holder = format!("| Port: 8997 is held by systemd-socket- (pid {}, rival.service)", node.unit("rival").pid());
     assert!(first.contains(&holder), "{first}");
 
-    node.await_until("a page about the loop", || about("looping").is_some());
+    node.await_lasting("a page about the loop", || about("looping").is_some());
     assert!(about("looping").is_some_and(|page| page.contains("exit status 4, \"no database\"")), "{}", pages());
     let units = node.ask(&["journalctl", "-u", "zeta-bft-page@*", "--no-pager", "-o", "cat"]);
     assert!(!units.is_empty(), "no page unit was started");
@@ -94,7 +94,7 @@ fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(
     node.sh("echo bad configuration >/etc/looping-error").expect_ok();
 
     let updates = || Vec::from_iter(pages().lines().filter(|page| page.contains("| Update: ")).map(str::to_owned));
-    node.await_until("a page about the new cause", || !updates().is_empty());
+    node.await_lasting("a page about the new cause", || !updates().is_empty());
     let updates = updates();
     assert!(updates.len() == 1 && updates[0].contains("exit status 4, \"bad configuration\""), "{updates:?}");
     assert!(!digests().contains("configuration"), "{}", digests());

@@ -15,7 +15,7 @@ pub use faults::{KUBELET_KEY, SERVING_KEY};
 pub use pods::recorded_pod;
 pub use seen::{subject, subject_with_budgets};
 
-use crate::lab::{Lab, Layer, Unavailable, await_true, run};
+use crate::lab::{Lab, Layer, Unavailable, await_lasting, run};
 use crate::node::{Config, Node, PATIENCE};
 use crate::stage::{COUNTED, Stage};
 use std::ops::Deref;
@@ -30,6 +30,8 @@ const UNIT: &str = include_str!("k3s.service");
 const ETCD: &str = include_str!("etcd.service");
 const KUBELET: [(&str, &str); 2] =
     [("kubelet.socket", include_str!("kubelet.socket")), ("kubelet@.service", include_str!("kubelet@.service"))];
+/// Lets the API server use more memory, so that it starts with less CPU time.
+const RARE_GARBAGE_COLLECTION: &str = "[Service]\nEnvironment=GOGC=400\n";
 const RBAC: &str = include_str!("../../../../deploy/k3s/rbac.yaml");
 /// The certificates and keys of a k3s server.
 pub const TLS: &str = "/var/lib/rancher/k3s/server/tls";
@@ -106,8 +108,8 @@ impl Kube {
     /// Like [`Kube::with`], but calls `before` ahead of starting the API server.
     pub fn with_setup(stage: &'static Stage, config: &Config, before: impl FnOnce(&Self)) -> Result<Self, Unavailable> {
         let machine = stage.with_committee_under(&[&layer(&stage.lab)?])?;
-        Self::prepare(&machine)?;
-        let kube = Self { node: Node::set_up(machine, config)? };
+        Self::prepare(stage, &machine)?;
+        let kube = Self { node: Node::set_up(machine, &config.clone().with_rare_ticks())? };
         kube.executable()?;
         before(&kube);
         kube.start();
@@ -118,17 +120,20 @@ impl Kube {
     /// Boots a node without a committee. Its API server is not started.
     pub fn alone(stage: &'static Stage, name: &str) -> Result<Self, Unavailable> {
         let machine = stage.lab.machine(name, &[&layer(&stage.lab)?, &stage.debian])?;
-        Self::prepare(&machine)?;
+        Self::prepare(stage, &machine)?;
         machine.boot()?;
         let kube = Self { node: Node::on(machine) };
         kube.executable()?;
         Ok(kube)
     }
 
-    fn prepare(machine: &crate::lab::Machine<'_>) -> Result<(), Unavailable> {
+    fn prepare(stage: &Stage, machine: &crate::lab::Machine<'_>) -> Result<(), Unavailable> {
         machine.prepare("/usr/local/bin/k3s", LAUNCHER)?;
         machine.prepare("/etc/systemd/system/k3s.service", UNIT)?;
         machine.prepare("/etc/systemd/system/k3s.service.d/counted.conf", COUNTED)?;
+        if stage.lab.is_frugal() {
+            machine.prepare("/etc/systemd/system/k3s.service.d/frugal.conf", RARE_GARBAGE_COLLECTION)?;
+        }
         prepare_kubelet(machine)?;
         machine.prepare("/etc/systemd/system/etcd.service", ETCD)
     }
@@ -253,7 +258,7 @@ impl Kube {
     #[track_caller]
     pub fn await_line(&self, unit: &str, since: &str, words: &str) -> String {
         let mut line = None;
-        let found = await_true(PATIENCE, || {
+        let found = await_lasting(PATIENCE, || {
             line = self.log(unit, since).lines().find(|line| line.contains(words)).map(str::to_owned);
             line.is_some()
         });

@@ -43,7 +43,7 @@ impl Node {
                 && look["fault_class"].as_str().unwrap_or("healthy") == class
                 && look["held_back"].is_null()
         };
-        self.await_until(&format!("three agents find {row} ({class})"), || {
+        self.await_lasting(&format!("three agents find {row} ({class})"), || {
             let looks = self.samples();
             looks.len() == PERSONAS.len() && looks.iter().all(found)
         });
@@ -54,7 +54,7 @@ impl Node {
     /// repaired.
     #[track_caller]
     pub fn await_logged_rule(&self, row: &str, class: &str) {
-        self.await_until(&format!("two agents have found {row} ({class})"), || {
+        self.await_lasting(&format!("two agents have found {row} ({class})"), || {
             self.agents_that_logged(row, class) >= 2
         });
     }
@@ -86,6 +86,6 @@ impl Node {
     /// Waits for a page with this cause.
     #[track_caller]
     pub fn await_page(&self, cause: &str) {
-        self.await_until(&format!("a page for {cause}"), || self.pages().iter().any(|page| page == cause));
+        self.await_lasting(&format!("a page for {cause}"), || self.pages().iter().any(|page| page == cause));
     }
 }

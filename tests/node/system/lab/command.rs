@@ -83,3 +83,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub fn await_true(limit: Duration, holds: impl FnMut() -> bool) -> bool {
     super::poll::until(limit, PAUSE, holds)
 }
+
+/// Like [`await_true`], for a condition that stays true for seconds. After three seconds it polls only once a second.
+pub fn await_lasting(limit: Duration, mut holds: impl FnMut() -> bool) -> bool {
+    let prompt = limit.min(Duration::from_secs(3));
+    await_true(prompt, &mut holds) || super::poll::until(limit - prompt, Duration::from_secs(1), holds)
+}

@@ -29,6 +29,7 @@ pub struct Lab {
     cache: PathBuf,
     folder: PathBuf,
     cgroup: PathBuf,
+    is_frugal: bool,
     _lock: File,
 }
 
@@ -77,7 +78,16 @@ impl Lab {
                 cgroups.display()
             )));
         }
-        Ok(Self { id, cache, folder, cgroup, _lock: lock })
+        Ok(Self { id, cache, folder, cgroup, is_frugal: false, _lock: lock })
+    }
+
+    /// Lets machines differ from a default installation in ways that only save CPU time. Not for benchmarks.
+    pub fn frugal(self) -> Self {
+        Self { is_frugal: true, ..self }
+    }
+
+    pub fn is_frugal(&self) -> bool {
+        self.is_frugal
     }
 
     /// A Debian image with these packages. It is built once and cached.

@@ -38,6 +38,13 @@ exec nsenter -t "$leader" -m -u -i -n -p -C --root --wd -- /usr/bin/env -i HOME=
     PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$@"
 "#;
 
+/// A script that adds a network namespace with a small TCP hash table of its own. Otherwise each read of `/proc/net/tcp`
+/// scans the host's table. The size is a setting of the parent namespace, since Linux 6.1, so run it in a temporary one.
+const ADD_SMALL_NETWORK: &str = r#"
+{ echo 1024 >/proc/sys/net/ipv4/tcp_child_ehash_entries; } 2>/dev/null
+exec ip netns add "$1"
+"#;
+
 /// A machine's disk, network namespace and processes. All are removed on drop.
 #[derive(Debug)]
 pub struct Machine<'lab> {
@@ -67,7 +74,11 @@ impl<'lab> Machine<'lab> {
         let machine =
             Self { lab, name: name.to_owned(), folder, layers, runs_containers: false, running: Mutex::new(None) };
         let space = lab.own_name(name);
-        must(&["ip", "netns", "add", &space])?;
+        if lab.is_frugal() {
+            must(&["unshare", "--net", "sh", "-c", ADD_SMALL_NETWORK, "sh", &space])?;
+        } else {
+            must(&["ip", "netns", "add", &space])?;
+        }
         must(&["ip", "-n", &space, "link", "set", "lo", "up"])?;
         let id = fs::read_to_string("/proc/sys/kernel/random/uuid")?.replace('-', "");
         machine.prepare("/etc/machine-id", &id)?;

@@ -19,7 +19,7 @@ mod poll;
 #[path = "../../../support/prerequisites.rs"]
 mod prerequisites;
 
-pub use command::{Done, await_true, run};
+pub use command::{Done, await_lasting, await_true, run};
 pub use host::Lab;
 pub use image::{Layer, Release};
 pub use machine::Machine;

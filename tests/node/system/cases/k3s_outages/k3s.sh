@@ -9,6 +9,9 @@ agent=$data/agent
 socket=/run/k3s/containerd/containerd.sock
 mapfile -t kubelet_flags < <(sed -n 's/^kubelet-arg: /--/p' /etc/rancher/k3s/config.yaml)
 
+# The components then use more memory, and start with less CPU time.
+export GOGC=400
+
 start() { env -u NOTIFY_SOCKET setpriv --pdeathsig KILL "$@" & }
 
 # Waits until a command succeeds, unless the newest component ends first.

@@ -22,7 +22,7 @@ pub(super) fn a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_need
     edit(&kube, r"printf 'token: hunter2\nnode-lable: a=b\n' >config.yaml");
     kube.signal("k3s.service", "KILL");
     await_status(&kube, "k3s ignores the unknown key `node-lable`");
-    kube.await_until("the configuration is kept", || {
+    kube.await_lasting("the configuration is kept", || {
         kube.sh("cd /var/lib/zeta-bft-runbooks/k3s.service/config && grep -rq node-lable files && test -e run").ok()
     });
 
@@ -32,7 +32,7 @@ pub(super) fn a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_need
 
     kube.signal("k3s.service", "KILL");
     kube.await_line(PAGES, "", "/etc/rancher/k3s/config.yaml.zeta-bft-aside");
-    kube.await_until("the rollback is kept", || kube.sh("zeta-bft history k3s").out.contains("was kept"));
+    kube.await_lasting("the rollback is kept", || kube.sh("zeta-bft history k3s").out.contains("was kept"));
     await_status(&kube, "k3s is rolled back");
 
     edit(&kube, "echo 'configs: {images.test: {auth: {password: [hunter2}}}' >registries.yaml");
@@ -42,7 +42,7 @@ pub(super) fn a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_need
     assert_eq!(kube.intents("k3s"), 1);
 
     kube.ask(&["zeta-bft", "runbooks", "run", "roll-back-config-any", "--reason", "a typo"]);
-    kube.await_until("k3s is ready", || kube.unit("k3s.service").runs());
+    kube.await_lasting("k3s is ready", || kube.unit("k3s.service").runs());
 
     let readable =
         "journalctl; zeta-bft history --json; runuser -u nobody -- grep -rs '' /run/zeta-bft /var/lib/zeta-bft*";
@@ -58,5 +58,5 @@ fn edit(kube: &Kube, command: &str) {
 
 #[track_caller]
 fn await_status(kube: &Kube, words: &str) {
-    kube.await_until(words, || kube.sh("zeta-bft status --json").out.contains(words));
+    kube.await_lasting(words, || kube.sh("zeta-bft status --json").out.contains(words));
 }

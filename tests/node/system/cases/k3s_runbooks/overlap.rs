@@ -38,7 +38,7 @@ pub(super) fn k3s_runbooks_run_only_for_their_own_faults_and_repair_two_at_once(
 ) -> Result<(), Unavailable> {
     let config = Config::acting().with(&subject_with_budgets("")).with(RUNBOOKS);
     let kube = Kube::with_setup(stage, &config, |kube| install(kube, "v1.34.3", BUG))?;
-    kube.await_until("the binary and the token are kept", || {
+    kube.await_lasting("the binary and the token are kept", || {
         kube.sh("cd /var/lib/zeta-bft-runbooks/k3s.service && test -e k3s.stamp -a -e token").ok()
     });
 
@@ -74,7 +74,7 @@ fn a_stopped_datastore_only_pages(kube: &Kube) {
     kube.empty(TOKEN);
     kube.ask(&["systemctl", "stop", "etcd.service"]);
 
-    kube.await_until("a page", || kube.pages().len() > pages);
+    kube.await_lasting("a page", || kube.pages().len() > pages);
     kube.await_line("zeta-bft-checks.service", "", "runbook=\"restore-token\" holds=true");
     kube.holds_for(WATCH, "no runbook starts", || kube.intents("k3s") == 0);
     kube.ask(&["ip", "link", "show", "flannel.1"]);
@@ -90,8 +90,8 @@ fn two_empty_files_are_both_repaired(kube: &Kube) {
     kube.signal("k3s.service", "KILL");
 
     kube.await_until("the token is restored", || kube.exec(&["test", "-s", TOKEN]).ok());
-    kube.await_until("k3s is ready", || kube.unit("k3s.service").runs());
-    kube.await_until("the repair is kept", || kube.sh("zeta-bft history k3s").out.contains("was kept"));
+    kube.await_lasting("k3s is ready", || kube.unit("k3s.service").runs());
+    kube.await_lasting("the repair is kept", || kube.sh("zeta-bft history k3s").out.contains("was kept"));
     assert_eq!(kube.intents("k3s"), 2);
 }
 
@@ -104,7 +104,7 @@ pub(super) fn install(kube: &Kube, version: &str, line: &str) {
 }
 
 fn await_recovery(kube: &Kube) {
-    kube.await_until("every agent finds k3s healthy", || {
+    kube.await_lasting("every agent finds k3s healthy", || {
         kube.samples().iter().filter(|sample| sample["fault_class"].is_null()).count() == PERSONAS.len()
     });
 }

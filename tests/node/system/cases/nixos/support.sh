@@ -28,11 +28,12 @@ run() {
 }
 
 fails() { ! "$@"; }
+# Most checks start several programs, so a long wait polls less often.
 await() {
-    local deadline=$((SECONDS + ${ZETA_BFT_LIMIT:-180}))
+    local began=$SECONDS deadline=$((SECONDS + ${ZETA_BFT_LIMIT:-180}))
     until "$@" &>/dev/null; do
         ((SECONDS < deadline)) || { echo "timed out: $*" >&2; return 1; }
-        sleep 0.3
+        if ((SECONDS < began + 5)); then sleep 0.3; else sleep 1; fi
     done
 }
 

@@ -33,7 +33,7 @@ pub(super) fn a_unit_in_a_crash_loop_gets_its_runbook(stage: &'static Stage) -> 
         node.ask(&["touch", &format!("/opt/{name}")]);
         node.signal(name, "KILL");
         node.await_until("the step", || !node.file(&format!("/opt/{name}")).exists());
-        node.await_until("it is kept", || node.ask(&["zeta-bft", "history", name]).contains("was kept"));
+        node.await_lasting("it is kept", || node.ask(&["zeta-bft", "history", name]).contains("was kept"));
         assert!(node.unit(name).runs());
     }
     node.verify();

@@ -6,6 +6,7 @@ let
 
   launcher = ''
     PATH=${lib.makeBinPath [ pkgs.kubernetes pkgs.openssl ]}:$PATH
+    export GOGC=400
     ${builtins.readFile ../../../kube/refusals.sh}
     ${builtins.readFile ../../../kube/k3s.sh}
   '';

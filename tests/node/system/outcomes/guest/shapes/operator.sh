@@ -8,7 +8,8 @@ note() {
 }
 
 now() {
-    cut -d. -f1 /proc/uptime
+    read -r uptime _ </proc/uptime
+    echo "${uptime%.*}"
 }
 
 unit_of() {
