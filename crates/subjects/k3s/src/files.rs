@@ -99,7 +99,8 @@ impl Files {
 
     fn mounts(&self, facts: &mut FileFacts) {
         let mut devices = BTreeSet::new();
-        let read_only = read_only(&std::fs::read_to_string(MOUNTS).unwrap_or_default());
+        // A mount point's name need not be UTF-8.
+        let read_only = read_only(&String::from_utf8_lossy(&std::fs::read(MOUNTS).unwrap_or_default()));
         for path in &self.settings.mounts {
             let looked = std::fs::metadata(path).and_then(|m| Ok((m.dev(), rustix::fs::statvfs(path)?)));
             match looked {
