@@ -153,11 +153,8 @@ impl Proposer {
                 kernel.judge_runbook(&runbook.name, *self.rng.pick(&phases), None);
             }
             // The judge learns from the event that the transaction has ended.
-            12 if kernel.journal().is_usable() => {
-                if let Some(closed) = kernel.close_runbook(&runbook.name) {
-                    kernel.record_event(&runbook.subject, name, Event::Left, Outcome::Unconfirmed, "");
-                    kernel.refund_ladder(closed);
-                }
+            12 if kernel.journal().is_usable() && kernel.close_runbook(&runbook.name).is_some() => {
+                kernel.record_event(&runbook.subject, name, Event::Left, Outcome::Unconfirmed, "");
             }
             13 => _ = kernel.permit_command(),
             14 => _ = kernel.time_out_command(),
@@ -165,6 +162,7 @@ impl Proposer {
             16 => kernel.healthy_before_mut(&runbook.name).into_iter().for_each(Vec::clear),
             17 => kernel.save_runbooks(),
             18 if self.rng.chance(20) => kernel.renew_ballots(&runbook.subject),
+            20 => kernel.refund_ladder(&runbook.subject),
             19 if self.rng.chance(20) => kernel.drop_runbook_order(),
             _ => {}
         }

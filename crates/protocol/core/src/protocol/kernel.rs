@@ -12,16 +12,17 @@
 //!   * the journal is usable, and the node is in act mode and not shutting down (**S10**);
 //!   * q eligible vendors have fresh votes for this round, step and invocation, or [`ballots`] for this runbook
 //!     ([`quorum`]; **S1**, **S4**). The operator's order replaces the ballots. An undo belongs to a step that has run;
-//!   * the subject is not held, and a step that needs approval has it ([`orders`]);
+//!   * the subject is not held, and a step that needs approval has it ([`orders`]). Only an undo that the operator
+//!     ordered runs during a hold;
 //!   * fewer than f repairs are under way (**S5**);
-//!   * the [`budgets`] and the cool-down allow it (**S6**).
+//!   * the [`budgets`] and the cool-down allow it (**S6**). An order and an undo cost nothing.
 //! * Otherwise charge the budgets in the [`journal`], and then append INTENT with the votes (**S6**, **S9**).
 //! * Upon INTENT reaching the disk: check the unit and the holds again (**S3**), and then make one [`ActionPermit`].
 //!   It names a step of root's configuration, and nothing from a message (**S7**).
 //! * Upon its result: append OUTCOME or ABORT ([`outcomes`]). A ladder step's next round begins once that is on disk,
 //!   and a runbook's at once. The votes of a round therefore authorise one action (**S2**, **S9**).
 //! * Upon a start: never repeat an INTENT that has no outcome (**S2**).
-//! * Upon a receipt that this warden signed but the journal lacks: refuse everything (**S9**, **S10**).
+//! * Upon a receipt that this warden signed but the journal lacks, or one too large to read back: refuse everything (**S9**, **S10**).
 //!
 //! # The seal
 //!
@@ -31,6 +32,7 @@
 //!   or the operator. Only the warden's `inputs` module has that token.
 //! * Any other method may be called at any time, with any arguments that name a configured subject or runbook. The
 //!   simulator does that at random.
+//! * The seal is against bugs. It does not stop code that invents an input and passes it to `Warden::step`.
 //!
 //! Challenges, freezes, restraints and the fleet's slots are outside the kernel. They can only withhold a proposal.
 
@@ -65,7 +67,7 @@ pub use refusal::{Denial, Refusal};
 pub use sessions::{Agent, PeerFacts, PeerUnit};
 pub use steps::StepKind;
 pub use subject::Subject;
-pub use transactions::{Closed, CommandEnd, Runbooks, Sequel};
+pub use transactions::{CommandEnd, Runbooks, Sequel};
 
 use super::codec::StatementCodec;
 use super::evidence::FaultClass;
@@ -220,6 +222,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// The effects since the last call, in the order in which they must be carried out.
     pub fn take_effects(&mut self, _: Trusted) -> Vec<WardenEffect> {
+        // The count of preventive runs must survive a restart, even if no proposer has it saved.
+        self.save_runbooks();
         std::mem::take(&mut self.out)
     }
 

@@ -342,6 +342,8 @@ pub struct Receipt {
 impl Receipt {
     /// Longest `detail`, in bytes.
     pub const MAX_DETAIL: usize = 4096;
+    /// The largest payload of a receipt that is decoded.
+    pub(crate) const MAX_BYTES: usize = 64 * 1024;
 }
 
 impl Statement for Receipt {

@@ -3,7 +3,7 @@
 use super::fields::{bytes, required};
 use super::v1;
 use crate::protocol::signing::Domain;
-use crate::protocol::statement::{DecodeError, Envelope, EquivocationProof};
+use crate::protocol::statement::{DecodeError, Envelope, EquivocationProof, Receipt};
 use crate::protocol::types::PublicKey;
 use prost::Message as _;
 
@@ -19,7 +19,8 @@ pub const fn max_payload(domain: Domain) -> usize {
         Domain::SessionRequest | Domain::JournalHead => 1024,
         Domain::Session | Domain::Episode | Domain::Vote => 1536,
         Domain::Heartbeat => 32 * 1024,
-        Domain::Roster | Domain::Receipt => MAX_PAYLOAD,
+        Domain::Roster => MAX_PAYLOAD,
+        Domain::Receipt => Receipt::MAX_BYTES,
     }
 }
 

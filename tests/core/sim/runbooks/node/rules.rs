@@ -4,6 +4,7 @@ use super::{CODEC, Effect, Node, VERIFY};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::certificate::check_receipt;
+use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_core::protocol::runbook::entry::{Authority, Entry, Event};
@@ -215,6 +216,7 @@ impl Node {
         let intent = history.unused_intent.take().filter(|(attempt, _)| *attempt == permit.attempt());
         history.require(intent.is_some(), "S2: a permit without an unused INTENT on disk");
         history.require(self.setup.policy.mode == Mode::Act, "an action in observe mode");
+        history.require(permit.class() != FaultClass::Hang, "S1: a permit for a hang, which no correct agent reports");
         let is_ordered_undo = intent.is_some_and(|(_, is_ordered_undo)| is_ordered_undo);
         let is_with_operator = permit.subject().as_str() == "tunnel" && (self.truth.is_held || self.truth.is_stopped);
         history.require(is_ordered_undo || !is_with_operator, "the operator was overridden");

@@ -5,12 +5,13 @@
 //! * The node has a daily limit, of which each vendor gets a share. Its last fifth is a *reserve*, from which a subject
 //!   gets only one retry a day, so that one lasting fault cannot take the repairs that a new fault needs.
 //! * A subject gets at most one retry a minute, and none in the warden's first minute.
-//! * The copy of a damaged datastore costs nothing, and runs once until k3s has worked again.
+//! * The copy of a damaged datastore costs nothing, and runs once until k3s has worked again. A restarted warden
+//!   knows that only from the tried steps, which proposers can reset.
 //! * A runbook does not spend the subject's budget, although a hard cap must have a repair left. A preventive one has
-//!   its own daily limit, and no cool-down.
+//!   its own daily limit, and no cool-down. One refund of the ladder follows if a quorum sees the subject up after it.
 
 use super::ledger::{BudgetSpent, DAY, Ledger};
-use super::{Closed, Denial, Kernel, Recovered, StepKind, Subject, Trusted, VOTABLE};
+use super::{Denial, Kernel, Recovered, StepKind, Subject, Trusted, VOTABLE};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, State};
 use crate::protocol::evidence::{Attestation, UnitState, Verdict};
@@ -58,6 +59,16 @@ impl Cost {
     pub const fn counts_for_subject(self) -> bool {
         self.subject_day
     }
+}
+
+/// Whether a runbook has earned the refund of the ladder steps before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Credit {
+    None,
+    /// A runbook's step has run, and its transaction is open.
+    Pending,
+    /// A quorum has seen the subject up since then.
+    Earned,
 }
 
 /// The budget of the whole node. Only the daily limit applies.
@@ -233,9 +244,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Resets the ladder after a runbook that helped, and refunds its failed steps to the subject's budget. Otherwise, if
     /// the fault returned, the ladder would use up the budget before the runbook could run again. They still count
     /// towards the daily limits.
-    pub fn refund_ladder(&mut self, runbook: Closed) {
-        let name = &runbook.into_subject();
-        let Some(subject) = self.subjects.get_mut(name).filter(|subject| subject.under_way.is_none()) else { return };
+    pub fn refund_ladder(&mut self, name: &SubjectName) {
+        let subject = self.subject_mut(name);
+        if subject.runbook_credit != Credit::Earned || subject.under_way.is_some() {
+            return;
+        }
+        subject.runbook_credit = Credit::None;
+
         let was_charged = |step: &Rung| {
             subject.ledger.has_tried(*step)
                 && subject.action_kind(*step) != ActionKind::Page
@@ -318,19 +333,26 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let accumulated = self.accumulated();
         let is_up = |verdict: &Attestation| verdict.verdict == Verdict::Up;
         let observe = |subject: &Subject<P>| {
-            let may_copy_again = !subject.copies.is_empty() && self.quorum_reports(subject, is_up);
-            (self.is_healthy(subject) && !is_in_doubt(subject), may_copy_again)
+            let awaits_up = !subject.copies.is_empty() || subject.runbook_credit == Credit::Pending;
+            (self.is_healthy(subject) && !is_in_doubt(subject), awaits_up && self.quorum_reports(subject, is_up))
         };
         let observed: Vec<_> = self.subjects.values().map(observe).collect();
 
         let mut earned = Vec::new();
-        // While a unit's state is unknown, keep the healthy time so far. The next state shows whether it kept running.
-        let known = self.subjects.values_mut().zip(observed).filter(|(subject, _)| subject.unit.is_some());
-        for (subject, (is_healthy, may_copy_again)) in known {
-            if may_copy_again {
+        for (subject, (is_healthy, is_up_again)) in self.subjects.values_mut().zip(observed) {
+            if is_up_again {
                 subject.copies.clear();
             }
+            subject.runbook_credit = match subject.runbook_credit {
+                _ if self.runbooks.saved.open_on(&subject.name).next().is_none() => Credit::None,
+                Credit::Pending if is_up_again => Credit::Earned,
+                unchanged => unchanged,
+            };
 
+            if subject.unit.is_none() {
+                // Keep the healthy time so far. The next state shows whether the unit kept running.
+                continue;
+            }
             if !is_healthy {
                 subject.ledger.inactive();
                 if !subject.ledger.is_hard_cap() && subject.ledger.refill(&subject.policy.budget, accumulated) {

@@ -3,7 +3,7 @@
 //! An episode is published even while its subject is healthy, so that agents can vote as soon as a fault occurs.
 //! Proposers choose the state and the step, and may discard the votes. While a step is under way, they are ignored.
 
-use super::budgets::{MIN_RETRY_INTERVAL, recover_ledger};
+use super::budgets::{Credit, MIN_RETRY_INTERVAL, recover_ledger};
 use super::vote_keeper::VoteKeeper;
 use super::{Kernel, Recovered, Subject, Trusted, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
@@ -59,6 +59,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             under_way: None,
             ledger,
             copies: BTreeSet::new(),
+            runbook_credit: Credit::None,
             retry_from: self.now + MIN_RETRY_INTERVAL,
             reserve_used_until: Timestamp::ZERO,
             plan,

@@ -115,13 +115,14 @@ fn hash_subject<P>(subject: &Subject<P>, into: &mut impl Hasher) {
         under_way,
         ledger,
         copies,
+        runbook_credit,
         retry_from,
         reserve_used_until,
         plan: _,
     } = subject;
 
     (name, unit, crash_loop, episode, words, ballots, approved).hash(into);
-    (state, since, under_way, ledger, copies, retry_from, reserve_used_until).hash(into);
+    (state, since, under_way, ledger, copies, runbook_credit, retry_from, reserve_used_until).hash(into);
     published.as_ref().map(|(statement, _)| statement).hash(into);
     votes.hash_future(into);
 }

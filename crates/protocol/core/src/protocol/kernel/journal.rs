@@ -164,6 +164,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     pub(super) fn append_extended_receipt(&mut self, mut payload: Vec<u8>, receipt: Receipt) -> u64 {
         let receipt = Receipt { seq: self.journal.head.seq + 1, previous: self.journal.head.hash, ..receipt };
         payload.extend(self.codec.encode(&receipt));
+        if payload.len() > Receipt::MAX_BYTES {
+            // No later warden could read the journal past it.
+            let damage = format!("a receipt of {} bytes exceeds the limit of {}", payload.len(), Receipt::MAX_BYTES);
+            self.journal.damage = Some(damage);
+            return self.journal.head.seq;
+        }
+
         let signature = self.codec.sign(&self.key, Domain::Receipt, &payload);
         let envelope = Envelope { domain: Domain::Receipt, payload: payload.into(), signature, key: self.key.public() };
         self.runbooks.receipts_since += 1;

@@ -18,7 +18,7 @@ pub enum Denial {
     Busy,
     #[error("the operator has held or stopped the subject")]
     Operator,
-    #[error("no fault is certified")]
+    #[error("no such fault is certified or reported")]
     NoFault,
     #[error("{} of the {} required vendors have voted", .0.voted, .0.required)]
     NotEnoughVendors(Count),

@@ -1,6 +1,7 @@
 //! The kernel's record of one subject, and what its unit's state means.
 
 use super::ballots::Ballots;
+use super::budgets::Credit;
 use super::ledger::Ledger;
 use super::vote_keeper::VoteKeeper;
 use super::{Kernel, StepKind};
@@ -48,6 +49,7 @@ pub struct Subject<P> {
     pub ledger: Ledger,
     /// The steps that have copied k3s's datastore since it last worked.
     pub(super) copies: BTreeSet<Rung>,
+    pub(super) runbook_credit: Credit,
     /// The earliest time for the next retry.
     pub retry_from: Timestamp,
     /// Until then, no further retry may use the node's reserve of repairs.

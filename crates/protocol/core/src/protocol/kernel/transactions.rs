@@ -24,8 +24,8 @@ use super::{Denial, Kernel, Proposal, Subject, Trusted};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::FaultClass;
 use crate::protocol::policy::Mode;
-use crate::protocol::runbook::Runbook;
 use crate::protocol::runbook::entry::{Authority, Event, Mark, Order, Phase, Saved, Transaction};
+use crate::protocol::runbook::{Runbook, fault_in};
 use crate::protocol::statement::{Outcome, Receipt, ReceiptKind};
 use crate::protocol::types::{SubjectName, Timestamp};
 use commands::Command;
@@ -54,16 +54,6 @@ pub struct Runbooks {
     pub interrupted_until: Timestamp,
     /// How many times in a row each runbook's command was aborted before it started.
     aborts: BTreeMap<String, u32>,
-}
-
-/// Proof that a runbook's transaction has just ended. It is good for one [`Kernel::refund_ladder`].
-#[derive(Debug)]
-pub struct Closed(SubjectName);
-
-impl Closed {
-    pub(super) fn into_subject(self) -> SubjectName {
-        self.0
-    }
 }
 
 impl Runbooks {
@@ -113,15 +103,27 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         Ok((runbook, self.subjects.get(&runbook.subject).ok_or(Denial::NoSuchRunbook)?))
     }
 
-    /// The node runs one command at a time.
-    fn check_command(&self, subject: &Subject<P>) -> Result<(), Denial> {
-        self.check_may_act(subject)?;
-        if self.runbooks.command.is_some() { Err(Denial::Busy) } else { Ok(()) }
+    /// The node runs one command at a time, so runbooks take at most one slot. One whose result was lost counts too.
+    pub fn is_busy_for_command(&self, subject: &Subject<P>) -> bool {
+        self.is_busy(subject) || self.runbooks.command.is_some() || self.now < self.runbooks.interrupted_until
     }
 
-    fn check_run(&self, index: usize) -> Result<(&Runbook, &Subject<P>), Denial> {
+    /// The executor's handling of the unit depends on `class`, so that must be UNKNOWN or a fault that was shown.
+    fn check_command(&self, subject: &Subject<P>, class: FaultClass) -> Result<(), Denial> {
+        self.check_may_act(subject)?;
+        if self.is_busy_for_command(subject) {
+            return Err(Denial::Busy);
+        }
+
+        let is_shown = class == FaultClass::Unknown
+            || (class == FaultClass::Crash && self.is_looping_service(subject))
+            || self.quorum_reports(subject, |verdict| fault_in(verdict) == Some(class));
+        if is_shown { Ok(()) } else { Err(Denial::NoFault) }
+    }
+
+    fn check_run(&self, index: usize, class: FaultClass) -> Result<(&Runbook, &Subject<P>), Denial> {
         let (runbook, subject) = self.runbook(index)?;
-        self.check_command(subject)?;
+        self.check_command(subject, class)?;
         if self.runbooks.saved.open(&runbook.name).is_some() {
             Err(Denial::Busy)
         } else if self.is_with_operator(subject) {
@@ -134,7 +136,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Starts a runbook that a quorum wants. `healthy_before` is only stored, for the judgement of its step.
     pub fn authorise_runbook(&mut self, proposal: &Proposal, healthy_before: Vec<String>) -> Result<(), Denial> {
         let authority = self.quorum_for(proposal)?;
-        let (runbook, subject) = self.check_run(proposal.index)?;
+        let (runbook, subject) = self.check_run(proposal.index, proposal.class)?;
         self.can_pay_runbook(subject, runbook)?;
         self.check_runbook_cool_down(subject, runbook)?;
 
@@ -178,13 +180,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let index = self.runbooks.index_of(&order.runbook).ok_or(Denial::NoSuchRunbook)?;
         if order.undo {
             let (runbook, subject) = self.runbook(index)?;
-            self.check_command(subject)?;
+            self.check_command(subject, class)?;
             if runbook.undo.is_empty() || !self.runbooks.saved.applied.contains(&runbook.name) {
                 return Err(Denial::NothingToUndo);
             }
             self.start_undo(index, class, Some(order));
         } else {
-            self.check_run(index)?;
+            self.check_run(index, class)?;
             self.start_run(index, class, Authority::Operator(order), healthy_before);
         }
 
@@ -195,7 +197,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Starts the undo of a step that has run, if the configuration still has the undo command of its INTENT.
     pub fn authorise_undo(&mut self, index: usize, class: FaultClass) -> Result<(), Denial> {
         let (runbook, subject) = self.runbook(index)?;
-        self.check_command(subject)?;
+        self.check_command(subject, class)?;
 
         let is_due = self.runbooks.saved.open(&runbook.name).is_some_and(|open| {
             open.phase == Phase::UndoDue && open.runbook.subject == runbook.subject && open.runbook.undo == runbook.undo
@@ -254,18 +256,19 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
     }
 
-    /// Ends a runbook's transaction, unless its command is running.
-    pub fn close_runbook(&mut self, runbook: &str) -> Option<Closed> {
+    /// Ends a runbook's transaction, unless its command is running. Returns its subject.
+    pub fn close_runbook(&mut self, runbook: &str) -> Option<SubjectName> {
         let subject = self.runbooks.idle(runbook)?.runbook.subject.clone();
         self.runbooks.close(runbook);
-        Some(Closed(subject))
+        Some(subject)
     }
 
     /// Ends a transaction whose undo has failed. Holds its subject, because other repairs do not expect a partly undone
     /// step.
-    pub fn give_up_undo(&mut self, runbook: &Runbook) {
-        self.close_runbook(&runbook.name);
-        self.hold_until_released(&runbook.subject, format!("the undo of runbook {} failed", runbook.name));
+    pub fn give_up_undo(&mut self, runbook: &str) {
+        if let Some(subject) = self.close_runbook(runbook) {
+            self.hold_until_released(&subject, format!("the undo of runbook {runbook} failed"));
+        }
     }
 
     /// The kernel only stores the marks, for the proposers.

@@ -9,6 +9,7 @@ mod gate;
 mod incidents;
 mod journal;
 mod k3s;
+mod kernel;
 mod lasting;
 mod liars;
 mod operator;

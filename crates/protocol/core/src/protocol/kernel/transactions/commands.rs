@@ -1,5 +1,6 @@
 //! Takes a runbook's step or undo from its INTENT to its permit, and from its result to its end receipt.
 
+use super::super::budgets::Credit;
 use super::super::journal::truncate_detail;
 use super::super::{ActionPermit, Kernel, Trusted, WardenEffect, WardenEvent};
 use super::Runbooks;
@@ -181,7 +182,12 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let took = self.now.saturating_since(command.started_at);
         if outcome != Outcome::Aborted {
             self.runbooks.aborts.remove(runbook);
-            self.subjects.get_mut(name).into_iter().for_each(|subject| subject.crash_loop.forget());
+            if let Some(subject) = self.subjects.get_mut(name) {
+                subject.crash_loop.forget();
+                if !is_undo {
+                    subject.runbook_credit = Credit::Pending;
+                }
+            }
             self.renew_ballots(name);
 
             let subject = name.clone();
@@ -210,7 +216,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     fn end_undo(&mut self, command: &Command, open: &Transaction, outcome: Outcome) -> Option<Sequel> {
         let name = &open.runbook.name;
         if outcome == Outcome::Failed {
-            self.give_up_undo(&open.runbook);
+            self.give_up_undo(&open.runbook.name);
             return Some(Sequel::UndoFailed);
         }
         if command.is_ordered {
@@ -240,7 +246,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
         self.runbooks.aborts.remove(runbook);
         if open.phase == Phase::Undoing {
-            self.give_up_undo(&open.runbook);
+            self.give_up_undo(&open.runbook.name);
             return Some(Sequel::UndoFailed);
         }
         self.runbooks.saved.marks.entry(runbook.clone()).or_insert(Mark::Declined);

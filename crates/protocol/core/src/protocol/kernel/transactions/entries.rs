@@ -1,5 +1,6 @@
 //! Keeps the runbooks' state in the journal. Every entry holds all of it, so the newest one is enough to recover.
 
+use super::super::budgets::Credit;
 use super::super::journal::truncate_detail;
 use super::super::{Kernel, Recovered};
 use super::Runbooks;
@@ -21,6 +22,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             self.journal.damage = Some("its last runbook entry was written by a newer version of zeta-bft".to_owned());
             return;
         };
+        for open in &saved.transactions {
+            if let Some(subject) = self.subjects.get_mut(&open.runbook.subject) {
+                subject.runbook_credit = Credit::Pending;
+            }
+        }
         self.runbooks = Runbooks { journaled: saved.clone(), saved, receipts_since: age, ..Runbooks::default() };
     }
 

@@ -178,7 +178,7 @@ impl<C: StatementCodec> Warden<C> {
                 let is_exempt = self.kernel.runbooks().may_act_on(&name)
                     || self.kernel.reading(subject) != Some(UnitReading::Running);
                 let slots = match order.undo {
-                    true if is_exempt && !self.is_busy(subject) => Ok(()),
+                    true if is_exempt && !self.kernel.is_busy_for_command(subject) => Ok(()),
                     true => self.check_slots(subject),
                     false => self.check_start(subject, &self.kernel.runbooks().list[index]),
                 };

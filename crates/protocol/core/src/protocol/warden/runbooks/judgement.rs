@@ -21,7 +21,6 @@ use super::super::{State, Subject, Warden};
 use super::blame::BLAME_WINDOW;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, FaultClass};
-use crate::protocol::kernel::Closed;
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::runbook::entry::{Event, Phase, Transaction};
 use crate::protocol::runbook::verification::{Decision, Health, MAX_PAUSE, Sample};
@@ -178,7 +177,7 @@ impl<C: StatementCodec> Warden<C> {
 
     fn undo_when_possible(&mut self, open: &Transaction) {
         let Runbook { name, subject, undo, .. } = &open.runbook;
-        if self.is_busy(self.subject(subject)) || self.now() < self.kernel.runbooks().retry_from {
+        if self.kernel.is_busy_for_command(self.subject(subject)) || self.now() < self.kernel.runbooks().retry_from {
             return;
         }
 
@@ -197,7 +196,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn give_up_undo(&mut self, open: &Transaction, why: &str) {
-        self.kernel.give_up_undo(&open.runbook);
+        self.kernel.give_up_undo(&open.runbook.name);
         self.runbooks.verifications.remove(&open.runbook.name);
         self.note_failure(open, Undo::Failed(self.runbooks.quoted(why)));
         self.kernel.record_event(&open.runbook.subject, Some(&open.runbook.name), Event::UndoRan, Outcome::Failed, why);
@@ -231,7 +230,7 @@ impl<C: StatementCodec> Warden<C> {
             self.kernel.record_event(subject, Some(&earlier), event.clone(), Outcome::Unconfirmed, &why);
         }
 
-        let closed = self.close(name);
+        self.close(name);
         self.start_over(|other| {
             other.name == *name || (open.had_fault() && other.subject == *subject && !other.preventive)
         });
@@ -240,19 +239,19 @@ impl<C: StatementCodec> Warden<C> {
 
         // A ladder step may be under way beside a preventive runbook.
         if self.subject(subject).state.class().is_none() {
-            if let Some(closed) = closed.filter(|_| open.had_fault()) {
+            if open.had_fault() {
                 let plan = self.plan_mut(subject);
                 plan.unjudged = None;
                 plan.retries = None;
                 self.enter(subject, State::Healthy, "runbook_helped");
-                self.kernel.refund_ladder(closed);
+                self.kernel.refund_ladder(subject);
             }
             self.new_episode(subject);
         }
     }
 
-    fn close(&mut self, runbook: &str) -> Option<Closed> {
+    fn close(&mut self, runbook: &str) {
         self.runbooks.verifications.remove(runbook);
-        self.kernel.close_runbook(runbook)
+        self.kernel.close_runbook(runbook);
     }
 }

@@ -115,16 +115,12 @@ impl<C: StatementCodec> Warden<C> {
         let restarts_soon = matches!(subject.unit.map(|unit| unit.activity),
             Some(Activity::AutoRestart { due, wait }) if due.saturating_since(self.now()) < (wait / 2).min(START_TIME));
         let is_steady = !restarts_soon && (is_running || self.kernel.has_crashed(subject));
-        if self.is_busy(subject) || !(is_steady || self.kernel.is_looping_service(subject)) {
+        if self.kernel.is_busy_for_command(subject) || !(is_steady || self.kernel.is_looping_service(subject)) {
             Err(Blocker::Busy)
         } else if is_running && self.policy.mode == Mode::Act && self.lacks_grant(subject) {
             Err(Blocker::FleetSlot)
         } else {
             Ok(())
         }
-    }
-
-    pub(super) fn is_busy(&self, subject: &Subject) -> bool {
-        self.kernel.is_busy(subject) || self.kernel.runbooks().running(None).is_some()
     }
 }
