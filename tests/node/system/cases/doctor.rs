@@ -172,7 +172,7 @@ fn the_advice_resolves_each_problem_without_starting_a_stopped_unit(stage: &'sta
     node.await_until("it is back", || !node.exec(&["zeta-bft", "status", "--json"]).out.contains("executor_down"));
 
     node.ask(&["systemctl", "stop", "zeta-bft-agent@lior.service"]);
-    follow(&node, "agent", None, "systemctl restart");
+    follow(&node, "agent", None, "systemctl start");
     for (command, verb) in [("stop", "systemctl start"), ("freeze", "systemctl thaw"), ("disable", "systemctl enable")]
     {
         node.ask(&["systemctl", command, "zeta-vera.service"]);

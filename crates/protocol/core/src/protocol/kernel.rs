@@ -11,7 +11,8 @@
 //! * Upon a proposed step ([`steps`]) or runbook ([`transactions`]), refuse unless:
 //!   * the journal is usable, and the node is in act mode and not shutting down (**S10**);
 //!   * q eligible vendors have fresh votes for this round, step and invocation, or [`ballots`] for this runbook
-//!     ([`quorum`]; **S1**, **S4**). The operator's order replaces the ballots. An undo belongs to a step that has run;
+//!     ([`quorum`], [`counter`]; **S1**, **S4**). The operator's order replaces the ballots. An undo belongs to a step
+//!     that has run;
 //!   * the subject is not held, and a step that needs approval has it ([`orders`]). Only an undo that the operator
 //!     ordered runs during a hold;
 //!   * fewer than f repairs are under way (**S5**);
@@ -22,7 +23,8 @@
 //! * Upon its result: append OUTCOME or ABORT ([`outcomes`]). A ladder step's next round begins once that is on disk,
 //!   and a runbook's at once. The votes of a round therefore authorise one action (**S2**, **S9**).
 //! * Upon a start: never repeat an INTENT that has no outcome (**S2**).
-//! * Upon a receipt that this warden signed but the journal lacks, or one too large to read back: refuse everything (**S9**, **S10**).
+//! * Upon a receipt that this warden signed but the journal lacks, or one too large to read back: refuse everything
+//!   (**S9**, **S10**).
 //!
 //! # The seal
 //!
@@ -38,6 +40,7 @@
 
 mod ballots;
 mod budgets;
+mod counter;
 mod effects;
 mod episodes;
 mod exploration;
@@ -57,12 +60,12 @@ pub mod vote_keeper;
 
 pub use ballots::{Ballots, Cast, ModelChoice, Proposal};
 pub use budgets::Cost;
+pub use counter::{Count, Voters};
 pub use effects::{Answer, GateStatus, ReplyTo, WardenEffect, WardenEvent};
 pub use journal::{Journal, PlacedHold, Recovered};
 pub use orders::{Applied, FleetHold, Hold, Release, SAME_FAULT_WINDOW};
 pub use outcomes::{Ending, NextRound, NotDone, StepEnd};
 pub use permit::ActionPermit;
-pub use quorum::{Count, Voters};
 pub use refusal::{Denial, Refusal};
 pub use sessions::{Agent, PeerFacts, PeerUnit};
 pub use steps::StepKind;

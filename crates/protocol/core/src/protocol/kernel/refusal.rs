@@ -1,7 +1,7 @@
 //! The reasons for which the warden declines or aborts a repair.
 
+use super::counter::Count;
 use super::ledger::BudgetSpent;
-use super::quorum::Count;
 use crate::protocol::cpu::Kept;
 use crate::protocol::evidence::{Reason, closed_set};
 use crate::protocol::runbook::PREVENTIVE_PER_DAY;

@@ -10,7 +10,7 @@
 //! A vote replaces the voter's earlier vote. A vote is removed when its voter sends a withdrawal, even for another
 //! round, or a later heartbeat that no longer reports the fault. A new round removes all votes.
 
-use super::quorum::Voters;
+use super::counter::Voters;
 use crate::protocol::evidence::{Attestation, FaultClass};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::rejection::Rejection;
