@@ -91,6 +91,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         agent_uid,
         posts,
         ping,
+        broken_ticks: settings.policy.timing.broken_ticks,
+        mode: settings.policy.mode,
         has_custom_repair,
         brief_sources: Some(BRIEF_SOURCES),
     };

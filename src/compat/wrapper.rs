@@ -66,6 +66,8 @@ pub async fn run(
         agent_uid: None,
         posts: None,
         ping,
+        broken_ticks: Timing::default().broken_ticks,
+        mode: zeta_bft_core::protocol::policy::Mode::Observe,
         has_custom_repair: false,
         brief_sources: None,
     };

@@ -11,8 +11,9 @@ pub const LADDER: &str =
 
 /// The start of the shell script that fakes each CLI release. It logs each tick. It fails with an API error if a file
 /// named `quota`, `refuse` or `retired-VERSION` exists. Like claude, it updates itself to `latest` unless
-/// `DISABLE_AUTOUPDATER` is set. It rejects a damaged `cli.json`, and runs the script `next` once. Its shell fails while
-/// `outage` exists or `cli.json` has a bad PATH.
+/// `DISABLE_AUTOUPDATER` is set. It rejects a damaged `cli.json`, and runs the script `next` once. Its command is not
+/// found while `outage` exists or `cli.json` has a bad PATH, runs and fails while `offline` exists, and is denied while
+/// `denied` exists.
 const PRELUDE: &str = r#"
 result() { echo '{"type":"result","subtype":"success","session_id":"s",'"$1}"; }
 refuse() { result '"is_error":true,"num_turns":1,"result":"API Error: '"$1"'"'; exit 1; }
@@ -30,14 +31,18 @@ echo "$version" >>ticks
 echo "$*" >>prompts
 if grep -qs damaged cli.json; then echo "Error: cannot load $PWD/cli.json" >&2; exit 1; fi
 if [ -L latest ] && [ -z "$DISABLE_AUTOUPDATER" ]; then ln -sf "$(readlink latest)" claude; fi
+if [ -e once ]; then rm once; refuse '400 invalid_request_error'; fi
 if [ -e quota ]; then refuse '429 rate_limit_error'; fi
 if [ -e refuse ] || [ -e "retired-$version" ]; then refuse '400 invalid_request_error'; fi
 if [ -e logged-out ] && [ ! -e key ]; then refuse '401 authentication_error'; fi
 if grep -qs nowhere cli.json; then refuse 'Connection error.'; fi
 if [ -s CLAUDE.md ]; then refuse '400 prompt is too long'; fi
-if [ -e outage ] || grep -qs PATH cli.json; then
+if [ -e outage ] || grep -qs PATH cli.json; then error='Exit code 127\\nfatal: https://o:hunter2@git is not found'; fi
+if [ -e offline ]; then error='Exit code 128\\nfatal: unable to access'; fi
+if [ -e denied ]; then error='This command requires approval'; fi
+if [ -n "$error" ]; then
   echo '{"type":"assistant","session_id":"s","message":{"content":[{"type":"tool_use","name":"Bash","input":{"command":"git pull"}}]}}'
-  echo '{"type":"user","message":{"content":[{"type":"tool_result","is_error":true,"content":"Exit code 128\\nfatal: https://o:hunter2@git is down"}]}}'
+  echo '{"type":"user","message":{"content":[{"type":"tool_result","is_error":true,"content":"'"$error"'"}]}}'
   answer; exit
 fi
 if [ -e next ]; then mv next last; sh last; fi
@@ -152,7 +157,7 @@ fn a_release_in_which_every_shell_call_fails_is_rolled_back() {
     node.wait_healthy();
 
     assert_eq!((installed(&node).as_str(), steps(&node)), ("1.0.0", vec![2]));
-    assert!(node.log().contains("every tool call failed, and none has worked since the update"));
+    assert!(node.log().contains("no tool call can run"));
 }
 
 #[test]

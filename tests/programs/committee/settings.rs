@@ -6,7 +6,9 @@ use std::fs;
 
 /// The fake CLI rejects this file while it has the word "damaged".
 const FILE: &str = "cli.json";
-const DAMAGE: &str = "echo damaged >cli.json";
+const DAMAGE: &str = r#"echo '{"model":"damaged"}' >cli.json"#;
+const DAMAGED: &str = "{\"model\":\"damaged\"}\n";
+const RULE: &str = r#"{"permissions":{"deny":["Bash(rm:*)"]}}"#;
 const COMMAND: [&str; 3] = ["restore-cli", "otto", "--settings"];
 
 fn run_in_next_tick(node: &Node, script: &str) {
@@ -47,7 +49,7 @@ fn damaged_settings_and_a_bad_release_are_both_rolled_back_once_a_hold_ends() {
     publish(node.path(), "update", "1.0.1", CRASHES);
     run_in_next_tick(&node, &format!("{DAMAGE}; mv update claude"));
     await_explained(&node, &COMMAND.join(" "));
-    assert_eq!(read(&node, FILE), "damaged\n");
+    assert_eq!(read(&node, FILE), DAMAGED);
 
     node.ask(&["release", "otto", "--reason", "test"]);
     await_page(&node, &[FILE, "was restored"]);
@@ -55,12 +57,67 @@ fn damaged_settings_and_a_bad_release_are_both_rolled_back_once_a_hold_ends() {
     assert_eq!((installed(&node).as_str(), steps(&node)), ("1.0.0", vec![2, 2]));
 }
 
+/// Starts a node on which otto's settings have a deny rule.
+fn guarded(change: impl FnOnce(Config) -> Config) -> Node {
+    let node = start(change);
+    run_in_next_tick(&node, &format!("echo '{RULE}' >cli.json"));
+    node.wait_until(PATIENCE, "the rule", || !read(&node, FILE).is_empty());
+    await_ticks(&node, 2);
+    node
+}
+
+#[test]
+fn no_model_runs_between_the_loss_of_a_deny_rule_and_its_restore() {
+    for tables in ["", "[posts]\n"] {
+        let node = guarded(|config| config.with(tables));
+        for (number, damage) in [(1, "truncate -s 9 cli.json"), (2, "rm cli.json")] {
+            // The next tick that runs copies the settings that it finds.
+            run_in_next_tick(
+                &node,
+                &format!("{damage}; echo 'cat cli.json >found-{number}; echo >>found-{number}' >next"),
+            );
+            await_page(&node, &[FILE, &format!("rejected-{number}")]);
+
+            node.wait_until(PATIENCE * 2, "another tick", || !read(&node, &format!("found-{number}")).is_empty());
+            assert_eq!(read(&node, &format!("found-{number}")).trim(), RULE, "{damage}");
+            await_good_tick(&node);
+        }
+        assert_eq!(steps(&node), [2, 2]);
+    }
+}
+
+#[test]
+fn a_persona_stays_halted_until_the_operator_saves_a_valid_file() {
+    let node = guarded(|config| config);
+    node.ask(&["hold", "otto", "--reason", "test"]);
+    run_in_next_tick(&node, "rm cli.json; echo 'touch resumed' >next");
+    await_explained(&node, "halted");
+    await_explained(&node, "To accept the change and resume");
+    node.wait_until(PATIENCE, "more checks", || node.log().matches("tick failed").count() > 3);
+    assert!(!fs::exists(node.file("resumed")).unwrap());
+
+    fs::write(node.file(FILE), "{}\n").unwrap();
+    await_good_tick(&node);
+    assert!(fs::exists(node.file("resumed")).unwrap());
+}
+
+#[test]
+fn observe_mode_pages_for_a_lost_rule_and_lets_the_model_run() {
+    let node = guarded(Config::observing);
+    run_in_next_tick(&node, "echo {} >cli.json");
+    await_page(&node, &[FILE, "removed or loosened", "permissions.deny"]);
+
+    run_in_next_tick(&node, &format!("echo '{RULE}' >cli.json; echo 'rm cli.json' >next"));
+    await_page(&node, &[FILE, "runs without some of its restrictions"]);
+    await_ticks(&node, 2);
+}
+
 #[test]
 fn observe_mode_pages_with_the_file_and_the_command_that_restores_it() {
     let node = start(Config::observing);
     run_in_next_tick(&node, DAMAGE);
     await_page(&node, &[FILE, &COMMAND.join(" ")]);
-    assert_eq!(read(&node, FILE), "damaged\n");
+    assert_eq!(read(&node, FILE), DAMAGED);
 
     node.ask(&COMMAND);
     node.wait_healthy();
@@ -72,7 +129,7 @@ fn a_restore_that_did_not_help_is_undone_and_only_the_operator_repeats_it() {
     run_in_next_tick(&node, &format!("{DAMAGE}; touch refuse"));
     await_page(&node, &[FILE, "was put back", &COMMAND.join(" ")]);
     await_ticks(&node, 4);
-    assert_eq!((read(&node, FILE).as_str(), steps(&node)), ("damaged\n", vec![2]));
+    assert_eq!((read(&node, FILE).as_str(), steps(&node)), (DAMAGED, vec![2]));
     assert!(!stdout(&node, &["status"]).contains("model name"));
 
     fs::remove_file(node.file("refuse")).unwrap();

@@ -6,7 +6,7 @@ use super::rollback::{CRASHES, GOOD, LADDER, await_explained, await_ticks, insta
 use rustix::process::Signal;
 use std::fs;
 
-const FAILED_CALL: &str = "Bash `git pull` exits with 128: fatal: https://";
+const FAILED_CALL: &str = "Bash `git pull` exits with 127: fatal: https://";
 /// Limits the wait before a page.
 const SOON: &str = "[policy]\npage_interval = '2s'\n";
 const POSTS: &str = "[posts.failover]\nretry = '1s'\nretry_max = '1s'\n";
@@ -20,7 +20,7 @@ fn await_health(node: &Node, health: &str) {
 }
 
 #[test]
-fn a_persona_whose_calls_all_fail_is_blocked_and_paged_with_the_call_but_never_restarted() {
+fn a_persona_whose_calls_cannot_run_is_blocked_and_paged_with_the_call_but_never_restarted() {
     for tables in [SOON.to_owned(), format!("{SOON}{POSTS}")] {
         let node = start(|config| config.with(&tables));
         fs::write(node.file("outage"), "").unwrap();
@@ -38,7 +38,7 @@ fn a_persona_whose_calls_all_fail_is_blocked_and_paged_with_the_call_but_never_r
 }
 
 #[test]
-fn a_tick_whose_calls_all_fail_does_not_end_an_earlier_fault_even_after_a_restart() {
+fn a_tick_whose_calls_cannot_run_does_not_end_an_earlier_fault_even_after_a_restart() {
     let node = start(|config| config);
     let good_ticks = || node.log().matches("tick succeeded persona=otto").count();
     let failed_calls = || node.log().matches(FAILED_CALL).count();
@@ -76,6 +76,39 @@ fn the_personas_own_edit_is_taken_back_although_no_error_names_the_file() {
         assert!(!read(&node, "cli.json").contains("env"));
     }
     assert_eq!(steps(&node), [2, 2]);
+}
+
+#[test]
+fn one_refusal_or_a_command_that_fails_after_an_edit_is_not_repaired_or_paged() {
+    for tables in [SOON.to_owned(), format!("{SOON}{POSTS}")] {
+        let node = start(|config| config.with(&tables));
+        fs::write(node.file("once"), "").unwrap();
+        await_ticks(&node, 3);
+
+        fs::write(node.file("next.new"), r#"echo '{"theme":"dark"}' >cli.json; touch offline"#).unwrap();
+        fs::rename(node.file("next.new"), node.file("next")).unwrap();
+        await_ticks(&node, 7);
+
+        assert_eq!(node.log().matches("tick failed").count(), 1);
+        assert_eq!((read(&node, "pages").as_str(), steps(&node)), ("", vec![]));
+        assert!(read(&node, "cli.json").contains("dark"));
+    }
+}
+
+#[test]
+fn calls_that_are_denied_from_the_first_tick_page_a_warning_that_names_the_setting() {
+    let folder = TestDir::new();
+    publish(folder.path(), "claude", "1.0.0", GOOD);
+    fs::write(folder.file("denied"), "").unwrap();
+    let dir = folder.path().display();
+    let otto =
+        format!("harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '200ms'\n");
+    let config = Config::default().persona("otto", otto).paging(&folder.file("pages"));
+    let node = folder.up(&config, &[]);
+
+    node.wait_until(PATIENCE, "a page", || read(&node, "pages").contains("`permissions` allow none of its tool calls"));
+    assert!(read(&node, "pages").contains("git pull"));
+    await_health(&node, "ok");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Reports personas whose CLI has only read-only permissions, and personas that run models of the same vendor.
+//! Reports personas whose permissions may not suit their work, and personas that run models of the same vendor.
 
 use super::finding::{Group, Section};
 use crate::clis;
@@ -6,8 +6,8 @@ use zeta_bft_config::Settings;
 use zeta_bft_harness::brief::REPORT_PROMPT;
 use zeta_bft_settings::platform::platform;
 
-/// Adds a note for each persona whose CLI runs read-only, and a warning if personas share a model family. `None` if
-/// there is nothing to report.
+/// Adds a note for each persona whose CLI runs read-only or that may write without `progress`, and a warning if
+/// personas share a model family. `None` if there is nothing to report.
 ///
 /// Read-only is the default and can be intended, so it is only a note. A warning would change `doctor`'s exit code.
 pub(super) fn check(settings: &Settings) -> Option<Section> {
@@ -15,6 +15,15 @@ pub(super) fn check(settings: &Settings) -> Option<Section> {
     for (name, persona) in &settings.personas {
         let Some(harness) = persona.cli() else { continue };
         if !harness.is_read_only(&persona.command) {
+            if persona.work.progress.is_none() {
+                let text = "it may write, but nothing checks that its work gets done".to_owned();
+                let fix = format!(
+                    "to be warned of a stall, set `progress` in {} to a command whose output changes with the work, \
+                     such as [\"git\", \"rev-parse\", \"HEAD\"]",
+                    platform().persona(name)
+                );
+                section.note("persona-no-progress", name.as_str(), text, Some(fix));
+            }
             continue;
         }
 

@@ -15,6 +15,18 @@ pub struct SettingsNote {
     /// What is wrong with the first file.
     pub damage: Damage,
     pub stage: SettingsStage,
+    /// `None` unless the damage keeps a restriction of the good copy out of force.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposure: Option<Exposure>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Exposure {
+    /// No model is started.
+    Halted,
+    /// The node is in observe mode, so ticks go on.
+    Running,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +36,10 @@ pub enum Damage {
     Hook,
     McpServer,
     Rejected,
+    /// The file had restrictions, and a tick deleted it.
+    Deleted,
+    /// The file has restrictions, and the persona's user cannot read it.
+    Unreadable,
     /// A hook's script is missing, or has a syntax error.
     Script,
     /// The file shows no damage, but the persona began to fail after changing it.
@@ -51,6 +67,10 @@ pub enum SettingsStage {
         slot: u8,
     },
     PutBack,
+    /// The file works, but a tick has removed or loosened the settings in `keys`.
+    Loosened {
+        keys: String,
+    },
 }
 
 impl Damage {
@@ -61,6 +81,8 @@ impl Damage {
             Self::Hook => format!("{has} a new hook whose script cannot start"),
             Self::McpServer => format!("{has} a new or changed MCP server that cannot start"),
             Self::Rejected => format!("{has} a change that the CLI rejects"),
+            Self::Deleted => format!("{has} been deleted by a tick"),
+            Self::Unreadable => format!("{has} become unreadable"),
             Self::Script => format!("(a hook's script) {has} been deleted or given a syntax error"),
             Self::Changed => "changed just before ticks began to fail".to_owned(),
         }
@@ -70,10 +92,11 @@ impl Damage {
 impl SettingsNote {
     pub(crate) fn sanitise(&mut self) {
         self.files = untrusted::line(&self.files);
-        if let SettingsStage::AwaitsEdit { copy: path } | SettingsStage::Restored { kept_in: path, .. } =
-            &mut self.stage
+        if let SettingsStage::AwaitsEdit { copy: text }
+        | SettingsStage::Restored { kept_in: text, .. }
+        | SettingsStage::Loosened { keys: text } = &mut self.stage
         {
-            *path = untrusted::line(path);
+            *text = untrusted::line(text);
         }
     }
 }
@@ -83,7 +106,18 @@ impl fmt::Display for SettingsNote {
         let files = untrusted::quoted(&self.files);
         let damage = self.damage.describe("has");
 
+        match self.exposure {
+            Some(Exposure::Halted) => f.write_str("halted, because its restrictions are not in force: ")?,
+            Some(Exposure::Running) => f.write_str("it runs without some of its restrictions: ")?,
+            None => {}
+        }
         match &self.stage {
+            SettingsStage::Loosened { keys } => {
+                write!(f, "a tick removed or loosened a restriction in {files}: {}", untrusted::quoted(keys))
+            }
+            SettingsStage::AwaitsEdit { .. } if self.damage == Damage::Unreadable => {
+                write!(f, "{files} {damage}; check its mode and that of its directory")
+            }
             SettingsStage::AwaitsVotes => write!(f, "{files} {damage}; a rollback restores it"),
             SettingsStage::AwaitsApproval => {
                 write!(f, "{files} {damage}; the edit may be deliberate, so a restore needs your approval")

@@ -14,18 +14,23 @@ use zeta_bft_host::polled::PolledFile;
 use zeta_bft_net::grpc::sizes::MAX_LINE;
 use zeta_bft_untrusted as untrusted;
 
-/// Eight lines of text, and as much as one more for the keys and numbers.
-const MAX_BYTES: u64 = 9 * MAX_LINE as u64;
+/// Eleven lines of text, and as much as one more for the keys and numbers.
+const MAX_BYTES: u64 = 12 * MAX_LINE as u64;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Notes {
     pub cli: Option<CliChange>,
-    /// At most one note on damage, and one on a restore.
+    /// At most one note each on damage, on a restore and on a lost restriction.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<SettingsNote>,
     pub stall: Option<Stall>,
     pub obstacle: Option<Obstacle>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub calls: Option<CallsNote>,
+    /// Whether the last tick's error line names files that have changed since the last working tick.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub names_changes: bool,
     /// Why ticks are being skipped.
     pub idle: Option<Idle>,
     /// The persona's `quiet_interval`, while it skips ticks. That is normal, so it is not on the problem list.
@@ -79,6 +84,17 @@ pub struct Stall {
     pub since_ms: u64,
 }
 
+/// A series of good ticks in which no tool call has succeeded.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CallsNote {
+    /// When the series began, in Unix milliseconds.
+    pub since_ms: u64,
+    /// The last failed call and its error.
+    pub call: String,
+    /// Whether every call since the persona got its prompt was denied.
+    pub lacks_permission: bool,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Idle {
@@ -92,6 +108,7 @@ pub enum Idle {
 pub enum Obstacle {
     StaleLock,
     Interpreter,
+    WorkingDir,
     /// The prompt and the CLI's instruction files do not fit into the model's context.
     RequestTooLarge,
 }
@@ -115,8 +132,11 @@ impl Notes {
     fn sanitised(mut self) -> Self {
         let versions = self.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]);
         let tick_error = self.failing_ticks.iter_mut().flat_map(|ticks| &mut ticks.error);
-        versions.chain(&mut self.failed_check).chain(tick_error).for_each(|text| *text = untrusted::line(text));
-        self.settings.truncate(2);
+        let call = self.calls.iter_mut().map(|calls| &mut calls.call);
+        for text in versions.chain(&mut self.failed_check).chain(tick_error).chain(call) {
+            *text = untrusted::line(text);
+        }
+        self.settings.truncate(3);
         self.settings.iter_mut().for_each(SettingsNote::sanitise);
         self
     }
@@ -183,7 +203,8 @@ mod tests {
             let stage = SettingsStage::Restored { kept_in: long(), slot: 9 };
             let notes = Notes {
                 cli: Some(CliChange { stage: Stage::FailsOnTrial, new_version: long(), old_version: long() }),
-                settings: vec![SettingsNote { files: long(), damage: Damage::McpServer, stage }; 2],
+                settings: vec![SettingsNote { files: long(), damage: Damage::McpServer, stage, exposure: None }; 3],
+                calls: Some(CallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
                 stall: Some(Stall { ticks: u32::MAX, since_ms: u64::MAX }),
                 failed_check: Some(long()),
                 failing_ticks: Some(FailingTicks { failed: 20, total: 20, error: Some(long()) }),

@@ -45,6 +45,9 @@ pub fn for_obstacle(obstacle: Obstacle, persona: &str, site: &Site) -> String {
     let fix = match obstacle {
         Obstacle::StaleLock => format!("Check that no process is using that lock, then remove it{as_user}."),
         Obstacle::Interpreter => "Reinstall that interpreter. A restart or a rollback does not restore it.".to_owned(),
+        Obstacle::WorkingDir => {
+            format!("Bring that directory back{as_user}, or correct `working_dir` in {}.", platform().persona(persona))
+        }
         Obstacle::RequestTooLarge => {
             "Shorten the CLI's instruction files, such as CLAUDE.md, AGENTS.md or GEMINI.md, or the prompt.".to_owned()
         }

@@ -102,6 +102,8 @@ closed_set!(
         BadUpdate = "bad_update",
         /// A settings file of the persona's CLI is damaged, and only the operator may restore it.
         SettingsDamaged = "settings_damaged",
+        /// A tick has removed a restriction from the settings of the persona's CLI.
+        SettingsLoosened = "settings_loosened",
         Blocked = "blocked",
         Stalled = "stalled",
         /// The k3s node is short of disk space, memory or another resource, or soon will be.

@@ -11,6 +11,7 @@ mod unattended;
 
 pub(super) use service::HostService;
 
+use super::judge::TickResult;
 use super::tick::{Finished, Job, Tick, TickLoop};
 use super::{own_secrets, repair, until};
 use command::TickCommand;
@@ -140,7 +141,7 @@ impl TickLoop {
             outcome = self.prepare_and_run(host, tick, &workspace, &cancelled) => outcome,
             never = cancelling => never,
         };
-        let Finished { end, report, answer, confirm_in, .. } = match outcome {
+        let Finished { end, report, answer, verdict, .. } = match outcome {
             Some(Tick::Ran(finished)) => *finished,
             Some(Tick::Skipped) => {
                 let result = HostedResult { reason: Reason::TickOk.to_string(), ..HostedResult::default() };
@@ -164,7 +165,7 @@ impl TickLoop {
             diagnosis: diagnosis.chars().take(MAX_DIAGNOSIS_CHARS).collect(),
         };
         let slow_down = if command.own { self.work.slow_down() } else { 1 };
-        Some((result, Pace { skipped: false, slow_down, confirm_in }))
+        Some((result, Pace { skipped: false, slow_down, confirm_in: verdict.next_tick_in }))
     }
 
     async fn prepare_and_run(
@@ -186,12 +187,11 @@ impl TickLoop {
         });
         if let Err(error) = prepared.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
             let finished = Finished::without_run(self.progress.begin(clock::now()), not_prepared(workspace, &error));
-            self.save_tools(&command.persona, &finished).await;
             self.log_tick(&command.persona, &finished).await;
             if !command.own {
                 return Some(self.end_guest_tick(tick, finished));
             }
-            self.publish(finished.end.clone(), &finished.report);
+            self.publish(&finished);
             return Some(Tick::Ran(Box::new(finished)));
         }
 
@@ -229,11 +229,21 @@ impl TickLoop {
 
         // This tick runs on behalf of another persona. Report it as running anyway, so that a repair of this wrapper
         // for a BROKEN fault waits for the tick to end.
-        let mut finished = self.tick(&job, self.progress.begin(clock::now()), &under_repair).await?;
-        let verdict = self.count_tools(&job, &finished, None);
-        self.block_for_tools(job.persona, &mut finished);
-        self.block_unproven_recovery(job.persona, verdict, &mut finished);
-        self.save_tools(job.persona, &finished).await;
+        let number = self.progress.begin(clock::now());
+        if !self.settings_allow_run(&job).await {
+            let finished = self.judge_without_run(&job, number).await;
+            self.write_notes().await;
+            return Some(self.end_guest_tick(tick, finished));
+        }
+
+        self.keeper.settings.begin_run().await;
+        let Some(mut finished) = self.tick(&job, number, &under_repair).await else {
+            self.keeper.settings.after_tick(TickResult::Unrelated).await;
+            return None;
+        };
+        let working_dir = self.config.settings.working_dir.clone();
+        self.judge_run(&job, &job.runner(working_dir.as_deref(), &under_repair), None, &mut finished).await;
+        self.write_notes().await;
 
         self.record_for_schedule(job.persona, overview.as_ref(), &finished);
         self.log_tick(&command.persona, &finished).await;

@@ -6,8 +6,8 @@
 //! * After a failure with no known cause, a [`probe`] checks whether the CLI still starts.
 //! * For ticks of its own persona, the wrapper also checks that the model did some work and is making progress, and
 //!   whether an updated CLI still works ([`own_tick`]).
-//! * A persona whose tool calls keep failing is not working ([`tool_watch`]). After a change, a failure is confirmed
-//!   without the usual wait ([`confirmation`]).
+//! * One pure function gives each tick its verdict ([`judge`]). In act mode, no model starts while damaged settings keep
+//!   its restrictions out of force.
 //! * A prompt can include the node's [`brief`], and the model can be skipped while nothing changes ([`quiet`]).
 //! * The warden's challenges are answered at once on a stream kept open for them ([`challenge`]).
 //! * If guard posts (the failover schedulers in docs/posts.md) are configured, they decide when and for which persona a
@@ -18,17 +18,18 @@
 
 mod allowance;
 mod backoff;
-mod blame;
 mod brief;
 mod challenge;
-mod confirmation;
 mod counts_file;
 mod disk_growth;
 mod failed_call;
+mod histories;
 mod host;
+mod judge;
 mod login;
 mod memory;
 mod metrics;
+mod observation;
 mod obstacle;
 mod output;
 mod own_secrets;
@@ -45,12 +46,10 @@ mod repair;
 pub mod rollback;
 mod service;
 mod session;
+mod shell_test;
 mod stale_lock;
 mod tick;
 mod tick_log;
-mod tool_check;
-mod tool_watch;
-mod tool_watches;
 mod work;
 
 pub use metrics::WrapperMetrics;
@@ -63,6 +62,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::node_brief::Sources;
 use zeta_bft_harness::relay::Relay;
@@ -98,6 +98,10 @@ pub struct WrapperConfig {
     pub posts: Option<Arc<PostsConfig>>,
     /// The agents' ping interval.
     pub ping: Duration,
+    /// The failed ticks in a row after which the agents vote.
+    pub broken_ticks: u32,
+    /// The configured mode. It applies while the warden does not answer.
+    pub mode: Mode,
     /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
     pub has_custom_repair: bool,
     /// Without these, a brief has only the node's status and its list of problems.
@@ -180,12 +184,12 @@ pub async fn run(
         work,
         recent: RecentTicks::default(),
         quiet,
-        tools: tool_watches::ToolWatches::open(&config),
-        confirmation: confirmation::Confirmation::default(),
-        good_program: None,
+        histories: histories::Histories::open(&config),
+        shell_test: shell_test::ShellTest::default(),
         login: None,
+        has_just_logged_out: false,
         notes: None,
-        obstacle: None,
+        last_verdict: None,
         stale_lock: None,
         tick_log_fails: false,
         progress: progress.clone(),

@@ -29,6 +29,7 @@ impl TickLoop {
         if was_logged_out {
             tracing::info!(persona = %job.persona, "the CLI is no longer logged in; running a tick");
             self.quiet.demand_tick(job.persona);
+            self.has_just_logged_out = self.login == Some(Login::Absent);
         }
         Some(was_logged_out)
     }

@@ -1,4 +1,5 @@
-//! Looks, after a tick, for a cause on this node that no restart removes: a stale lock or a broken interpreter.
+//! Looks, after a tick, for a cause on this node that no restart removes: a missing working directory, a broken
+//! interpreter or a stale lock.
 //!
 //! Such a tick is blocked, and its error line names the file. The file is never touched. A BROKEN tick stays BROKEN if
 //! some repair may help.
@@ -8,8 +9,8 @@ mod lock;
 
 use crate::process::Runner;
 use crate::tick::{Finished, Job, TickLoop};
-use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_harness::reading;
+use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_published::wrapper_notes::Obstacle;
 
@@ -17,31 +18,38 @@ use zeta_bft_published::wrapper_notes::Obstacle;
 const EMPTIED_BY_RESTART: [&str; 3] = ["/tmp", "/var/tmp", "/run"];
 
 impl TickLoop {
-    pub(super) async fn find_obstacle(&mut self, job: &Job<'_>, runner: &Runner<'_>, finished: &mut Finished) {
+    /// Returns what blocks the tick, and makes its error line name the file.
+    pub(super) async fn find_obstacle(
+        &mut self,
+        job: &Job<'_>,
+        runner: &Runner<'_>,
+        finished: &mut Finished,
+    ) -> Option<Obstacle> {
         let is_broken = finished.end.fault == Some(FaultClass::Broken);
+        let repair_may_help = is_broken && self.config.has_custom_repair;
+        let settings = &self.config.settings;
 
+        if let Some(dir) = settings.working_dir.as_ref().filter(|_| is_broken && lacks_working_dir(settings)) {
+            finished.report.error_line = Some(format!("its working_dir {} is missing", dir.display()));
+            return (!repair_may_help).then_some(Obstacle::WorkingDir);
+        }
         if is_broken && let Some(line) = interpreter::find_broken(job, runner).await {
             finished.report.error_line = Some(line);
             // An update may have brought its own interpreter, or may ask for another one.
-            if !self.config.has_custom_repair && !self.keeper.is_on_trial() {
-                block(finished, Obstacle::Interpreter);
-            }
-        } else if let Some(lock) = lock::find_stale(&self.config.settings, finished, &mut self.stale_lock).await {
-            let error = finished.report.error_line.take().map(|line| format!(": {line}")).unwrap_or_default();
-            finished.report.error_line = Some(format!("{lock}{error}"));
-
-            let restart_helps = Manager::of(&self.config.paths) == Manager::Systemd
-                && EMPTIED_BY_RESTART.iter().any(|dir| lock.path.starts_with(dir));
-            if !(is_broken && (restart_helps || self.config.has_custom_repair)) {
-                block(finished, Obstacle::StaleLock);
-            }
+            return (!repair_may_help && !self.keeper.is_on_trial()).then_some(Obstacle::Interpreter);
         }
 
-        self.obstacle = finished.obstacle;
+        let lock = lock::find_stale(settings, finished, &mut self.stale_lock).await?;
+        let error = finished.report.error_line.take().map(|line| format!(": {line}")).unwrap_or_default();
+        finished.report.error_line = Some(format!("{lock}{error}"));
+
+        let restart_helps = is_broken
+            && Manager::of(&self.config.paths) == Manager::Systemd
+            && EMPTIED_BY_RESTART.iter().any(|dir| lock.path.starts_with(dir));
+        (!repair_may_help && !restart_helps).then_some(Obstacle::StaleLock)
     }
 }
 
-fn block(finished: &mut Finished, obstacle: Obstacle) {
-    finished.reclassify(reading::environment(Reason::Setup));
-    finished.obstacle = Some(obstacle);
+pub(super) fn lacks_working_dir(settings: &PersonaSettings) -> bool {
+    settings.working_dir.as_ref().is_some_and(|dir| !dir.is_dir())
 }

@@ -1,10 +1,10 @@
 //! Runs a tick of the wrapper's own persona. [`super::work`] checks whether there is work to do and whether the tick
 //! made progress. After a CLI update, the tick's result also helps to decide whether the new version works.
 
+use super::judge::{AT_ONCE, Standing, TickResult};
 use super::process::Runner;
-use super::rollback::TickResult;
 use super::tick::{Finished, Job, Tick, TickLoop};
-use super::{probe, repair, until};
+use super::{probe, program, repair, until};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::{Probe, Report, reading};
@@ -15,7 +15,13 @@ use zeta_bft_status::overview::Overview;
 impl TickLoop {
     /// Runs the tick and publishes its result. `None` if the job is stopped first.
     pub async fn own_tick(&mut self, job: &Job<'_>, under_repair: &str) -> Option<Tick> {
-        self.review_settings(job).await;
+        self.undo_failed_restore(job).await;
+        if !self.settings_allow_run(job).await {
+            let finished = self.judge_without_run(job, self.progress.begin(clock::now())).await;
+            let runner = job.runner(None, under_repair);
+            self.conclude(job, &runner, None, &finished).await;
+            return Some(Tick::Ran(Box::new(finished)));
+        }
 
         let mut env = job.env.to_vec();
         env.extend(self.keeper.update_hold().await);
@@ -46,21 +52,30 @@ impl TickLoop {
         } else {
             self.skip(&job, &runner).await?
         };
-        // Write `notes.json` before publishing the result, because `status` uses the notes to explain the result.
-        self.write_notes().await;
-        if let Tick::Ran(finished) = &tick {
-            let Finished { end, report, answer, .. } = &**finished;
-            self.save_tools(job.persona, finished).await;
-            self.record_for_schedule(job.persona, overview.as_ref(), finished);
-            self.log_tick(job.persona, finished).await;
-            self.publish(end.clone(), report);
-            let cost = report.usage.and_then(|usage| usage.cost_usd).unwrap_or(0.0);
-            // A report on the brief needs no tool, and rightly stays the same on a healthy node.
-            let plain_answer = (finished.tool_calls == Some(0) && !job.reporting.brief).then_some(answer.as_str());
-            self.work.end(&runner, end.fault.is_none(), cost, plain_answer).await;
-            self.write_notes().await;
+        match &tick {
+            Tick::Ran(finished) => {
+                self.log_tick(job.persona, finished).await;
+                self.conclude(&job, &runner, overview.as_ref(), finished).await;
+            }
+            Tick::Skipped => self.write_notes().await,
         }
         Some(tick)
+    }
+
+    /// Publishes and counts a judged tick.
+    async fn conclude(&mut self, job: &Job<'_>, runner: &Runner<'_>, overview: Option<&Overview>, finished: &Finished) {
+        // Write `notes.json` before publishing the result, because `status` uses the notes to explain the result.
+        self.last_verdict = Some(finished.verdict.clone());
+        self.write_notes().await;
+        self.record_for_schedule(job.persona, overview, finished);
+        self.publish(finished);
+
+        let Finished { end, report, answer, tool_calls, .. } = finished;
+        let cost = report.usage.and_then(|usage| usage.cost_usd).unwrap_or(0.0);
+        // A report on the brief needs no tool, and rightly stays the same on a healthy node.
+        let plain_answer = (*tool_calls == Some(0) && !job.reporting.brief).then_some(answer.as_str());
+        self.work.end(runner, end.fault.is_none(), cost, plain_answer).await;
+        self.write_notes().await;
     }
 
     async fn run_cli(
@@ -75,7 +90,7 @@ impl TickLoop {
         let job = Job { argv: &argv, ..*job };
         self.scan_cli(&job).await?;
         if let Some(runs) = self.keeper.fatal_runs().await {
-            return Some(self.report_fatal_runs(number, runs));
+            return Some(self.report_fatal_runs(&job, runner, number, runs).await);
         }
 
         self.keeper.begin_run().await;
@@ -84,24 +99,45 @@ impl TickLoop {
         self.remember_login(&job, runner).await?;
 
         // Read the settings again, because an edit during the checks above is not the persona's.
-        self.keeper.settings.before_tick().await;
-        let before = self.before(&job).await;
+        if !self.settings_allow_run(&job).await {
+            self.keeper.end_run().await;
+            return Some(self.judge_without_run(&job, number).await);
+        }
+        self.keeper.settings.begin_run().await;
+        let program = program::identify(job.argv, runner.working_dir).await;
         let Some(mut finished) = self.tick(&job, number, under_repair).await else {
             self.keeper.settings.after_tick(TickResult::Unrelated).await;
             return None;
         };
         self.keeper.end_run().await;
 
-        self.find_obstacle(&job, runner, &mut finished).await;
-        self.assign_blame(&job, &before, &mut finished).await;
-        self.review_login(&finished.end, before.is_new_program);
+        let is_new_program = self.histories.of(job.persona).is_new_program(program.as_deref());
+        self.judge_run(&job, runner, program.as_deref(), &mut finished).await;
+        self.review_login(&finished.end, is_new_program);
+
+        // The next tick starts no model, and reports the damage that this one did.
+        if !self.settings_allow_run(&job).await {
+            finished.verdict.next_tick_in = Some(AT_ONCE);
+        }
         Some(finished)
+    }
+
+    /// Reports the `runs` that earlier wrappers did not survive in place of tick `number`. Another run would end this
+    /// wrapper too, before the agents could vote for a rollback.
+    async fn report_fatal_runs(&mut self, job: &Job<'_>, runner: &Runner<'_>, number: u64, runs: u32) -> Finished {
+        let error_line = format!("the wrapper was ended during each of the last {runs} runs of the updated CLI");
+        let report = Report::new(reading::broken(Reason::TickFailed), Some(error_line));
+        let mut finished = Finished::without_run(number, report);
+
+        self.judge_run(job, runner, None, &mut finished).await;
+        finished.verdict.standing = Standing::Conclusive;
+        finished
     }
 
     /// Tells the persona's quiet schedule how a tick went. Only further ticks show whether its tools keep failing.
     pub(super) fn record_for_schedule(&mut self, persona: &PersonaId, overview: Option<&Overview>, tick: &Finished) {
         self.quiet.record(persona, overview, tick.end.fault.is_none());
-        if tick.failed_call.is_some() && self.tools.of(persona).is_failing() {
+        if self.histories.of(persona).awaits_calls() {
             self.quiet.demand_tick(persona);
         }
     }
@@ -125,11 +161,8 @@ impl TickLoop {
         Some(())
     }
 
-    /// Learns of a restore of the settings, and undoes it if it did not help.
-    async fn review_settings(&mut self, job: &Job<'_>) {
+    async fn undo_failed_restore(&mut self, job: &Job<'_>) {
         let settings = &mut self.keeper.settings;
-        settings.before_tick().await;
-
         let inspect = self.config.paths.inspect_socket();
         if settings.wants_rejected_back() && repair::is_allowed(&inspect, job.persona.as_str()).await {
             settings.put_rejected_back().await;
@@ -156,15 +189,18 @@ impl TickLoop {
         };
         let report = Report::new(reading::broken(Reason::CliBroken), failed.error_line);
         let mut finished = Finished::without_run(self.progress.begin(clock::now()), report);
-        self.find_obstacle(job, runner, &mut finished).await;
+        self.judge_run(job, runner, None, &mut finished).await;
         Some(Tick::Ran(Box::new(finished)))
     }
 
     pub async fn write_notes(&mut self) {
+        let verdict = self.last_verdict.as_ref();
         let notes = Notes {
             cli: self.keeper.note(),
             settings: self.keeper.settings.notes(),
-            obstacle: self.obstacle,
+            obstacle: verdict.and_then(|verdict| verdict.obstacle),
+            names_changes: verdict.is_some_and(|verdict| verdict.names_changes),
+            calls: self.histories.of(&self.config.persona).warning(),
             failing_ticks: self.recent.report(),
             ..self.work.notes()
         };

@@ -41,6 +41,12 @@ pub(crate) async fn is_allowed(inspect: &Path, own: &str) -> bool {
     })
 }
 
+/// The mode that the warden runs in. `None` if it does not answer.
+pub(crate) async fn mode(inspect: &Path) -> Option<Mode> {
+    let view = tokio::time::timeout(LONG_LIMIT, ask(inspect, None)).await.ok()??;
+    Some(if view.mode == Mode::Observe { Mode::Observe } else { Mode::Act })
+}
+
 /// Waits until a repair of the caller's subject, other than `tested`, needs a tick to show whether it helped.
 pub(crate) async fn await_untested(paths: &Paths, own: &str, tested: Option<String>) -> String {
     let inspect = paths.inspect_socket();

@@ -1,7 +1,7 @@
 //! The last-known-good copy of a persona's CLI, and its restoration (docs/vendor-clis.md).
 //!
 //! * Copying and restoring run as the persona's user. Root reads neither the copy nor its manifest.
-//! * An installation that differs from the copy is on [`trial`]: it must complete several good ticks. It is then saved
+//! * An installation that differs from the copy is on [trial](crate::judge): it must complete several good ticks. It is then saved
 //!   as the new copy. That copy is discarded if the installation has changed since its last good tick began.
 //! * A restore writes only paths that belong to this CLI alone. Dependencies that are installed beside its package
 //!   (hoisted) are restored inside the package.
@@ -22,7 +22,6 @@ mod store;
 mod target;
 #[cfg(test)]
 mod tests;
-mod tools;
 mod tree;
 mod trial;
 mod unfinished;
@@ -34,7 +33,6 @@ pub use keeper::Keeper;
 pub(super) use keeper::Setup;
 pub(super) use release::version_in;
 pub use restore::{Requester, restore};
+pub(super) use settings::Format;
 pub use settings::restore_settings;
-pub(super) use settings::{Blame, Format, TickResult};
 pub use target::{Members, Target};
-pub(super) use trial::Evidence;

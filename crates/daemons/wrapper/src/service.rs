@@ -69,9 +69,15 @@ impl Progress {
         self.change(|state| state.running_since = None);
     }
 
-    /// Counts ticks that failed in a row before this wrapper started.
-    pub(super) fn count_earlier_failures(&self, ticks: u32) {
-        self.change(|state| state.broken_in_a_row = ticks);
+    /// Ends the running tick with a result that only the metrics count.
+    pub(super) fn end_unconfirmed(&self, end: &TickEnd) {
+        self.metrics.tick_ended(end);
+        self.change(|state| state.running_since = None);
+    }
+
+    /// Makes the next BROKEN result count as at least `ticks` of them in a row.
+    pub(super) fn count_next_failure_as(&self, ticks: u32) {
+        self.change(|state| state.broken_in_a_row = state.broken_in_a_row.max(ticks.saturating_sub(1)));
     }
 
     pub(super) fn has_result(&self) -> bool {

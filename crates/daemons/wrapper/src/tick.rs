@@ -1,12 +1,13 @@
 //! The tick loop: run the persona's command, classify the result, publish it, wait.
 
 use super::backoff::TickWait;
-use super::confirmation::Confirmation;
+use super::histories::Histories;
+use super::judge::{Standing, Verdict};
 use super::process::{Limits, Run, Runner, describe_silent_failure};
 use super::quiet::Quiet;
 use super::service::Progress;
+use super::shell_test::ShellTest;
 use super::stale_lock::StaleLock;
-use super::tool_watches::ToolWatches;
 use super::work::Work;
 use super::{WrapperConfig, failed_call, probe, repair, session, until};
 use crate::own_secrets;
@@ -17,17 +18,16 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd};
+use zeta_bft_core::protocol::markers::{Cli, CliReport as _};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::login::Login;
 use zeta_bft_harness::pace::Need;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::Reporting;
-use zeta_bft_harness::{
-    self as harness, Capture, Classifier, Ended, Harness, Report, RetryWatch, ShellState, ToolUse, reading,
-};
+use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Harness, Report, RetryWatch, ToolUse, reading};
 use zeta_bft_net::grpc::server::SocketFile;
 use zeta_bft_published::recent_ticks::RecentTicks;
-use zeta_bft_published::wrapper_notes::{Notes, Obstacle};
+use zeta_bft_published::wrapper_notes::Notes;
 
 /// How long a CLI may take to exit after reporting success, capped at a tenth of the tick limit.
 const EXIT_GRACE: Duration = Duration::from_secs(15);
@@ -71,7 +71,6 @@ pub(super) struct Finished {
     /// The number of tool calls; `None` if the output format omits them.
     pub tool_calls: Option<u32>,
     pub tools: ToolUse,
-    pub shell: ShellState,
     /// The last failed tool call and its error, masked.
     pub failed_call: Option<String>,
     /// The last lines of stderr, if the tick failed.
@@ -80,9 +79,8 @@ pub(super) struct Finished {
     pub shown_answer: String,
     /// The lock files that the tick complained about.
     pub locks: Vec<String>,
-    pub obstacle: Option<Obstacle>,
-    /// How soon the next tick should run, to confirm that a change broke the persona.
-    pub confirm_in: Option<Duration>,
+    /// Until the tick is judged, this is what the CLI reported.
+    pub verdict: Verdict,
 }
 
 impl Finished {
@@ -92,6 +90,17 @@ impl Finished {
         let ended = Ended::NotStarted;
         let run = Run { began_at, duration: Duration::ZERO, ended, capture: Capture::default(), spawn_error: None };
         Self::of(number, &run, report)
+    }
+
+    pub fn set_verdict(&mut self, verdict: Verdict) {
+        let Verdict { reading, asks_for_rollback, .. } = verdict;
+        self.report.reading = reading;
+        self.report.error_line.clone_from(&verdict.error_line);
+        self.end.fault = reading.fault;
+        self.end.reason = reading.reason;
+        self.end.resume_at = reading.resume_at;
+        self.end.set_cli(if asks_for_rollback { Cli::OnTrial } else { Cli::NotSuspected });
+        self.verdict = verdict;
     }
 
     fn of(number: u64, run: &Run, report: Report) -> Self {
@@ -112,17 +121,15 @@ impl Finished {
         Self {
             end,
             ended: run.ended,
+            verdict: Verdict::of(report.reading),
             report,
             answer,
             tool_calls,
             stderr_end: stderr[stderr.len().saturating_sub(STDERR_LINES)..].join("\n"),
             tools: run.capture.tool_use(),
-            shell: run.capture.shell_state(),
             failed_call: None,
             shown_answer: run.capture.shown_answer(),
             locks: run.capture.locks(),
-            obstacle: None,
-            confirm_in: None,
         }
     }
 }
@@ -132,18 +139,18 @@ pub(super) struct TickLoop {
     pub keeper: Keeper,
     pub work: Work,
     pub quiet: Quiet,
-    pub tools: ToolWatches,
-    pub confirmation: Confirmation,
-    /// Identifies the CLI's program in the last tick that worked.
-    pub good_program: Option<String>,
+    pub histories: Histories,
+    pub shell_test: ShellTest,
     /// What the CLI last said about its login. Only a persona that is quiet or logged out asks.
     pub login: Option<Login>,
+    /// Whether the coming tick runs because the CLI said so.
+    pub has_just_logged_out: bool,
     /// Stays empty with guard posts, which keep their own record.
     pub recent: RecentTicks,
     /// The last content written to `notes.json`.
     pub notes: Option<Notes>,
-    /// What blocked the last tick of the wrapper's own persona.
-    pub obstacle: Option<Obstacle>,
+    /// The verdict on the last tick of the wrapper's own persona.
+    pub last_verdict: Option<Verdict>,
     pub stale_lock: Option<StaleLock>,
     pub tick_log_fails: bool,
     pub progress: Progress,
@@ -196,9 +203,9 @@ impl TickLoop {
             let Some(wait) = wait else { return };
 
             let wait = wait.saturating_mul(self.work.slow_down());
-            let wait = finished.and_then(|finished| finished.confirm_in).map_or(wait, |sooner| sooner.min(wait));
+            let wait = finished.and_then(|it| it.verdict.next_tick_in).map_or(wait, |sooner| sooner.min(wait));
 
-            let is_broken = reading.fault == Some(FaultClass::Broken);
+            let is_broken = reading.fault == Some(FaultClass::Broken) && !self.keeper.settings.runs_exposed();
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
                 repair = repair::await_untested(&paths, persona.as_str(), tested_repair.clone()), if is_broken => {
@@ -257,7 +264,7 @@ impl TickLoop {
         Some(Finished { failed_call, ..Finished::of(number, &run, report) })
     }
 
-    pub fn publish(&self, end: TickEnd, report: &Report) {
+    pub fn publish(&self, Finished { end, report, verdict, .. }: &Finished) {
         let persona = &self.config.persona;
         let number = end.number;
         let reason = end.reason.as_str();
@@ -273,11 +280,17 @@ impl TickLoop {
             }
         }
         self.progress.metrics.add_usage(report.usage);
+        match verdict.standing {
+            Standing::Unconfirmed => return self.progress.end_unconfirmed(end),
+            Standing::Usual => {}
+            Standing::Conclusive => self.progress.count_next_failure_as(self.config.broken_ticks),
+        }
+
         zeta_bft_host::service_manager::set_status(|| match end.fault {
             None => "the last tick succeeded".to_owned(),
             Some(_) => format!("the last tick failed: {}", zeta_bft_status::wording::cause(end.reason)),
         });
-        self.progress.end(end, report.error_line.as_deref());
+        self.progress.end(end.clone(), report.error_line.as_deref());
     }
 }
 

@@ -256,7 +256,12 @@ impl Report {
         let obstacle = self.notes.obstacle.filter(|_| found.reason == Some(Reason::Setup));
         let for_obstacle = obstacle.map(|obstacle| advice::for_obstacle(obstacle, &subject.name, site));
         let for_login = self.error_line.as_deref().and_then(zeta_bft_harness::login_remedy).map(str::to_owned);
-        self.next_step = for_obstacle.or(for_login).or(self.next_step.take());
+        let is_open = matches!(found.reason, Some(Reason::Auth | Reason::NetworkDown | Reason::Setup));
+        let suspects_change = self.notes.names_changes && is_open && self.notes.settings.is_empty();
+
+        let usual = for_login.or(self.next_step.take());
+        let after_change = |step| format!("First check the changes that the error names. If they are harmless: {step}");
+        self.next_step = for_obstacle.or(if suspects_change { usual.map(after_change) } else { usual });
     }
 
     /// The warden does not know that the agents may still ask for one restart of a running k3s.

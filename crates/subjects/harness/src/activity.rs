@@ -106,6 +106,8 @@ fn claude_result(block: &Value) -> Activity<'_> {
     let content = block["content"].as_str().unwrap_or(text(&block["content"][0]["text"]));
     let (end, output) = if block["is_error"] == true {
         claude_exit(content).or_else(|| qwen_exit(content)).unwrap_or((ToolEnd::Failed, content))
+    } else if content.ends_with(" completed with no output)") {
+        (ToolEnd::Succeeded, "")
     } else {
         (ToolEnd::Succeeded, content)
     };
@@ -153,6 +155,21 @@ fn codex(event: &Value) -> Vec<Activity<'_>> {
         }
         _ => vec![Activity::call(&item["id"], &item["type"], item), Activity::ToolEnded { id, end, output }],
     }
+}
+
+/// The command and the error, if a line of Codex's log says that a rule or a hook refused a command. Codex prints no
+/// event for that.
+pub(super) fn codex_refusal(line: &str) -> Option<(&str, &str)> {
+    let (source, error) = line.split_once(" ERROR codex_core::tools::router: error=")?;
+    if source.contains(' ') {
+        return None;
+    }
+    if error.contains("blocked by PreToolUse hook") {
+        return Some(("", error));
+    }
+
+    let (command, why) = error.split_once("Rejected(\\\"`")?.1.rsplit_once("` rejected: ")?;
+    Some((command, why.split("\\\")").next().unwrap_or(why)))
 }
 
 fn gemini(event: &Value) -> Option<Activity<'_>> {

@@ -1,6 +1,6 @@
 //! A bounded summary of a tick's output, updated while the tick runs.
 
-use super::activity::{Activity, Summary};
+use super::activity::{self, Activity, Summary};
 use super::adapter::{Adapter, Format};
 use super::error_text::CliError;
 use super::events::{Event, result_fields};
@@ -8,7 +8,7 @@ use super::json_stream::{Item, JsonStream};
 use super::outcome::{Ended, Outcome};
 use super::retries::{Retries, RetryWatch};
 use super::tail::Tail;
-use super::tool_use::{FailedCall, ShellState, ToolUse};
+use super::tool_use::{FailedCall, ToolUse};
 use super::usage::Usage;
 use super::wordings::CANCELLED;
 use super::work::Work;
@@ -27,6 +27,8 @@ pub struct Capture {
     stdout_head: Vec<u8>,
     stdout: Tail,
     stderr: Tail,
+    /// The start of the unfinished last line of stderr. Only Codex's is kept.
+    stderr_line: Vec<u8>,
     json: JsonStream,
     saw_text: bool,
     session_id: Option<String>,
@@ -70,9 +72,23 @@ impl Capture {
 
     pub fn push_stderr(&mut self, bytes: &[u8]) {
         self.stderr.push(bytes);
+        if self.adapter.is_some_and(|adapter| adapter.format == Some(Format::Codex)) {
+            bytes.iter().for_each(|byte| self.read_codex_log(*byte));
+        }
         // Once the model has acted, such a notice may come from one of its tools.
         if let (Some(adapter), Some(Event::Started)) = (self.adapter, &self.last_event) {
             self.retries.read_notices(adapter, &String::from_utf8_lossy(bytes));
+        }
+    }
+
+    fn read_codex_log(&mut self, byte: u8) {
+        if byte == b'\n' {
+            if let Some((command, error)) = activity::codex_refusal(&String::from_utf8_lossy(&self.stderr_line)) {
+                self.work.record_refusal(command, error);
+            }
+            self.stderr_line.clear();
+        } else if self.stderr_line.len() < HEAD {
+            self.stderr_line.push(byte);
         }
     }
 
@@ -102,13 +118,9 @@ impl Capture {
         self.work.tool_counter().counts
     }
 
-    /// The last failed shell command, or else the last failed call.
+    /// The most telling failed shell command, or else the most telling failed call.
     pub fn failed_call(&self) -> Option<&FailedCall> {
-        self.work.tool_counter().failure.as_ref()
-    }
-
-    pub fn shell_state(&self) -> ShellState {
-        self.work.tool_counter().shell_state()
+        self.work.tool_counter().failure.as_ref().map(|(_, call)| call)
     }
 
     /// Like [`Self::answer`], but the start of stdout if the output is not structured.
@@ -187,7 +199,7 @@ impl Capture {
             }
             Event::Started | Event::Progress => {
                 let before = self.work.model_events();
-                self.work.record(Activity::parse(format, object));
+                self.work.record(format, Activity::parse(format, object));
                 if self.work.model_events() > before {
                     self.pending_error = None;
                     self.worked = false;

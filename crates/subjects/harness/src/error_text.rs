@@ -29,6 +29,9 @@ static NOISE: Pattern = Pattern::new(concat!(
 ));
 /// Matches a line about a tool, an add-on or telemetry. HTTP errors on such lines are not from the model's API.
 static SIDE_REQUEST: Pattern = Pattern::new(r"^\s+at |\btools?\b|mcp|plugin|telemetry|analytics|log events|update");
+/// Matches the stack frame in which a vendor's HTTP client turns a refusal into an exception.
+static API_CLIENT_FRAME: Pattern =
+    Pattern::new(r"^\s+at [ -~]*\b(gaxios\._request|throwerrorifnotok|apierror\.generate|makestatuserror)\b");
 static JSON_MESSAGE: Pattern = Pattern::new(r#""message": ?"((?u:[^"\\]|\\[^n])+)"#);
 
 /// An error reported by the CLI itself.
@@ -131,7 +134,8 @@ pub(super) fn on_stderr(adapter: &Adapter, tick: Outcome<'_>) -> Option<CliError
         CliError { from_api: tick.ended != Ended::TimedOut, ..error }
     } else {
         let error = last_error(&lines, |line| ERROR_START.is_match(line) || adapter.error_output.is_match(line))?;
-        CliError { from_api: adapter.error_output.is_match(&error.text), ..error }
+        let from_api = adapter.error_output.is_match(&error.text) || is_thrown_by_api_client(&text, &error);
+        CliError { from_api, ..error }
     };
     if tick.ended == Ended::TimedOut || !RETRY.is_match(&error.text) {
         return Some(error);
@@ -140,6 +144,12 @@ pub(super) fn on_stderr(adapter: &Adapter, tick: Outcome<'_>) -> Option<CliError
     let after_retry = lines.rsplit(|line| RETRY.is_match(line)).next()?;
     let next_message = after_retry.iter().position(|line| line.starts_with(char::is_alphabetic))?;
     last_error(&after_retry[next_message..], |_| false)
+}
+
+/// Whether the first stack frame after `error` is in an API client. The CLI then prints a refusal as if it were a crash.
+fn is_thrown_by_api_client(stderr: &str, error: &CliError) -> bool {
+    let after = error.text.lines().next().and_then(|first| stderr.rsplit_once(first)).map_or("", |(_, rest)| rest);
+    after.lines().find(|line| line.trim_start().starts_with("at ")).is_some_and(|it| API_CLIENT_FRAME.is_match(it))
 }
 
 /// The lines of stderr, last first, except those about tools, add-ons or telemetry. What remains may concern a request

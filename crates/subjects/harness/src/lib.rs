@@ -39,7 +39,6 @@ mod script;
 pub mod sessions;
 pub mod settings;
 pub mod settings_files;
-mod shell_command;
 mod tail;
 mod tool_use;
 mod usage;
@@ -62,7 +61,7 @@ pub use resume::resume_at;
 pub use retries::RetryWatch;
 pub use script::script_interpreter;
 pub use tail::Tail;
-pub use tool_use::{Calls, FailedCall, ShellState, ToolUse};
+pub use tool_use::{Calls, FailedCall, Failure, ToolUse};
 pub use usage::Usage;
 pub use zeta_bft_untrusted::plain;
 

@@ -23,7 +23,7 @@ pub struct Pace {
     pub skipped: bool,
     /// The factor, from 1 to 64, by which to lengthen the wait before the persona's next tick.
     pub slow_down: u32,
-    /// How soon the next tick should run, to confirm that a change broke the persona.
+    /// How soon the next tick should run, to confirm a failure.
     pub confirm_in: Option<Duration>,
 }
 

@@ -83,11 +83,6 @@ pub fn command(
         return CliCommand { argv, file, stdin: None };
     }
 
-    // Newer models get subagents whatever `features` says, and skills are a kind of memory.
-    if cli == Harness::Codex {
-        argv.extend(["--config=agents.enabled=false", "--config=skills.include_instructions=false"].map(str::to_owned));
-    }
-
     // Every local user can read a command line. All CLIs but grok read standard input if they are given no prompt.
     if cli == Harness::Grok {
         argv.push("--prompt-file=/dev/stdin".to_owned());

@@ -1,6 +1,6 @@
 //! Where each CLI keeps its settings and its instructions.
 //!
-//! Files that hold only a login are not listed. The paths of kiro and agy come from public documentation and reports.
+//! The paths of kiro and agy come from public documentation and reports.
 
 use super::Harness;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,9 @@ impl Places<'_> {
     pub fn settings(self, cli: Harness) -> Vec<SettingsFile> {
         let (user, project): (&[&str], &[&str]) = match cli {
             Harness::Claude => (&["settings.json"], &[".claude/settings.json", ".mcp.json"]),
-            Harness::Codex => (&["config.toml", "hooks.json"], &[".codex/config.toml", ".codex/hooks.json"]),
+            Harness::Codex => {
+                (&["config.toml", "hooks.json", "rules/default.rules"], &[".codex/config.toml", ".codex/hooks.json"])
+            }
             Harness::Gemini => (&["settings.json"], &[".gemini/settings.json"]),
             Harness::Qwen => (&["settings.json"], &[".qwen/settings.json"]),
             Harness::Grok => (&["config.toml"], &[".grok/config.toml"]),
@@ -77,6 +79,24 @@ impl Places<'_> {
         let dirs = self.working_dir.ancestors().chain([user_dir.as_path()]);
 
         dirs.flat_map(|dir| names.iter().map(move |name| dir.join(name))).collect()
+    }
+
+    /// The CLI's own directory, and the files in it with its login or its environment variables.
+    pub fn logins(self, cli: Harness) -> Vec<PathBuf> {
+        let names: &[&str] = match cli {
+            Harness::Claude => &[".credentials.json"],
+            Harness::Codex | Harness::Grok => &["auth.json", ".env"],
+            Harness::Gemini | Harness::Qwen | Harness::Agy => &["oauth_creds.json", ".env"],
+            Harness::Kiro => &[],
+        };
+        let user_dir = self.user_dir(cli);
+        let mut paths: Vec<_> = names.iter().map(|name| user_dir.join(name)).collect();
+        if matches!(cli, Harness::Gemini | Harness::Qwen) {
+            paths.extend([self.working_dir, self.home].map(|dir| dir.join(".env")));
+        }
+
+        paths.push(user_dir);
+        paths
     }
 
     fn user_dir(self, cli: Harness) -> PathBuf {

@@ -1,21 +1,17 @@
-//! Counts a tick's tool calls and their failures, and keeps the last failure.
+//! Counts a tick's tool calls by whether they worked, ran and failed, or could not run. Keeps the last failure.
 //!
-//! A negative answer is no failure: a test that fails, a search without a match, or a file that does not exist.
+//! A call could not run only if the CLI's output shows that. Any other failure may be the call's honest answer.
 
-use super::shell_command;
 use std::collections::VecDeque;
 
 /// The most calls whose result is awaited at once.
 const MAX_PENDING: usize = 64;
-const SHELLS: &[&str] = &["Bash", "command_execution", "run_command", "run_shell_command", "run_terminal_command"];
+const SHELL_TOOLS: &[&str] = &["Bash", "command_execution", "run_command", "run_shell_command", "run_terminal_command"];
+const SHELLS: &[&str] = &["sh", "bash", "dash", "zsh"];
 /// Tools that only organise the conversation.
 const PLANNING_TOOLS: &[&str] = &["TodoWrite", "TaskCreate", "TaskUpdate", "ToolSearch", "todo_write", "write_todos"];
 /// Tools after which a CLI may end the turn without asking the model again.
 const CLOSING_TOOLS: &[&str] = &["ScheduleWakeup", "StructuredOutput", "loop_wakeup", "structured_output"];
-/// How the CLIs' file tools say that there is no such file.
-const NO_FILE: &[&str] = &["file does not exist", "path does not exist", "file not found", "enoent: "];
-/// A shell's exit statuses for a command that it cannot execute or find.
-const CANNOT_RUN: [i64; 2] = [126, 127];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ToolKind {
@@ -27,7 +23,7 @@ pub(super) enum ToolKind {
 
 impl ToolKind {
     pub(super) fn of(name: &str) -> Self {
-        if SHELLS.contains(&name) {
+        if SHELL_TOOLS.contains(&name) {
             Self::Shell
         } else if PLANNING_TOOLS.contains(&name) || CLOSING_TOOLS.contains(&name) {
             Self::Inconclusive
@@ -52,6 +48,7 @@ impl Call<'_> {
     }
 }
 
+/// How the CLI says that a call ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ToolEnd {
     Succeeded,
@@ -61,11 +58,24 @@ pub(super) enum ToolEnd {
     Denied,
 }
 
-/// A number of tool calls. A denied call counts as failed, and a call whose result was not seen does not.
+/// Why a call failed. The variants run from the least to the most telling.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Failure {
+    Ran,
+    /// The CLI's permissions or a hook refused it. That may be intended.
+    Denied,
+    /// The shell, the sandbox or the program did not start.
+    NotStarted,
+}
+
+/// A number of tool calls. One whose result was not seen counts as working.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Calls {
     pub total: u32,
+    /// This includes the calls that were denied or did not start.
     pub failed: u32,
+    pub denied: u32,
+    pub not_started: u32,
 }
 
 impl Calls {
@@ -76,6 +86,23 @@ impl Calls {
     pub const fn all_failed(self) -> bool {
         self.total > 0 && !self.any_worked()
     }
+
+    pub const fn any_ran(self) -> bool {
+        self.total > self.denied.saturating_add(self.not_started)
+    }
+
+    pub const fn none_ran(self) -> bool {
+        self.total > 0 && !self.any_ran()
+    }
+
+    const fn add_failure(&mut self, failure: Failure) {
+        self.failed = self.failed.saturating_add(1);
+        match failure {
+            Failure::Ran => {}
+            Failure::Denied => self.denied = self.denied.saturating_add(1),
+            Failure::NotStarted => self.not_started = self.not_started.saturating_add(1),
+        }
+    }
 }
 
 /// A tick's tool calls, without those that cannot show whether tools work.
@@ -83,17 +110,10 @@ impl Calls {
 pub struct ToolUse {
     pub all: Calls,
     pub shell: Calls,
-}
-
-/// What a tick shows about the model's shell.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ShellState {
-    /// A command succeeded or printed an error of its own, or none was tried.
-    Usable,
-    /// The CLI does not offer it, or no command ran and a rule or a hook refused at least one. That may be intended.
-    Refused,
-    /// Every command was not found, or failed without any output of its own.
-    Dead,
+    /// Whether the CLI does not offer the model a shell.
+    pub lacks_shell: bool,
+    /// Whether a command succeeded and printed something. A shell that exits in a start-up file seldom does both.
+    pub shell_has_answered: bool,
 }
 
 /// A failed tool call. Its texts are untrusted, and are not masked.
@@ -104,42 +124,23 @@ pub struct FailedCall {
     pub argument: String,
     pub exit_status: Option<i64>,
     pub output: String,
+    pub failure: Failure,
 }
 
 #[derive(Debug)]
-struct Pending {
+pub(super) struct Pending {
     id: String,
     tool: String,
-    kind: ToolKind,
+    pub kind: ToolKind,
     argument: String,
-}
-
-impl Pending {
-    /// Whether the call failed only in that its answer is "no".
-    fn is_negative_answer(&self, end: ToolEnd, output: &str) -> bool {
-        match (self.kind, end) {
-            (ToolKind::Shell, ToolEnd::Exited(status)) => {
-                let command = &self.argument;
-                let may_have_run = shell_command::has_run(command, output) || shell_command::may_fail_silently(command);
-                !CANNOT_RUN.contains(&status) && may_have_run && shell_command::only_checks(command)
-            }
-            (ToolKind::Other, ToolEnd::Failed) => {
-                let output = output.to_ascii_lowercase();
-                NO_FILE.iter().any(|words| output.contains(words)) && !output.contains("hook")
-            }
-            _ => false,
-        }
-    }
 }
 
 /// Matches each result to its call. Calls that run in parallel can end in any order.
 #[derive(Debug, Default)]
 pub(super) struct ToolCounter {
     pub counts: ToolUse,
-    pub failure: Option<FailedCall>,
-    pub lacks_shell: bool,
-    refused_commands: u32,
-    dead_commands: u32,
+    /// The last of the most telling failures. A shell command comes before any other call.
+    pub failure: Option<(bool, FailedCall)>,
     pending: VecDeque<Pending>,
 }
 
@@ -148,59 +149,36 @@ impl ToolCounter {
         if self.pending.len() == MAX_PENDING {
             self.pending.pop_front();
         }
-        let argument = if kind == ToolKind::Shell { shell_command::without_shell(argument) } else { argument.into() };
+        let argument = if kind == ToolKind::Shell { without_shell(argument) } else { argument.into() };
         self.pending.push_back(Pending { id: id.to_owned(), tool: tool.to_owned(), kind, argument });
 
         self.count(kind, |calls| calls.total = calls.total.saturating_add(1));
     }
 
-    /// Records a call's result, and returns the kind of its tool. `None` if the call was not seen.
-    pub(super) fn end(&mut self, id: &str, end: ToolEnd, output: &str) -> Option<ToolKind> {
-        let Some(at) = self.pending.iter().rposition(|pending| pending.id == id) else {
-            // The call was too large to keep.
-            self.counts.all.total = self.counts.all.total.saturating_add((end == ToolEnd::Succeeded).into());
-            return None;
-        };
-        let call = self.pending.remove(at)?;
-        let kind = call.kind;
-
-        if call.is_negative_answer(end, output) {
-            // A shell that exits in its start-up file gives the same "no".
-            if kind == ToolKind::Shell && !shell_command::has_run(&call.argument, output) {
-                self.count(kind, |calls| calls.total = calls.total.saturating_sub(1));
-            }
-        } else if end != ToolEnd::Succeeded && kind != ToolKind::Inconclusive {
-            self.fail(call, end, output);
-        }
-        Some(kind)
+    /// Takes the call that a result belongs to. `None` if the call was too large to keep.
+    pub(super) fn take(&mut self, id: &str) -> Option<Pending> {
+        let at = self.pending.iter().rposition(|pending| pending.id == id)?;
+        self.pending.remove(at)
     }
 
-    fn fail(&mut self, call: Pending, end: ToolEnd, output: &str) {
-        self.count(call.kind, |calls| calls.failed = calls.failed.saturating_add(1));
-        let exit_status = if let ToolEnd::Exited(status) = end { Some(status) } else { None };
+    pub(super) fn succeed(&mut self, call: Option<&Pending>, output: &str) {
+        match call {
+            Some(call) => self.counts.shell_has_answered |= call.kind == ToolKind::Shell && !output.trim().is_empty(),
+            None => self.counts.all.total = self.counts.all.total.saturating_add(1),
+        }
+    }
 
-        if call.kind == ToolKind::Shell {
-            let has_run = shell_command::has_run(&call.argument, output);
-            let is_dead = exit_status.is_some_and(|status| CANNOT_RUN.contains(&status) || !has_run);
-            self.dead_commands = self.dead_commands.saturating_add(is_dead.into());
-            self.refused_commands = self.refused_commands.saturating_add(exit_status.is_none().into());
-        } else if self.counts.shell.failed > 0 {
+    pub(super) fn fail(&mut self, call: Pending, end: ToolEnd, failure: Failure, output: &str) {
+        if call.kind == ToolKind::Inconclusive {
             return;
         }
-        self.failure =
-            Some(FailedCall { tool: call.tool, argument: call.argument, exit_status, output: output.into() });
-    }
+        self.count(call.kind, |calls| calls.add_failure(failure));
 
-    pub(super) fn shell_state(&self) -> ShellState {
-        let commands = self.counts.shell.total;
-        let none_ran = commands > 0 && self.dead_commands.saturating_add(self.refused_commands) >= commands;
-
-        if (none_ran && self.refused_commands > 0) || (commands == 0 && self.lacks_shell) {
-            ShellState::Refused
-        } else if none_ran {
-            ShellState::Dead
-        } else {
-            ShellState::Usable
+        let is_shell = call.kind == ToolKind::Shell;
+        if self.failure.as_ref().is_none_or(|(was_shell, kept)| (is_shell, failure) >= (*was_shell, kept.failure)) {
+            let exit_status = if let ToolEnd::Exited(status) = end { Some(status) } else { None };
+            let Pending { tool, argument, .. } = call;
+            self.failure = Some((is_shell, FailedCall { tool, argument, exit_status, output: output.into(), failure }));
         }
     }
 
@@ -211,5 +189,14 @@ impl ToolCounter {
         if kind == ToolKind::Shell {
             change(&mut self.counts.shell);
         }
+    }
+}
+
+/// The command inside `bash -lc '...'`, which is how Codex reports it. Any other command is returned as it is.
+fn without_shell(command: &str) -> String {
+    let is_shell = |path: &str| SHELLS.contains(&path.rsplit('/').next().unwrap_or(path));
+    match shlex::split(command).as_deref() {
+        Some([shell, flag, inner]) if is_shell(shell) && matches!(&**flag, "-c" | "-lc") => inner.clone(),
+        _ => command.to_owned(),
     }
 }

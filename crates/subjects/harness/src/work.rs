@@ -8,7 +8,7 @@ use super::activity::{Activity, Summary};
 use super::adapter::Format;
 use super::locks;
 use super::pattern::Pattern;
-use super::tool_use::{Call, ToolCounter, ToolEnd, ToolKind};
+use super::tool_use::{Call, Failure, ToolCounter, ToolEnd, ToolKind};
 
 /// The size limit, in bytes, for a model's answer that is assembled from streamed pieces.
 const MAX_ANSWER: usize = 4096;
@@ -41,6 +41,11 @@ static DENIED: Pattern = Pattern::new(concat!(
     r"|^[ -~]*\b(haven't granted it yet|(needs|requires) approval|permission was declined|denied by policy)\b",
 ));
 
+/// Matches the CLI's message that a hook refused a call, or failed.
+static HOOK: Pattern = Pattern::new(r"^[ -~]*\b(hook (error|blocked|denied)|(blocked|denied) by [ -~]{0,40}hook)");
+/// A shell's exit statuses for a command that it cannot execute or find.
+const CANNOT_RUN: [i64; 2] = [126, 127];
+
 /// Why a tick that reported success still counts as failed.
 #[derive(Debug)]
 pub(super) enum Shortfall<'a> {
@@ -54,7 +59,7 @@ pub(super) enum Shortfall<'a> {
     Interrupted,
     /// No tool ran, because of this sandbox or shell error.
     ToolsNotStarted(&'a str),
-    /// Denied permissions ended the turn, or left the model without any tool.
+    /// Denied permissions ended the turn.
     Denied(&'a str),
 }
 
@@ -108,7 +113,7 @@ struct LastResult {
 
 impl Work {
     /// Records the activities in one event of the CLI's output. The final result event is handled separately.
-    pub fn record(&mut self, activities: Vec<Activity<'_>>) {
+    pub fn record(&mut self, format: Format, activities: Vec<Activity<'_>>) {
         self.streamed = true;
 
         for activity in activities {
@@ -133,8 +138,8 @@ impl Work {
                 Activity::ToolCall(call) => self.record_call(call),
                 Activity::ToolStarted => self.awaits_result = true,
                 Activity::UnreadResult => self.awaits_result = false,
-                Activity::OffersShell(is_offered) => self.tools.counter.lacks_shell = !is_offered,
-                Activity::ToolEnded { id, end, output } => self.record_tool_end(id, end, output),
+                Activity::OffersShell(is_offered) => self.tools.counter.counts.lacks_shell = !is_offered,
+                Activity::ToolEnded { id, end, output } => self.record_tool_end(format, id, end, output),
             }
         }
     }
@@ -151,12 +156,19 @@ impl Work {
         self.model_events += 1;
     }
 
-    fn record_tool_end(&mut self, id: &str, end: ToolEnd, output: &str) {
+    fn record_tool_end(&mut self, format: Format, id: &str, end: ToolEnd, output: &str) {
         self.awaits_result = false;
         let start = zeta_bft_untrusted::cut(output, MAX_TOOL_ERROR);
         let end = if end == ToolEnd::Failed && DENIED.is_match(start) { ToolEnd::Denied } else { end };
 
-        let is_shell = self.tools.counter.end(id, end, output) == Some(ToolKind::Shell);
+        let call = self.tools.counter.take(id);
+        let is_shell = call.as_ref().is_some_and(|call| call.kind == ToolKind::Shell);
+        if end == ToolEnd::Succeeded {
+            self.tools.counter.succeed(call.as_ref(), output);
+        } else if let Some(call) = call {
+            self.tools.counter.fail(call, end, failure_of(format, is_shell, end, start), output);
+        }
+
         // A pipeline can hide a command's failure, and Gemini CLI rarely reports one.
         if is_shell || end != ToolEnd::Succeeded {
             locks::collect(output, &mut self.locks);
@@ -168,6 +180,16 @@ impl Work {
             ToolEnd::Failed | ToolEnd::Exited(_) => self.tools.fail(start, &[&NOT_STARTED]),
             ToolEnd::Denied => self.tools.deny(start),
         }
+    }
+
+    /// Records a command that the CLI refused without an event. It may be logged late, so the turn's state stays.
+    pub fn record_refusal(&mut self, command: &str, error: &str) {
+        let counter = &mut self.tools.counter;
+        counter.call(Call { id: "refused", tool: "command_execution", kind: ToolKind::Shell, argument: command });
+        if let Some(call) = counter.take("refused") {
+            counter.fail(call, ToolEnd::Denied, Failure::Denied, error);
+        }
+        self.tools.calls = self.tools.calls.saturating_add(1);
     }
 
     pub fn record_success(&mut self, format: Format, summary: &Summary<'_>) {
@@ -251,8 +273,7 @@ impl Work {
             return Some(Shortfall::ToolsNotStarted(error));
         }
 
-        let ended_by_denial = !self.answer_is_final && tools.denied > 0 && (none_ran || tools.last_was_denied);
-        if ended_by_denial || (none_ran && tools.denied.min(attempts) > 1) {
+        if !self.answer_is_final && tools.denied > 0 && (none_ran || tools.last_was_denied) {
             return Some(Shortfall::Denied(&tools.denial));
         }
 
@@ -298,6 +319,21 @@ impl Tools {
         self.denied = self.denied.saturating_add(1);
         self.last_was_denied = true;
         message.lines().next().unwrap_or_default().clone_into(&mut self.denial);
+    }
+}
+
+/// Why a call that did not succeed failed. `start` is the start of its output.
+fn failure_of(format: Format, is_shell: bool, end: ToolEnd, start: &str) -> Failure {
+    match end {
+        ToolEnd::Denied => Failure::Denied,
+        ToolEnd::Failed if HOOK.is_match(start) => Failure::Denied,
+        ToolEnd::Exited(status) if CANNOT_RUN.contains(&status) => Failure::NotStarted,
+        _ if NOT_STARTED.is_match(start) => Failure::NotStarted,
+        // A command that ran has an exit status, unless it was stopped at its time limit. agy reports none.
+        ToolEnd::Failed if is_shell && format != Format::Agy && !start.to_ascii_lowercase().contains("time") => {
+            Failure::NotStarted
+        }
+        _ => Failure::Ran,
     }
 }
 

@@ -38,7 +38,7 @@ impl Problem {
             Kind::JournalLost => Some(PageCause::JournalLost),
             Kind::NoQuorum => Some(PageCause::NoQuorum),
             Kind::PagesUndelivered => Some(PageCause::PagesUndelivered),
-            Kind::SettingsDamaged | Kind::SettingsRestored => Some(PageCause::Settings),
+            Kind::SettingsDamaged | Kind::SettingsLoosened | Kind::SettingsRestored => Some(PageCause::Settings),
             Kind::Stalled => Some(PageCause::Stalled),
             Kind::TooSlow => Some(PageCause::TooSlow),
             Kind::CheckFails => degrades.then_some(PageCause::CheckFails),
@@ -70,7 +70,9 @@ impl Attention {
     /// The attention that a problem needs, unless its source knows better.
     pub const fn usual(kind: Kind, severity: Severity) -> Self {
         match (kind, severity) {
-            (Kind::Hold | Kind::Stopped, _) | (Kind::Unchecked, Severity::Notice) => Self::IfUnintended,
+            (Kind::Hold | Kind::Stopped | Kind::SettingsLoosened, _) | (Kind::Unchecked, Severity::Notice) => {
+                Self::IfUnintended
+            }
             (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::Idle, _) => Self::NotNeeded,
             (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked, _) => Self::Needed,
             (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes, _) => Self::IfItLasts,

@@ -5,8 +5,8 @@ use super::{Kind, Node, Problem, Severity, ticks};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Manager;
-use zeta_bft_published::settings_note::{REJECTED_SLOTS, SettingsNote, SettingsStage};
-use zeta_bft_published::wrapper_notes::{CliChange, Idle, Notes, Stage};
+use zeta_bft_published::settings_note::{Damage, Exposure, REJECTED_SLOTS, SettingsNote, SettingsStage};
+use zeta_bft_published::wrapper_notes::{CallsNote, CliChange, Idle, Notes, Stage};
 use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
@@ -45,19 +45,48 @@ fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<
         };
         Problem::new(Kind::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
     });
-    [notes.cli.as_ref().map(|change| of_cli(name, change, uid)), stall, check, idle].into_iter().flatten()
+    let calls = notes.calls.as_ref().map(|calls| of_calls(name, calls));
+    [notes.cli.as_ref().map(|change| of_cli(name, change, uid)), stall, calls, check, idle].into_iter().flatten()
+}
+
+fn of_calls(name: &PersonaId, calls: &CallsNote) -> Problem {
+    let call = untrusted::quoted(&calls.call);
+    let (text, next_step) = if calls.lacks_permission {
+        let text = format!("{name} does no work, because its `permissions` allow none of its tool calls: {call}");
+        let raise = format!("Set permissions = \"edit\" or \"full\" in {}", platform().persona(name));
+        (text, format!("{raise}, then {}. Or allow the call in the CLI's settings.", platform().apply()))
+    } else {
+        let text = format!("{name} answers, but none of its tool calls succeeds: {call}");
+        (text, "Run that call as the persona's user, and fix what it reports.".to_owned())
+    };
+
+    let problem = Problem::new(Kind::Stalled, Severity::Warning, text, next_step).since(Some(calls.since_ms));
+    Problem { key: Some("calls".to_owned()), ..problem }
 }
 
 /// The problem that a note on a persona's settings describes. `uid` is the persona's user, or `None` under `up`.
 pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> Problem {
     let command = format!("`{} --settings`", restore_cli(name, uid));
     let approve = format!("Correct the settings file, or approve its restore with {command}.");
+    let accept = match (note.exposure, note.damage) {
+        (Some(Exposure::Halted), Damage::Script) => " To accept the change and resume, remove the hook.",
+        (Some(Exposure::Halted), Damage::Unreadable) => " The persona then resumes.",
+        (Some(Exposure::Halted), _) => {
+            " To accept the change and resume, save a valid file there, even one without rules."
+        }
+        _ => "",
+    };
     let problem = |kind, severity, key: &str, next_step: &str| Problem {
         key: Some(key.to_owned()),
-        ..Problem::new(kind, severity, format!("{name}'s settings: {note}"), next_step).about(name.as_str())
+        ..Problem::new(kind, severity, format!("{name}'s settings: {note}"), format!("{next_step}{accept}"))
+            .about(name.as_str())
     };
 
     match note.stage {
+        SettingsStage::Loosened { .. } => {
+            let next_step = "Put the restriction back, or accept the change. This warning ends after a day.";
+            problem(Kind::SettingsLoosened, Severity::Warning, "loosened", next_step)
+        }
         SettingsStage::AwaitsVotes => {
             let next_step = format!("To restore the settings yourself, run {command}.");
             problem(Kind::BadUpdate, Severity::Warning, "settings", &next_step)

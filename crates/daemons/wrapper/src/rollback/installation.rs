@@ -76,7 +76,7 @@ impl Installation {
     }
 
     /// A digest of the installation's paths and contents. Reads every file.
-    pub fn id(&self) -> String {
+    pub fn content_id(&self) -> String {
         let checksums = self.parts.iter().map(|(root, tree)| Ok((root.clone(), tree.checksum()?)));
         checksums.collect::<Result<Vec<_>, RollbackError>>().map_or(UNREADABLE.to_owned(), |parts| id_of(&parts))
     }

@@ -1,5 +1,4 @@
-//! Identifies the installed CLI before each tick. After the tick, records the result as evidence of whether an updated
-//! CLI works.
+//! Identifies the installed CLI before each tick. After the tick, stores what the judge has learned about it.
 //!
 //! File access runs on one detached thread at a time, so a slow disk delays neither pings nor shutdown.
 
@@ -7,9 +6,10 @@ use super::record::Record;
 use super::release::version_in;
 use super::settings::{Fingerprint, SettingsKeeper};
 use super::target::{Members, Target};
-use super::trial::{Evidence, Trial};
+use super::trial::Trial;
 use super::unfinished;
 use super::worker::{Scan, Worker};
+use crate::judge::{CliHistory, PersonaHistory};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use tokio::sync::{Mutex, oneshot};
 use zeta_bft_core::protocol::policy::Consent;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
-use zeta_bft_harness::{Probe, ToolUse, preset};
+use zeta_bft_harness::{Probe, preset};
 use zeta_bft_host::clock;
 use zeta_bft_published::wrapper_notes::CliChange;
 
-/// The longest that a scan may delay a tick. Reading a new installation takes seconds on a small machine.
+/// The longest that a scan may delay a tick. It normally reads only metadata.
 const SCAN_LIMIT: Duration = Duration::from_secs(30);
 
 /// An update is blamed once the wrapper has ended in this many of its runs in a row. Fewer may be the operator's restarts.
@@ -51,6 +51,7 @@ pub struct Keeper {
     trial: Trial,
     /// A scan of the CLI installation that the current tick uses.
     before: Option<Scan>,
+    is_scan_late: bool,
     /// When this wrapper was first about to run the CLI.
     first_run_due: Option<Timestamp>,
     /// Whether the current run is counted as unfinished.
@@ -105,7 +106,10 @@ impl Keeper {
     pub(crate) async fn before_tick(&mut self, may_undo_rollback: bool) {
         self.before = None;
         let scan = self.spawn(move |worker| worker.scan(may_undo_rollback));
-        match tokio::time::timeout(SCAN_LIMIT, scan).await {
+        let scan = tokio::time::timeout(SCAN_LIMIT, scan).await;
+        self.is_scan_late = self.worker.is_some() && !matches!(scan, Ok(Ok(_)));
+
+        match scan {
             Ok(Ok(Some(scan))) => {
                 self.trial.observe(scan.installed.id.clone(), scan.saved.clone(), scan.record.clone());
                 self.before = Some(scan);
@@ -175,32 +179,34 @@ impl Keeper {
         }
     }
 
-    /// Corrects a tick's `evidence` by how its tools fared. Call this before [`Self::after_tick`].
-    pub(crate) fn weigh_tools(&mut self, evidence: Evidence, tools: ToolUse) -> Evidence {
-        if self.before.is_some() { self.trial.weigh_tools(evidence, tools) } else { evidence }
-    }
-
     pub(crate) fn is_on_trial(&self) -> bool {
-        self.trial.is_on_trial()
+        self.trial.history().is_on_trial()
     }
 
-    /// Whether the CLI or its settings were rolled back, and it is not yet known whether that helped.
-    pub(crate) fn has_unproven_rollback(&self) -> bool {
-        self.trial.has_unproven_rollback() || self.settings.notice().is_some()
+    /// Whether the last scan timed out or had to wait for a copy, so that the CLI may have changed unseen.
+    pub(crate) const fn is_scan_late(&self) -> bool {
+        self.is_scan_late
     }
 
-    /// Records a tick's result. Once an updated CLI has had enough good ticks, starts saving it as the copy to roll
-    /// back to. Returns whether the tick failed because of an update.
-    pub(crate) fn after_tick(&mut self, evidence: Evidence, error_line: Option<&str>) -> bool {
-        let Some(scan) = self.before.take() else { return false };
-        let is_earlier = self.trial.repeats_earlier_failure(evidence, error_line);
-        let evidence = if is_earlier { Evidence::Unrelated } else { evidence };
+    pub(crate) async fn has_changed_since_scan(&self) -> bool {
+        let Some(scanned) = self.before.as_ref().map(Scan::fingerprint) else { return false };
+        let now = tokio::time::timeout(SCAN_LIMIT, self.spawn(|worker| worker.fingerprint())).await;
+        !matches!(now, Ok(Ok(now)) if now == scanned)
+    }
 
-        let blames_update = self.trial.count(evidence);
+    /// The history of the CLI with which the tick began. `persona` takes over what an earlier zeta-bft stored here.
+    pub(crate) fn history(&self, persona: &mut PersonaHistory) -> Option<CliHistory> {
+        let worked = self.trial.record.tools_worked;
+        persona.inherit(worked.any, worked.shell);
+        self.before.as_ref().map(|_| self.trial.history())
+    }
+
+    /// Stores the history after a tick. If `save` is true, starts saving the CLI as the copy to roll back to.
+    pub(crate) fn store(&mut self, history: Option<CliHistory>, save: bool) {
+        let Some((scan, history)) = self.before.take().zip(history) else { return };
+        self.trial.store(history);
         let record = self.trial.record.clone();
-        let save = evidence == Evidence::Good && !self.trial.is_on_trial();
         drop(self.spawn(move |worker| worker.finish(scan, record, save)));
-        blames_update
     }
 
     /// The installation as last scanned, and the current settings.
@@ -210,7 +216,7 @@ impl Keeper {
 
     /// Retries or verifies the copy between ticks. Call this only if the last tick succeeded with the scanned installation.
     pub(crate) fn maintain_copy(&mut self) {
-        let Some(scan) = self.before.take().filter(|_| !self.trial.is_on_trial()) else { return };
+        let Some(scan) = self.before.take().filter(|_| !self.is_on_trial()) else { return };
         let record = self.trial.record.clone();
         drop(self.spawn(move |worker| worker.finish(scan, record, true)));
     }

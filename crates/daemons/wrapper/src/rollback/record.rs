@@ -4,16 +4,13 @@
 use super::error::{AtPath as _, RollbackError};
 use super::release::{Release, UNREADABLE};
 use super::store::Store;
-use super::tools::Worked;
+use crate::judge::Attempt;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use zeta_bft_host::stored::StoredFile;
 
 /// How long a rollback is remembered and keeps self-update off.
 pub(super) const HOLD_MS: u64 = 24 * 3600 * 1000;
-/// If the CLI version restored by a rollback fails this many ticks in a row, it counts as no better than the update
-/// that it replaced.
-const FAILS_TOO: u32 = 2;
 const MAX_RELEASES: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -25,14 +22,18 @@ pub(super) struct Record {
     /// The id of the CLI update that failed in the latest tick. A `rollback` step does nothing if another update has
     /// replaced that one, because the newer update may work.
     pub failing: Option<String>,
-    /// The tools that have worked with any release.
+    /// The tools that had worked according to an earlier release of zeta-bft. The judge's history takes this over.
+    #[serde(skip_serializing)]
     pub tools_worked: Worked,
-    /// The id of the update that is on trial, and the tools that have worked with it.
-    pub tools_of_update: Option<(String, Worked)>,
-    /// The id of the last update in whose trial those tools failed.
-    pub tools_failed: Option<String>,
     /// A checksum of how the last tick before the update failed. The error line itself may hold a secret.
     pub earlier_failure: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub(super) struct Worked {
+    pub any: bool,
+    pub shell: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -47,8 +48,8 @@ pub(super) struct Rollback {
 }
 
 impl Rollback {
-    pub const fn old_fails_too(&self) -> bool {
-        self.failures >= FAILS_TOO && !self.helped
+    pub const fn attempt(&self) -> Attempt {
+        Attempt { failures: self.failures, helped: self.helped }
     }
 }
 
@@ -78,11 +79,19 @@ impl Record {
         file.write(&record).at(file.path())
     }
 
-    /// Whether some failure would not count against the next update now, although it would have with `before`.
-    pub fn excuses_more_than(&self, before: &Self) -> bool {
-        let has_new_failure = self.earlier_failure.is_some() && self.earlier_failure != before.earlier_failure;
-        let lost_tools = before.tools_worked.without(self.tools_worked);
-        has_new_failure || !lost_tools.is_empty()
+    /// Whether two installations are of one release. Each reinstallation gives it another id.
+    pub fn is_same_release(&self, one: &str, other: &str) -> bool {
+        let version = |id| self.release(id).filter(|release| release.starts)?.version.as_ref();
+        one == other || (version(one).is_some() && version(one) == version(other))
+    }
+
+    /// Gives the update that was rolled back a new id.
+    pub fn rename_replaced(&mut self, id: String) {
+        let Some(rollback) = &mut self.rollback else { return };
+        if let Some(release) = self.releases.iter_mut().find(|release| release.id == rollback.replaced) {
+            release.id.clone_from(&id);
+        }
+        rollback.replaced = id;
     }
 
     pub fn release(&self, id: &str) -> Option<&Release> {
@@ -115,7 +124,7 @@ impl Record {
     /// The Unix time, in milliseconds, until which the CLI must not update itself. `None` if there was no recent
     /// rollback, or if the restored version keeps failing.
     pub fn updates_held_until(&self) -> Option<u64> {
-        let rollback = self.rollback.as_ref().filter(|rollback| rollback.failures < FAILS_TOO)?;
+        let rollback = self.rollback.as_ref().filter(|rollback| !rollback.attempt().keeps_failing())?;
         Some(rollback.at_ms.saturating_add(HOLD_MS))
     }
 }

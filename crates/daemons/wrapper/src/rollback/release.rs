@@ -10,14 +10,15 @@ pub(super) const UNREADABLE: &str = "unreadable";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Release {
-    /// A digest of the installation's paths and contents.
+    /// A digest of the installation's paths and metadata. The saved copy, and an installation that equals it, have a
+    /// digest of their contents instead.
     pub id: String,
     pub version: Option<String>,
     /// False if running the CLI to ask for its version failed.
     pub starts: bool,
 }
 
-/// Computes [`Release::id`]. `parts` lists each top-level path of the installed CLI with the checksum of its content.
+/// Computes [`Release::id`]. `parts` lists each top-level path of the installed CLI with its fingerprint or checksum.
 pub(super) fn id_of(parts: &[(PathBuf, String)]) -> String {
     let bytes = parts.iter().flat_map(|(root, checksum)| [root.as_os_str().as_encoded_bytes(), checksum.as_bytes()]);
     Digest::of(&bytes.collect::<Vec<_>>().join(&0)).to_string()

@@ -5,7 +5,7 @@ use super::error::{AtPath as _, RollbackError};
 use super::installation::{Installation, check_scope};
 use super::program;
 use super::record::{Record, Rollback};
-use super::release::{Release, UNREADABLE};
+use super::release::{Release, UNREADABLE, id_of};
 use super::store::{self, Manifest, Store, check_space};
 use super::target::Target;
 use super::tree::{self, Tree};
@@ -30,15 +30,22 @@ pub enum Requester {
 /// failed, because that update may work.
 pub fn restore(target: &Target, requester: Requester) -> Result<String, RollbackError> {
     let store = Store::lock(&target.store)?;
-    let (target, manifest) = &open(target)?;
+    let (ref target, mut manifest) = open(target)?;
     let saved = manifest.release(store.dir);
     let installation = Installation::scan(target).ok();
-    let replaced = installation.as_ref().map_or(UNREADABLE.to_owned(), Installation::id);
+    let replaced = match &installation {
+        Some(found) if manifest.equals(store.dir, found) => saved.id.clone(),
+        Some(found) => id_of(&found.fingerprint()),
+        None => UNREADABLE.to_owned(),
+    };
     if requester == Requester::Operator {
         tree::remove(&target.for_replaced().store)?;
     }
     let failing = Record::read(store.dir, clock::unix_ms()).failing.filter(|_| requester == Requester::Step);
-    if replaced != saved.id && failing.is_some_and(|failing| failing != replaced) {
+    // A wrapper of release 0.4.0 or earlier knows an update by its contents.
+    let is_installed =
+        |id: String| id == replaced || installation.as_ref().is_some_and(|found| found.content_id() == id);
+    if replaced != saved.id && !failing.is_none_or(is_installed) {
         return Ok("the CLI has changed again since its last tick, and gets its own trial; nothing was changed".into());
     }
     if replaced == saved.id {
@@ -51,10 +58,18 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
     if let Some(installation) = installation {
         releases.push(Release { id: replaced.clone(), version: installation.version(), starts: true });
         if requester == Requester::Step {
-            let _ = store::save(&target.for_replaced(), &installation.fingerprint());
+            let kept = target.for_replaced();
+            let _ = store::set_aside(&kept, &installation).or_else(|_| tree::remove(&kept.store));
         }
     }
-    let mut warning = install(target, &store, manifest)?;
+    let mut warning = install(target, &store, &manifest)?;
+    // Spare the wrapper a comparison of the restored files with the copy.
+    if let Ok(restored) = Installation::scan(target)
+        && restored.parts.iter().map(|(root, _)| root).eq(manifest.parts.iter().map(|(root, _)| root))
+    {
+        manifest.fingerprint = restored.fingerprint();
+        let _ = manifest.write(store.dir);
+    }
 
     let mut names = None;
     let recorded = Record::update(&store, |record| {
@@ -64,7 +79,8 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
             }
         }
         names = Some(record.names(&replaced, &saved.id));
-        let helped = record.rollback.as_ref().is_some_and(|earlier| earlier.helped && earlier.replaced == replaced);
+        let earlier = record.rollback.as_ref().filter(|earlier| record.is_same_release(&earlier.replaced, &replaced));
+        let helped = earlier.is_some_and(|earlier| earlier.helped);
         record.rollback = Some(Rollback { at_ms: clock::unix_ms(), replaced, failures: 0, helped });
         record.failing = None;
     });
@@ -77,14 +93,19 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
 /// Reinstalls the CLI version that the last `rollback` step replaced. Its saved copy is then deleted, even if
 /// reinstalling failed. Returns false if there is no such copy.
 pub(super) fn undo_rollback(target: &Target) -> Result<bool, RollbackError> {
-    let _store = Store::lock(&target.store)?;
+    let store = Store::lock(&target.store)?;
     let kept = target.for_replaced();
     let installed = match open(&kept) {
         Err(RollbackError::NoCopy(_)) => return Ok(false),
         opened => opened.and_then(|(kept, manifest)| install(&kept, &Store::lock(&kept.store)?, &manifest)),
     };
     tree::remove(&kept.store)?;
-    installed.map(|_| true)
+    installed?;
+
+    // The update has new files now, and so a new id.
+    let id = id_of(&Installation::scan(target)?.fingerprint());
+    Record::update(&store, |record| record.rename_replaced(id))?;
+    Ok(true)
 }
 
 /// Reads the saved copy's manifest. Also returns `target` with the `PATH` that was in use when the copy was saved.

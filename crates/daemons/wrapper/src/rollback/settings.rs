@@ -1,10 +1,11 @@
 //! The last good copies of a CLI's settings files and hook scripts, and their restoration (docs/vendor-clis.md).
 //!
-//! * The files are read before and after each of the persona's own ticks. Any change outside one may be the operator's.
+//! * The files are read before and after each tick that the wrapper runs. Any change outside one may be the operator's.
 //! * The version with which a working tick *began* becomes the copy, because the tick that damages a file often succeeds.
-//! * After a tick, [`diagnosis`] looks for damage and prepares the repaired file. The wrapper does that, because the
+//! * Before and after a tick, [`diagnosis`] looks for damage and prepares the repaired file. The wrapper does that, because the
 //!   `rollback` step has neither the CLI's environment nor its output.
 //! * If nothing else explains a failure, the persona's own change is suspected, and the copy is tried once.
+//! * A tick that only removes a restriction is reported ([`loosening`]).
 //! * The step installs a prepared file only while the damaged one is unchanged.
 //!
 //! The invariant: after an unattended restore, every restriction of the good copy and of the damaged file that can still
@@ -18,6 +19,7 @@ mod document;
 mod hooks;
 mod keeper;
 mod keys;
+mod loosening;
 mod merge;
 mod notes;
 mod other_files;
@@ -33,8 +35,7 @@ mod tests;
 mod trial;
 mod watched;
 
-pub(super) use content::checksum;
 pub(crate) use document::Format;
 pub(crate) use keeper::SettingsKeeper;
 pub use restore::restore_settings;
-pub(crate) use trial::{Blame, Fingerprint, TickResult};
+pub(crate) use trial::Fingerprint;

@@ -32,6 +32,9 @@ pub(super) struct Manifest {
     pub fingerprint: Vec<(PathBuf, String)>,
     /// The path and checksum of each file or directory that a restore replaces, in restore order.
     pub parts: Vec<(PathBuf, String)>,
+    /// Whether `parts` has outlines in place of checksums. Only an update that was rolled back is kept in this way.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_outlines: bool,
 }
 
 impl Manifest {
@@ -45,6 +48,25 @@ impl Manifest {
         let manifest = files::read_limited(file, files::SMALL_FILE).ok();
         let manifest = manifest.and_then(|bytes| serde_json::from_slice::<Self>(&bytes).ok());
         manifest.filter(|manifest| manifest.version == VERSION).ok_or_else(|| RollbackError::Damaged(store.into()))
+    }
+
+    pub fn write(&self, store: &Path) -> Result<(), RollbackError> {
+        let path = store.join(MANIFEST);
+        files::replace(&path, &serde_json::to_vec_pretty(self).at(&path)?, 0o600).at(&path)
+    }
+
+    /// Whether `installation` has the copy's files. Their metadata nearly always decides.
+    pub fn equals(&self, store: &Path, installation: &Installation) -> bool {
+        let is_same = |(index, ((root, tree), (saved, _))): (usize, (&(PathBuf, Tree), &(PathBuf, String)))| {
+            root == saved && self.part(store, index).is_ok_and(|copy| copy.equals(tree))
+        };
+        let mut parts = installation.parts.iter().zip(&self.parts).enumerate();
+        installation.fingerprint() == self.fingerprint
+            || (installation.parts.len() == self.parts.len() && parts.all(is_same))
+    }
+
+    fn part(&self, store: &Path, index: usize) -> Result<Tree, RollbackError> {
+        Tree::of_copy(&slot(store, self.second_slot).join(index.to_string()))
     }
 
     /// The id and version of the saved copy. The version comes from its `package.json` or the executable's name.
@@ -78,8 +100,9 @@ impl<'a> Store<'a> {
     /// checksum.
     pub fn verified(&self, manifest: &Manifest) -> Result<Vec<Tree>, RollbackError> {
         let part = |(index, (_, checksum)): (usize, &(PathBuf, String))| {
-            let tree = Tree::of_copy(&slot(self.dir, manifest.second_slot).join(index.to_string())).ok()?;
-            (tree.checksum().ok()? == *checksum).then_some(tree)
+            let tree = manifest.part(self.dir, index).ok()?;
+            let found = if manifest.has_outlines { tree.outline() } else { tree.checksum() };
+            (found.ok()? == *checksum).then_some(tree)
         };
         let trees = manifest.parts.iter().enumerate().map(part).collect::<Option<_>>();
         trees.ok_or_else(|| RollbackError::Damaged(self.dir.into()))
@@ -122,11 +145,35 @@ pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Opti
         executable: installation.executable,
         fingerprint: ticked.to_vec(),
         parts: copied.inspect_err(|_| _ = tree::remove(&slot))?,
+        has_outlines: false,
     };
-    let path = store.dir.join(MANIFEST);
-    files::replace(&path, &serde_json::to_vec_pretty(&manifest).at(&path)?, 0o600).at(&path)?;
+    manifest.write(store.dir)?;
     tree::remove(&other_slot)?;
     Ok(Some(bytes))
+}
+
+/// Keeps an installation that is about to be replaced in `target`'s empty store. On one file system, it reads no file.
+pub(super) fn set_aside(target: &Target, installation: &Installation) -> Result<(), RollbackError> {
+    let store = Store::lock(&target.store)?;
+    let slot = slot(store.dir, false);
+    fs::create_dir(&slot).at(&slot)?;
+
+    let mut parts = Vec::new();
+    for (index, (root, tree)) in installation.parts.iter().enumerate() {
+        tree.link_to(&slot.join(index.to_string()))?;
+        parts.push((root.clone(), tree.outline()?));
+    }
+    let manifest = Manifest {
+        version: VERSION,
+        second_slot: false,
+        cli: target.cli.clone(),
+        search_path: target.search_path.clone(),
+        executable: installation.executable.clone(),
+        fingerprint: Vec::new(),
+        parts,
+        has_outlines: true,
+    };
+    manifest.write(store.dir)
 }
 
 /// Whether the copy holds a hard-linked file more than once, as copies from earlier releases of zeta-bft do.

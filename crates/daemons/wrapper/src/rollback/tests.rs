@@ -5,18 +5,22 @@ pub(super) mod released;
 use super::error::RollbackError as Error;
 use super::installation::Installation;
 use super::target::{Cli, Target};
-use super::{Evidence, Keeper, Requester, record, store, tree};
+use super::{Keeper, Requester, record, store, tree};
+use crate::judge::{History, Observed, Run, judge};
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::PathBuf;
+use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::{Calls, Ended, Probe, ToolUse, reading};
+use zeta_bft_harness::{Ended, Probe, Reading, ToolUse, reading};
 use zeta_bft_published::wrapper_notes::Stage;
 
 const PACKAGE: &str = "lib/node_modules/@v/cli";
 
-const REFUSED: Evidence = Evidence::Suspect(Reason::TickFailed);
+const GOOD: Reading = reading::GOOD;
+const REFUSED: Reading = reading::environment(Reason::Setup);
+const QUOTA: Reading = reading::environment(Reason::Quota);
 
 fn restore(target: &Target) -> Result<String, Error> {
     super::restore(target, Requester::Operator)
@@ -182,7 +186,7 @@ impl<'a> Wrapper<'a> {
     async fn updated(home: &'a Home, update: &str) -> Self {
         let mut wrapper = Self::start(home);
         home.write("bin/cli", "1.0");
-        wrapper.tick(Evidence::Good).await;
+        wrapper.tick(GOOD).await;
         home.write("bin/cli", update);
         wrapper
     }
@@ -196,28 +200,38 @@ impl<'a> Wrapper<'a> {
     }
 
     /// Simulates a tick with this result. Returns whether the update is blamed for a failure.
-    async fn tick(&mut self, evidence: Evidence) -> bool {
+    async fn tick(&mut self, reading: Reading) -> bool {
         self.begin().await;
-        let blamed = self.1.after_tick(evidence, None);
-        self.1.idle().await;
-        blamed
+        self.end(reading, None).await
     }
 
     /// Simulates a tick that fails with this error line.
     async fn fail_with(&mut self, error_line: &str) -> bool {
         self.begin().await;
-        let blamed = self.1.after_tick(Evidence::Suspect(Reason::TickFailed), Some(error_line));
-        self.1.idle().await;
-        blamed
+        self.end(REFUSED, Some(error_line)).await
     }
 
-    /// Simulates a tick that reports success after these tool calls.
-    async fn tick_with(&mut self, tools: ToolUse) -> bool {
-        self.begin().await;
-        let evidence = self.1.weigh_tools(Evidence::Good, tools);
-        let blamed = self.1.after_tick(evidence, None);
+    async fn end(&mut self, reading: Reading, error_line: Option<&str>) -> bool {
+        let run = Run {
+            reading,
+            ended: Ended::Exited(0),
+            duration: Duration::ZERO,
+            error_line,
+            obstacle: None,
+            has_known_cause: false,
+            tools: ToolUse::default(),
+            failed_call: None,
+            shell_error: None,
+            program: None,
+        };
+        let cli_changed_meanwhile = self.1.has_changed_since_scan().await;
+        let history = History { cli: self.1.history(&mut Default::default()), ..History::default() };
+
+        let (verdict, history) =
+            judge(&history, &Observed { run: Some(run), cli_changed_meanwhile, ..Observed::default() });
+        self.1.store(history.cli, verdict.saves_cli);
         self.1.idle().await;
-        blamed
+        verdict.asks_for_rollback
     }
 
     fn roll_back(&self) -> String {
@@ -247,25 +261,23 @@ async fn a_failure_in_the_tick_during_which_the_cli_changed_does_not_excuse_the_
     let mut wrapper = Wrapper::updated(&home, "1.0").await;
     wrapper.begin().await;
     home.write("bin/cli", "2.0.1");
-    wrapper.1.after_tick(Evidence::Suspect(Reason::TickFailed), Some("Cannot find module"));
-    wrapper.1.idle().await;
+    wrapper.end(REFUSED, Some("Cannot find module")).await;
 
     assert!(wrapper.fail_with("Cannot find module").await);
 }
 
 #[tokio::test]
 async fn a_cli_update_replaces_the_saved_copy_after_three_good_ticks_unless_it_may_have_caused_a_failure() {
-    use Evidence::{Good, Unrelated};
     for (ticks, expected) in [
-        (&[Good, Good][..], "1.0"),
-        (&[Good, Good, REFUSED, Good, Good], "1.0"),
-        (&[Good, Unrelated, Unrelated], "1.0"),
-        (&[Good, Unrelated, Good, Good], "2.0"),
+        (&[GOOD, GOOD][..], "1.0"),
+        (&[GOOD, GOOD, REFUSED, GOOD, GOOD], "1.0"),
+        (&[GOOD, QUOTA, QUOTA], "1.0"),
+        (&[GOOD, QUOTA, GOOD, GOOD], "2.0"),
     ] {
         let home = Home::npm();
         let mut wrapper = Wrapper::updated(&home, "2.0").await;
-        for evidence in ticks {
-            assert_eq!(wrapper.tick(*evidence).await, *evidence == REFUSED);
+        for reading in ticks {
+            assert_eq!(wrapper.tick(*reading).await, *reading == REFUSED);
         }
         home.remove("lib");
         restore(&home.target).unwrap();
@@ -277,12 +289,11 @@ async fn a_cli_update_replaces_the_saved_copy_after_three_good_ticks_unless_it_m
 async fn a_cli_version_installed_during_a_tick_is_not_saved_as_known_good() {
     let home = Home::npm();
     let mut wrapper = Wrapper::updated(&home, "2.0").await;
-    wrapper.tick(Evidence::Good).await;
-    wrapper.tick(Evidence::Good).await;
+    wrapper.tick(GOOD).await;
+    wrapper.tick(GOOD).await;
     wrapper.begin().await;
     home.write("bin/cli", "3.0");
-    wrapper.1.after_tick(Evidence::Good, None);
-    wrapper.1.idle().await;
+    wrapper.end(GOOD, None).await;
     assert!(wrapper.tick(REFUSED).await);
     assert!(wrapper.roll_back().ends_with("1.0 replaces 3.0"));
 }
@@ -308,7 +319,7 @@ async fn a_rollback_blocks_self_update_for_a_day_or_until_a_later_release_has_en
     assert!(!wrapper.holds_updates().await);
     wrapper.roll_back();
     let mut wrapper = Wrapper::start(&home);
-    wrapper.tick(Evidence::Good).await;
+    wrapper.tick(GOOD).await;
     assert!(wrapper.holds_updates().await);
     let note = wrapper.1.note().unwrap().to_string();
     assert!(note.starts_with("a rollback replaced 2.0 with 1.0; self-update is off until 2"), "{note}");
@@ -319,7 +330,7 @@ async fn a_rollback_blocks_self_update_for_a_day_or_until_a_later_release_has_en
 
     home.write("bin/cli", "3.0");
     for _ in 0..4 {
-        wrapper.tick(Evidence::Good).await;
+        wrapper.tick(GOOD).await;
     }
     assert_eq!((wrapper.holds_updates().await, wrapper.1.note()), (false, None));
     assert!(!home.path("store/replaced").exists());
@@ -366,7 +377,7 @@ async fn an_update_is_not_reinstalled_once_the_restored_version_has_had_a_good_t
     let mut wrapper = Wrapper::updated(&home, "2.0").await;
     wrapper.tick(REFUSED).await;
     wrapper.roll_back();
-    wrapper.tick(Evidence::Good).await;
+    wrapper.tick(GOOD).await;
     for _ in 0..2 {
         for _ in 0..4 {
             wrapper.tick(REFUSED).await;
@@ -394,96 +405,29 @@ async fn a_rollback_step_replaces_only_the_failed_version_and_an_operator_restor
     assert_eq!(home.read("bin/cli"), "1.0");
 }
 
-const SHELL_WORKS: ToolUse = ToolUse { all: Calls { total: 1, failed: 0 }, shell: Calls { total: 1, failed: 0 } };
-const ONLY_READING_WORKS: ToolUse =
-    ToolUse { all: Calls { total: 2, failed: 1 }, shell: Calls { total: 1, failed: 1 } };
-
 #[tokio::test]
-async fn tools_that_fail_in_the_tick_during_which_the_cli_changed_are_still_expected_of_the_update() {
+async fn an_update_that_is_rolled_back_is_linked_and_not_copied_and_the_restored_files_are_not_saved_again() {
     let home = Home::npm();
-    let mut wrapper = Wrapper::updated(&home, "1.0").await;
-    wrapper.tick_with(SHELL_WORKS).await;
-    wrapper.begin().await;
-    home.write("bin/cli", "2.0.1");
-    let evidence = wrapper.1.weigh_tools(Evidence::Good, ONLY_READING_WORKS);
-    wrapper.1.after_tick(evidence, None);
-    wrapper.1.idle().await;
+    let inode = |name: &str| home.path(name).metadata().unwrap().ino();
+    let mut wrapper = Wrapper::updated(&home, "2.0").await;
+    wrapper.tick(REFUSED).await;
 
-    assert!(wrapper.tick_with(ONLY_READING_WORKS).await);
-}
-
-#[tokio::test]
-async fn an_update_whose_tools_have_worked_is_not_blamed_for_them_after_a_restart() {
-    let home = Home::npm();
-    let mut wrapper = updated_after(&home, SHELL_WORKS).await;
-    assert!(!wrapper.tick_with(SHELL_WORKS).await);
-
-    let mut restarted = Wrapper::start(&home);
-    assert!(!restarted.tick_with(ONLY_READING_WORKS).await);
-}
-
-/// Saves version 1.0 after a tick with these tool calls, installs 2.0, and restarts the wrapper.
-async fn updated_after(home: &Home, tools: ToolUse) -> Wrapper<'_> {
-    home.write("bin/cli", "1.0");
-    Wrapper::start(home).tick_with(tools).await;
-    home.write("bin/cli", "2.0");
-    Wrapper::start(home)
-}
-
-#[tokio::test]
-async fn an_update_whose_shell_fails_never_replaces_the_saved_copy() {
-    let home = Home::npm();
-    let mut wrapper = updated_after(&home, SHELL_WORKS).await;
-    assert!(wrapper.tick_with(ONLY_READING_WORKS).await);
-    for _ in 0..4 {
-        assert!(!wrapper.tick_with(ToolUse::default()).await);
-    }
-
-    assert!(wrapper.roll_back().ends_with("1.0 replaces 2.0"));
-    for tools in [SHELL_WORKS, ONLY_READING_WORKS, ONLY_READING_WORKS, ONLY_READING_WORKS] {
-        assert!(!wrapper.tick_with(tools).await);
-    }
-    assert_eq!(home.read("bin/cli"), "1.0");
-}
-
-#[tokio::test]
-async fn failing_tools_are_not_blamed_on_an_update_if_they_never_worked_or_have_worked_since() {
-    for tools in [ONLY_READING_WORKS, SHELL_WORKS] {
-        let home = Home::npm();
-        let mut wrapper = updated_after(&home, tools).await;
-        for tools in [tools, ONLY_READING_WORKS, ONLY_READING_WORKS] {
-            assert!(!wrapper.tick_with(tools).await);
-        }
-        assert!(wrapper.roll_back().ends_with("nothing was changed"));
-    }
-}
-
-#[tokio::test]
-async fn a_rollback_for_failing_tools_is_unproven_only_until_a_call_works() {
-    let home = Home::npm();
-    let mut wrapper = updated_after(&home, SHELL_WORKS).await;
-    assert!(wrapper.tick_with(ONLY_READING_WORKS).await);
-    assert!(!wrapper.1.has_unproven_rollback());
+    let before = [inode("bin/cli"), inode("store/copy-0/0/dist/cli.js")];
     wrapper.roll_back();
-
-    for (tools, is_unproven) in [(ToolUse::default(), true), (SHELL_WORKS, false), (ONLY_READING_WORKS, false)] {
-        wrapper.tick_with(tools).await;
-        assert_eq!(wrapper.1.has_unproven_rollback(), is_unproven, "{tools:?}");
-        assert!(matches!(wrapper.1.note().unwrap().stage, Stage::RolledBack { .. }));
-    }
+    wrapper.tick(GOOD).await;
+    assert_eq!([inode("store/replaced/copy-0/0/dist/cli.js"), inode("store/copy-0/0/dist/cli.js")], before);
 }
 
-#[tokio::test]
-async fn an_update_is_put_back_if_the_old_versions_tools_fail_too() {
+#[test]
+fn an_update_that_an_older_wrapper_knows_by_its_contents_is_rolled_back() {
     let home = Home::npm();
-    let mut wrapper = updated_after(&home, SHELL_WORKS).await;
-    assert!(wrapper.tick_with(ONLY_READING_WORKS).await);
-    wrapper.roll_back();
+    home.save().unwrap();
+    home.write("bin/cli", "newer");
 
-    for _ in 0..4 {
-        assert!(!wrapper.tick_with(ONLY_READING_WORKS).await);
-    }
-    assert_eq!(home.read("bin/cli"), "2.0");
+    let id = Installation::scan(&home.target).unwrap().content_id();
+    record::Record::update(&store::Store::lock(&home.target.store).unwrap(), |record| record.failing = Some(id))
+        .unwrap();
+    assert!(super::restore(&home.target, Requester::Step).unwrap().starts_with("restored"));
 }
 
 #[test]
@@ -515,17 +459,6 @@ fn a_hard_linked_file_is_stored_once_and_an_older_copy_shrinks() {
 }
 
 #[test]
-fn only_failures_that_a_release_can_cause_count_against_an_update() {
-    let failed = |reason| Evidence::of(reading::environment(reason), Ended::Exited(1));
-    assert_eq!(failed(Reason::Setup), REFUSED);
-    let hung = Evidence::of(reading::environment(Reason::VendorSilent), Ended::TimedOut);
-    assert_eq!(hung, Evidence::Suspect(Reason::TickTimeout));
-    for reason in ["quota", "auth", "vendor_down", "vendor_silent", "network_down", "disk_full", "out_of_memory"] {
-        assert_eq!(failed(Reason::from_word(reason).unwrap()), Evidence::Unrelated, "{reason}");
-    }
-}
-
-#[test]
 fn the_version_is_parsed_from_cli_output() {
     for (output, version) in [
         ("2.1.330 (Claude Code)", Some("2.1.330")),
@@ -544,8 +477,9 @@ async fn a_stalled_save_of_the_cli_does_not_block_later_ticks() {
     let locked = store::Store::lock(&home.target.store).unwrap();
     for _ in 0..3 {
         keeper.before_tick(false).await;
-        keeper.after_tick(Evidence::Good, None);
+        keeper.store(keeper.history(&mut Default::default()), true);
     }
+    assert!(keeper.is_scan_late());
     assert!(matches!(store::Manifest::read(&home.target.store), Err(Error::NoCopy(_))));
     drop(locked);
     keeper.idle().await;

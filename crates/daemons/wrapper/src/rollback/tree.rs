@@ -140,6 +140,29 @@ impl Tree {
 
     /// A hash of names, file modes and contents. A tree and its copy have the same checksum.
     pub fn checksum(&self) -> Result<String, RollbackError> {
+        self.hash(true)
+    }
+
+    /// A hash of names, file modes and sizes.
+    pub fn outline(&self) -> Result<String, RollbackError> {
+        self.hash(false)
+    }
+
+    /// Whether both trees would have the same checksum. Files are read only if the outlines agree, and only up to the
+    /// first difference.
+    pub fn equals(&self, other: &Self) -> bool {
+        let mut compared = BTreeSet::new();
+        let mut is_same = |pair| match pair {
+            (&Entry::File { ref source, inode, .. }, &Entry::File { source: ref twin, inode: twin_inode, .. }) => {
+                !compared.insert((inode, twin_inode)) || have_same_bytes(source, twin).unwrap_or(false)
+            }
+            _ => true,
+        };
+        self.outline().ok() == other.outline().ok()
+            && self.entries.values().zip(other.entries.values()).all(&mut is_same)
+    }
+
+    fn hash(&self, reads_files: bool) -> Result<String, RollbackError> {
         let mut hash = Sha256::new();
         let mut buffer = vec![0; 1 << 16];
         for (name, entry) in &self.entries {
@@ -149,6 +172,9 @@ impl Tree {
                 Entry::Link(to) => hash.update([b"\0l", to.as_os_str().as_encoded_bytes(), b"\0"].concat()),
                 Entry::File { source, mode, size, .. } => {
                     hash.update(format!("\0f{mode} {size}\0"));
+                    if !reads_files {
+                        continue;
+                    }
                     let mut file = files::open_plain(source).at(source)?.take(*size);
                     while let read @ 1.. = file.read(&mut buffer).at(source)? {
                         hash.update(&buffer[..read]);
@@ -162,6 +188,15 @@ impl Tree {
     /// Writes a durable copy at `root`, which must not exist. Hard links within the tree stay hard links. None leads to
     /// the original, because an in-place update would change the copy too.
     pub(super) fn copy_to(&self, root: &Path) -> Result<(), RollbackError> {
+        self.write(root, false)
+    }
+
+    /// Like [`Self::copy_to`], but links to the original files where it can. Use it for files that are about to go.
+    pub(super) fn link_to(&self, root: &Path) -> Result<(), RollbackError> {
+        self.write(root, true)
+    }
+
+    fn write(&self, root: &Path, may_link: bool) -> Result<(), RollbackError> {
         let mut copies = BTreeMap::new();
         for (name, entry) in &self.entries {
             // The tree's root entry has an empty `name`, for which `root.join(name)` would add a trailing slash.
@@ -169,6 +204,7 @@ impl Tree {
             match entry {
                 Entry::Directory => fs::DirBuilder::new().mode(0o755).create(&path).at(&path)?,
                 Entry::Link(to) => std::os::unix::fs::symlink(to, &path).at(&path)?,
+                Entry::File { source, .. } if may_link && fs::hard_link(source, &path).is_ok() => {}
                 Entry::File { source, mode, size, device, inode, .. } => {
                     if self.linked.contains(&(*device, *inode))
                         && let Some(twin) = copies.insert((device, inode), path.clone())
@@ -188,6 +224,21 @@ impl Tree {
         let parent = root.parent().unwrap_or(root);
         rustix::fs::syncfs(File::open(parent).at(parent)?).at(parent)
     }
+}
+
+fn have_same_bytes(one: &Path, other: &Path) -> io::Result<bool> {
+    let mut one = files::open_plain(one)?;
+    let mut other = files::open_plain(other)?;
+    let mut ours = vec![0; 1 << 16];
+    let mut theirs = ours.clone();
+
+    while let read @ 1.. = one.read(&mut ours)? {
+        other.read_exact(&mut theirs[..read])?;
+        if ours[..read] != theirs[..read] {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// The disk space that copies of these trees would take. Fails if the trees exceed the size limits.

@@ -3,7 +3,7 @@
 use super::error::RollbackError;
 use super::installation::Installation;
 use super::record::Record;
-use super::release::{Release, UNREADABLE};
+use super::release::{Release, UNREADABLE, id_of};
 use super::store::{self, Manifest, Store};
 use super::target::Target;
 use super::{restore, tree};
@@ -29,13 +29,19 @@ pub(super) struct Scan {
     fingerprint: Result<Fingerprint, RollbackError>,
 }
 
+impl Scan {
+    pub fn fingerprint(&self) -> Option<Fingerprint> {
+        self.fingerprint.as_ref().ok().cloned()
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Worker {
     target: Target,
-    /// The fingerprint and id of the last installation that was hashed, cached to avoid reading every file again.
+    /// The fingerprint of the last installation that was found to equal the copy, and the copy's id.
     identified: (Fingerprint, String),
-    /// The installation's fingerprint at the last save attempt. The same installation is not saved again before `due`.
-    handled: Fingerprint,
+    /// The installation's id at the last save attempt. The same installation is not saved again before `due`.
+    handled: String,
     due: Timestamp,
     last_error: String,
 }
@@ -53,7 +59,7 @@ impl Worker {
         // Undo the rollback only if the restored version is still installed. The operator may have installed another
         // one since the last tick.
         let is_restored = scan.saved.as_ref() == Some(&scan.installed.id);
-        let fails_too = scan.record.rollback.as_ref().is_some_and(|rollback| rollback.old_fails_too());
+        let fails_too = scan.record.rollback.as_ref().is_some_and(|rollback| rollback.attempt().has_failed());
         if undo_rollback && is_restored && fails_too {
             match restore::undo_rollback(&self.target) {
                 Ok(false) => return Some(scan),
@@ -75,14 +81,14 @@ impl Worker {
         let fingerprint = match Installation::scan(&self.target) {
             Ok(found) => {
                 let fingerprint = found.fingerprint();
-                if let Some((manifest, saved)) =
-                    manifest.zip(saved.as_ref()).filter(|(m, _)| m.fingerprint == fingerprint)
-                {
-                    self.identified = (manifest.fingerprint, saved.id.clone());
-                } else if self.identified.0 != fingerprint {
-                    self.identified = (fingerprint.clone(), found.id());
+                let copy_id = saved.as_ref().map(|saved| saved.id.clone()).unwrap_or_default();
+                let as_copy = (fingerprint.clone(), copy_id);
+                if self.identified == as_copy || manifest.is_some_and(|copy| copy.equals(store, &found)) {
+                    installed.id = as_copy.1.clone();
+                    self.identified = as_copy;
+                } else {
+                    installed.id = id_of(&fingerprint);
                 }
-                installed.id = self.identified.1.clone();
                 installed.version = found.version();
                 Ok(fingerprint)
             }
@@ -106,14 +112,9 @@ impl Worker {
     /// Writes the rollback record after a tick. If `save` is true, first saves the CLI that ran the tick as the
     /// last-known-good copy.
     pub fn finish(&mut self, scan: Scan, mut record: Record, save: bool) {
-        // An update during the tick may have caused the tick's failure, and so must not be excused by it.
-        if record.excuses_more_than(&scan.record) && self.has_changed_since(&scan) {
-            record.earlier_failure.clone_from(&scan.record.earlier_failure);
-            record.tools_worked = scan.record.tools_worked;
-        }
-
         let is_new = scan.saved.as_ref() != Some(&scan.installed.id);
-        let saved = if save { scan.fingerprint.and_then(|ticked| self.save(ticked)) } else { Ok(false) };
+        let saved =
+            if save { scan.fingerprint.and_then(|ticked| self.save(scan.installed.id, &ticked)) } else { Ok(false) };
         if is_new && matches!(saved, Ok(true)) {
             record.rollback = None;
         }
@@ -123,9 +124,8 @@ impl Worker {
         }
     }
 
-    fn has_changed_since(&self, scan: &Scan) -> bool {
-        let now = Installation::scan(&self.target).map(|found| found.fingerprint());
-        now.ok().as_ref() != scan.fingerprint.as_ref().ok()
+    pub fn fingerprint(&self) -> Option<Fingerprint> {
+        Installation::scan(&self.target).map(|found| found.fingerprint()).ok()
     }
 
     fn write(&self, before: &Record, record: Record) -> Result<(), RollbackError> {
@@ -146,12 +146,13 @@ impl Worker {
     }
 
     /// Saves a copy of the installation if one is needed. Returns whether a copy was written.
-    fn save(&mut self, ticked: Fingerprint) -> Result<bool, RollbackError> {
-        if ticked == self.handled && clock::now() < self.due && self.target.store.exists() {
+    fn save(&mut self, id: String, ticked: &Fingerprint) -> Result<bool, RollbackError> {
+        if id == self.handled && clock::now() < self.due && self.target.store.exists() {
             return Ok(false);
         }
-        let saved = store::save(&self.target, &ticked);
-        self.handled = ticked;
+        let saved = store::save(&self.target, ticked);
+        let copy = Manifest::read(&self.target.store).ok().filter(|_| saved.is_ok());
+        self.handled = copy.map_or(id, |manifest| id_of(&manifest.parts));
         self.due = clock::now() + if saved.is_ok() { VERIFY } else { RETRY };
         let Some(bytes) = saved? else { return Ok(false) };
         tracing::info!(store = %self.target.store.display(), bytes, "saved a last-known-good copy of the CLI");

@@ -146,6 +146,11 @@ impl Scheduler<'_> {
             return wait.min(millis(persona.blocked_retry_max));
         }
 
+        // The wrapper wants a second tick to confirm a refusal.
+        if class == FaultClass::Environment && confirm_in.is_some() && !claim.trial {
+            return interval;
+        }
+
         let known_broken = entry.cooldowns.iter().any(|c| c.cause == Cause::Broken && c.covers(placement));
         let (cause, wait) = match reason {
             Reason::Quota => (Cause::Quota, 0),

@@ -21,6 +21,9 @@ pub(super) fn flags(cli: Harness) -> &'static [&'static str] {
             "--config=project_doc_max_bytes=0",
             "--config=web_search=disabled",
             CODEX_FEATURES,
+            // Newer models get subagents whatever `features` says, and skills are a kind of memory.
+            "--config=agents.enabled=false",
+            "--config=skills.include_instructions=false",
         ],
         Harness::Gemini => &[
             "--skip-trust",

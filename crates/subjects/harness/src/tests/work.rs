@@ -127,7 +127,6 @@ fn a_reported_success_without_work_is_a_failed_tick() {
         (&[Fails("thread 'main' (3) panicked at linux-sandbox/src/main.rs:3:9:\nno"), Says("Sorry.")], Setup),
         (&[Denied], Setup),
         (&[Says("I will look."), Runs, Denied], Setup),
-        (&[Denied, Denied, Says("I need approval.")], Setup),
     ]);
     let line = read(Codex, Exited(0), &run(Codex, &[Fails(SANDBOX), Says("Sorry.")]), "").error_line.unwrap();
     assert!(line.starts_with("no tool could start") && line.ends_with(SANDBOX), "{line}");
@@ -142,6 +141,8 @@ fn a_tick_that_did_work_is_good_despite_failed_or_denied_tools() {
         (&[Fails("cat: /etc/shadow: Permission denied"), Fails("sh: k3s: not found"), Says("Done.")], TickOk),
         (&[Fails("app.log:3: bwrap: loopback: Failed"), Says("An app has a sandbox problem.")], TickOk),
         (&[Denied, Says("All is well.")], TickOk),
+        // The wrapper judges denied calls over several ticks.
+        (&[Denied, Denied, Says("I need approval.")], TickOk),
         (&[Denied, Denied, Runs, Says("All is well.")], TickOk),
         (&[Denied, Runs], TickOk),
         (&[Fails(SANDBOX), Runs, Says("All is well.")], TickOk),
@@ -427,8 +428,8 @@ fn failed_calls_and_the_locks_that_they_name_are_found_for_every_cli() {
     for cli in STRUCTURED {
         let locked = Fails("fatal: Unable to create '/a/.git/index.lock': File exists.");
         let capture = capture(cli, &run(cli, &[Runs, locked, Denied, Says("Done.")]));
-        let calls = Calls { total: 3, failed: 2 };
-        assert_eq!(capture.tool_use(), ToolUse { all: calls, shell: calls }, "{cli:?}");
+        let ToolUse { all, shell, .. } = capture.tool_use();
+        assert_eq!((all, all.total, all.failed, all.denied), (shell, 3, 2, 1), "{cli:?}");
         assert_eq!(capture.locks(), ["/a/.git/index.lock"], "{cli:?}");
     }
 }
@@ -566,61 +567,73 @@ fn failed_command(cli: Harness, command: &str, status: i32, output: &str) -> Cap
 }
 
 #[test]
-fn a_failing_test_or_a_search_without_a_match_is_no_failed_call() {
+fn a_command_has_run_unless_it_was_not_found_or_not_executable() {
     for cli in [Claude, Qwen, Codex, Gemini] {
-        for (command, status, output, total, failed, shell) in [
-            ("cargo test", 101, "1 failed", 1, 0, ShellState::Usable),
-            ("grep x file", 1, "", 0, 0, ShellState::Usable),
-            ("cargo test", 127, "bash: cargo: command not found", 1, 1, ShellState::Dead),
-            ("sh work.sh", 1, "", 1, 1, ShellState::Dead),
+        for (command, status, output, failure) in [
+            ("git commit -m work", 1, "", Failure::Ran),
+            ("./work.sh", 126, "", Failure::NotStarted),
+            ("cargo test", 127, "bash: cargo: command not found", Failure::NotStarted),
         ] {
             let capture = failed_command(cli, command, status, output);
-            let found = (capture.tool_use().all, capture.shell_state());
-            assert_eq!(found, (Calls { total, failed }, shell), "{cli:?} {command}");
+            let calls = capture.tool_use().shell;
+            assert_eq!((calls.all_failed(), calls.any_ran()), (true, failure == Failure::Ran), "{cli:?} {command}");
 
-            let call = capture.failed_call().map(|it| (&*it.argument, it.exit_status, &*it.output));
-            assert_eq!(call, (failed > 0).then_some((command, Some(status.into()), output)), "{cli:?}");
-        }
-    }
-
-    let outage = failed_command(Claude, "git pull", 128, "fatal: unable to access");
-    assert_eq!((outage.tool_use().all.all_failed(), outage.shell_state()), (true, ShellState::Usable));
-    let missing_file = run(Claude, &[Fails("File does not exist.")]).replace("Bash", "Read");
-    assert!(capture(Claude, &missing_file).tool_use().all.any_worked());
-}
-
-#[test]
-fn a_message_from_a_shells_start_up_file_is_not_the_commands_answer() {
-    const START_UP: &str = "/home/vera/.profile: line 1: /home/vera/.venv/bin/activate: No such file or directory";
-    let warning_and_answer = format!("{START_UP}\nls: cannot access 'a': No such file or directory");
-
-    for cli in [Claude, Qwen, Codex] {
-        for (command, output, total, failed, shell) in [
-            ("ls && cat work.sh", START_UP, 1, 1, ShellState::Dead),
-            ("cargo test", START_UP, 1, 1, ShellState::Dead),
-            ("cargo test 2>&1 | tail", "", 1, 1, ShellState::Dead),
-            ("cargo test >log 2>&1", "", 0, 0, ShellState::Usable),
-            ("cat tasks | grep due", START_UP, 0, 0, ShellState::Usable),
-            ("test -s queue", "", 0, 0, ShellState::Usable),
-            ("cd app && ls", "bash: line 1: cd: app: No such file or directory", 1, 0, ShellState::Usable),
-            ("sh work.sh", START_UP, 1, 1, ShellState::Dead),
-            ("ls", "no environment", 1, 1, ShellState::Dead),
-            ("ls a", warning_and_answer.as_str(), 1, 0, ShellState::Usable),
-            ("cat .profile", "cat: /home/vera/.profile: No such file or directory", 1, 0, ShellState::Usable),
-        ] {
-            let capture = failed_command(cli, command, 1, output);
-            let found = (capture.tool_use().all, capture.shell_state());
-            assert_eq!(found, (Calls { total, failed }, shell), "{cli:?} {command}");
+            let call = capture.failed_call().map(|it| (&*it.argument, it.exit_status, &*it.output, it.failure));
+            assert_eq!(call, Some((command, Some(status.into()), output, failure)), "{cli:?}");
         }
     }
 }
 
 #[test]
-fn a_shell_that_is_denied_or_not_offered_counts_as_refused() {
+fn a_call_without_an_exit_status_is_judged_by_its_tool_and_its_error() {
+    for (tool, error, failure) in [
+        ("Bash", "PreToolUse:Bash hook error: [sh ~/missing.sh]: No such file", Failure::Denied),
+        ("Read", "PreToolUse:Read hook error: [sh ~/guard.sh]: no", Failure::Denied),
+        ("Bash", "This command requires approval", Failure::Denied),
+        ("Bash", "x is not a function", Failure::NotStarted),
+        ("Bash", "Command timed out after 2m 0s", Failure::Ran),
+        ("Read", "File does not exist.", Failure::Ran),
+        ("WebFetch", "Request failed with status code 503", Failure::Ran),
+    ] {
+        let capture = capture(Claude, &run(Claude, &[Fails(error)]).replace("Bash", tool));
+        assert_eq!(capture.failed_call().map(|call| call.failure), Some(failure), "{error}");
+    }
+}
+
+#[test]
+fn a_shell_that_is_not_offered_is_seen() {
     let init = |tools: &[&str]| lines([json!({"type": "system", "subtype": "init", "tools": tools})]);
-    assert_eq!(capture(Claude, &init(&["Read"])).shell_state(), ShellState::Refused);
-    assert_eq!(capture(Claude, &init(&["Bash", "Read"])).shell_state(), ShellState::Usable);
-    for cli in STRUCTURED {
-        assert_eq!(capture(cli, &run(cli, &[Denied])).shell_state(), ShellState::Refused, "{cli:?}");
-    }
+    assert!(capture(Claude, &init(&["Read"])).tool_use().lacks_shell);
+    assert!(!capture(Claude, &init(&["Bash", "Read"])).tool_use().lacks_shell);
+}
+
+/// The log line is as codex 0.169.0 printed it.
+#[test]
+fn a_command_that_a_rule_of_codex_forbids_is_found_in_its_log() {
+    const LOG: &str = r#"2026-12-30T19:59:35.853085Z ERROR codex_core::tools::router: error=exec_command failed: CreateProcess { message: "Rejected(\"`/bin/bash -lc 'sh work.sh'` rejected: policy forbids commands starting with `sh`\")" }
+"#;
+    let mut capture = capture(Codex, &run(Codex, &[Says("Sorry.")]));
+    LOG.as_bytes().chunks(7).for_each(|chunk| capture.push_stderr(chunk));
+
+    let call = capture.failed_call().unwrap();
+    assert_eq!((&*call.argument, &*call.output), ("sh work.sh", "policy forbids commands starting with `sh`"));
+    assert!(capture.tool_use().all.none_ran() && call.failure == Failure::Denied);
+}
+
+/// After <https://github.com/google-github-actions/run-gemini-cli/issues/497> and 266.
+#[test]
+fn a_cli_that_refuses_its_input_or_prints_a_refusal_as_a_crash_is_blocked() {
+    let crash = |error: &str, frame: &str| {
+        format!("An unexpected critical error occurred:Error: {error}\n    at {frame} (/lib/node_modules/a.js:1:2)\n")
+    };
+    check(&[
+        (Gemini, Exited(1), "", &crash("Some API has not been used in project 1 before", "main"), Setup),
+        (Gemini, Exited(1), "", &crash("The project was deleted.", "Gaxios._request"), Setup),
+        (Gemini, Exited(1), "", &crash("Your subscription has ended.", "Gaxios._request"), Auth),
+        (Gemini, Exited(1), "", &crash("The project was deleted.", "main"), TickFailed),
+        (Gemini, Exited(1), "", &crash("x is not a function", "Gaxios._request"), TickFailed),
+        (Gemini, Exited(1), "", "Error: Exiting due to an error processing the @ command.", Setup),
+        (Claude, Exited(1), "", "Error: Input must be provided either through stdin or as a prompt argument", Setup),
+        (Codex, Exited(1), "", "No prompt provided via stdin.", Setup),
+    ]);
 }

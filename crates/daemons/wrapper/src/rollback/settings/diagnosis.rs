@@ -68,6 +68,24 @@ impl Baseline<'_> {
         }
     }
 
+    /// Whether the file restricted the model before it was damaged.
+    pub fn has_restrictions(&self) -> bool {
+        let has_any =
+            |version: &&Vec<u8>| !restrictions::lost(&self.file.path, version, self.format().empty()).is_empty();
+        !self.file.is_state && [&self.good, &self.latest].iter().any(has_any)
+    }
+
+    /// Prepares to bring a deleted file back: its latest version, with the restrictions of the copy.
+    pub fn of_deleted(&self) -> Diagnosis {
+        let Some((good, mut latest)) = self.format().parse(&self.good).zip(self.format().parse(&self.latest)) else {
+            return Diagnosis { lacks_restriction: true, ..Diagnosis::new(Damage::Deleted, Some(self.good.clone())) };
+        };
+
+        hooks::remove_broken(&good, &mut latest, self.directories, Check::Presence);
+        let restored = self.of_tables(Damage::Deleted, &good, &latest, self.combine(&good, &latest, &latest));
+        Diagnosis { lacks_restriction: true, ..restored }
+    }
+
     /// Prepares to try the copy in place of `content`, which shows no damage. `None` if that cannot help.
     pub fn suspect(&self, content: &[u8], suspicion: Suspicion, was_tried: bool) -> Option<Diagnosis> {
         let format = self.format();

@@ -1,19 +1,18 @@
 //! Connects the tick loop to the settings' trial. File access runs on another thread, so a slow disk delays no ping.
 
-use super::changes::Changes;
-use super::content::checksum;
-use super::state::{DIRECTORY, Restore, State};
-use super::trial::{Blame, FAILS_TOO, Fingerprint, Period, Snapshot, Tick, TickResult, Trial};
+use super::state::{DIRECTORY, Period, Restore, State};
+use super::trial::{Fingerprint, Inspection, Snapshot, Tick, Trial};
 use super::watched::Files;
 use super::{notes, restore};
+use crate::judge::{Attempt, Blame, SettingsFacts, TickResult, Verdict};
 use crate::rollback::error::RollbackError;
 use crate::rollback::target::{Members, Target};
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::ToolUse;
 use zeta_bft_host::clock;
-use zeta_bft_published::settings_note::SettingsNote;
+use zeta_bft_published::settings_note::{Damage, Exposure, SettingsNote};
 
 /// The longest that reading or saving the files may delay a tick.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -26,12 +25,13 @@ pub(crate) struct SettingsKeeper {
     trial: Option<Arc<Trial>>,
     /// Whether the `rollback` step needs the operator's approval. Such a restore is never undone automatically.
     needs_approval: bool,
+    /// Whether no model may start while damage keeps a restriction out of force.
+    pub halts: bool,
     /// The stored state, as last read.
     state: State,
-    changes: Changes,
+    has_changed: bool,
     before: Option<Snapshot>,
-    /// The tool calls of the tick that is about to be recorded.
-    tools: ToolUse,
+    /// The tick that awaits its verdict. `None` if a restore came during it, so that it says nothing about the files.
     last_tick: Option<Arc<Tick>>,
     last_error: Option<String>,
 }
@@ -44,59 +44,106 @@ impl SettingsKeeper {
         needs_approval: bool,
     ) -> Self {
         let Some(files) = Files::of(members, persona) else { return Self::default() };
-        let command = checksum(members.personas[persona].command.join("\0").as_bytes());
-        Self { needs_approval, ..Self::of(Trial { dir: target.store.join(DIRECTORY), files, command }) }
+        Self {
+            needs_approval,
+            halts: members.policy.mode == Mode::Act,
+            ..Self::of(Trial { dir: target.store.join(DIRECTORY), files })
+        }
     }
 
     pub(super) fn of(trial: Trial) -> Self {
         Self { trial: Some(Arc::new(trial)), ..Self::default() }
     }
 
-    /// Reads the files with which the next tick begins, and learns of any restore.
+    /// Reads the files with which the next tick begins, looks for damage in them, and learns of any restore.
     pub async fn before_tick(&mut self) {
-        self.last_tick = None;
-        self.before = self.update(|trial, state| trial.observe(state, Period::BetweenTicks)).await;
+        self.before = self.update(Trial::check).await;
+    }
+
+    /// Records that a model runs, so that a crash of the wrapper does not make its changes the operator's.
+    pub async fn begin_run(&mut self) {
+        let open = |_: &Trial, state: &mut State| {
+            state.period = Period::Interrupted;
+            Ok(())
+        };
+        self.update(open).await;
     }
 
     pub(in crate::rollback) async fn fingerprints(&mut self) -> Option<Vec<Fingerprint>> {
         self.update(|trial, _| Ok(trial.fingerprints())).await
     }
 
-    /// Records a tick's tool calls. Call this before [`Self::after_tick`].
-    pub fn note_tools(&mut self, tools: ToolUse) {
-        self.tools = tools;
+    /// What is known before a tick.
+    pub fn facts(&self) -> SettingsFacts {
+        let is_restorable = Blame::of(self.state.findings().filter(|it| it.needs_no_tick())) == Some(Blame::Restorable);
+        self.facts_with(Inspection { damage: is_restorable.then_some(Blame::Restorable), ..Inspection::default() })
     }
 
-    /// Records a tick's result. Returns how damage that is certain changes that result, if it does.
-    pub async fn after_tick(&mut self, result: TickResult) -> Option<Blame> {
-        let tools = std::mem::take(&mut self.tools);
-        let tick = Arc::new(Tick { before: self.before.take()?, result, tools });
-        self.last_tick = Some(Arc::clone(&tick));
-        self.update(move |trial, state| trial.count(state, &tick)).await?
+    /// Reads the files after a tick, and returns what the judge needs.
+    pub async fn after_tick(&mut self, result: TickResult) -> SettingsFacts {
+        self.last_tick = None;
+        let Some(before) = self.before.take() else { return SettingsFacts::default() };
+        let tick = Arc::new(Tick { before, result });
+
+        let inspected = Arc::clone(&tick);
+        let Some(inspection) = self.update(move |trial, state| trial.inspect(state, &inspected)).await else {
+            return SettingsFacts::default();
+        };
+        self.last_tick = (!inspection.is_overtaken).then_some(tick);
+        self.facts_with(inspection)
     }
 
-    /// Counts a failed tick that neither certain damage nor an update of the CLI explains. Returns whether a change that
-    /// the persona made to its settings is suspected.
-    pub async fn blame_own_changes(&mut self) -> Option<Blame> {
-        let tick = self.last_tick.take()?;
-        self.update(move |trial, state| trial.count_unexplained(state, &tick)).await?
+    fn facts_with(&self, inspection: Inspection) -> SettingsFacts {
+        let Inspection { damage, suspect, has_own_change, turns_shell_off, changes, .. } = inspection;
+        let note = self.damage_note();
+        let kind = note.as_ref().map(|note| note.damage);
+
+        SettingsFacts {
+            damage,
+            note: note.map(|note| note.to_string()),
+            has_broken_hook: kind == Some(Damage::Hook),
+            excuses_update: damage.is_some() && kind != Some(Damage::Rejected),
+            is_exposed: self.is_exposed(),
+            is_halted: self.is_exposed() && self.halts,
+            suspect,
+            has_changed: self.has_changed,
+            has_own_change,
+            turns_shell_off,
+            changes,
+        }
+    }
+
+    /// How the ticks before the last one have fared since the latest restore.
+    pub fn history(&self) -> Option<Attempt> {
+        self.last_tick.as_ref().and(self.state.restore.as_ref()).map(Restore::attempt)
+    }
+
+    /// Carries out the verdict on the last tick. `attempt` replaces [`Self::history`].
+    pub async fn store(&mut self, attempt: Option<Attempt>, verdict: &Verdict) {
+        let Some(tick) = self.last_tick.take() else { return };
+        let verdict = verdict.clone();
+        self.update(move |trial, state| trial.settle(state, &tick, attempt, &verdict)).await;
     }
 
     /// Whether settings or hook scripts have changed since the last working tick began, and may be why ticks fail.
-    pub fn has_changed(&self) -> bool {
-        !self.changes.settings.is_empty()
+    pub const fn has_changed(&self) -> bool {
+        self.has_changed
     }
 
-    /// Names those files, and any changed shell start-up files and instruction files.
-    pub fn changed_files(&self) -> Option<String> {
-        self.changes.describe()
+    /// Whether damage keeps a restriction of a good copy out of force.
+    pub fn is_exposed(&self) -> bool {
+        self.state.is_exposed()
+    }
+
+    pub fn runs_exposed(&self) -> bool {
+        self.is_exposed() && !self.halts
     }
 
     pub fn wants_rejected_back(&self) -> bool {
         let has_failed = |restore: &Restore| {
-            restore.failures >= FAILS_TOO && restore.files.iter().any(|file| file.replaceable.is_some())
+            restore.attempt().has_failed() && restore.files.iter().any(|file| file.replaceable.is_some())
         };
-        !self.needs_approval && self.unproven_restore().is_some_and(has_failed)
+        !self.needs_approval && self.state.restore.as_ref().is_some_and(has_failed)
     }
 
     pub async fn put_rejected_back(&mut self) {
@@ -110,55 +157,60 @@ impl SettingsKeeper {
 
     /// What the persona is told about a restore, until one of its ticks has succeeded.
     pub fn notice(&self) -> Option<String> {
-        let note = self.restore_note(self.unproven_restore()?)?;
+        let note = self.restore_note(self.state.restore.as_ref().filter(|restore| !restore.has_helped)?)?;
         Some(format!("zeta-bft repaired your CLI's settings: {note}. Do not repeat that edit."))
     }
 
-    /// The current damage, and a recent restore that the operator did not run.
+    /// The current damage, a recent restore that the operator did not run, and a lost restriction.
     pub fn notes(&self) -> Vec<SettingsNote> {
         let is_recent =
             |restore: &&Restore| restore.noticed_ms.is_some_and(|at| clock::unix_ms().abs_diff(at) < LISTED_MS);
         let restore = self.state.restore.as_ref().filter(is_recent).filter(|restore| !restore.was_approved);
-        self.damage_note().into_iter().chain(restore.and_then(|restore| self.restore_note(restore))).collect()
+
+        let of_restore = restore.and_then(|restore| self.restore_note(restore));
+        [self.damage_note(), of_restore, notes::of_loosening(&self.state)].into_iter().flatten().collect()
     }
 
-    pub fn damage_note(&self) -> Option<SettingsNote> {
-        notes::of_damage(&self.state, &self.trial.as_ref()?.dir)
+    fn damage_note(&self) -> Option<SettingsNote> {
+        let note = notes::of_damage(&self.state, &self.trial.as_ref()?.dir)?;
+        let exposure = if self.halts { Exposure::Halted } else { Exposure::Running };
+        Some(SettingsNote { exposure: self.is_exposed().then_some(exposure), ..note })
     }
 
     fn restore_note(&self, restore: &Restore) -> Option<SettingsNote> {
         notes::of_restore(&self.trial.as_ref()?.dir, restore)
     }
 
-    fn unproven_restore(&self) -> Option<&Restore> {
-        self.state.restore.as_ref().filter(|restore| !restore.has_helped)
-    }
-
-    /// Runs `job` on the stored state. `None` if it fails or times out, or if an earlier job still runs.
+    /// Runs `job` on the stored state. `None` if it times out, or if an earlier job still runs.
     async fn update<T: Send + 'static>(
         &mut self,
         job: impl FnOnce(&Trial, &mut State) -> Result<T, RollbackError> + Send + 'static,
     ) -> Option<T> {
         let trial = Arc::clone(self.trial.as_ref().filter(|trial| Arc::strong_count(trial) == 1)?);
         let task = tokio::task::spawn_blocking(move || {
-            State::update(&trial.dir, |state| {
+            let mut seen = None;
+            let result = State::update(&trial.dir, |state| {
                 if let Some(restore) = &mut state.restore {
                     restore.noticed_ms.get_or_insert_with(clock::unix_ms);
                 }
-                Ok((job(&trial, state)?, trial.changes(state), state.clone()))
-            })
+                let value = job(&trial, state);
+                seen = Some((!trial.changed_settings(state).is_empty(), state.clone()));
+                value
+            });
+            (result, seen)
         });
 
-        let result = tokio::time::timeout(LIMIT, task).await.ok()?.ok()?;
+        let (result, seen) = tokio::time::timeout(LIMIT, task).await.ok()?.ok()?;
         let error = result.as_ref().err().map(ToString::to_string);
         if error.is_some() && error != self.last_error {
             tracing::warn!(error, "cannot keep a copy of the CLI's settings");
         }
         self.last_error = error;
 
-        let (value, changes, state) = result.ok()?;
-        self.changes = changes;
-        self.state = state;
-        Some(value)
+        // Damage counts even if it cannot be saved. A full disk is a likely cause of a truncated file.
+        if let Some(seen) = seen {
+            (self.has_changed, self.state) = seen;
+        }
+        result.ok()
     }
 }

@@ -1,7 +1,9 @@
 //! Tells from a setting's name whether a restore must leave it alone. The CLIs name their settings alike and add new
 //! ones often, so this goes by parts of words instead of by each CLI's schema.
 
+use super::document::Format;
 use serde_json::Value;
+use std::path::Path;
 use zeta_bft_untrusted::is_secret_name;
 
 /// The tables in which each entry is an MCP server.
@@ -105,6 +107,12 @@ pub(super) fn freedom(parent: &str, key: &str, value: &Value) -> Option<i8> {
 pub(super) fn turns_hooks_off(parent: &str, key: &str, value: &Value) -> bool {
     let is_off = *value == Value::Bool(false);
     if disables_hooks(parent, key) { !is_off } else { is_off && is_about_hooks(parent, key) }
+}
+
+/// Whether a file has codex's switch for its shell tool set to off. Nothing in codex's output shows that.
+pub(super) fn turns_shell_off(path: &Path, content: &[u8]) -> bool {
+    let settings = (Format::of(path) == Format::Toml).then(|| Format::Toml.parse(content)).flatten();
+    settings.is_some_and(|settings| settings.get("features").is_some_and(|features| features["shell_tool"] == false))
 }
 
 fn disables_hooks(parent: &str, key: &str) -> bool {

@@ -2,7 +2,7 @@
 
 use super::state::{self, Caution, Remedy, Restore, State, Version};
 use std::path::{Path, PathBuf};
-use zeta_bft_published::settings_note::{SettingsNote, SettingsStage};
+use zeta_bft_published::settings_note::{Damage, SettingsNote, SettingsStage};
 
 /// Describes the damaged files that are easiest to repair. Any others follow once these are repaired.
 pub(super) fn of_damage(state: &State, store: &Path) -> Option<SettingsNote> {
@@ -20,7 +20,12 @@ pub(super) fn of_damage(state: &State, store: &Path) -> Option<SettingsNote> {
         (Remedy::Edit, _) if finding.may_drop_denial => SettingsStage::HasMistypedRule,
         (Remedy::Edit, _) => SettingsStage::AwaitsEdit { copy: list([&Version::Good.path(store, path)]) },
     };
-    Some(SettingsNote { files: list(files.iter().map(|(path, ..)| *path)), damage: finding.damage, stage })
+    Some(SettingsNote {
+        files: list(files.iter().map(|(path, ..)| *path)),
+        damage: finding.damage,
+        stage,
+        exposure: None,
+    })
 }
 
 pub(super) fn of_restore(store: &Path, Restore { slot, files, .. }: &Restore) -> Option<SettingsNote> {
@@ -31,7 +36,15 @@ pub(super) fn of_restore(store: &Path, Restore { slot, files, .. }: &Restore) ->
         damage: files.clone().next()?.damage,
         files: list(files.map(|file| &file.path)),
         stage: SettingsStage::Restored { kept_in, slot: *slot },
+        exposure: None,
     })
+}
+
+/// Describes a lost restriction. The note on damage, if there is one, says more.
+pub(super) fn of_loosening(state: &State) -> Option<SettingsNote> {
+    let (_, first) = state.loosened.first_key_value().filter(|_| state.findings().next().is_none())?;
+    let stage = SettingsStage::Loosened { keys: first.keys.clone() };
+    Some(SettingsNote { files: list(state.loosened.keys()), damage: Damage::Changed, stage, exposure: None })
 }
 
 fn list<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> String {

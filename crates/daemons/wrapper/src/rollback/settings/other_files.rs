@@ -5,16 +5,15 @@ use super::diagnosis::Diagnosis;
 use super::state::{Caution, Finding, Remedy, State, Tracked};
 use super::trial::{Trial, changed_content};
 use super::watched::{Role, Watched};
-use crate::rollback::error::RollbackError;
 use zeta_bft_published::settings_note::Damage;
 
 impl Trial {
     /// Makes an unattended restore bring back the restrictions that other files have lost. If one of those files needs
     /// the operator, so does the whole restore. Call this whenever the findings or the files may have changed.
-    pub(super) fn include_loosened_files(&self, state: &mut State, files: &[Watched]) -> Result<(), RollbackError> {
+    pub(super) fn include_loosened_files(&self, state: &mut State, files: &[Watched]) {
         state.files.values_mut().for_each(undo_inclusion);
         let unattended = state.findings().find(|finding| finding.remedy == Remedy::Votes);
-        let Some(suspicion) = unattended.map(|finding| finding.suspicion) else { return Ok(()) };
+        let Some(suspicion) = unattended.map(|finding| finding.suspicion) else { return };
 
         let mut needs_operator = false;
         for watched in files.iter().filter(|it| !it.file.is_state) {
@@ -22,7 +21,7 @@ impl Trial {
             if tracked.finding.is_none()
                 && let Some(diagnosis) = self.loosening(watched, tracked)
             {
-                let finding = self.prepare(watched, tracked, diagnosis)?;
+                let finding = self.prepare(watched, tracked, diagnosis);
                 tracked.finding = Some(Finding { suspicion, is_only_loosened: true, ..finding });
             }
             needs_operator |= tracked.finding.as_ref().is_some_and(stays_loosened);
@@ -35,7 +34,6 @@ impl Trial {
                 finding.caution = Some(Caution::OtherFileLoosened);
             }
         }
-        Ok(())
     }
 
     /// `None` if the file has every restriction of its good copy.

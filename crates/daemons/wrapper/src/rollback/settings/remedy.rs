@@ -3,9 +3,10 @@
 use super::diagnosis::Diagnosis;
 use super::state::{Caution, Remedy, Tracked};
 use rustix::fs::{Access, access};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use zeta_bft_harness::settings_files::SettingsFile;
 
 /// The exit status of `git ls-files --error-unmatch` for a file that git does not track.
@@ -42,15 +43,26 @@ fn is_replaceable(path: &Path) -> bool {
 
 /// A file in a checkout counts as tracked unless git says that it is not.
 fn is_tracked_by_git(path: &Path) -> bool {
+    git(&["ls-files", "--error-unmatch"], path)
+        .is_some_and(|ran| !ran.is_ok_and(|it| it.status.code() == Some(UNTRACKED)))
+}
+
+/// Whether a missing file is part of another commit than the one that is checked out.
+pub(super) fn is_only_in_other_commit(path: &Path) -> bool {
+    let is_known = || git(&["rev-list", "-1", "--all", "--reflog"], path)?.ok().filter(|it| !it.stdout.is_empty());
+    !is_tracked_by_git(path) && is_known().is_some()
+}
+
+/// Asks git about a file. `None` if it is not in a checkout.
+fn git(arguments: &[&str], path: &Path) -> Option<io::Result<Output>> {
     // The file may be missing, and any directory above it may be a symbolic link.
     let resolve = |known: &Path| Some(known.canonicalize().ok()?.join(path.strip_prefix(known).ok()?));
-    let Some(real) = path.ancestors().skip(1).find_map(resolve) else { return false };
+    let real = path.ancestors().skip(1).find_map(resolve)?;
 
     let is_checkout = |dir: &&Path| dir.join(".git").is_file() || dir.join(".git/index").exists();
-    let Some(checkout) = real.ancestors().find(is_checkout) else { return false };
+    let checkout = real.ancestors().find(is_checkout)?;
 
     let mut git = Command::new("git");
-    git.args(["--literal-pathspecs", "-c", "core.fsmonitor=false", "ls-files", "--error-unmatch", "--"]).arg(&real);
-    git.current_dir(checkout).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    !git.status().is_ok_and(|status| status.code() == Some(UNTRACKED))
+    git.args(["--literal-pathspecs", "-c", "core.fsmonitor=false"]).args(arguments).arg("--").arg(&real);
+    Some(git.current_dir(checkout).stdin(Stdio::null()).output())
 }

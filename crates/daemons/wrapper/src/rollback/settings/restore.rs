@@ -54,7 +54,8 @@ impl Damaged {
     /// `None` unless the damage is still as the last tick found it. The operator may be fixing it right now.
     fn read(path: &Path, tracked: &Tracked, finding: &Finding) -> Option<Self> {
         let content = read_settings(path)?;
-        let is_unchanged = checksum(&content) == tracked.seen && !finding.missing.iter().any(Script::can_start);
+        let is_back = (tracked.is_lost && path.exists()) || finding.missing.iter().any(Script::can_start);
+        let is_unchanged = checksum(&content) == tracked.seen && !is_back;
         is_unchanged.then(|| Self { path: path.to_owned(), content, finding: finding.clone() })
     }
 }
@@ -80,6 +81,7 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
         let tracked = state.files.entry(path.clone()).or_default();
         tracked.seen = checksum(&repaired);
         tracked.finding = None;
+        tracked.is_lost = false;
         tracked.was_put_back = false;
         tracked.has_answered = false;
 

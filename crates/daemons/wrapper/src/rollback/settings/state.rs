@@ -3,9 +3,9 @@
 use super::changes::Stamps;
 use super::content::{checksum, read_stored};
 use super::hooks::Script;
+use crate::judge::{Attempt, Blame};
 use crate::rollback::error::{AtPath as _, RollbackError};
 use crate::rollback::store::Store;
-use crate::rollback::tools::Worked;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,11 +23,28 @@ const STATE: &str = "state.json";
 pub(super) struct State {
     pub files: BTreeMap<PathBuf, Tracked>,
     pub restore: Option<Restore>,
-    /// The shell start-up files and instruction files with which the last working tick began.
+    /// The files without a copy, as they were when the last working tick began.
     pub others: Option<Stamps>,
-    /// The checksum of the command that `tools` is about.
-    command: String,
-    tools: Worked,
+    /// When the next change that is found was made, unless a tick ends first.
+    pub period: Period,
+    /// The files from which a tick has removed a restriction.
+    pub loosened: BTreeMap<PathBuf, Loosened>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Period {
+    #[default]
+    BetweenTicks,
+    Tick,
+    /// During or after a tick whose end the wrapper did not see.
+    Interrupted,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Loosened {
+    /// Unix milliseconds.
+    pub at_ms: u64,
+    pub keys: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -38,6 +55,8 @@ pub(super) struct Tracked {
     /// Whether the file has changed outside the persona's own ticks since its copy was saved.
     pub was_edited_outside: bool,
     pub was_put_back: bool,
+    /// Whether a tick has deleted the file.
+    pub is_lost: bool,
     /// Whether a tick has succeeded with the version `seen`, even if it called no tool.
     pub has_answered: bool,
     /// The damage in the version `seen`.
@@ -60,7 +79,31 @@ pub(super) struct Finding {
     /// Whether the file only lacks a restriction, which the restore of a damaged file must bring back.
     #[serde(default)]
     pub is_only_loosened: bool,
+    /// Whether a restriction of the good copy is out of force while the file stays as it is.
+    #[serde(default)]
+    pub exposes: bool,
     pub missing: Vec<Script>,
+    /// The repaired file, until [`State::update`] has stored it.
+    #[serde(skip)]
+    pub repaired: Option<Vec<u8>>,
+}
+
+impl Finding {
+    /// Whether the files alone show the damage.
+    pub const fn needs_no_tick(&self) -> bool {
+        self.suspicion.is_none()
+            && !self.is_only_loosened
+            && !matches!(self.damage, Damage::Rejected | Damage::McpServer)
+    }
+}
+
+impl Blame {
+    pub(super) fn of<'a>(mut findings: impl Iterator<Item = &'a Finding> + Clone) -> Option<Self> {
+        if findings.clone().any(|finding| finding.remedy == Remedy::Votes) {
+            return Some(Self::Restorable);
+        }
+        findings.any(|finding| finding.fails_ticks).then_some(Self::NeedsOperator)
+    }
 }
 
 /// Why a restore needs approval even if the persona itself made the change.
@@ -100,6 +143,12 @@ pub(super) struct Restore {
     pub has_helped: bool,
 }
 
+impl Restore {
+    pub const fn attempt(&self) -> Attempt {
+        Attempt { failures: self.failures, helped: self.has_helped }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Restored {
     pub path: PathBuf,
@@ -132,19 +181,20 @@ impl State {
 
         let mut state = before.clone();
         let result = change(&mut state);
+        for (path, tracked) in &mut state.files {
+            if let Some(repaired) = tracked.finding.as_mut().and_then(|finding| finding.repaired.take()) {
+                Version::Repaired.write(dir, path, &repaired)?;
+            }
+        }
         if state != before {
             file.write(&state).at(file.path())?;
         }
         result
     }
 
-    /// The tools that have worked with `command`. Another prompt may need none.
-    pub fn tools_worked(&mut self, command: &str) -> &mut Worked {
-        if self.command != command {
-            self.command = command.to_owned();
-            self.tools = Worked::default();
-        }
-        &mut self.tools
+    /// Whether damage keeps a restriction of a good copy out of force. An edit of the files can always end that.
+    pub fn is_exposed(&self) -> bool {
+        self.findings().any(Finding::needs_no_tick) && self.findings().any(|finding| finding.exposes)
     }
 
     pub fn findings(&self) -> impl Iterator<Item = &Finding> + Clone {
@@ -161,6 +211,8 @@ pub(super) enum Version {
     Latest,
     /// A restore would install it.
     Repaired,
+    /// It had a restriction that a tick removed.
+    Stricter,
 }
 
 impl Version {
@@ -169,6 +221,7 @@ impl Version {
             Self::Good => "good",
             Self::Latest => "latest",
             Self::Repaired => "repaired",
+            Self::Stricter => "stricter",
         };
         dir.join(format!("{version}-{}", stored_name(file)))
     }
@@ -187,7 +240,7 @@ impl Version {
     }
 
     pub fn remove_all(dir: &Path, file: &Path) -> Result<(), RollbackError> {
-        let paths = [Self::Good, Self::Latest, Self::Repaired].map(|version| version.path(dir, file));
+        let paths = [Self::Good, Self::Latest, Self::Repaired, Self::Stricter].map(|version| version.path(dir, file));
         paths.iter().try_for_each(|path| files::remove(path).at(path))
     }
 }

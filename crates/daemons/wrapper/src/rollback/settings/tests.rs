@@ -1,5 +1,6 @@
 //! Tests the settings' trial and restore on constructed files.
 
+mod guard_rails;
 mod invariant;
 mod other_files;
 mod released;
@@ -8,13 +9,16 @@ mod suspects;
 use super::hooks::Directories;
 use super::trial::Trial;
 use super::watched::Files;
-use super::{Blame, SettingsKeeper, TickResult, restore_settings, state};
+use super::{SettingsKeeper, restore_settings, state};
+use crate::judge::{Attempt, Blame, TickResult, Verdict};
 use crate::rollback::restore::Requester::{self, Operator, Step};
 use crate::rollback::target::{Cli, Target};
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_harness::reading;
 use zeta_bft_harness::settings_files::SettingsFile;
 use zeta_bft_published::settings_note::SettingsStage;
 
@@ -32,14 +36,13 @@ struct Home {
     dir: tempfile::TempDir,
     file: PathBuf,
     is_shared: bool,
-    prompt: &'static str,
 }
 
 impl Home {
     async fn with(name: &str, good: &str) -> Self {
         // Every write is synced, which is slow on a disk.
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
-        let home = Self { file: dir.path().join(name), dir, is_shared: false, prompt: "work" };
+        let home = Self { file: dir.path().join(name), dir, is_shared: false };
         home.write(good);
         assert_eq!(home.tick(TickResult::Good).await, None);
         home
@@ -51,25 +54,31 @@ impl Home {
         let file = SettingsFile { path: self.file.clone(), is_state, is_shared: self.is_shared };
         let files = Files {
             settings: vec![file, SettingsFile::edited(home.join(LOCAL))],
-            others: [home.join(".profile"), home.join("CLAUDE.md")].into(),
+            others: [home.join(".profile"), home.join("CLAUDE.md"), home.join(".env")].into(),
+            working_dir: home.into(),
             directories: Directories { home: home.into(), working: Some(home.into()) },
             shares_working_dir: false,
         };
 
         let dir = home.join(state::DIRECTORY);
-        let mut keeper = SettingsKeeper::of(Trial { dir, files, command: self.prompt.to_owned() });
+        let mut keeper = SettingsKeeper::of(Trial { dir, files });
         keeper.before_tick().await;
         keeper
     }
 
     async fn tick(&self, result: TickResult) -> Option<Blame> {
-        self.keeper().await.after_tick(result).await
+        end_tick(self.keeper().await, result).await
     }
 
     async fn edit_in_tick(&self, content: &str) {
-        let mut keeper = self.keeper().await;
-        self.write(content);
-        assert_eq!(keeper.after_tick(TickResult::Good).await, None);
+        self.work(|| self.write(content)).await;
+    }
+
+    /// A tick that works, and does `edit`.
+    async fn work(&self, edit: impl FnOnce()) {
+        let keeper = self.keeper().await;
+        edit();
+        assert_eq!(end_tick(keeper, TickResult::Good).await, None);
     }
 
     async fn reject(&self) -> Option<Blame> {
@@ -102,6 +111,17 @@ impl Home {
     fn write(&self, content: &str) {
         fs::write(&self.file, content).unwrap();
     }
+}
+
+/// Ends a tick without suspecting any change. Returns the damage that is certain.
+async fn end_tick(mut keeper: SettingsKeeper, result: TickResult) -> Option<Blame> {
+    let is_good = result == TickResult::Good;
+    let damage = keeper.after_tick(result).await.damage;
+
+    let reading = if is_good { reading::GOOD } else { reading::broken(Reason::TickFailed) };
+    let attempt = keeper.history().map(|attempt| Attempt { helped: attempt.helped || is_good, ..attempt });
+    keeper.store(attempt, &Verdict { saves_settings: is_good, ..Verdict::of(reading) }).await;
+    damage
 }
 
 fn hooks(commands: &[&str]) -> Value {

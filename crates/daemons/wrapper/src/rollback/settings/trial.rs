@@ -1,62 +1,24 @@
-//! Follows the settings files from tick to tick: who changed them, whether they work, and whether a restore helped.
+//! Follows the settings files from tick to tick: who changed them, and whether they are damaged.
 
-use super::changes::{self, Changes, Stamps};
+use super::changes::{self, Change, Stamps};
 use super::content::{checksum, read_settings};
 use super::diagnosis::{Baseline, Diagnosis};
 use super::document::Format;
-use super::remedy;
-use super::state::{Finding, Remedy, State, Suspicion, Tracked, Version};
+use super::state::{Finding, Period, Remedy, Restore, State, Suspicion, Tracked, Version};
 use super::watched::{Files, Role, Watched};
+use super::{keys, remedy};
+use crate::judge::{Attempt, Blame, TickResult, Verdict};
 use crate::rollback::error::RollbackError;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use zeta_bft_harness::ToolUse;
 use zeta_bft_published::settings_note::Damage;
 
-/// A restore has not helped if this many ticks fail before one succeeds.
-pub(super) const FAILS_TOO: u32 = 2;
-
-/// What a tick's result says about the settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum TickResult {
-    Good,
-    /// The CLI ran to its end, but did no work. A hook or a deny rule can cause that.
-    NoWork,
-    /// The CLI failed in a way that settings can cause. Holds its error output.
-    Failed(String),
-    /// The tick was interrupted, or failed for a reason such as a quota.
-    Unrelated,
-}
-
-/// How damaged settings change a tick's result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Blame {
-    /// The tick is BROKEN, and asks for a rollback.
-    Restorable,
-    /// The tick is blocked until the operator acts.
-    NeedsOperator,
-}
-
-impl Blame {
-    pub(super) fn of<'a>(mut findings: impl Iterator<Item = &'a Finding> + Clone) -> Option<Self> {
-        if findings.clone().any(|finding| finding.remedy == Remedy::Votes) {
-            return Some(Self::Restorable);
-        }
-        findings.any(|finding| finding.fails_ticks).then_some(Self::NeedsOperator)
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Period {
-    OwnTick,
-    BetweenTicks,
-}
-
-/// The readable files at one moment.
+/// The files at one moment.
 #[derive(Debug)]
 pub(super) struct Snapshot {
-    watched: Vec<Watched>,
-    contents: BTreeMap<PathBuf, Vec<u8>>,
+    pub watched: Vec<Watched>,
+    /// Those that are readable.
+    pub contents: BTreeMap<PathBuf, Vec<u8>>,
     others: Stamps,
     /// The slot of the latest restore.
     restore: Option<u8>,
@@ -68,151 +30,197 @@ pub(super) struct Snapshot {
 pub(super) struct Tick {
     pub before: Snapshot,
     pub result: TickResult,
-    pub tools: ToolUse,
 }
 
-/// Changes whenever a settings file needs a tick to test it.
-#[derive(Debug, PartialEq)]
-pub(crate) struct Fingerprint {
-    /// `None` for a state file, which the CLI rewrites in every run.
-    checksum: Option<String>,
-    /// This also reveals that a hook's script is gone.
-    is_damaged: bool,
+/// What the files show after a tick. The fields are those of [`crate::judge::SettingsFacts`].
+#[derive(Debug, Default)]
+pub(super) struct Inspection {
+    /// Whether a restore came during the tick.
+    pub is_overtaken: bool,
+    pub damage: Option<Blame>,
+    pub suspect: Option<Blame>,
+    pub has_own_change: bool,
+    pub turns_shell_off: bool,
+    pub changes: Option<String>,
 }
+
+/// Changes whenever a settings file needs a tick to test it. `None` for a state file, which every run rewrites.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Fingerprint(Option<String>);
 
 #[derive(Debug)]
 pub(super) struct Trial {
     pub dir: PathBuf,
     pub files: Files,
-    /// The checksum of the persona's command, which includes its prompt.
-    pub command: String,
 }
 
 impl Trial {
-    /// Reads the files, and records that any change was made in `period`.
-    pub fn observe(&self, state: &mut State, period: Period) -> Result<Snapshot, RollbackError> {
-        let watched = self.files.watched(&self.dir);
-        for path in state.files.keys().filter(|path| watched.iter().all(|it| it.file.path != **path)) {
-            Version::remove_all(&self.dir, path)?;
-        }
-
-        let read = |it: &Watched| Some((it.file.path.clone(), read_settings(&it.file.path)?));
-        let contents: BTreeMap<_, _> = watched.iter().filter_map(read).collect();
-        state.files.retain(|path, _| contents.contains_key(path));
-
-        for (path, content) in &contents {
-            let seen = checksum(content);
-            let known = state.files.get(path);
-            if known.is_some_and(|tracked| tracked.seen == seen) {
+    /// Reads the files between ticks, and finds the damage that needs no tick to show it.
+    pub fn check(&self, state: &mut State) -> Result<Snapshot, RollbackError> {
+        let now = self.observe(state)?;
+        for watched in &now.watched {
+            let Some(tracked) = state.files.get_mut(&watched.file.path) else { continue };
+            if tracked.finding.as_ref().is_some_and(|it| !it.needs_no_tick() && !it.is_only_loosened) {
                 continue;
             }
 
-            if Format::of(path).parse(content).is_some() {
+            let fails_ticks = tracked.finding.take().is_some_and(|finding| finding.fails_ticks);
+            if let Some(diagnosis) = self.diagnose(watched, tracked, now.contents.get(&watched.file.path), "") {
+                tracked.finding =
+                    Some(self.of_damage(watched, tracked, diagnosis, fails_ticks, state.restore.as_ref()));
+            }
+        }
+
+        self.include_loosened_files(state, &now.watched);
+        self.review_loosening(state, &now)?;
+        Ok(Snapshot { blame: Blame::of(state.findings()), ..now })
+    }
+
+    /// Reads the files, and records that any change was made in the state's period, which then ends.
+    fn observe(&self, state: &mut State) -> Result<Snapshot, RollbackError> {
+        let period = std::mem::take(&mut state.period);
+        let watched = self.files.watched(&self.dir);
+        let is_watched = |path: &PathBuf| watched.iter().any(|it| it.file.path == *path);
+        for path in state.files.keys().filter(|path| !is_watched(path)) {
+            Version::remove_all(&self.dir, path)?;
+        }
+        state.files.retain(|path, _| is_watched(path));
+
+        let read = |it: &Watched| Some((it.file.path.clone(), read_settings(&it.file.path)?));
+        let contents: BTreeMap<_, _> = watched.iter().filter_map(read).collect();
+
+        for path in watched.iter().map(|it| &it.file.path) {
+            let content = contents.get(path);
+            let seen = content.map(|content| checksum(content)).unwrap_or_default();
+            let known = state.files.get(path);
+            if known.is_some_and(|tracked| tracked.seen == seen && !(tracked.is_lost && path.exists())) {
+                continue;
+            }
+
+            let is_gone = period != Period::BetweenTicks && known.is_some() && content.is_some() && !path.exists();
+            let is_lost = is_gone && !remedy::is_only_in_other_commit(path);
+            if let Some(content) = content.filter(|content| !is_lost && Format::of(path).parse(content).is_some()) {
                 Version::Latest.write(&self.dir, path, content)?;
             }
-            let was_edited_outside = period == Period::BetweenTicks || known.is_none_or(|it| it.was_edited_outside);
-            state.files.insert(path.clone(), Tracked { seen, was_edited_outside, ..Tracked::default() });
+            if period == Period::BetweenTicks {
+                state.loosened.remove(path);
+            }
+
+            let was_edited_outside = period != Period::Tick || known.is_none_or(|it| it.was_edited_outside);
+            state.files.insert(path.clone(), Tracked { seen, was_edited_outside, is_lost, ..Tracked::default() });
         }
-        self.include_loosened_files(state, &watched)?;
 
         let others = changes::stamps(&self.files.others);
         let restore = state.restore.as_ref().map(|last| last.slot);
-        Ok(Snapshot { watched, contents, others, restore, blame: Blame::of(state.findings()) })
+        Ok(Snapshot { watched, contents, others, restore, blame: None })
     }
 
-    /// Records the end of a tick. The result blames only damage that is certain.
-    pub fn count(&self, state: &mut State, tick: &Tick) -> Result<Option<Blame>, RollbackError> {
-        let after = self.observe(state, Period::OwnTick)?;
-        if tick.result == TickResult::Unrelated {
-            return Ok(None);
+    /// Reads the files after a tick, and finds the damage with which it ran.
+    pub fn inspect(&self, state: &mut State, tick: &Tick) -> Result<Inspection, RollbackError> {
+        state.period = Period::Tick;
+        let after = self.observe(state)?;
+        self.note_loosening(state, &tick.before, &after)?;
+
+        let is_overtaken = after.restore != tick.before.restore;
+        let is_telling = !is_overtaken && tick.result != TickResult::Unrelated;
+        if is_telling {
+            after.watched.iter().for_each(|watched| self.inspect_file(state, watched, tick, &after));
         }
-        if after.restore != tick.before.restore {
-            // The tick began with the rejected files, so it says nothing about the restored ones.
-            return Ok(tick.before.blame.filter(|_| tick.result != TickResult::Good));
+        self.include_loosened_files(state, &after.watched);
+
+        if is_overtaken {
+            let has_failed = matches!(tick.result, TickResult::NoWork | TickResult::Failed(_));
+            return Ok(Inspection {
+                is_overtaken,
+                damage: tick.before.blame.filter(|_| has_failed),
+                ..Inspection::default()
+            });
         }
 
-        let is_good = tick.result == TickResult::Good;
-        let worked = state.tools_worked(&self.command);
-        worked.add(tick.tools);
-        let tools_fail = worked.fail_in(tick.tools);
-        let has_worked = is_good && !tools_fail && (worked.is_empty() || tick.tools.all.any_worked());
-
-        for watched in &after.watched {
-            self.count_file(state, watched, tick, &after, has_worked)?;
-        }
-        self.include_loosened_files(state, &after.watched)?;
-
-        if has_worked {
-            state.others = Some(tick.before.others.clone());
-        }
-        if let Some(restore) = state.restore.as_mut().filter(|_| is_good && !tools_fail) {
-            restore.has_helped = true;
-        }
-        Ok(Blame::of(state.findings().filter(|finding| finding.suspicion.is_none())))
+        let mut suspected = state.clone();
+        self.suspect_own_changes(&mut suspected, tick);
+        Ok(Inspection {
+            is_overtaken,
+            damage: Blame::of(state.findings().filter(|finding| is_telling && finding.suspicion.is_none())),
+            suspect: Blame::of(suspected.findings()),
+            has_own_change: self.changed_settings(state).iter().any(|path| !state.files[*path].was_edited_outside),
+            turns_shell_off: tick.before.contents.iter().any(|(path, content)| keys::turns_shell_off(path, content)),
+            changes: self.describe_changes(state, &after),
+        })
     }
 
-    fn count_file(
-        &self,
-        state: &mut State,
-        watched: &Watched,
-        Tick { before, result, .. }: &Tick,
-        after: &Snapshot,
-        has_worked: bool,
-    ) -> Result<(), RollbackError> {
-        let file = &watched.file;
-        let contents = before.contents.get(&file.path).zip(after.contents.get(&file.path));
-        let Some(((began, ended), tracked)) = contents.zip(state.files.get_mut(&file.path)) else { return Ok(()) };
-
+    fn inspect_file(&self, state: &mut State, watched: &Watched, Tick { before, result }: &Tick, after: &Snapshot) {
+        let path = &watched.file.path;
+        let Some(tracked) = state.files.get_mut(path) else { return };
         let is_good = *result == TickResult::Good;
-        tracked.has_answered |= is_good && began == ended;
-        tracked.finding.take_if(|finding| match finding.suspicion {
-            None => true,
-            Some(Suspicion::FailedTicks) => is_good,
-            Some(Suspicion::FailedTools) => has_worked,
-        });
+        tracked.has_answered |= is_good && before.contents.get(path) == after.contents.get(path);
+        tracked
+            .finding
+            .take_if(|it| it.suspicion.is_none() || (is_good && it.suspicion == Some(Suspicion::FailedTicks)));
 
-        // A tick can succeed with a damaged file, for example if it calls no tool and so runs no hook.
-        let began_sound = match watched.role {
-            Role::Settings => is_good && self.diagnose(watched, began, "").is_none(),
-            Role::Script(_) | Role::UnusedScript => is_good && !began.is_empty(),
-        };
-        if began_sound {
-            if has_worked {
-                Version::Good.write(&self.dir, &file.path, began)?;
-                tracked.was_edited_outside = false;
-                tracked.was_put_back = false;
-            }
-            return Ok(());
+        // The damage that a good tick has done is found by the next check, once its copy is saved.
+        if is_good && self.sound_content(watched, tracked, before).is_some() {
+            return;
         }
 
         let error = if let TickResult::Failed(error) = result { error.as_str() } else { "" };
-        let Some(diagnosis) = self.diagnose(watched, ended, error) else { return Ok(()) };
+        let Some(diagnosis) = self.diagnose(watched, tracked, after.contents.get(path), error) else { return };
         let blocks_tools = matches!(diagnosis.damage, Damage::Hook | Damage::Script) && *result == TickResult::NoWork;
         let fails_ticks = diagnosis.is_named || blocks_tools;
-        let mut finding = Finding { fails_ticks, ..self.prepare(watched, tracked, diagnosis)? };
+        tracked.finding = Some(self.of_damage(watched, tracked, diagnosis, fails_ticks, state.restore.as_ref()));
+    }
 
-        // If the CLI damages its restored state before any tick succeeds, the CLI itself may be at fault.
-        let mut unproven = state.restore.iter().filter(|last| !last.has_helped).flat_map(|last| &last.files);
-        if file.is_state && !tracked.was_put_back && unproven.any(|restored| restored.path == file.path) {
-            finding.remedy = finding.remedy.max(Remedy::Approval);
-            finding.fails_ticks = false;
+    /// The file's content in `snapshot`, if it shows no damage. A tick can succeed with a damaged file.
+    fn sound_content<'a>(&self, watched: &Watched, tracked: &Tracked, snapshot: &'a Snapshot) -> Option<&'a Vec<u8>> {
+        snapshot.contents.get(&watched.file.path).filter(|content| match watched.role {
+            Role::Settings => self.diagnose(watched, tracked, Some(content), "").is_none(),
+            Role::Script(_) | Role::UnusedScript => !content.is_empty(),
+        })
+    }
+
+    /// Carries out the verdict on an inspected tick.
+    pub fn settle(
+        &self,
+        state: &mut State,
+        tick: &Tick,
+        attempt: Option<Attempt>,
+        verdict: &Verdict,
+    ) -> Result<(), RollbackError> {
+        if state.restore.as_ref().map(|last| last.slot) != tick.before.restore {
+            return Ok(());
         }
-        tracked.finding = Some(finding);
+        if let Some((restore, attempt)) = state.restore.as_mut().zip(attempt) {
+            restore.failures = attempt.failures;
+            restore.has_helped = attempt.helped;
+        }
+
+        for watched in &tick.before.watched {
+            let path = &watched.file.path;
+            let is_first = verdict.reading.fault.is_none() && !Version::Good.path(&self.dir, path).exists();
+            let Some(tracked) = state.files.get_mut(path).filter(|_| verdict.saves_settings || is_first) else {
+                continue;
+            };
+
+            tracked.finding.take_if(|finding| finding.suspicion.is_some());
+            if let Some(began) = self.sound_content(watched, tracked, &tick.before) {
+                Version::Good.write(&self.dir, path, began)?;
+                tracked.was_edited_outside = false;
+                tracked.was_put_back = false;
+            }
+        }
+
+        if verdict.saves_settings {
+            state.others = Some(tick.before.others.clone());
+        }
+        if verdict.suspects_settings {
+            self.suspect_own_changes(state, tick);
+        }
         Ok(())
     }
 
-    /// Records a failed tick that nothing else explains. It counts against a recent restore. If there is none, the
-    /// changes that the persona's own ticks have made are suspected.
-    pub fn count_unexplained(&self, state: &mut State, tick: &Tick) -> Result<Option<Blame>, RollbackError> {
-        if state.restore.as_ref().map(|last| last.slot) != tick.before.restore {
-            return Ok(tick.before.blame);
-        }
-        if let Some(restore) = state.restore.as_mut().filter(|it| !it.has_helped && it.failures < FAILS_TOO) {
-            restore.failures += 1;
-            return Ok(None);
-        }
-
-        let tools_fail = tick.result == TickResult::NoWork || state.tools_worked(&self.command).fail_in(tick.tools);
+    /// Prepares to try the good copies in place of the changes that the persona's own ticks have made.
+    fn suspect_own_changes(&self, state: &mut State, tick: &Tick) {
+        let tools_fail = matches!(tick.result, TickResult::Good | TickResult::NoWork);
         let suspicion = if tools_fail { Suspicion::FailedTools } else { Suspicion::FailedTicks };
 
         for watched in tick.before.watched.iter().filter(|it| !it.file.is_state) {
@@ -225,43 +233,86 @@ impl Trial {
             }
 
             if let Some(diagnosis) = self.suspect(watched, tracked, suspicion) {
-                let finding = self.prepare(watched, tracked, diagnosis)?;
-                tracked.finding = Some(Finding { fails_ticks: true, suspicion: Some(suspicion), ..finding });
+                let finding = self.prepare(watched, tracked, diagnosis);
+                tracked.finding =
+                    Some(Finding { fails_ticks: true, suspicion: Some(suspicion), exposes: false, ..finding });
             }
         }
-        self.include_loosened_files(state, &tick.before.watched)?;
-        Ok(Blame::of(state.findings()))
+        self.include_loosened_files(state, &tick.before.watched);
     }
 
     pub fn fingerprints(&self) -> Vec<Fingerprint> {
-        let fingerprint = |watched: &Watched| {
-            let content = read_settings(&watched.file.path);
-            let diagnosis = content.as_ref().and_then(|content| self.diagnose(watched, content, ""));
-            let checksum = content.filter(|_| !watched.file.is_state).map(|content| checksum(&content));
-            Fingerprint { checksum, is_damaged: diagnosis.is_some() }
-        };
-        self.files.watched(&self.dir).iter().map(fingerprint).collect()
+        let content = |it: &Watched| (!it.file.is_state).then(|| read_settings(&it.file.path)).flatten();
+        self.files.watched(&self.dir).iter().map(|it| Fingerprint(content(it).as_deref().map(checksum))).collect()
     }
 
-    pub fn changes(&self, state: &State) -> Changes {
+    /// The settings files and hook scripts that differ from their copies, unless their restore has failed to help.
+    pub fn changed_settings<'a>(&self, state: &'a State) -> Vec<&'a PathBuf> {
         let is_state = |path: &PathBuf| self.files.settings.iter().any(|file| file.is_state && file.path == *path);
         let differs = |(path, tracked): &(&PathBuf, &Tracked)| {
             Version::Good.read(&self.dir, path).is_ok_and(|good| checksum(&good) != tracked.seen)
         };
 
         let candidates = state.files.iter().filter(|(path, tracked)| !is_state(path) && !tracked.was_put_back);
-        let settings = candidates.filter(differs).map(|(path, _)| path.clone()).collect();
-        Changes::new(settings, &self.files.others, state.others.as_ref())
+        candidates.filter(differs).map(|(path, _)| path).collect()
     }
 
-    /// Looks for certain damage. `error` is the error of a tick that settings could have failed, or else empty.
-    fn diagnose(&self, watched: &Watched, content: &[u8], error: &str) -> Option<Diagnosis> {
+    fn describe_changes(&self, state: &State, now: &Snapshot) -> Option<String> {
+        let change_of = |path: &PathBuf| {
+            Some(Change::of_settings(path, &Version::Good.read(&self.dir, path).ok()?, now.contents.get(path)?))
+        };
+        let mut changes: Vec<_> = self.changed_settings(state).into_iter().filter_map(change_of).collect();
+
+        // The CLI changes its state in every run, so only a key in it is named.
+        let states = self.files.settings.iter().filter(|file| file.is_state).filter_map(|file| change_of(&file.path));
+        changes.extend(states.filter_map(|change| change.only(|key| !key.contains('.') && keys::is_secret(key))));
+        changes.extend(state.others.iter().flat_map(|good| Change::between(good, &now.others)));
+        changes::describe(&changes, &self.files.directories.home)
+    }
+
+    /// Looks for certain damage. `content` is `None` if the file is unreadable. `error` is the error of a tick that
+    /// settings could have failed, or else empty.
+    fn diagnose(
+        &self,
+        watched: &Watched,
+        tracked: &Tracked,
+        content: Option<&Vec<u8>>,
+        error: &str,
+    ) -> Option<Diagnosis> {
         let baseline = self.baseline(watched)?;
-        match &watched.role {
-            Role::Settings if watched.file.path.exists() => baseline.diagnose(content, error),
-            Role::Script(script) => script.diagnose(&baseline.good),
-            Role::Settings | Role::UnusedScript => None,
+        let path = &watched.file.path;
+        // A restore must not make up a working directory that has gone.
+        if path.starts_with(&self.files.working_dir) && !self.files.working_dir.is_dir() {
+            return None;
         }
+
+        match (&watched.role, content) {
+            (Role::Settings, None) => baseline.has_restrictions().then(|| Diagnosis::new(Damage::Unreadable, None)),
+            (Role::Settings, Some(content)) if tracked.is_lost && checksum(content) == tracked.seen => {
+                baseline.has_restrictions().then(|| baseline.of_deleted())
+            }
+            (Role::Settings, Some(content)) => baseline.diagnose(content, error).filter(|_| path.exists()),
+            (Role::Script(script), Some(_)) => script.diagnose(&baseline.good),
+            (Role::Script(_) | Role::UnusedScript, _) => None,
+        }
+    }
+
+    fn of_damage(
+        &self,
+        watched: &Watched,
+        tracked: &Tracked,
+        diagnosis: Diagnosis,
+        fails_ticks: bool,
+        restore: Option<&Restore>,
+    ) -> Finding {
+        let finding = self.prepare(watched, tracked, diagnosis);
+
+        // If the CLI damages its restored state before any tick succeeds, the CLI itself may be at fault.
+        let mut unproven = restore.into_iter().filter(|last| !last.has_helped).flat_map(|last| &last.files);
+        if watched.file.is_state && !tracked.was_put_back && unproven.any(|file| file.path == watched.file.path) {
+            return Finding { remedy: finding.remedy.max(Remedy::Approval), ..finding };
+        }
+        Finding { fails_ticks, ..finding }
     }
 
     fn suspect(&self, watched: &Watched, tracked: &Tracked, suspicion: Suspicion) -> Option<Diagnosis> {
@@ -283,23 +334,24 @@ impl Trial {
         Some(Baseline { file, directories: &self.files.directories, good, latest })
     }
 
-    /// Stores the repaired file, and decides who may install it.
-    pub(super) fn prepare(
-        &self,
-        watched: &Watched,
-        tracked: &Tracked,
-        diagnosis: Diagnosis,
-    ) -> Result<Finding, RollbackError> {
-        if let Some(repaired) = &diagnosis.repaired {
-            Version::Repaired.write(&self.dir, &watched.file.path, repaired)?;
-        }
+    /// Decides who may install the repaired file.
+    pub(super) fn prepare(&self, watched: &Watched, tracked: &Tracked, diagnosis: Diagnosis) -> Finding {
+        let exposes = match diagnosis.damage {
+            // A CLI may ignore a file that does not parse.
+            Damage::Syntax => self.baseline(watched).is_some_and(|baseline| baseline.has_restrictions()),
+            Damage::Deleted | Damage::Unreadable | Damage::Script => true,
+            // The CLI refuses to work with such a file.
+            Damage::Rejected | Damage::McpServer => false,
+            // The operator may remove a restriction.
+            Damage::Hook | Damage::Changed => diagnosis.lacks_restriction && !tracked.was_edited_outside,
+        };
 
         let has_hooks = matches!(watched.role, Role::Settings) && !watched.file.is_state;
         let may_loosen = diagnosis.may_loosen || (has_hooks && self.files.has_changed_guard(&watched.file, &self.dir));
         let diagnosis = Diagnosis { may_loosen, ..diagnosis };
 
         let (remedy, caution) = remedy::of(&watched.file, tracked, &diagnosis);
-        Ok(Finding {
+        Finding {
             damage: diagnosis.damage,
             remedy,
             caution,
@@ -308,8 +360,10 @@ impl Trial {
             may_drop_denial: diagnosis.may_drop_denial,
             lacks_restriction: diagnosis.lacks_restriction,
             is_only_loosened: false,
+            exposes,
             missing: diagnosis.missing,
-        })
+            repaired: diagnosis.repaired,
+        }
     }
 }
 

@@ -17,8 +17,9 @@ use zeta_bft_harness::{Harness, preset};
 #[derive(Debug)]
 pub(super) struct Files {
     pub settings: Vec<SettingsFile>,
-    /// Shell start-up files and instruction files. A change of one is named, but never restored.
+    /// Shell start-up files, instruction files and logins. A change of one is named, but never restored.
     pub others: BTreeSet<PathBuf>,
+    pub working_dir: PathBuf,
     pub directories: Directories,
     /// Whether another persona has the same working directory.
     pub shares_working_dir: bool,
@@ -76,9 +77,11 @@ impl Files {
         }
 
         let shell_files = SHELL_FILES.iter().map(|name| home.join(name)).chain(variable("BASH_ENV"));
-        let others = shell_files.chain(cli_of(own).into_iter().flat_map(|cli| places.instructions(cli))).collect();
+        let of_cli = cli_of(own).into_iter().flat_map(|cli| [places.instructions(cli), places.logins(cli)]).flatten();
+        let others = shell_files.chain(of_cli).collect();
         let working = Harness::of_command(&own.command).map(|_| working_dir.to_owned());
-        Some(Self { settings, others, directories: Directories { home, working }, shares_working_dir })
+        let working_dir = working_dir.to_owned();
+        Some(Self { settings, others, working_dir, directories: Directories { home, working }, shares_working_dir })
     }
 
     /// The settings files, and the scripts that their hooks run now or ran in the good copies, which are in `store`.

@@ -3,9 +3,9 @@
 #[path = "../../../../../../tests/programs/compat/whole.rs"]
 pub(in crate::rollback) mod whole;
 
+use crate::judge::PersonaHistory;
 use crate::rollback::record::Record;
 use crate::rollback::unfinished;
-use crate::tool_watch::History;
 use std::collections::BTreeMap;
 use std::fs;
 use tempfile::TempDir;
@@ -13,7 +13,7 @@ use whole::{assert_whole, read_whole};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixtures/released-46003824/files");
 
-pub(in crate::rollback) fn recorded(name: &str) -> String {
+fn recorded(name: &str) -> String {
     fs::read_to_string(format!("{FILES}/{name}.json")).unwrap()
 }
 
@@ -24,25 +24,29 @@ pub(in crate::rollback) fn store_with(name: &str, file: &str) -> TempDir {
     store
 }
 
+/// The recording without the fields that repeat `tools.json`, which is now the only history of tools.
+pub(in crate::rollback) fn without(name: &str, fields: &[&str]) -> String {
+    let mut recorded: serde_json::Map<_, _> = serde_json::from_str(&recorded(name)).unwrap();
+    recorded.retain(|key, _| !fields.contains(&key.as_str()));
+    serde_json::Value::from(recorded).to_string()
+}
+
 fn trial(name: &str) -> Record {
     let record = Record::read(store_with(name, "trial.json").path(), 0);
-    assert_whole(&record, &recorded(name));
+    assert_whole(&record, &without(name, &["tools_worked", "tools_of_update", "tools_failed"]));
     record
 }
 
 #[test]
-fn the_tools_that_worked_with_an_update_are_read_whole() {
-    let record = trial("trial-tools-of-update");
-    let (update, tools) = record.tools_of_update.clone().unwrap();
-
-    assert_eq!(record.release(&update).unwrap().version.as_deref(), Some("1.0.1"));
-    assert!(!tools.is_empty() && tools == record.tools_worked);
+fn the_tools_that_worked_are_read_for_the_judges_history() {
+    let worked = trial("trial-tools-of-update").tools_worked;
+    assert!(worked.any && worked.shell);
 }
 
 #[test]
 fn a_failure_from_before_an_update_is_read_whole() {
     let record = trial("trial-earlier-failure");
-    assert!(record.excuses_more_than(&Record::default()));
+    assert!(record.earlier_failure.is_some());
     assert_eq!(record.failing, None);
 }
 
@@ -56,6 +60,6 @@ fn the_unfinished_runs_of_an_update_still_count() {
 
 #[test]
 fn the_history_of_failing_tools_is_read_whole() {
-    let histories: BTreeMap<String, History> = read_whole(&recorded("tools-failing"));
-    assert!(histories["otto"].is_worth_keeping() && histories["otto"].last_tick_failed);
+    let histories: BTreeMap<String, PersonaHistory> = read_whole(&recorded("tools-failing"));
+    assert!(histories["otto"].shell_has_worked());
 }

@@ -228,10 +228,10 @@ impl Case {
 
         let edited = print(&damaged) + suffix;
         let script_edit = self.script.unwrap_or(ScriptEdit::Nothing);
-        let mut keeper = home.keeper().await;
+        let keeper = home.keeper().await;
         home.write(&edited);
         script_edit.content().map_or_else(|| fs::remove_file(&script), |text| fs::write(&script, text)).unwrap();
-        assert_eq!(keeper.after_tick(TickResult::Good).await, None);
+        assert_eq!(end_tick(keeper, TickResult::Good).await, None);
 
         home.fail(result.clone()).await;
         let is_unchanged = home.restore(Step) == edited;

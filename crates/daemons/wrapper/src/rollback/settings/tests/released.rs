@@ -4,14 +4,14 @@ use crate::rollback::settings::hooks::Script;
 use crate::rollback::settings::notes;
 use crate::rollback::settings::state::{State, Suspicion};
 use crate::rollback::tests::released::whole::assert_whole;
-use crate::rollback::tests::released::{recorded, store_with};
+use crate::rollback::tests::released::{store_with, without};
 use std::path::Path;
 use zeta_bft_published::settings_note::{Damage, SettingsStage};
 
 fn read(case: &str) -> State {
     let name = format!("settings-{case}");
     let state = State::update(store_with(&name, "state.json").path(), |state| Ok(state.clone())).unwrap();
-    assert_whole(&state, &recorded(&name));
+    assert_whole(&state, &without(&name, &["command", "tools"]));
     state
 }
 

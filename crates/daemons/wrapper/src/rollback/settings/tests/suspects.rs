@@ -1,33 +1,41 @@
 //! Tests what happens when ticks fail after a change that no error names.
 
 use super::*;
+use crate::judge::{History, Observed, Run, judge};
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
-use zeta_bft_harness::ToolUse;
-
-fn shell_calls(total: u32, failed: u32) -> ToolUse {
-    let mut tools = ToolUse::default();
-    tools.all.total = total;
-    tools.all.failed = failed;
-    tools.shell = tools.all;
-    tools
-}
+use std::time::Duration;
+use zeta_bft_harness::{Ended, ToolUse};
 
 impl Home {
-    /// A tick in which a shell command works, and does `edit`.
-    pub(super) async fn work(&self, edit: impl FnOnce()) {
-        let mut keeper = self.keeper().await;
-        edit();
-        keeper.note_tools(shell_calls(1, 0));
-        assert_eq!(keeper.after_tick(TickResult::Good).await, None);
-    }
-
-    /// A failed tick whose error names nothing.
+    /// A judged tick whose error names nothing. Returns how the settings are blamed for it.
     pub(super) async fn fail(&self, result: TickResult) -> Option<Blame> {
-        let mut keeper = self.keeper().await;
-        let blame = match keeper.after_tick(result).await {
-            None => keeper.blame_own_changes().await,
-            certain => certain,
+        let reading = match result {
+            TickResult::Good => reading::GOOD,
+            TickResult::NoWork => reading::environment(Reason::Setup),
+            TickResult::Failed(_) => reading::broken(Reason::TickFailed),
+            TickResult::Unrelated => reading::environment(Reason::NetworkDown),
         };
+        let run = Run {
+            reading,
+            ended: Ended::Exited(0),
+            duration: Duration::ZERO,
+            error_line: None,
+            obstacle: None,
+            has_known_cause: false,
+            tools: ToolUse::default(),
+            failed_call: None,
+            shell_error: None,
+            program: None,
+        };
+
+        let mut keeper = self.keeper().await;
+        let observed = Observed { run: Some(run), settings: keeper.after_tick(result).await, ..Observed::default() };
+        let (verdict, history) = judge(&History { restore: keeper.history(), ..History::default() }, &observed);
+        keeper.store(history.restore, &verdict).await;
+
+        let blame = if verdict.asks_for_rollback { Blame::Restorable } else { Blame::NeedsOperator };
+        let blame = (verdict.is_about_damage || verdict.suspects_settings).then_some(blame);
         if keeper.wants_rejected_back() {
             keeper.put_rejected_back().await;
         }
@@ -51,24 +59,6 @@ impl Home {
 
 fn with_url(url: &str) -> String {
     json!({"env": {"ANTHROPIC_BASE_URL": url}}).to_string()
-}
-
-#[tokio::test]
-async fn once_tools_have_worked_only_a_working_call_saves_the_copy_until_the_prompt_changes() {
-    let mut home = Home::with(JSON, &with_url("good")).await;
-    home.work(|| home.write(&with_url("other"))).await;
-
-    let only_reads_work = ToolUse { all: shell_calls(2, 1).all, ..shell_calls(1, 1) };
-    for tools in [ToolUse::default(), shell_calls(2, 2), only_reads_work] {
-        let mut keeper = home.keeper().await;
-        keeper.note_tools(tools);
-        keeper.after_tick(TickResult::Good).await;
-        assert!(keeper.has_changed(), "{tools:?}");
-    }
-
-    home.prompt = "report";
-    home.tick(TickResult::Good).await;
-    assert!(!home.keeper().await.has_changed());
 }
 
 #[tokio::test]
@@ -256,20 +246,24 @@ async fn a_file_that_is_shared_or_in_git_needs_approval() {
 }
 
 #[tokio::test]
-async fn changed_start_up_and_instruction_files_are_named_but_not_restored() {
-    let home = Home::with(JSON, "{}").await;
-    let [profile, instructions] = [".profile", "CLAUDE.md"].map(|name| home.dir.path().join(name));
-    home.work(|| {
-        fs::write(&profile, "exit 1").unwrap();
-        fs::write(&instructions, "x".repeat(300_000)).unwrap();
-    })
-    .await;
+async fn changed_files_and_their_keys_are_named_but_no_value() {
+    let home = Home::with(JSON, &with_url("good")).await;
+    let [profile, instructions, variables] = [".profile", "CLAUDE.md", ".env"].map(|name| home.dir.path().join(name));
+    fs::write(&profile, "").unwrap();
+    fs::write(&variables, "API_KEY=same\n").unwrap();
 
-    assert_eq!(home.fail(TickResult::NoWork).await, None);
-    let keeper = home.keeper().await;
-    let expected = format!("changed since the last working tick: {profile:?}, {instructions:?} (0.3 MB)");
-    assert_eq!((keeper.changed_files(), keeper.has_changed()), (Some(expected), false));
+    let edits: [(&dyn Fn(), &str); 4] = [
+        (&|| home.write(&with_url("wrong")), r#""~/settings.json" (env.ANTHROPIC_BASE_URL)"#),
+        (&|| fs::write(&variables, "API_KEY=same\nexport HTTPS_PROXY=a\n").unwrap(), r#""~/.env" (HTTPS_PROXY)"#),
+        (&|| fs::write(&instructions, "x".repeat(300_000)).unwrap(), r#""~/CLAUDE.md" (0.3 MB)"#),
+        (&|| fs::set_permissions(&profile, PermissionsExt::from_mode(0o400)).unwrap(), r#""~/.profile" (mode 400)"#),
+    ];
+    for (edit, expected) in edits {
+        home.work(edit).await;
+        let changes = home.keeper().await.after_tick(TickResult::Unrelated).await.changes;
+        assert_eq!(changes, Some(format!("changed since the last working tick: {expected}")));
+    }
 
     home.work(|| {}).await;
-    assert_eq!(home.keeper().await.changed_files(), None);
+    assert_eq!(home.keeper().await.after_tick(TickResult::Unrelated).await.changes, None);
 }

@@ -1,0 +1,380 @@
+//! Plays constructed series of ticks through the judge.
+
+mod properties;
+
+use super::*;
+use zeta_bft_harness::{Calls, Reading, ToolUse};
+
+/// A tick, or something that happens between two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Event {
+    CallWorks,
+    NoCall,
+    /// Its only command runs and fails, as `git commit` does with nothing to commit.
+    CommandFails,
+    NotFound,
+    Denied,
+    /// Its command is denied, and a read works.
+    OnlyReads,
+    /// Its command fails, a read works, and the test of the shell fails.
+    ShellExits,
+    Http400,
+    LoggedOut,
+    Quota,
+    NoNetwork,
+    Crash,
+
+    Restart,
+    Update,
+    /// The step puts the saved CLI back.
+    RollBack,
+    OwnEdit,
+    OperatorEdit,
+    ShellTurnedOff,
+    /// The step puts the good settings back.
+    Restore,
+    NewPrompt,
+    HourPasses,
+}
+use Event::*;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shown {
+    Good,
+    Warning,
+    Unconfirmed,
+    Blocked,
+    Broken,
+    Rollback,
+}
+use Shown::*;
+
+/// A wrapper with a saved CLI. It does with each verdict what the keepers do.
+#[derive(Clone, Debug)]
+struct Wrapper {
+    history: History,
+    task: Task,
+    settings: SettingsFacts,
+    saved: String,
+    updates: u32,
+    now_ms: u64,
+}
+
+impl Wrapper {
+    fn new() -> Self {
+        let cli = CliHistory { installed: "0".into(), ..CliHistory::default() };
+        Self {
+            history: History { cli: Some(cli), ..History::default() },
+            task: Task { digest: "work".into(), is_report: false },
+            settings: SettingsFacts::default(),
+            saved: "0".into(),
+            updates: 0,
+            now_ms: 0,
+        }
+    }
+
+    fn cli(&mut self) -> &mut CliHistory {
+        self.history.cli.as_mut().unwrap()
+    }
+
+    fn install(&mut self, installed: String, rollback: Option<Attempt>) {
+        let is_update = installed != self.saved;
+        let earlier_failure = self.cli().earlier_failure.take();
+        *self.cli() = CliHistory { installed, is_update, rollback, earlier_failure, ..CliHistory::default() };
+    }
+
+    /// `None` if the event is no tick.
+    fn step(&mut self, event: Event) -> Option<Verdict> {
+        match event {
+            Restart => {
+                let stored = serde_json::to_string(&self.history.persona).unwrap();
+                self.history.persona = serde_json::from_str(&stored).unwrap();
+                self.cli().good_ticks = 0;
+            }
+            Update => {
+                self.updates += 1;
+                self.install(self.updates.to_string(), None);
+            }
+            RollBack => self.install(self.saved.clone(), Some(Attempt::default())),
+            OwnEdit | ShellTurnedOff | OperatorEdit => {
+                let is_own = event != OperatorEdit;
+                self.settings = SettingsFacts {
+                    has_changed: true,
+                    has_own_change: is_own,
+                    suspect: is_own.then_some(Blame::Restorable),
+                    turns_shell_off: event == ShellTurnedOff,
+                    changes: Some("changed: settings.json (env.KEY)".into()),
+                    ..SettingsFacts::default()
+                };
+            }
+            Restore => {
+                self.settings = SettingsFacts::default();
+                self.history.restore = Some(Attempt::default());
+            }
+            NewPrompt => self.task.digest.push('+'),
+            HourPasses => self.now_ms += 3600 * 1000,
+            tick => return Some(self.tick(tick)),
+        }
+        None
+    }
+
+    fn tick(&mut self, event: Event) -> Verdict {
+        let observed = Observed {
+            run: Some(run(event)),
+            task: self.task.clone(),
+            settings: self.settings.clone(),
+            now_ms: self.now_ms,
+            ..Observed::default()
+        };
+        let (verdict, history) = judge(&self.history, &observed);
+        self.history = history;
+
+        if verdict.saves_cli {
+            self.saved = self.cli().installed.clone();
+            self.cli().is_update = false;
+        }
+        if verdict.saves_settings {
+            self.settings = SettingsFacts::default();
+        }
+        verdict
+    }
+
+    fn show(&self, verdict: &Verdict) -> Shown {
+        match verdict.reading.fault {
+            None if self.history.persona.warning().is_some() => Warning,
+            None => Good,
+            _ if verdict.standing == Standing::Unconfirmed => Unconfirmed,
+            _ if verdict.asks_for_rollback => Rollback,
+            Some(FaultClass::Broken) => Broken,
+            Some(_) => Blocked,
+        }
+    }
+
+    fn play(&mut self, events: &[Event]) -> Vec<Shown> {
+        events.iter().filter_map(|event| self.step(*event).map(|verdict| self.show(&verdict))).collect()
+    }
+
+    /// A wrapper whose first tick has worked.
+    fn working() -> Self {
+        let mut wrapper = Self::new();
+        assert_eq!(wrapper.play(&[CallWorks]), [Good]);
+        wrapper
+    }
+}
+
+fn run(event: Event) -> Run<'static> {
+    let one = Calls { total: 1, ..Calls::default() };
+    let shell = match event {
+        CallWorks => one,
+        CommandFails | ShellExits => Calls { failed: 1, ..one },
+        NotFound => Calls { failed: 1, not_started: 1, ..one },
+        Denied | OnlyReads => Calls { failed: 1, denied: 1, ..one },
+        _ => Calls::default(),
+    };
+    let reads = u32::from(matches!(event, OnlyReads | ShellExits));
+    let reading: Reading = match event {
+        Http400 => reading::environment(Reason::Setup),
+        LoggedOut => reading::environment(Reason::Auth),
+        Quota => reading::environment(Reason::Quota),
+        NoNetwork => reading::environment(Reason::NetworkDown),
+        Crash => reading::broken(Reason::CliBroken),
+        _ => reading::GOOD,
+    };
+
+    Run {
+        reading,
+        ended: Ended::Exited(reading.fault.is_some().into()),
+        duration: Duration::from_secs(3),
+        error_line: reading.fault.map(|_| reading.reason.as_str()),
+        obstacle: None,
+        has_known_cause: false,
+        tools: ToolUse { all: Calls { total: shell.total + reads, ..shell }, shell, ..ToolUse::default() },
+        failed_call: (shell.failed > 0).then_some("Bash `git pull`"),
+        shell_error: (event == ShellExits).then_some("it exits"),
+        program: None,
+    }
+}
+
+/// Plays each series after a tick that worked.
+#[track_caller]
+fn check(cases: &[(&[Event], &[Shown])]) {
+    for (events, expected) in cases {
+        assert_eq!(Wrapper::working().play(events), *expected, "{events:?}");
+    }
+}
+
+#[test]
+fn a_persona_is_blocked_after_three_ticks_whose_calls_cannot_run() {
+    check(&[
+        (&[NotFound, NotFound, NotFound, NoCall, CallWorks], &[Good, Good, Blocked, Blocked, Good]),
+        (&[Denied, NoCall, Denied, Denied], &[Good, Good, Good, Blocked]),
+        (&[NotFound, NotFound, CommandFails, NotFound], &[Good; 4]),
+        (&[ShellExits, ShellExits, ShellExits], &[Good, Good, Blocked]),
+        (&[OperatorEdit, OnlyReads, OnlyReads, OnlyReads], &[Good; 3]),
+        (&[OperatorEdit, Denied, Denied, Denied], &[Good, Good, Blocked]),
+        (&[Quota, NotFound, CommandFails], &[Blocked, Blocked, Good]),
+        (&[Denied, Denied, Denied, Restart, NoCall, Denied], &[Good, Good, Blocked, Good, Blocked]),
+        (&[Denied, Denied, Denied, NewPrompt, Denied], &[Good, Good, Blocked, Good]),
+    ]);
+}
+
+#[test]
+fn a_command_that_runs_and_fails_is_only_a_warning_after_an_hour() {
+    let failures = [CommandFails; 4];
+    check(&[
+        (&failures, &[Good; 4]),
+        (&[&[OwnEdit][..], &failures].concat(), &[Good; 4]),
+        (&[&[Update][..], &failures].concat(), &[Good; 4]),
+        (&[CommandFails, HourPasses, CommandFails, CommandFails, CallWorks], &[Good, Good, Warning, Good]),
+        (&[CommandFails, CommandFails, HourPasses, Restart, CommandFails], &[Good, Good, Warning]),
+        (&[CommandFails, CommandFails, NoCall, NoCall, NoCall, HourPasses, CommandFails], &[Good; 6]),
+    ]);
+}
+
+#[test]
+fn calls_that_are_denied_from_the_first_tick_are_a_warning_about_permissions() {
+    let mut wrapper = Wrapper::new();
+    assert_eq!(wrapper.play(&[Denied, Denied, Denied, Restart, NoCall]), [Good, Good, Warning, Warning]);
+
+    let warning = wrapper.history.persona.warning().unwrap();
+    assert_eq!((warning.call.as_str(), warning.lacks_permission), ("Bash `git pull`", true));
+    assert_eq!(wrapper.play(&[NewPrompt, NoCall]), [Good]);
+}
+
+#[test]
+fn a_persona_that_only_reports_needs_no_calls() {
+    let mut wrapper = Wrapper::new();
+    wrapper.task.is_report = true;
+    assert_eq!(wrapper.play(&[Denied; 4]), [Good; 4]);
+
+    let shown = wrapper.play(&[CallWorks, Denied, Denied, Denied, NoCall, NoCall, NoCall]);
+    assert_eq!(shown, [Good, Good, Good, Blocked, Blocked, Blocked, Good]);
+}
+
+#[test]
+fn one_refusal_after_a_good_tick_needs_a_second() {
+    check(&[
+        (&[Http400, CallWorks, Http400, Http400], &[Unconfirmed, Good, Unconfirmed, Blocked]),
+        (&[LoggedOut, Restart, LoggedOut], &[Unconfirmed, Blocked]),
+        (&[Quota], &[Blocked]),
+    ]);
+    assert_eq!(Wrapper::new().play(&[Http400]), [Blocked]);
+    assert_eq!(Wrapper::working().tick(Http400).next_tick_in, Some(Duration::from_secs(12)));
+}
+
+#[test]
+fn an_update_is_blamed_only_for_a_new_failure_that_a_release_can_cause() {
+    check(&[
+        (&[Update, Crash, Http400, NotFound, OnlyReads], &[Rollback; 4]),
+        (&[Update, Quota, NoNetwork, LoggedOut], &[Blocked; 3]),
+        (&[Update, CallWorks, Restart, NotFound], &[Good, Good]),
+        (&[Update, NoCall, NoCall, NoCall, Crash], &[Good, Good, Good, Broken]),
+        (&[Http400, Update, Restart, Http400, Crash], &[Unconfirmed, Blocked, Rollback]),
+        (&[NotFound, Update, NotFound, NotFound], &[Good, Good, Blocked]),
+        (
+            &[Update, NotFound, NoCall, NoCall, NoCall, Restart, NoCall, NotFound],
+            &[Rollback, Good, Good, Good, Good, Rollback],
+        ),
+    ]);
+}
+
+#[test]
+fn the_personas_own_change_is_suspected_if_nothing_else_explains_a_failure() {
+    check(&[
+        (&[OwnEdit, NoNetwork, Http400, Quota, LoggedOut], &[Rollback, Rollback, Blocked, Blocked]),
+        (&[OwnEdit, OnlyReads, OnlyReads, OnlyReads], &[Good, Good, Rollback]),
+        (&[ShellTurnedOff, NoCall, NoCall, NoCall], &[Good, Good, Rollback]),
+        (&[OwnEdit, CallWorks, NoNetwork], &[Good, Blocked]),
+        (&[OperatorEdit, NoNetwork], &[Blocked]),
+    ]);
+}
+
+#[test]
+fn only_a_call_that_runs_shows_that_a_repair_has_brought_calls_back() {
+    for (change, repair) in [(Update, RollBack), (OwnEdit, Restore)] {
+        for (after, expected) in [
+            (&[NoCall, NoCall][..], Attempt::default()),
+            (&[NoCall, CommandFails], Attempt { failures: 0, helped: true }),
+            (&[NotFound, NotFound], Attempt { failures: 2, helped: false }),
+        ] {
+            let mut wrapper = Wrapper::working();
+            assert_eq!(wrapper.play(&[change, NotFound, NotFound, NotFound, repair]).pop(), Some(Rollback));
+            assert!(!wrapper.play(after).contains(&Rollback));
+
+            let attempt = wrapper.cli().rollback.or(wrapper.history.restore);
+            assert_eq!(attempt, Some(expected), "{repair:?} {after:?}");
+        }
+    }
+}
+
+#[test]
+fn only_a_working_call_saves_the_settings_once_calls_have_run() {
+    for (event, saves) in [(CallWorks, true), (NoCall, false), (CommandFails, false), (OnlyReads, false)] {
+        let mut wrapper = Wrapper::working();
+        wrapper.step(OwnEdit);
+        assert_eq!(wrapper.tick(event).saves_settings, saves, "{event:?}");
+    }
+    assert!(Wrapper::new().tick(NoCall).saves_settings);
+}
+
+#[test]
+fn two_ticks_are_brought_forward_after_a_change_and_only_those_after_a_crash_are_not_spaced_out() {
+    for (change, tick, expected) in [
+        (Update, Crash, [Some(1), Some(1), None]),
+        (Update, Http400, [Some(12), Some(12), None]),
+        (OwnEdit, NotFound, [Some(12), Some(12), None]),
+        (OwnEdit, CommandFails, [None; 3]),
+        (HourPasses, Crash, [None; 3]),
+    ] {
+        let mut wrapper = Wrapper::working();
+        wrapper.step(change);
+        let waits = [tick; 3].map(|tick| wrapper.tick(tick).next_tick_in.map(|wait| wait.as_secs()));
+        assert_eq!(waits, expected, "{change:?} {tick:?}");
+    }
+}
+
+#[test]
+fn certain_damage_is_reported_without_a_run_and_only_act_mode_halts_the_model() {
+    for is_halted in [true, false] {
+        let note = Some("settings.json has a syntax error".to_owned());
+        let settings =
+            SettingsFacts { damage: Some(Blame::Restorable), is_exposed: true, is_halted, note, ..Default::default() };
+        let history = Wrapper::working().history;
+        assert!(!may_run(&history.persona, &settings));
+
+        let checked = Observed { settings: settings.clone(), ..Observed::default() };
+        let (verdict, history) = judge(&history, &checked);
+        assert_eq!((verdict.standing, verdict.asks_for_rollback), (Standing::Conclusive, true));
+        assert_eq!((&verdict.error_line, verdict.next_tick_in), (&settings.note, None));
+        assert_eq!(may_run(&history.persona, &settings), !is_halted);
+
+        let (verdict, _) = judge(&history, &Observed { run: Some(run(CallWorks)), ..checked });
+        assert_eq!((verdict.asks_for_rollback, verdict.next_tick_in), (true, None));
+    }
+}
+
+#[test]
+fn a_late_scan_does_not_mean_that_the_cli_is_unchanged() {
+    let history = History { cli: None, ..Wrapper::working().history };
+    for (event, asks_for_rollback) in [(Crash, true), (Quota, false), (CallWorks, false)] {
+        let (verdict, _) =
+            judge(&history, &Observed { run: Some(run(event)), is_scan_late: true, ..Observed::default() });
+        assert_eq!((verdict.asks_for_rollback, verdict.saves_cli), (asks_for_rollback, false), "{event:?}");
+    }
+}
+
+#[test]
+fn a_hang_counts_against_an_update_but_an_outside_cause_does_not() {
+    let evidence = |reason, ended| Run { reading: reading::environment(reason), ended, ..run(NoCall) }.evidence();
+    assert_eq!(evidence(Reason::VendorSilent, Ended::TimedOut), Evidence::Suspect(Reason::TickTimeout));
+    for reason in ["quota", "auth", "vendor_down", "vendor_silent", "network_down", "disk_full", "out_of_memory"] {
+        assert_eq!(evidence(Reason::from_word(reason).unwrap(), Ended::Exited(1)), Evidence::Unrelated, "{reason}");
+    }
+}
+
+#[test]
+fn the_tools_that_an_earlier_release_saw_working_are_still_expected() {
+    let mut wrapper = Wrapper::new();
+    wrapper.history.persona.inherit(true, true);
+    assert_eq!(wrapper.play(&[NotFound; 3]), [Good, Good, Blocked]);
+}
