@@ -150,5 +150,8 @@ pub fn a_guard_post_page_is_resolved_once_posts_are_turned_off() {
     node.process = None;
     write(&node, SPOOL, OPEN_PAGE);
     node.start_up();
-    wait_until("it is resolved", || node.read("pages").contains("a: resolved: two vendors, session=[masked]"));
+    let is_notice = |line: &str| {
+        line.contains("a: resolved: ended after ") && line.contains(". Was: two vendors, session=[masked]")
+    };
+    wait_until("it is resolved", || node.read("pages").lines().any(is_notice));
 }

@@ -53,6 +53,10 @@ pub(super) struct Group {
     pub(super) since: Option<Moment>,
     /// When it began according to an earlier warden, until this one has seen it end.
     pub(super) inherited: Option<Moment>,
+    /// Whether the subject has only been [`Health::Unseen`] since then, so that it may have worked all along.
+    pub(super) was_only_unseen: bool,
+    /// When the page's wait began, in Unix milliseconds, if `inherited` now shows the time of a later crash.
+    pub(super) waiting_since_ms: Option<u64>,
     /// The newest page comes last.
     pub(super) alerts: Vec<Alert>,
     pub(super) told: Told,
@@ -73,6 +77,8 @@ impl Group {
         Self {
             since: None,
             inherited: None,
+            was_only_unseen: false,
+            waiting_since_ms: None,
             alerts: Vec::new(),
             told: Told::default(),
             resolved: None,
@@ -87,6 +93,11 @@ impl Group {
 
     pub(super) fn is_open(&self) -> bool {
         !self.alerts.is_empty()
+    }
+
+    /// Whether an alert is over, and waits to be resolved.
+    pub(super) fn has_ended_alert(&self) -> bool {
+        self.alerts.iter().any(|alert| alert.over_since.is_some())
     }
 
     pub(super) fn paged_at(&self) -> Option<Moment> {
@@ -160,6 +171,8 @@ impl Group {
 
     fn follow_subject(&mut self, context: Context<'_>, subject: &SubjectFacts) {
         let now = context.now;
+        self.follow_blindness(context, subject);
+
         let start = self.outage_start(subject);
         if subject.health == Health::Unseen {
             let was_paged = start.is_some_and(|start| now.since(start) >= page_after(&context.settings.timing));
@@ -181,6 +194,18 @@ impl Group {
         self.inherited.take_if(|_| subject.outage.is_none_or(|outage| !outage.is_inherited));
     }
 
+    /// The core dates a crash that follows mere blindness from the crash, and lets the page's wait go on. It cannot do
+    /// that for an inherited start, because it does not know whether the earlier warden saw a fault.
+    fn follow_blindness(&mut self, context: Context<'_>, subject: &SubjectFacts) {
+        let has_crashed = subject.health == Health::Down && context.facts.warden.blindness.is_some();
+        let crash = subject.outage.filter(|_| has_crashed && self.was_only_unseen);
+        if let Some((inherited, crash)) = self.inherited.as_mut().zip(crash) {
+            self.waiting_since_ms = Some(std::mem::replace(&mut inherited.unix_ms, crash.since_ms));
+        }
+
+        self.was_only_unseen = subject.health == Health::Unseen && (self.was_only_unseen || self.since.is_none());
+    }
+
     fn follow_problem(&mut self, context: Context<'_>, conditions: &[Condition]) {
         let Some(condition) = conditions.first() else {
             // What an earlier warden saw may take a while to be listed again.
@@ -192,7 +217,7 @@ impl Group {
             return;
         };
 
-        let has_returned = self.alerts.iter().any(|alert| alert.over_since.is_some());
+        let has_returned = self.has_ended_alert();
         let known = self.since.filter(|_| !has_returned).unwrap_or(context.now);
         self.since = Some(condition.since.map_or(known, |stated| known.earlier(stated)));
         self.inherited = None;

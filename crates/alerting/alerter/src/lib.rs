@@ -94,6 +94,16 @@ impl Alerter {
         starts
     }
 
+    /// When each problem that is no subject's outage began, in Unix milliseconds. One that is over is left out, so that
+    /// its return gets a new start.
+    pub fn problem_starts(&self) -> BTreeMap<Topic, u64> {
+        let start = |(key, group): (&Key, &Group)| match key {
+            Key::Problem(topic) if !group.has_ended_alert() => Some((topic.clone(), group.since?.unix_ms)),
+            _ => None,
+        };
+        self.groups.iter().filter_map(start).collect()
+    }
+
     /// When the problem behind an open alert ended, in Unix milliseconds. `None` while it may last.
     pub fn ended_ms(&self, topic: &Topic) -> Option<u64> {
         let alert = self.groups.get(&Key::of(topic))?.alerts.iter().find(|alert| alert.topic == *topic)?;

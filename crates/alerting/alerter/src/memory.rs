@@ -39,6 +39,10 @@ pub struct Memory(Vec<Saved>);
 struct Saved {
     group: Key,
     since_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    was_only_unseen: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    waiting_since_ms: Option<u64>,
     /// `None` until the problem has paged.
     told: Option<SavedPages>,
 }
@@ -89,7 +93,9 @@ impl Alerter {
                 quoted_lines: group.told.lines.quoted.clone(),
                 line_pages: group.told.lines.pages,
             });
-            Saved { group: key.clone(), since_ms: group.since.map(|since| since.unix_ms), told }
+            let since_ms = group.since.map(|since| since.unix_ms);
+            let waiting_since_ms = group.waiting_since_ms.filter(|_| group.inherited.is_some());
+            Saved { group: key.clone(), since_ms, was_only_unseen: group.was_only_unseen, waiting_since_ms, told }
         };
         Memory(self.groups.iter().filter(|(_, group)| is_saved(group)).map(save).collect())
     }
@@ -102,11 +108,7 @@ impl Alerter {
             alerter.groups.entry(Key::of(&open.topic)).or_insert_with(|| Group::new(now)).adopt(now, open);
         }
         for saved in memory.0 {
-            alerter.groups.entry(saved.group).or_insert_with(|| Group::new(now)).recall(
-                now,
-                saved.since_ms,
-                saved.told,
-            );
+            alerter.groups.entry(saved.group.clone()).or_insert_with(|| Group::new(now)).recall(now, saved);
         }
         alerter
     }
@@ -130,9 +132,16 @@ impl Group {
         self.alerts.push(Alert { topic, severity, paged_at: now.at_unix_ms(paged_ms), over_since: None });
     }
 
-    fn recall(&mut self, now: Moment, since_ms: Option<u64>, told: Option<SavedPages>) {
-        self.inherit_start(now, since_ms);
-        let Some(told) = told.filter(|_| self.is_open()) else { return };
+    fn recall(&mut self, now: Moment, saved: Saved) {
+        self.inherit_start(now, saved.since_ms);
+        self.was_only_unseen = saved.was_only_unseen;
+        self.waiting_since_ms = saved.waiting_since_ms;
+        if let Some((since, waiting_since_ms)) = self.since.zip(saved.waiting_since_ms) {
+            self.since = Some(now.at_unix_ms(waiting_since_ms).shown_as(since.unix_ms));
+            self.inherited = self.since;
+        }
+
+        let Some(told) = saved.told.filter(|_| self.is_open()) else { return };
 
         self.told.trouble = Trouble { is_outage: told.is_outage, fault: told.fault.as_deref().and_then(Fault::parse) };
         self.told.asked_in = told.needs_person.then_some(0);

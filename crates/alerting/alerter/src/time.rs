@@ -39,6 +39,11 @@ impl Moment {
         Self { boot_ns: self.boot_ns - i128::from(age_ms) * 1_000_000, unix_ms: self.unix_ms - age_ms }
     }
 
+    /// The same moment for waits, with another time for display.
+    pub(super) const fn shown_as(self, unix_ms: u64) -> Self {
+        Self { unix_ms, ..self }
+    }
+
     pub(super) fn earlier(self, other: Self) -> Self {
         if other.boot_ns < self.boot_ns { other } else { self }
     }

@@ -559,6 +559,43 @@ fn a_lost_quorum_is_one_page_for_its_agents_and_for_the_subjects_that_they_canno
 }
 
 #[test]
+fn a_crash_without_a_quorum_is_dated_from_the_crash_whenever_the_warden_restarts() {
+    let lacks_voters = Next::Votes { delay: Duration::ZERO, lacks_voters: true };
+    let unseen = |db: &mut SubjectFacts| db.health = Health::Unseen;
+    let mut bench = Bench::new();
+    bench.warden.blindness = Some(Blindness::TooFewVoters);
+    bench.with("db", |db| db.outage = Some(Outage { since: Timestamp::ZERO, since_ms: 0, is_inherited: false }));
+    bench.with("db", unseen).run(100).restart_warden().run(100).restart_warden().run(70);
+
+    bench.fails("db", EXIT_1, lacks_voters.clone()).with("db", |db| db.outage.as_mut().unwrap().since_ms = 270_000);
+    assert_eq!(bench.run(1).alerter.outage_starts()["db"], 270_000);
+
+    bench.restart_warden().with("db", unseen).run(1).fails("db", EXIT_1, lacks_voters).run(29);
+    let (page, second) = bench.open.iter().find(|(page, _)| page.topic.subject.is_some()).unwrap();
+    assert_eq!((page.since_ms, *second), (270_000, 300), "the page's wait goes on");
+}
+
+#[test]
+fn a_crash_that_has_not_paged_keeps_its_start_while_the_next_warden_waits_for_its_agents() {
+    let mut bench = Bench::new();
+    bench.run(50).fails("db", EXIT_1, Next::Step).run(100).restart_warden();
+    bench.warden.blindness = Some(Blindness::Starting);
+    bench.with("db", |db| db.health = Health::Unseen).run(2).fails("db", EXIT_1, Next::Step).run(2);
+    assert_eq!(bench.alerter.outage_starts()["db"], 50_000);
+}
+
+#[test]
+fn a_problem_of_the_node_keeps_its_start_across_a_restart_until_it_is_over() {
+    let stopped = [Listed { is_error: true, ..listed("executor_down", None, None) }];
+    let mut bench = Bench::new();
+    bench.run(50).list(stopped).run(200).restart_warden().run(5);
+    assert_eq!(bench.alerter.problem_starts(), [(Topic::of_node("executor_down"), 50_000)].into());
+
+    bench.list([]).run(1);
+    assert_eq!((bench.open.len(), bench.alerter.problem_starts().len()), (1, 0));
+}
+
+#[test]
 fn agents_that_fail_one_after_the_other_are_one_page_unless_the_first_has_paged() {
     let expected = [
         (1, &["300 no_quorum"][..]),

@@ -255,14 +255,14 @@ impl<W: WardenLink> Task<W> {
         self.queue.restore(spool.queue);
         self.queue.keep_only(&self.routes.all);
         self.announce_open_pages();
-        self.announce_outages();
+        self.announce_starts();
     }
 
     async fn step(&mut self, survey: &Survey) {
         let now = now();
         let node = survey.node_facts(&self.settings.paths, &self.sent, self.reports.as_ref());
         let notices = self.alerter.step(now, Facts { warden: &survey.facts, node: &node });
-        self.announce_outages();
+        self.announce_starts();
 
         if !notices.is_empty() {
             // If the configuration is unusable, keep the last known destinations.
@@ -304,8 +304,9 @@ impl<W: WardenLink> Task<W> {
         self.warden.pages_changed(PageChange::StillOpen(open));
     }
 
-    fn announce_outages(&self) {
+    fn announce_starts(&self) {
         self.warden.set_outage_starts(self.alerter.outage_starts());
+        self.warden.set_problem_starts(self.alerter.problem_starts());
     }
 
     async fn reload(&mut self) -> Result<(), String> {

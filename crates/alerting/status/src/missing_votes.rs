@@ -1,6 +1,7 @@
 //! Names the agents whose votes a repair lacks.
 
 use crate::health::{self, Health};
+use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::wire::v1::{PersonaView, QuorumView, SubjectView};
 
 /// Says which agents of the other vendors cannot vote on `subject`, such as `otto's agent is stopped`. `None` if all
@@ -37,8 +38,8 @@ fn absence(view: &QuorumView, agent: &PersonaView) -> &'static str {
         "is quarantined"
     } else if agent.live {
         "has a different configuration"
-    } else if unit.is_some_and(|unit| unit.pid.is_none()) {
-        "is stopped"
+    } else if let Some(unit) = unit.filter(|unit| unit.pid.is_none()) {
+        if unit.reason.as_deref() == Some(Reason::Stopped.as_str()) { "is stopped" } else { "is not running" }
     } else {
         "does not report"
     }

@@ -68,6 +68,9 @@ impl Response {
         let name = &facts.name;
         match &facts.next {
             Next::Nothing => self.without_repair(facts),
+            Next::Step if wording::fault_under_repair(scene.subject, scene.found).is_some() => {
+                self.with_step(progress::wait_for_result(name.as_str()))
+            }
             Next::Step | Next::Approval(_) | Next::Votes { lacks_voters: true, .. } => self,
             Next::Votes { .. } => self.with_step(format!(
                 "If this lasts, compare the agents' reports in `zeta-bft explain {name}`, and repair it yourself."

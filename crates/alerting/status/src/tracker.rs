@@ -9,13 +9,14 @@ use super::site::Site;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use zeta_bft_alerter::Topic;
 use zeta_bft_core::protocol::evidence::Part;
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::WardenEvent;
-use zeta_bft_core::protocol::warden::facts::Facts;
+use zeta_bft_core::protocol::warden::facts::{Facts, Health};
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 
 /// For at most this long after the warden starts, missing agents and unknown health are reported only as "starting".
@@ -40,6 +41,7 @@ struct State {
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
     first_seen_ms: BTreeMap<(Kind, Option<String>, Option<String>), u64>,
     outage_starts: BTreeMap<String, u64>,
+    problem_starts: BTreeMap<Topic, u64>,
     results: Results,
     have_results_changed: bool,
 }
@@ -81,6 +83,11 @@ impl Tracker {
     /// Stores when each subject's outage began, in Unix milliseconds. The alerter knows that across restarts.
     pub fn set_outage_starts(&self, starts: BTreeMap<String, u64>) {
         self.state().outage_starts = starts;
+    }
+
+    /// The same for the other problems that may page.
+    pub fn set_problem_starts(&self, starts: BTreeMap<Topic, u64>) {
+        self.state().problem_starts = starts;
     }
 
     /// Stores the subjects that have neither a process nor a probe, each with the units that are part of it.
@@ -173,18 +180,32 @@ impl State {
 
     fn date(&mut self, problems: Vec<Problem>, unix_ms: u64) -> Vec<Problem> {
         let known = std::mem::take(&mut self.first_seen_ms);
+        let topics: Vec<_> = problems.iter().map(|problem| problem.listed().map(|listed| listed.topic)).collect();
 
-        let date = |problem: Problem| {
+        let date = |(problem, topic): (Problem, &Option<Topic>)| {
             let kind = if problem.kind == Kind::NoGoodTick { Kind::Failing } else { problem.kind };
             let key = (kind, problem.subject.clone(), problem.key.clone());
             let first_seen = known.get(&key).copied().unwrap_or(unix_ms);
             self.first_seen_ms.insert(key, first_seen);
-            match self.outage_start(&problem) {
-                Some(since_ms) => Problem { since_ms: Some(since_ms), ..problem },
-                None => problem.since(Some(first_seen)),
+            if let Some(since_ms) = self.outage_start(&problem) {
+                return Problem { since_ms: Some(since_ms), ..problem };
             }
+
+            // Problems that share a page may have begun at different times.
+            let has_own_page = topics.iter().filter(|other| *other == topic).count() == 1;
+            let paged = topic.as_ref().filter(|_| has_own_page).and_then(|topic| self.problem_starts.get(topic));
+            let start = paged.copied().or_else(|| self.agent_outage_start(&problem));
+            problem.since(Some(first_seen)).since(start)
         };
-        problems.into_iter().map(date).collect()
+        problems.into_iter().zip(&topics).map(date).collect()
+    }
+
+    /// When the unit of an agent that cannot vote was stopped or went down.
+    fn agent_outage_start(&self, problem: &Problem) -> Option<u64> {
+        let persona = problem.key.as_ref().filter(|_| problem.kind == Kind::Agent)?;
+        // The outage of an unseen unit is the loss of the quorum, which may be older than this agent's silence.
+        let unit = self.facts.subject(&format!("{persona}/agent")).filter(|unit| unit.health != Health::Unseen)?;
+        self.outage_starts.get(unit.name.as_str()).copied()
     }
 
     fn outage_start(&self, problem: &Problem) -> Option<u64> {

@@ -8,7 +8,7 @@ use super::runbooks::progress;
 use super::site::Site;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::{Reason, Verdict};
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::policy::{Action, KindName, Mode};
 use zeta_bft_core::protocol::statement::StateName;
@@ -27,6 +27,10 @@ pub const NO_WRAPPER: &str = "its unit does not run `zeta-bft wrap`, or does not
 pub fn headline(subject: &SubjectView, found: Assessment) -> String {
     let name = &subject.name;
     let health = found.health.as_str();
+    if let Some(fault) = fault_under_repair(subject, found) {
+        return format!("{name}: it {}, and is being repaired", past_fault(fault));
+    }
+
     match (found.health, found.reason) {
         (_, Some(Reason::NotFound)) if subject.kind == KindName::Persona => {
             let advice = if platform().is_nixos() { "" } else { ". Run `zeta-bft adopt`" };
@@ -50,6 +54,24 @@ pub fn headline(subject: &SubjectView, found: Assessment) -> String {
             let until = until.map(|at| format!(", until {at}")).unwrap_or_default();
             format!("{name}: {health}: {cause}{until} ({} vendors agree)", found.vendors)
         }
+    }
+}
+
+/// The fault that a step is repairing now, if the agents see only that step's systemd job.
+pub(crate) fn fault_under_repair(subject: &SubjectView, found: Assessment) -> Option<FaultClass> {
+    let is_acting = matches!(subject.state, Known(StateName::Acting | StateName::Reconciling));
+    let sees_only_job = found.health == Health::Unknown && found.reason == Some(Reason::JobPending);
+    // A runbook may be preventive.
+    let is_step = is_acting && !progress::is_under_way(subject);
+    subject.fault_class.as_ref()?.known().filter(|_| is_step && sees_only_job)
+}
+
+/// What a subject did to need a repair, such as `crashed`.
+pub(crate) const fn past_fault(class: FaultClass) -> &'static str {
+    match class {
+        FaultClass::Crash => "crashed",
+        FaultClass::Hang => "hung",
+        _ => "failed its health checks",
     }
 }
 
@@ -146,8 +168,8 @@ pub fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Optio
     }
 
     let lacks_votes = subject.state == StateName::Suspect && subject.margin < 0;
-    if let Some(absent) = missing_votes::absent_agents(view, subject).filter(|_| lacks_votes) {
-        return Some(format!("it cannot be repaired while {absent}"));
+    if lacks_votes && missing_votes::absent_agents(view, subject).is_some() {
+        return Some("none until more agents can vote".to_owned());
     }
 
     let observing = view.mode == Mode::Observe;

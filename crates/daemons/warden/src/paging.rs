@@ -37,6 +37,10 @@ impl WardenLink for Link {
         self.mailbox.tracker.set_outage_starts(starts);
     }
 
+    fn set_problem_starts(&self, starts: BTreeMap<Topic, u64>) {
+        self.mailbox.tracker.set_problem_starts(starts);
+    }
+
     fn pages_changed(&self, change: PageChange) {
         // The channel is closed without `[diagnosis]`.
         let _ = self.coordinator.send(Input::Page(change));

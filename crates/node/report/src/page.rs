@@ -45,7 +45,7 @@ pub fn headline(notice: &Notice) -> String {
 pub fn resolution(notice: &Notice, ended_ms: u64, is_guarded: bool) -> String {
     let lasted = span(Duration::from_secs(ended_ms.saturating_sub(since_ms(notice)).div_ceil(1000)));
     let Some((name, outage)) = notice.topic.subject.as_ref().zip(notice.outage.as_ref()) else {
-        return format!("{} (ended after {lasted})", headline(notice).trim_end_matches('.'));
+        return format!("ended after {lasted}. Was: {}", headline(notice));
     };
 
     match outage.since_ms {
@@ -208,7 +208,7 @@ mod tests {
         notice.topic.subject = Some("k3s".to_owned());
         assert_eq!(
             resolution(&notice, 181_000, true),
-            format!("{} (ended after 3 min)", notice.text),
+            format!("ended after 3 min. Was: {}", notice.text),
             "a page that is not about an outage"
         );
 

@@ -33,6 +33,9 @@ pub trait WardenLink: Clone + Send + Sync + 'static {
     /// Tells the problem list when each subject's outage began, in Unix milliseconds.
     fn set_outage_starts(&self, starts: BTreeMap<String, u64>);
 
+    /// The same for the other problems that may page.
+    fn set_problem_starts(&self, starts: BTreeMap<Topic, u64>);
+
     /// Tells the diagnosis which faults have paged. It must not wait.
     fn pages_changed(&self, change: PageChange);
 

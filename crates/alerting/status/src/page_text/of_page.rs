@@ -50,7 +50,7 @@ impl PageText {
     }
 }
 
-/// The problem that lists the subject's health and repair. Without a quorum no subject is listed.
+/// The problem that lists the subject's health and repair. Without a quorum, only a subject that is down is listed.
 fn of_subject(overview: &Overview, name: &str) -> Problem {
     let unlisted = || {
         let no_quorum = overview.problems.iter().find(|problem| problem.kind == Kind::NoQuorum);

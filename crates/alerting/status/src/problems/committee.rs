@@ -7,7 +7,7 @@ use crate::response::{self, Response, Scene};
 use crate::site::Site;
 use crate::wording::{self, votes_missing};
 use crate::{Background, advice};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
@@ -21,6 +21,9 @@ use zeta_bft_settings::platform::platform;
 
 const RESTORE_JOURNAL: &str = "restore the journal from a backup and restart the warden. Without a backup: stop the committee, move \
     the journal, roster and warden key away, and run `zeta-bft init` or `up`. That resets budgets and quarantines";
+
+/// A page has room for the next steps of this many agents.
+const MAX_AGENT_STEPS: usize = 2;
 
 pub(crate) const CHECK_HOST: &str = "Check the host's load, memory, disk and network.";
 
@@ -46,15 +49,18 @@ pub fn problems(
     let agents: Vec<_> = view.personas.iter().flat_map(|persona| of_agent(persona, facts, site)).collect();
     problems.extend_from_slice(&agents);
     problems.extend(view.holds.iter().map(of_hold));
+
+    let scene = |subject| Scene { view, subject, found: health::assess(view, subject), site, now: background.now };
+    let scenes = view.subjects.iter().map(scene);
     if view.vendors_live < view.threshold {
-        // Without a quorum every subject's health is unknown, so no subject is listed.
-        problems.push(no_quorum(view, &agents));
+        let next_step = bring_back_agents(&agents);
+        let down: Vec<_> = scenes.filter_map(|scene| down_without_quorum(scene, facts, &next_step)).collect();
+        problems.push(no_quorum(view, &down, next_step));
+        problems.extend(down);
         return problems;
     }
-    for subject in &view.subjects {
-        let scene = Scene { view, subject, found: health::assess(view, subject), site, now: background.now };
-        problems.extend(of_scene(scene, facts.subject(&subject.name)));
-    }
+
+    problems.extend(scenes.filter_map(|scene| of_scene(scene, facts.subject(&scene.subject.name))));
     problems.extend(too_few_votes(view, &agents));
     problems
 }
@@ -70,29 +76,54 @@ fn freeze(left: Duration, cause: &str) -> Problem {
         .normal_at_start(next_step.is_none())
 }
 
-/// Names the agents that cannot vote, and gives the next step for the first.
+/// Names the agents that cannot vote, and gives their next steps.
 fn bring_back_agents(agents: &[Problem]) -> String {
-    let names: BTreeSet<_> = agents.iter().filter_map(|problem| problem.key.as_deref()).collect();
-    match agents.iter().find_map(|problem| problem.next_step.as_deref()) {
-        Some(first) => {
-            format!("Bring back each agent that cannot vote ({}). {first}", Vec::from_iter(names).join(", "))
-        }
-        None => "Bring back each agent that cannot vote. See `zeta-bft quorum`.".to_owned(),
+    let mut steps = BTreeMap::new();
+    for (name, step) in agents.iter().filter_map(|problem| problem.key.as_deref().zip(problem.next_step.as_deref())) {
+        steps.entry(name).or_insert(step);
     }
+    if steps.is_empty() {
+        return "Bring back each agent that cannot vote. See `zeta-bft quorum`.".to_owned();
+    }
+
+    let names = Vec::from_iter(steps.keys().copied()).join(", ");
+    let rest = (steps.len() > MAX_AGENT_STEPS).then_some("`zeta-bft status` has the step for each agent.");
+    let shown = Vec::from_iter(steps.into_values().take(MAX_AGENT_STEPS).chain(rest)).join(" ");
+    format!("Bring back each agent that cannot vote ({names}). {shown}")
 }
 
-fn no_quorum(view: &QuorumView, agents: &[Problem]) -> Problem {
+/// `down` are the problems of the subjects whose health is known even so.
+fn no_quorum(view: &QuorumView, down: &[Problem], next_step: String) -> Problem {
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
     let live = view.vendors_live;
     let threshold = view.threshold;
-    let unseen: Vec<_> =
-        view.subjects.iter().filter(|it| it.kind != KindName::Agent).map(|it| it.name.as_str()).collect();
-    let text = format!(
-        "no quorum: {live} of {vendors} vendors can vote, {threshold} must agree; nothing is repaired. The health of {} \
-         is unknown",
-        unseen.join(", ")
-    );
-    Problem::new(Kind::NoQuorum, Severity::Error, text, bring_back_agents(agents)).normal_at_start(true)
+    let mut text =
+        format!("no quorum: {live} of {vendors} vendors can vote, {threshold} must agree; nothing is repaired");
+
+    let is_unseen = |subject: &&SubjectView| {
+        subject.kind != KindName::Agent && down.iter().all(|problem| problem.subject.as_ref() != Some(&subject.name))
+    };
+    let unseen: Vec<_> = view.subjects.iter().filter(is_unseen).map(|subject| subject.name.as_str()).collect();
+    text.extend((!unseen.is_empty()).then(|| format!(". The health of {} is unknown", unseen.join(", "))));
+    Problem::new(Kind::NoQuorum, Severity::Error, text, next_step).normal_at_start(true)
+}
+
+/// The problem of a subject that the service manager shows to be down, which takes no quorum. An agent is listed for
+/// its vote instead.
+fn down_without_quorum(scene: Scene<'_>, facts: &Facts, next_step: &str) -> Option<Problem> {
+    let subject = scene.subject;
+    let name = &subject.name;
+    let facts = facts.subject(name).filter(|it| it.health == facts::Health::Down && subject.kind != KindName::Agent)?;
+    let state = match facts.restarts {
+        Some(restarts) if restarts.is_crash_loop => "it keeps crashing",
+        _ if subject.pid.is_none() => "it is down",
+        _ => return None,
+    };
+
+    let Response { explanation, repair, .. } = Response::of(scene, Some(facts));
+    let text = format!("{name}: failing: {}", explanation.as_deref().unwrap_or(state));
+    let problem = Problem::new(Kind::Failing, Severity::Error, text, next_step).about(name).normal_at_start(true);
+    Some(Problem { repair, is_explained: explanation.is_some(), explanation, ..problem })
 }
 
 fn too_few_votes(view: &QuorumView, agents: &[Problem]) -> Option<Problem> {

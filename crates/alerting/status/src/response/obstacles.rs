@@ -1,9 +1,9 @@
 //! Puts into words why a subject gets no repair. The agents' verdicts have no room for that, or for other units' names.
 
 use super::{RECOVER_DATASTORE, Response, Scene};
-use crate::advice;
 use crate::health::{Assessment, Health};
-use zeta_bft_core::protocol::evidence::{DownCause, FaultClass, LastExit, Reason};
+use crate::{advice, wording};
+use zeta_bft_core::protocol::evidence::{DownCause, LastExit, Reason};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::types::Timestamp;
@@ -49,11 +49,7 @@ pub(super) fn describe(shown: Response, scene: Scene<'_>, obstacle: &Obstacle) -
         ),
         Obstacle::StepHangs { step, class, is_stopping } => {
             let phase = if *is_stopping { "has not stopped yet" } else { "has not started yet" };
-            let fault = match class {
-                FaultClass::Crash => "crashed",
-                FaultClass::Hang => "hung",
-                _ => "failed its health checks",
-            };
+            let fault = wording::past_fault(*class);
             explained(
                 format!("it {fault}, and zeta-bft's {step} is still running, because {unit} {phase}"),
                 format!("See what it waits for with `systemctl status {unit}` and `journalctl -u {unit}`."),
