@@ -15,19 +15,31 @@ use zeta_bft_k3s::Role;
 use zeta_bft_k3s::classify;
 use zeta_bft_k3s::datastore;
 use zeta_bft_k3s::diagnose::{Scene, State, diagnose, is_k3s_log};
-use zeta_bft_k3s::log::input;
+use zeta_bft_k3s::log::input::{self, Obstacle};
+use zeta_bft_k3s::log::order;
 use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_k3s::table::Act;
 use zeta_bft_published::opinion::{self, Opinion};
 use zeta_bft_report as report;
 use zeta_bft_untrusted as untrusted;
 
-/// The explanation for a k3s that never ran, because `command`, one of its unit's `ExecStartPre=` commands, failed.
-fn failed_start(command: &str) -> String {
+const LOG_HINT: &str = "run journalctl as root, and use `-u k3s-agent` on a worker";
+
+/// The explanation for a k3s that never ran.
+fn failed_start(obstacle: &Obstacle) -> String {
+    const SEE_UNIT: &str = "See `systemctl cat` and `systemctl status` for the unit.";
+
+    let command = match obstacle {
+        Obstacle::Command(command) => command,
+        Obstacle::Refusal(line) => {
+            return format!("k3s did not run, because systemd refuses its unit. {SEE_UNIT} Log: {line}");
+        }
+    };
     let advice = if command.contains("is-enabled") && command.contains("nm-cloud-setup") {
         "The unit refuses to start k3s while nm-cloud-setup is enabled. Run `systemctl disable nm-cloud-setup.service \
          nm-cloud-setup.timer`, and reboot."
     } else {
-        "See `systemctl cat` and `systemctl status` for the unit."
+        SEE_UNIT
     };
     format!("k3s did not run, because an ExecStartPre command failed. {advice} Log: + {command}")
 }
@@ -45,9 +57,9 @@ enum Program {
     ///
     /// Example: journalctl -u k3s | zeta-bft diagnose k3s
     ///
-    /// The log may be bare lines, journalctl's short formats or its JSON, oldest line first. It may also be k3s's containerd.log.
+    /// The log may be bare lines, journalctl's short formats or its JSON, also from journalctl -r. It may also be k3s's containerd.log.
     ///
-    /// Exit code: 0 with a result, 1 if the log cannot be read or --ask gets no valid answer.
+    /// Exit code: 0 with a result, 1 if the input is no k3s log or --ask gets no valid answer.
     K3s(K3sArgs),
     Score(score::Args),
 }
@@ -122,17 +134,24 @@ fn k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
         return Err(Failure::new("no log on standard input").hint("run `journalctl -u k3s | zeta-bft diagnose k3s`"));
     }
 
-    let mut tail = LogTail::new(&stdin);
+    let mut lines = order::oldest_first(stdin.lock()).map_err(input::InputError::Read)?;
+    let mut tail = LogTail::new(&mut lines);
     let log =
-        if args.ask || args.evidence { input::read(BufReader::new(&mut tail))? } else { input::read(stdin.lock())? };
-    if !is_k3s_log(&log) {
-        complain!(
-            "warning: the input has no line in a k3s log format. Run journalctl as root, and use `-u k3s-agent` on a worker."
-        );
+        if args.ask || args.evidence { input::read(BufReader::new(&mut tail))? } else { input::read(tail.input())? };
+    if args.ask && tail.is_empty() {
+        return Err(Failure::new("the log is empty, so no model was asked").hint(LOG_HINT));
     }
 
-    if args.ask && tail.is_empty() {
-        return Err(Failure::new("the log is empty, so no model was asked"));
+    let role = args.role.map(|role| match role {
+        RoleArg::Server => Role::Server,
+        RoleArg::Agent => Role::Agent,
+    });
+    let scene = Scene::infer(role, args.state, &log);
+    if !is_k3s_log(&log) {
+        if scene.is_baseless() && !args.ask && !args.evidence {
+            return Err(Failure::new("no result, because the input has no line in a k3s log format").hint(LOG_HINT));
+        }
+        complain!("warning: the input has no line in a k3s log format; {LOG_HINT}");
     }
 
     let evidence = || zeta_bft_evidence::from_log(&tail.into_lines());
@@ -140,7 +159,7 @@ fn k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
         return print(&evidence()).map(|_| ExitCode::SUCCESS);
     }
 
-    let found = apply_rules(paths, args, log)?;
+    let found = apply_rules(paths, args.local, scene, log)?;
     if !args.json {
         let Diagnosis { rule, action, page, cause, assumed, .. } = &found;
         print(&format!("rule:   {rule}\naction: {action}\npage:   {page}\ncause:  {cause}\nassumed: {assumed}\n"))?;
@@ -160,13 +179,7 @@ fn k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
     Ok(if is_answered { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn apply_rules(paths: &Paths, args: &K3sArgs, log: input::Runs) -> Result<Diagnosis, Failure> {
-    let K3sArgs { role, state, local, .. } = *args;
-    let role = role.map(|role| match role {
-        RoleArg::Server => Role::Server,
-        RoleArg::Agent => Role::Agent,
-    });
-    let scene = Scene::infer(role, state, &log);
+fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Result<Diagnosis, Failure> {
     let Scene { role, state, .. } = scene;
 
     let mut finding = diagnose(&K3sConfig::new(role), state, &log.runs);
@@ -189,12 +202,12 @@ fn apply_rules(paths: &Paths, args: &K3sArgs, log: input::Runs) -> Result<Diagno
         (Some(line), _) => format!("{} Log: {line}", finding.says),
         (None, Some(exit)) => format!("{} The log has no current error. systemd reports: {exit}", finding.says),
         (None, None) if state == State::Running => format!(
-            "{} No error in the log counts while k3s is healthy. If it is not, use `--state unready`.",
+            "{} No error in the log counts while k3s is healthy. If it is not, use `--state unready` or `node-not-ready`.",
             finding.says
         ),
         (None, None) => format!("{} The log has no current error.", finding.says),
     };
-    let cause = log.failed_command.as_deref().map_or(cause, failed_start);
+    let cause = log.obstacle.as_ref().map_or(cause, failed_start);
 
     let recorded = if local {
         block_on(async { Ok(report::k3s_changes(paths, PATIENCE).await) })?.unwrap_or_else(|why| {
@@ -208,6 +221,18 @@ fn apply_rules(paths: &Paths, args: &K3sArgs, log: input::Runs) -> Result<Diagno
         Some(changes) => format!("{} {cause}", datastore::withdraw_rollback(changes, &finding)),
         None => cause,
     };
+
+    if let Some(Obstacle::Refusal(line)) = log.obstacle {
+        return Ok(Diagnosis {
+            rule: classify::NO_ROW.to_owned(),
+            action: Act::None.as_str(),
+            page: true,
+            cause,
+            line: Some(line),
+            assumed: "the unit has not been corrected since".to_owned(),
+            model_output: None,
+        });
+    }
 
     Ok(Diagnosis {
         rule: finding.row,

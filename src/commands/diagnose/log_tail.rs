@@ -16,6 +16,11 @@ impl<R> LogTail<R> {
         Self { input, kept: VecDeque::new(), is_cut: false }
     }
 
+    /// The input, for reading it without keeping its end.
+    pub(super) fn input(&mut self) -> &mut R {
+        &mut self.input
+    }
+
     /// Whether the input had only blank lines and journalctl's own notes, such as `-- No entries --`.
     pub(super) fn is_empty(&mut self) -> bool {
         let mut lines = self.kept.make_contiguous().split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);

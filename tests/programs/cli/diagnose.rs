@@ -183,6 +183,63 @@ fn input_that_is_not_a_k3s_log_gets_a_warning_or_an_error() {
     }
 }
 
+fn inferred(log: &str) -> Value {
+    serde_json::from_slice(&run("--json", log.as_bytes()).stdout).unwrap()
+}
+
+#[test]
+fn input_without_a_k3s_log_gets_no_result() {
+    for input in ["", "-- No entries --\n", "No journal files were opened due to insufficient permissions.\n"] {
+        let output = run("--json", input.as_bytes());
+        let said = String::from_utf8_lossy(&output.stderr);
+
+        assert_eq!((output.status.code(), &*output.stdout), (Some(1), &b""[..]), "{output:?}");
+        assert!(said.contains("no result") && said.contains("run journalctl as root"), "{said}");
+    }
+}
+
+#[test]
+fn a_reversed_log_gets_the_same_diagnosis() {
+    let log = journal("panic: walpb: crc mismatch", Some("code=exited, status=2"));
+    let reversed: String = log.split_inclusive('\n').rev().collect();
+
+    assert_eq!(inferred(&log)["rule"], "etcd-damaged");
+    assert_eq!(inferred(&reversed), inferred(&log));
+}
+
+/// The log lines are constructed.
+#[test]
+fn a_unit_that_systemd_refuses_is_named_until_k3s_runs_again() {
+    let by_systemctl = "Failed to start k3s.service: Unit k3s.service has a bad unit file setting.\n";
+    let in_journal = "Jan 02 03:04:05 n systemd[1]: k3s.service: Service has no ExecStart=, ExecStop=, or SuccessAction=. Refusing.\n";
+    let run = journal("INFO[0001] k3s is up and running", None);
+
+    for (log, quoted) in
+        [(by_systemctl.to_owned(), "bad unit file setting"), (run.clone() + in_journal, "no ExecStart=")]
+    {
+        let found = inferred(&log);
+        let cause = found["cause"].as_str().unwrap();
+
+        assert!(cause.starts_with("k3s did not run, because systemd refuses") && cause.contains(quoted), "{found}");
+        assert_eq!(json!([found["action"], found["page"]]), json!(["none", true]));
+    }
+    assert_eq!(inferred(&(in_journal.to_owned() + &run))["rule"], "well");
+}
+
+/// The log lines are constructed.
+#[test]
+fn a_servers_node_can_fail_while_its_api_server_is_ready() {
+    let error =
+        "E0102 03:04:05.000000 8 kubelet.go:1] \"Container runtime network not ready\" reason:NetworkPluginNotReady\n";
+
+    for start in [String::new(), journal("INFO[0001] k3s is up and running", None)] {
+        let found = inferred(&(start + &error.repeat(3)));
+
+        assert_eq!(json!([found["rule"], found["action"]]), json!(["cni-not-ready", "none"]), "{found}");
+        assert!(found["assumed"].as_str().unwrap().contains("--state node-not-ready"), "{found}");
+    }
+}
+
 #[test]
 fn memory_does_not_grow_with_the_input() {
     let mut child = start("--role server --state starting --json");

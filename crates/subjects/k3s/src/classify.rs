@@ -4,7 +4,7 @@
 //! 1. A sample is classified as unknown unless it belongs to the run that systemd reports.
 //! 2. If the operator stopped the unit, only OPERATOR rules are tried. `frozen` rules detect a host on which probe
 //!    results are unreliable. They are skipped if k3s has exited, because an exit is known without probes.
-//! 3. The first matching rule wins. If it would repair k3s, the first matching `veto` rule overrides it.
+//! 3. [`choice`] picks the rule that decides the response, and [`description`] words it.
 //! 4. A rule that requests a repair or depends on probes is [`Withheld`] unless its evidence is complete:
 //!    * CRASH needs systemd's report of the exit and a sample taken after it, which carries the fatal line. Any rule
 //!      that matches on the fatal line also needs such a sample.
@@ -13,23 +13,19 @@
 //!
 //!    A withheld finding is UNKNOWN and does not page.
 //! 5. The fatal line of an earlier run counts only within its crash loop, and never causes a vote, because its cause may
-//!    have been fixed. After the start-up grace, it gives way to any error that the current run logs. So does an error
-//!    that k3s has stopped repeating. An old line that is still quoted is marked as old.
+//!    have been fixed.
 //! 6. If a fault returns after its repair step was tried, the fault class is unchanged, but the finding pages instead
 //!    of acting. If a fatal line merely repeats, restarts are no longer requested, but other steps are.
 //! 7. If a restart did not renew a certificate but k3s has no other fault, k3s counts as healthy. The finding pages,
 //!    and other faults are still repaired.
 //! 8. An error line that is not a fatal line may select a rule that pages or vetoes, but never causes an action.
-//! 9. Among built-in rules, a specific rule (a cause) wins over a general rule (a symptom). If there is a fatal line, a
-//!    general rule cannot win by matching a different error. If two specific rules match, the one that matches the
-//!    run's last line wins.
-//! 10. If the rule recognises only a symptom, `causes` may replace its advice with a cause from the log.
 
 mod cause;
+mod choice;
+mod description;
 mod recency;
 pub(crate) mod steady;
 
-use super::causes::{Explanation, explain, explain_newer};
 use super::history::{Cause, History, Noted, signature};
 use super::pattern::Quote;
 use super::settings::Role;
@@ -39,10 +35,12 @@ use super::words::Detected;
 use super::{Probe, Sample};
 use crate::options::K3sConfig;
 use crate::schedule::{Turn, Window};
+use choice::{Match, Matches};
+use description::Description;
 use std::fmt;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{
-    Activity, Evidence, ExitZero, FaultClass, LastExit, Reason, UnitReading, UnitState, Verdict, classify_unit,
+    Activity, Evidence, ExitZero, FaultClass, Reason, UnitReading, UnitState, Verdict, classify_unit,
 };
 use zeta_bft_core::protocol::types::Timestamp;
 
@@ -235,9 +233,8 @@ pub struct Judge {
     needs_mounts: bool,
 }
 
-/// A rule that matches the sample. Its finding may still be withheld if later checks find the evidence incomplete.
-struct Matched<'a> {
-    row: &'a Row,
+/// The finding of the chosen rule. It may still be withheld if later checks find the evidence incomplete.
+struct Draft {
     /// Whether the rule applies only after the grace period and several consecutive failed samples.
     soft: bool,
     /// Whether k3s has got past the rule's error, so that the rule no longer names the cause.
@@ -245,6 +242,53 @@ struct Matched<'a> {
     /// The draft finding. Its fault class stays `Unknown` until the checks have run. Its `act` is the rule's action, or
     /// `Act::None` if the rule matched only a non-fatal error line.
     finding: Finding,
+}
+
+impl Draft {
+    fn of<'f>(chosen: &Match<'_, 'f>, matches: &Matches<'_, 'f>) -> Self {
+        let Matches { table, facts, .. } = matches;
+        let Match { rule, quote, .. } = *chosen;
+        let Description { says, detail, log_line, exit_line, is_of_earlier_run, is_outdated } =
+            Description::of(chosen, matches);
+
+        let lasting = match rule.act {
+            Act::PlannedRestart => rule.when.lasting_cause(facts),
+            Act::MoveAside => Some(Cause::Empty(facts.sample.empty_files.clone())),
+            Act::None | Act::Restart | Act::CopyAside => None,
+        };
+        let evidence = cause::Evidence { quote, exit_line, lasting: lasting.as_ref() };
+        let fault_name = if is_outdated { Some(NO_ROW.to_owned()) } else { cause::name(table, rule, evidence) };
+
+        let detected = table.detected(rule);
+        let ended = facts.unit.has_exited();
+        let on_error_line = matches!(quote, Some(Quote::Error(_)));
+        let is_unknown = rule.class == Some(FaultClass::Unknown);
+        let may_repeat = facts.same_fatal == 1 && facts.unit != UnitWord::Failed;
+        let is_about_earlier_runs = detected == Some(Detected::CrashLoop) || rule.when.ended_runs.is_some();
+
+        let finding = Finding {
+            row: if is_outdated { NO_ROW.to_owned() } else { rule.name.clone() },
+            act: if on_error_line { Act::None } else { rule.act },
+            frozen: rule.frozen,
+            says,
+            detail,
+            fault_name,
+            new_fatal: facts
+                .fatal()
+                .filter(|_| is_unknown && may_repeat && cause::is_any_exit(table, rule))
+                .map(signature),
+            is_explained: rule.class == Some(FaultClass::Environment) || table.is_specific(rule),
+            lasting,
+            ended,
+            is_inherited: !ended && (is_of_earlier_run || is_about_earlier_runs),
+            is_vetoed: is_unknown && matches.veto().is_some(),
+            log_line: log_line.map(str::to_owned),
+            exit_line: matches.exit_line().map(str::to_owned),
+            ..Finding::unknown()
+        };
+        let soft = rule.when.is_soft() || detected.is_some_and(Detected::is_soft) || on_error_line && !ended;
+        Self { soft, is_outdated, finding }
+    }
 }
 
 impl Judge {
@@ -287,11 +331,13 @@ impl Judge {
             same_last_error: last_error.map_or(0, |line| history.same_exit(sample, line)),
             crashes: history.crashes(sample, word.has_exited()).0.try_into().unwrap_or(u32::MAX),
         };
-        let Some(Matched { row, soft, is_outdated, finding }) =
-            self.matching(&facts, history, reading, unit.state.last_exit)
-        else {
+        let exit = unit.state.last_exit;
+        let matches = Matches { table: &self.table, facts, history, reading, exit, grace: self.grace };
+        let Some(chosen) = matches.choose() else {
             return unusable(reading, Withheld::Doubt("no rule matches".into()));
         };
+        let row = chosen.rule;
+        let Draft { soft, is_outdated, finding } = Draft::of(&chosen, &matches);
 
         let tried = finding.lasting.as_ref().filter(|cause| {
             history.step_took_effect(cause, sample) || history.has_found(run) && began_when_due(row, &facts, unit.state)
@@ -350,135 +396,6 @@ impl Judge {
             counts,
             ..finding
         }
-    }
-
-    fn matching(
-        &self,
-        facts: &Facts<'_>,
-        history: &History,
-        reading: UnitReading,
-        exit: LastExit,
-    ) -> Option<Matched<'_>> {
-        let sample = facts.sample;
-        let ended = facts.unit.has_exited();
-        let errors = facts.errors();
-        let asked = |row: &&Row| match reading {
-            UnitReading::Operator(_) => row.class == Some(FaultClass::Operator),
-            UnitReading::Crashed(_) => !row.frozen,
-            UnitReading::Running | UnitReading::Unknown(_) => true,
-        };
-        let exit_line = facts.fatal().filter(|_| ended).or(facts.last_error());
-        let before_exit =
-            |quote: Option<Quote<'_>>| ended && quote.is_some_and(|quote| Some(quote.line()) != exit_line);
-        let rows = || {
-            self.table.rows().iter().filter(asked).filter_map(|row| {
-                let (mut why, quote) = row.when.matches(facts)?;
-                if let Some(detected) = self.table.detected(row) {
-                    if detected == Detected::CrashLoop && facts.is_well() && !history.crashes_while_healthy(sample.at) {
-                        return None;
-                    }
-                    why.insert(0, detected.holds(sample, history, ended, exit, self.grace)?);
-                }
-                let repairs_on_error_line =
-                    matches!(quote, Some(Quote::Error(_))) && row.class.is_some_and(FaultClass::is_votable);
-                if repairs_on_error_line {
-                    return None;
-                }
-                let Some(symptom) = quote.filter(|_| self.table.is_general(row)) else {
-                    return Some((row, why, quote));
-                };
-                let hides_fatal = before_exit(quote) && facts.fatal().is_some();
-                let (row, quote) = self.table.cause_behind(row, symptom, errors).unwrap_or((row, symptom));
-                (!hides_fatal).then_some((row, why, Some(quote)))
-            })
-        };
-        let mut first = rows().next()?;
-        if self.table.is_general(first.0) {
-            first = rows().find(|(row, ..)| self.table.is_specific(row)).unwrap_or(first);
-        } else if self.table.is_specific(first.0) && before_exit(first.2) {
-            let at_exit = rows().find(|(row, _, quote)| self.table.is_specific(row) && !before_exit(*quote));
-            first = at_exit.filter(|(row, ..)| !row.moves()).unwrap_or(first);
-        }
-        let is_old = |quote: Option<Quote<'_>>| matches!(quote, Some(Quote::Fatal(_))) && facts.is_of_before();
-        let is_past = |quote: Option<Quote<'_>>| quote.is_some_and(|quote| recency::is_past(quote, facts));
-        let is_settled = sample.age.is_some_and(|age| age >= self.grace);
-        let is_superseded = |row: &Row, quote: Option<Quote<'_>>| {
-            let may_yield = row.act == Act::None && self.table.is_built_in(&row.name);
-            may_yield && quote.is_some_and(|quote| recency::is_superseded(row, quote, facts))
-        };
-        let current = |is_of_kind: fn(&Table, &Row) -> bool| {
-            rows().find(|(row, _, quote)| is_of_kind(&self.table, row) && quote.is_some() && !is_past(*quote))
-        };
-        if is_past(first.2) && first.0.act == Act::None && is_settled {
-            let symptom = current(Table::is_general).filter(|_| is_superseded(first.0, first.2));
-            first = current(Table::is_specific).or(symptom).unwrap_or(first);
-        }
-
-        let yields = first.0.moves();
-        let (row, mut detail, quote) = rows().find(|(row, ..)| yields && row.veto).unwrap_or(first);
-        let lasting = match row.act {
-            Act::PlannedRestart => row.when.lasting_cause(facts),
-            Act::MoveAside => Some(Cause::Empty(sample.empty_files.clone())),
-            Act::None | Act::Restart | Act::CopyAside => None,
-        };
-        let detected = self.table.detected(row);
-        let crash_line = history.last_crash_line(sample.at).filter(|_| detected == Some(Detected::CrashLoop));
-        let is_failing = !facts.is_well() || sample.is_degraded() || sample.lost_link.is_some();
-        let dominant = errors.iter().find(|error| error.is_current());
-        let dominant = dominant.or_else(|| errors.first().filter(|_| facts.unit == UnitWord::Activating));
-        let dominant = dominant.or_else(|| sample.run_log()?.minor.as_ref());
-        let dominant = dominant.filter(|_| is_failing && row.class.is_some_and(|class| class != FaultClass::Operator));
-        let quoted_line = quote.map(Quote::line).or(detected.and_then(|detected| detected.log_line(sample)));
-
-        // A superseded rule keeps its response, because a newer log line must not lift a veto.
-        let is_outdated = is_settled && is_superseded(row, quote);
-        let newer = if is_outdated {
-            explain_newer(&self.table, row, facts)
-        } else if is_superseded(row, quote) {
-            current(Table::is_specific)
-                .and_then(|(row, _, quote)| Some(Explanation { says: row.says.clone(), line: quote?.line() }))
-        } else {
-            None
-        };
-        if newer.is_some() {
-            detail.clear();
-        }
-
-        let own_line = quoted_line.or(exit_line).or(crash_line).filter(|_| newer.is_none());
-        let cause = newer.or_else(|| explain(&self.table, row, own_line, facts));
-        let log_line = cause.as_ref().map(|cause| cause.line).or(own_line).or(dominant.map(|error| &*error.line));
-        let earlier_line = if is_old(quote) { quoted_line } else { crash_line.filter(|_| !ended) };
-        let quoted = |line: &str| recency::dated(line, Some(line) == earlier_line, facts);
-        detail.extend(own_line.filter(|_| own_line != log_line).map(quoted));
-        // Pages truncate the detail, so put the log line before the probe results.
-        if let Some(line) = log_line {
-            detail.insert(usize::from(detected.is_some()), quoted(line));
-        }
-        let on_error_line = matches!(quote, Some(Quote::Error(_)));
-        let soft = row.when.is_soft() || detected.is_some_and(Detected::is_soft) || on_error_line && !ended;
-        let evidence = cause::Evidence { quote, exit_line: exit_line.or(crash_line), lasting: lasting.as_ref() };
-        let fault_name = if is_outdated { Some(NO_ROW.to_owned()) } else { cause::name(&self.table, row, evidence) };
-        let is_unexplained_loop = row.class == Some(FaultClass::Unknown) && cause::is_any_exit(&self.table, row);
-        let may_repeat = facts.same_fatal == 1 && facts.unit != UnitWord::Failed;
-        let finding = Finding {
-            row: if is_outdated { NO_ROW.to_owned() } else { row.name.clone() },
-            act: if on_error_line { Act::None } else { row.act },
-            frozen: row.frozen,
-            says: cause.map_or_else(|| row.says.clone(), |cause| cause.says),
-            detail: detail.join("; "),
-            fault_name,
-            new_fatal: facts.fatal().filter(|_| is_unexplained_loop && may_repeat).map(signature),
-            is_explained: row.class == Some(FaultClass::Environment) || self.table.is_specific(row),
-            lasting,
-            ended,
-            is_inherited: !ended
-                && (is_old(quote) || detected == Some(Detected::CrashLoop) || row.when.ended_runs.is_some()),
-            is_vetoed: row.class == Some(FaultClass::Unknown) && rows().any(|(row, ..)| row.veto),
-            log_line: log_line.map(str::to_owned),
-            exit_line: exit_line.map(str::to_owned),
-            ..Finding::unknown()
-        };
-        Some(Matched { row, soft, is_outdated, finding })
     }
 
     /// The reason, if any, why the sample cannot prove that k3s itself is at fault.

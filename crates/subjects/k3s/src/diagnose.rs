@@ -30,6 +30,8 @@ pub enum State {
     Running,
     /// It is active, but a server fails /readyz or a worker's node is not Ready.
     Unready,
+    /// It is active and passes its health checks, but its node is not Ready.
+    NodeNotReady,
     /// It is an active worker whose node's Ready condition is Unknown, while a server answers from its host.
     CutOff,
     /// It keeps exiting, and systemd keeps restarting it.
@@ -48,6 +50,7 @@ impl State {
                 "/readyz fails a check other than the datastore's, and the node is not Ready"
             }
             (Self::Unready, Role::Agent) => "the node is not Ready",
+            (Self::NodeNotReady, _) => "k3s passes its health checks, but the node is not Ready",
             (Self::CutOff, _) => "the kubelet runs and a server answers, but the node's Ready condition is Unknown",
             (Self::CrashLoop, _) => "five runs in a row ended like the last one in the log",
             (Self::Failed, _) => "k3s exited, and systemd does not restart it",
@@ -69,7 +72,7 @@ pub fn diagnose(config: &K3sConfig, state: State, runs: &[Run]) -> Finding {
     let has_ended = |run: &&Run| run.exited || run.log.last_error.is_some();
 
     let replayed: Vec<&Run> = match state {
-        State::Starting | State::Running | State::Unready | State::CutOff => vec![last],
+        State::Starting | State::Running | State::Unready | State::NodeNotReady | State::CutOff => vec![last],
         // Look for the crash in the last two invocations, because a saved log of a crash loop usually ends before the
         // newest invocation has crashed.
         State::CrashLoop => {
@@ -155,28 +158,27 @@ impl Replay<'_> {
                 let not_ready = status(503, "apiserver not ready");
                 (ok, not_ready.clone(), not_ready, Probe::Refused)
             }
-            State::Running => (ok.clone(), ok.clone(), ok.clone(), ok),
+            State::Running | State::NodeNotReady => (ok.clone(), ok.clone(), ok.clone(), ok),
             State::Unready | State::CutOff => (ok.clone(), ok.clone(), status(500, "[-]informer-sync failed"), ok),
             State::CrashLoop | State::Failed => (Probe::Refused, Probe::Refused, Probe::Refused, Probe::Refused),
         };
 
         let is_server = self.config.role == Role::Server;
         let api = |probe| if is_server { probe } else { Probe::Off };
+        let has_exited = matches!(state, State::CrashLoop | State::Failed);
         let plenty = 1 << 40;
         let path = self.config.data().to_owned();
 
         Sample {
             at: self.now,
             run: None,
-            age: matches!(state, State::Starting | State::Running | State::Unready | State::CutOff)
-                .then(|| self.config.grace + Duration::from_secs(3600)),
+            age: (!has_exited).then(|| self.config.grace + Duration::from_secs(3600)),
             ping: api(ping),
             livez: api(livez),
             readyz: api(readyz),
             kubelet,
             kube_proxy: Probe::Off,
-            node_ready: matches!(state, State::Running | State::Unready | State::CutOff)
-                .then_some(state == State::Running),
+            node_ready: (!has_exited && state != State::Starting).then_some(state == State::Running),
             certificates: Vec::new(),
             empty_files: Vec::new(),
             keys_seen: true,
@@ -211,7 +213,7 @@ fn unit(state: State, incarnation: Incarnation, now: Timestamp, exit: LastExit) 
     let wait = Duration::from_secs(5);
     let (activity, last_exit) = match state {
         State::Starting => (Activity::Activating, LastExit::None),
-        State::Running | State::Unready | State::CutOff => (Activity::Active, LastExit::None),
+        State::Running | State::Unready | State::NodeNotReady | State::CutOff => (Activity::Active, LastExit::None),
         State::CrashLoop => (Activity::AutoRestart { due: now + wait, wait }, exit),
         State::Failed => (Activity::Failed, exit),
     };

@@ -11,6 +11,7 @@ pub mod input;
 pub(crate) mod journal;
 pub(crate) mod lifecycle;
 mod minor;
+pub mod order;
 mod pasted;
 pub(crate) mod record;
 

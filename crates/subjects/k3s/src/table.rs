@@ -2,12 +2,7 @@
 //!
 //! The built-in rules are in `faults.toml` and the operator's in `node.toml`. The same code reads and validates both.
 //!
-//! * The first rule whose conditions all hold wins. The operator's rules come first.
-//! * Built-in rules that recognise a cause in the log precede the `general` ones, which recognise only a symptom.
-//! * A `veto` rule overrides any rule that would act, so no custom rule can restart k3s on a full disk. A `frozen` rule
-//!   detects a host on which probe results are unreliable. It does not apply once systemd reports that k3s exited,
-//!   because an exit is known without probes.
-//! * A match is not yet a verdict: [`super::classify`] withholds it if the evidence is incomplete.
+//! [`super::classify`] chooses among the rules that match, and withholds a match if its evidence is incomplete.
 
 pub mod parse;
 

@@ -13,6 +13,8 @@ use std::time::Duration;
 /// A run that has outlived the previous one by this long is no longer taken for part of a crash loop.
 const SETTLED: Duration = Duration::from_secs(300);
 
+const NO_BASIS: &str = "a guess: the log shows no start, exit or known error";
+
 /// The role and state that a diagnosis assumes.
 #[derive(Clone, Copy, Debug)]
 pub struct Scene {
@@ -49,6 +51,11 @@ impl Scene {
             ends_with_stop: log.lifecycle.is_stopped,
             has_lost_link,
         }
+    }
+
+    /// Whether neither the user nor anything in the log gave a reason for the state.
+    pub fn is_baseless(&self) -> bool {
+        self.state_basis == Some(NO_BASIS)
     }
 
     /// Describes each inferred option with its reason, and then the assumed probe results.
@@ -110,6 +117,9 @@ fn live_state(role: Role, log: &Runs) -> (State, &'static str) {
         Some(Phase::Up) | None if is_explained(State::Running) => {
             (State::Running, "the fault in the log does not fail a health check")
         }
+        Some(Phase::Up) | None if is_explained(State::NodeNotReady) && !is_explained(State::Unready) => {
+            (State::NodeNotReady, "the fault in the log concerns the node, not the API server")
+        }
         Some(Phase::Up) if repeats_error || is_explained(State::Unready) => {
             (State::Unready, "k3s finished starting, and logs errors")
         }
@@ -121,6 +131,6 @@ fn live_state(role: Role, log: &Runs) -> (State, &'static str) {
             (State::CrashLoop, "a guess: the log ends with an error that makes k3s exit")
         }
         // This state never asks for a restart.
-        None => (State::Starting, GUESS),
+        None => (State::Starting, NO_BASIS),
     }
 }

@@ -48,6 +48,25 @@ static MANAGER: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(pattern).expect("a fixed, valid pattern")
 });
 
+/// How systemd and systemctl say that they will not even try to start a unit.
+const REFUSALS: [&str; 6] = [
+    ". Refusing.",
+    "has a bad unit file setting",
+    "Unit configuration has fatal error",
+    "Failed to load environment files",
+    ".service is masked",
+    ".service not found",
+];
+
+/// Why the last start did not get as far as running k3s.
+#[derive(Clone, Debug)]
+pub enum Obstacle {
+    /// This `ExecStartPre` command, as traced by `sh -x`, failed.
+    Command(String),
+    /// systemd refused the unit with this line.
+    Refusal(String),
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum InputError {
     #[error("cannot read the log: {0}")]
@@ -82,8 +101,7 @@ pub struct Runs {
     pub recognised: bool,
     /// systemd's report of the latest exit, such as `code=killed, status=9/KILL`.
     pub last_exit: Option<String>,
-    /// The `ExecStartPre` command, as traced by `sh -x`, that made the last start of k3s fail.
-    pub failed_command: Option<String>,
+    pub obstacle: Option<Obstacle>,
     pub changes: Option<Changes>,
     pub(crate) lifecycle: Lifecycle,
 }
@@ -104,7 +122,7 @@ struct Reader {
     last_exit: Option<String>,
     /// The last command traced by `sh -x`. Cleared when other output follows.
     traced: Option<String>,
-    failed_command: Option<String>,
+    obstacle: Option<Obstacle>,
     recognised: bool,
     /// The boot id of the last JSON entry.
     boot: Option<String>,
@@ -156,7 +174,7 @@ pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
         runs: runs.collect(),
         recognised: reader.recognised,
         last_exit: reader.last_exit,
-        failed_command: reader.failed_command,
+        obstacle: reader.obstacle,
         changes: reader.changes.changes(),
         lifecycle: reader.lifecycle,
     })
@@ -177,6 +195,11 @@ fn continues(line: &str, next: &str) -> bool {
     };
     let is_field = rest.starts_with("err=") || rest.starts_with("error=");
     line.len() < super::MAX_LINE && !line.starts_with("goroutine ") && (is_cut || is_field) && !starts_anew()
+}
+
+fn is_refusal(line: &str) -> bool {
+    let about = ["Failed to start ", "Failed to restart "].iter().find_map(|start| line.strip_prefix(start));
+    about.unwrap_or(line).starts_with("k3s") && REFUSALS.iter().any(|words| line.contains(words))
 }
 
 impl Reader {
@@ -260,16 +283,25 @@ impl Reader {
     }
 
     fn message(&mut self, line: &str, identifier: Option<&str>, pid: Option<u32>) {
+        if is_refusal(line) {
+            self.recognised = true;
+            // The first line has the reason.
+            if !matches!(self.obstacle, Some(Obstacle::Refusal(_))) {
+                self.obstacle = Some(Obstacle::Refusal(untrusted::line(line)));
+            }
+            return;
+        }
+
         if identifier == Some("systemd") || MANAGER.is_match(line) {
             self.changes.systemd_line(line);
             self.lifecycle.systemd_line(line);
             if ["Control process exited", "control process exited"].iter().any(|words| line.contains(words)) {
-                self.failed_command = self.traced.take();
+                self.obstacle = self.traced.take().map(Obstacle::Command);
                 self.last_exit.get_or_insert_with(|| untrusted::line(line));
             }
             if let Some((_, how)) = line.split_once("Main process exited") {
                 self.traced = None;
-                self.failed_command = None;
+                self.obstacle = None;
                 self.last_exit = Some(untrusted::line(how.trim_start_matches([',', ' '])));
                 self.finish_run(true, line.contains("code=killed"));
                 if let Some((run, _)) = self.finished.back_mut() {
@@ -297,8 +329,10 @@ impl Reader {
         self.lifecycle.k3s_line(line, &record);
         self.recognised |= record.structured || record.severity == super::Severity::Fatal;
 
+        // systemd also refuses an edited unit when it reloads, while k3s keeps running.
+        self.obstacle.take_if(|obstacle| record.structured && matches!(obstacle, Obstacle::Refusal(_)));
         if record.starts_run() {
-            self.failed_command = None;
+            self.obstacle = None;
             self.finish_run(false, false);
         }
 
