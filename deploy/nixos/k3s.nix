@@ -51,6 +51,7 @@ in
     roll-back-k3s-minor = { };
     roll-back-k3s-previous = { };
     restore-token = { };
+    roll-back-token = { };
     restore-node-password = { };
     reset-certificate-cache = { };
     delete-flannel-link = { };

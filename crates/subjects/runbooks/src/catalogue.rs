@@ -9,6 +9,9 @@ use zeta_bft_core::protocol::warden::PageCause;
 pub const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
 /// The name of the built-in runbook that expands into one runbook per item of its `workloads` setting.
 pub(crate) const RESTART_WORKLOAD: &str = "restart-workload";
+pub(crate) const RESTORE_TOKEN: &str = "restore-token";
+/// It uses the same copy as [`RESTORE_TOKEN`].
+pub(crate) const ROLL_BACK_TOKEN: &str = "roll-back-token";
 pub(crate) const PRUNE_IMAGES: &str = "prune-images";
 pub(crate) const ROLL_BACK: &str = "roll-back-k3s";
 pub(crate) const ROLL_BACK_PREVIOUS: &str = "roll-back-k3s-previous";
@@ -132,12 +135,21 @@ pub const ENTRIES: &[Entry] = &[
         ..REPAIR
     },
     Entry {
-        name: "restore-token",
+        name: RESTORE_TOKEN,
         is_safe_anywhere: true,
         description: "Restore an empty server token.",
         rules: &["token-malformed"],
         symptoms: &[EXITS],
         ..RESTORE
+    },
+    Entry {
+        name: ROLL_BACK_TOKEN,
+        is_safe_anywhere: true,
+        description: "Go back to the last healthy server token. First remove a wrong one from k3s's configuration.",
+        rules: &["bootstrap-differs"],
+        remembers: true,
+        needs_operator: true,
+        ..REPAIR
     },
     Entry {
         name: "restore-node-password",
@@ -152,6 +164,14 @@ pub const ENTRIES: &[Entry] = &[
         description: "Set a damaged dynamic-cert.json aside. k3s creates it again.",
         rules: &["certificate-cache-damaged"],
         symptoms: &[EXITS, STUCK_START, API],
+        ..REPAIR
+    },
+    Entry {
+        name: "reset-kubelet-state",
+        description: "Set an empty or damaged CPU or memory state file of the kubelet aside.",
+        rules: &["kubelet-checkpoint"],
+        symptoms: &[EXITS, &["kubelet-cannot-start"]],
+        has_undo: false,
         ..REPAIR
     },
     Entry {

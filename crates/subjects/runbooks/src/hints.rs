@@ -1,8 +1,8 @@
 //! Tells the operator which built-in runbooks could fix a problem, and whether they are enabled.
 
 use crate::catalogue::{
-    DISK_WARNING, ENTRIES, Entry, RESTART_WORKLOAD, ROLL_BACK, ROLL_BACK_CONFIG, ROLL_BACK_PREVIOUS, SCRIPT,
-    split_workload,
+    DISK_WARNING, ENTRIES, Entry, RESTART_WORKLOAD, RESTORE_TOKEN, ROLL_BACK, ROLL_BACK_CONFIG, ROLL_BACK_PREVIOUS,
+    ROLL_BACK_TOKEN, SCRIPT, split_workload,
 };
 use crate::settings::RunbookSettings;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -30,7 +30,28 @@ pub fn hint_for_fault(rule: &str, binary_changed: bool, configured: &[RunbookSet
         let is_rollback = |entry: &&Entry| [ROLL_BACK, ROLL_BACK_PREVIOUS].contains(&entry.name);
         fitting.extend(ENTRIES.iter().filter(is_rollback).find(|entry| entry.can_fix(rule)));
     }
-    hint(fitting.into_iter(), configured)
+
+    let copy = token_copy(configured).filter(|_| fitting.iter().any(|entry| entry.name == ROLL_BACK_TOKEN));
+    copy.or_else(|| hint(fitting.into_iter(), configured))
+}
+
+/// Says where the copy of the server token is, if a runbook keeps one, and how to restore it.
+fn token_copy(configured: &[RunbookSettings]) -> Option<String> {
+    let unit_of = |name: &str| {
+        configured.iter().find_map(|settings| match &settings.run[..] {
+            [program, _, entry, unit, ..] if program == SCRIPT && entry == name => Some(unit),
+            _ => None,
+        })
+    };
+
+    let (unit, step) = match unit_of(ROLL_BACK_TOKEN) {
+        Some(unit) => (unit, "is on; see `zeta-bft runbooks`".to_owned()),
+        None => (
+            unit_of(RESTORE_TOKEN)?,
+            format!("can restore it, but is off: {}", platform().add_runbook(ROLL_BACK_TOKEN)),
+        ),
+    };
+    Some(format!("Look for the last healthy token in /var/lib/zeta-bft-runbooks/{unit}. {ROLL_BACK_TOKEN} {step}."))
 }
 
 /// Suggests the built-in runbooks that free disk space, if a warning's cause and key meet their precondition.

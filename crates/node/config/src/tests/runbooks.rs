@@ -31,7 +31,8 @@ fn each_catalogue_entry_matches_its_script_and_the_fault_table() {
             if name == "restart-workload" { workloads("'shop/Deployment/web'") } else { format!("[runbooks.{name}]") };
         let settings = read(&table).remove(0);
         assert_eq!(settings.run[1..5], ["run", name, "k3s.service", "/srv/k3s"]);
-        assert_eq!(settings.runbook.chosen_by, if variant_of.is_some() { ChosenBy::Operator } else { ChosenBy::Check });
+        let needs_approval = variant_of.is_some() || name == "roll-back-token";
+        assert_eq!(settings.runbook.chosen_by, if needs_approval { ChosenBy::Operator } else { ChosenBy::Check });
         let file =
             format!("{}/../../../deploy/k3s/runbooks/{}.sh", env!("CARGO_MANIFEST_DIR"), variant_of.unwrap_or(name));
         let script = std::fs::read_to_string(file).unwrap();
@@ -124,6 +125,16 @@ fn a_hint_names_the_fitting_runbooks_and_says_whether_they_are_on() {
     assert!(workload("shop/Deployment/web2").contains("list shop/Deployment/web2"));
     assert_eq!(workload("shop/Job/web"), "");
     assert_eq!(hint_for_warning(PageCause::Workload, "shop/Deployment/web", &on), None);
+}
+
+#[test]
+fn the_page_about_a_changed_token_says_where_a_copy_is_kept() {
+    let hint = |tables| hint_for_fault("bootstrap-differs", false, &read(tables)).unwrap();
+    let place = "Look for the last healthy token in /var/lib/zeta-bft-runbooks/k3s.service. roll-back-token ";
+
+    assert!(hint("").starts_with("roll-back-token is off. For next time"));
+    assert!(hint("[runbooks.restore-token]").starts_with(&format!("{place}can restore it, but is off")));
+    assert!(hint("[runbooks.roll-back-token]").starts_with(&format!("{place}is on")));
 }
 
 #[test]

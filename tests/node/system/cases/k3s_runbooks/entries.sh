@@ -284,6 +284,41 @@ restore_token() {
     [[ ! -e server/token ]]
 }
 
+roll_back_token() {
+    passwords() { printf '%s,node,node,k3s:agent\n%s,server,server,k3s:server\n' "$@"; }
+    echo K10abc::server:first >server/token
+    left_alone "no copy"
+    runbook remember
+    echo first >server/token
+    left_alone "not changed"
+
+    echo K10abc::server:typo >server/token
+    passwords agents typo >server/cred/passwd
+    repairs
+    [[ $(<server/token) == K10abc::server:first && $(<server/cred/passwd) == "$(passwords agents first)" ]]
+    undo_twice
+    [[ $(<server/token) == K10abc::server:typo && $(<server/cred/passwd) == "$(passwords agents typo)" ]]
+
+    repairs
+    echo K10abc::server:newer >server/token
+    runbook undo
+    [[ $(<server/token) == K10abc::server:newer ]]
+}
+
+reset_kubelet_state() {
+    local cpu=/var/lib/kubelet/cpu_manager_state memory=/var/lib/kubelet/memory_manager_state damaged
+    local other_policy='{"policyName":"static","defaultCpuSet":"0-1","checksum":1}'
+    left_alone "no state file"
+    install -D /dev/stdin $cpu <<<"$other_policy"
+    left_alone "no state file"
+
+    for damaged in '' '\0\0\0' '{"policyName":"No' '{}\0\0'; do
+        printf %b "$damaged" >$memory
+        repairs
+        [[ ! -e $memory && $(<$cpu) == "$other_policy" ]]
+    done
+}
+
 restore_node_password() {
     local file=/etc/rancher/node/password
     install -D /dev/null "$file"
