@@ -1,5 +1,5 @@
-# What zeta-bft may ask the API server, and nothing else: is it alive, is it ready, which version, and is this node Ready.
-# It reads no other object, lists and watches nothing, and changes nothing.
+# What zeta-bft may ask the API server, and nothing else: is it alive, is it ready, which version, is this node Ready, and
+# where is the Service `kubernetes`. It reads no other object, watches nothing, and changes nothing.
 #
 # k3s applies it from /var/lib/rancher/k3s/server/manifests/zeta-bft.yaml on any one server; the whole cluster then has it.
 # The group is the O= of the certificates that `mint-credential` beside this file makes, one for each node.
@@ -15,6 +15,10 @@ rules:
   - apiGroups: [""]
     resources: ["nodes"]
     verbs: ["get"]
+  - apiGroups: ["", "discovery.k8s.io"]
+    resources: ["services", "endpointslices"]
+    resourceNames: ["kubernetes"]
+    verbs: ["list"]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -45,6 +45,17 @@ let
   isIPv6 = nodeIPs != [ ] && match "[^,]*:.*" (head nodeIPs) != null;
   dataDir = value [ "data-dir" "d" ];
   nodeName = value [ "node-name" ];
+
+  firstItem = list: head (builtins.split "," list);
+  # The first address of an IPv4 or a shortened IPv6 network.
+  firstAddress = network:
+    let
+      ipv4 = match "([0-9.]+)[.]0/[0-9]+" network;
+      ipv6 = match "([0-9a-fA-F:]+::)/[0-9]+" network;
+    in
+    lib.optional (ipv4 != null) "${head ipv4}.1" ++ lib.optional (ipv6 != null) "${head ipv6}1";
+  serviceNetwork = head (map firstItem (values [ "service-cidr" ]) ++ [ "10.43.0.0/16" ]);
+  advertised = values [ "advertise-address" ] ++ values [ "node-external-ip" ] ++ nodeIPs;
 in
 {
   defaultName = lib.toLower (if nodeName != null then nodeName else hostName);
@@ -55,6 +66,8 @@ in
   api =
     if port == null || value [ "bind-address" ] != null || isSet "disable-apiserver" then null
     else "https://${if isIPv6 then "[::1]" else "127.0.0.1"}:${port}";
+  # The cluster address of the `kubernetes` Service, and this server's endpoint of it.
+  serviceAddresses = firstAddress serviceNetwork ++ lib.optional (!isAgent && advertised != [ ]) (firstItem (head advertised));
   kubeconfigMode = value [ "write-kubeconfig-mode" ];
   kubeconfigGroup = value [ "write-kubeconfig-group" ];
   hasAgent = !isSet "disable-agent";

@@ -13,7 +13,7 @@ let
       optionalAttrs (agentPeers != [ ]) { IPAddressAllow = [ s.IPAddressAllow ] ++ agentPeers; });
   } // lib.genAttrs (map node.postService posts.numbers) (_: service "zeta-guard-post-1.service" (_: { }));
 
-  agentPeers = farServers ++ cfg.tcpAllow ++ cfg.metrics.allowFrom;
+  agentPeers = farServers ++ optionals k3s.enable node.k3sFlags.serviceAddresses ++ cfg.tcpAllow ++ cfg.metrics.allowFrom;
 
   # The addresses of the other nodes' API servers that the agents probe, and of a worker's own server.
   farServers =

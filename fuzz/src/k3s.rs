@@ -146,6 +146,7 @@ pub(crate) fn look(data: &[u8]) {
             conditions: None,
             cut_off: None,
             lost_link: None,
+            service_outage: None,
             starved: None,
             etcd: None,
             levels: None,

@@ -1,5 +1,6 @@
 //! `zeta-bft guard`: makes an existing service a subject of the committee.
 
+use super::ask::block_on;
 use crate::commands::error::Failure;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
@@ -7,9 +8,9 @@ use zeta_bft_config as config;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_k3s::Role;
 use zeta_bft_k3s::credential::renewal::Holder;
 use zeta_bft_k3s::discovery::DiscoveryError;
+use zeta_bft_k3s::{Role, service};
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::collector;
 use zeta_bft_settings::platform::platform;
@@ -18,6 +19,8 @@ use zeta_bft_setup::systemctl;
 
 /// Where the package installs `mint-credential` and `rbac.yaml`.
 const SHARE: &str = "/usr/share/zeta-bft/k3s";
+/// Opens the agents' sandbox for the probe of the `kubernetes` Service.
+const SERVICE_DROP_IN: &str = "/etc/systemd/system/zeta-bft-agent@.service.d/k3s-service.conf";
 /// The daemons to restart so that they load the new subject. Personas are not interrupted.
 const DAEMONS: [&str; 3] = ["zeta-bft-hand.service", "zeta-bft-warden.service", "zeta-bft-agent@*.service"];
 
@@ -61,7 +64,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(super::misconfigured)?;
     if let Some(name) = settings.k3s.keys().next() {
         say!("k3s is already guarded as subject {name}. See `zeta-bft explain {name}`.");
-        if *safe_runbooks && add_safe_runbooks(paths, &settings, *dry_run)? {
+        let found = guard::find(Some(&settings.policy.subjects[name].unit)).and_then(Result::ok);
+        let is_reopened = found.map_or(Ok(false), |found| allow_service(&found, *dry_run))?;
+        if *safe_runbooks && add_safe_runbooks(paths, &settings, *dry_run)? || is_reopened {
             restart_daemons()?;
         }
         return list_runbooks(paths);
@@ -90,6 +95,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if *dry_run {
         say!("# {}\n{}", file.display(), subject(found.setup.server || has_certificate()));
         found.drop_ins().iter().for_each(|(path, text)| say!("# {}\n{text}", path.display()));
+        allow_service(&found, *dry_run)?;
         if *safe_runbooks {
             add_safe_runbooks(paths, &settings, *dry_run)?;
         }
@@ -121,6 +127,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     for (path, text) in found.drop_ins() {
         write_new(&path, text.as_bytes())?;
     }
+    allow_service(&found, *dry_run)?;
     if *safe_runbooks {
         add_safe_runbooks(paths, &settings, *dry_run)?;
     }
@@ -145,6 +152,33 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         say!("This node is in observe mode: nothing is repaired until you {}.", platform().set_mode("zeta-bft", "act"));
     }
     list_runbooks(paths)
+}
+
+/// Lets the agents reach the `kubernetes` Service and its present endpoints. Returns whether that changed their unit.
+fn allow_service(found: &Found, dry_run: bool) -> Result<bool, Failure> {
+    if platform().is_nixos() || found.setup.kubelet.is_none() {
+        return Ok(false);
+    }
+    let addresses = match block_on(async { Ok(service::addresses_for_root(&found.setup).await) })? {
+        Ok(addresses) => addresses.allow_list(),
+        Err(why) => {
+            complain!("note: cannot look up the kubernetes Service ({why}). Run this again as root once k3s is ready.");
+            return Ok(false);
+        }
+    };
+
+    let path = Path::new(SERVICE_DROP_IN);
+    let text = format!("# `zeta-bft guard k3s` rewrites this file.\n[Service]\nIPAddressAllow={addresses}\n");
+    if dry_run {
+        say!("# {SERVICE_DROP_IN}\n{text}");
+    }
+    if dry_run || files::read_text(path, files::SMALL_FILE).is_ok_and(|old| old == text) {
+        return Ok(false);
+    }
+
+    write(path, text.as_bytes())?;
+    systemctl(&["daemon-reload"])?;
+    Ok(true)
 }
 
 /// Writes a table for each safe runbook that has none. Returns whether the configuration changed.
@@ -265,6 +299,10 @@ fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
         say!("kept {}", path.display());
         return Ok(());
     }
+    write(path, bytes)
+}
+
+fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let written =
         path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| files::replace(path, bytes, 0o644));
     written.map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;

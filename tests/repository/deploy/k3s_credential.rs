@@ -104,18 +104,20 @@ impl Server {
 }
 
 #[test]
-fn the_rbac_rules_allow_only_reading_health_version_and_nodes() {
+fn the_rbac_rules_allow_only_reading_health_version_nodes_and_one_service() {
     let yaml = std::fs::read_to_string(shipped("rbac.yaml")).unwrap();
     let lines: Vec<_> = yaml.lines().filter(|line| !line.starts_with('#')).map(str::trim).collect();
     let of = |key: &str| -> BTreeSet<_> { lines.iter().filter_map(|line| line.strip_prefix(key)).collect() };
-    assert_eq!(of("verbs: "), [r#"["get"]"#].into());
-    assert_eq!(of("resources: "), [r#"["nodes"]"#].into());
-    assert_eq!(of("- apiGroups: "), [r#"[""]"#].into());
+    assert_eq!(of("verbs: "), [r#"["get"]"#, r#"["list"]"#].into());
+    assert_eq!(of("resources: "), [r#"["nodes"]"#, r#"["services", "endpointslices"]"#].into());
+    assert_eq!(of("- apiGroups: "), [r#"[""]"#, r#"["", "discovery.k8s.io"]"#].into());
+    assert_eq!(yaml.matches("\"list\"").count(), 1);
+    assert!(yaml.contains("\"endpointslices\"]\n    resourceNames: [\"kubernetes\"]\n    verbs: [\"list\"]"));
     let paths = [r#"["/livez", "/livez/*", "/readyz", "/readyz/*", "/ping", "/version"]"#];
     assert_eq!(of("- nonResourceURLs: "), paths.into());
     assert_eq!(of("kind: "), ["ClusterRole", "ClusterRoleBinding", "Group"].into());
     assert_eq!(of("name: "), ["zeta-bft"].into());
-    assert_eq!(lines.iter().filter(|line| line.starts_with("- ")).count(), 3, "two rules, one subject");
+    assert_eq!(lines.iter().filter(|line| line.starts_with("- ")).count(), 4, "three rules, one subject");
 }
 
 #[test]

@@ -302,7 +302,7 @@ fn the_collector_has_no_capabilities_network_or_socket_and_writes_one_directory(
         assert!(words(&lookout.value("InaccessiblePaths").unwrap()).contains(&hidden), "{hidden}");
     }
 
-    // The collector has every hardening setting of the executor.
+    // The collector has every hardening setting of the executor, but must see a new host name.
     let sandbox = |unit: &Unit| -> BTreeSet<_> {
         let hardens = |key: &str| {
             ["Protect", "Restrict", "Private", "Lock", "System", "Memory", "NoNew"]
@@ -316,7 +316,7 @@ fn the_collector_has_no_capabilities_network_or_socket_and_writes_one_directory(
             .collect()
     };
     let missing: Vec<_> = sandbox(&hand).difference(&sandbox(&lookout)).cloned().collect();
-    assert!(missing.is_empty(), "{missing:?}");
+    assert_eq!(missing, [("ProtectHostname".to_owned(), "yes".to_owned())]);
 }
 
 #[test]

@@ -69,6 +69,8 @@ fn level(problem: &Problem) -> Level {
         (_, Severity::Error) => Level::Error,
         (Kind::Blocked, _) if problem.attention() == Attention::Needed => Level::Error,
         (Kind::Unknown, _) => Level::Skipped,
+        // A probe that has never passed leaves the node healthy, but its set-up is incomplete.
+        (Kind::CheckFails, _) => Level::Warning,
         (Kind::Hold | Kind::Repair, _) | (_, Severity::Notice) => Level::Ok,
         (_, Severity::Warning) => Level::Warning,
     }

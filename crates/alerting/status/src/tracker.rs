@@ -133,7 +133,8 @@ impl Tracker {
             problems.extend(spent.and_then(|spent| committee::of_budget(&view, subject, spent)));
         }
         // A failing credential or probe says why a subject's health is unknown, and has the better next step.
-        let blind = state.warnings.iter().filter(|it| matches!(it.kind, Kind::Credential | Kind::CheckFails));
+        let is_failing_probe = |it: &Problem| it.kind == Kind::CheckFails && it.severity > Severity::Notice;
+        let blind = state.warnings.iter().filter(|it| it.kind == Kind::Credential || is_failing_probe(it));
         for cause in blind {
             let symptoms = problems.iter_mut().filter(|it| it.kind == Kind::Unknown && it.subject == cause.subject);
             for symptom in symptoms {

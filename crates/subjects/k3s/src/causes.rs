@@ -133,7 +133,7 @@ pub(crate) fn explain<'a>(
     let errors = errors.iter().filter(|error| error.is_current() || may_hold(error));
     let errors: Vec<_> = errors.map(|error| error.line.as_str()).collect();
 
-    search(table, rule, symptom(rule), line, &errors)
+    search(table, rule, symptom(&rule.says), line, &errors)
 }
 
 /// Explains the errors that k3s logs now, after it got past the one that `rule` matched.
@@ -144,9 +144,9 @@ pub(crate) fn explain_newer<'a>(table: &Table, rule: &Row, facts: &Facts<'a>) ->
     search(table, rule, SYMPTOM, None, &errors).or(Some(unknown))
 }
 
-/// The first sentence of the rule's text, without its full stop.
-fn symptom(rule: &Row) -> &str {
-    rule.says.split(". ").next().unwrap_or_default().trim_end_matches('.')
+/// The first sentence of a rule's text, without its full stop.
+pub(crate) fn symptom(says: &str) -> &str {
+    says.split(". ").next().unwrap_or_default().trim_end_matches('.')
 }
 
 fn search<'a>(

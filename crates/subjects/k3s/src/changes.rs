@@ -1,6 +1,6 @@
 //! Finds what changed since k3s was last stable, and tells the operator how to undo the changes.
 //!
-//! The collector publishes a [`Fingerprint`] of k3s's binary and configuration. Each agent keeps the last stable one in
+//! The collector publishes a [`Fingerprint`] of k3s's binary, configuration and host. Each agent keeps the last stable one in
 //! its state directory ([`record`]) and compares the two. For a saved log, the k3s runs within that log are compared
 //! instead (`log::changes`).
 //!
@@ -8,10 +8,12 @@
 //! a change.
 
 pub mod fingerprint;
+pub(crate) mod host;
 pub mod record;
 
 pub use fingerprint::Fingerprint;
 
+use host::Host;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
@@ -22,6 +24,9 @@ pub(crate) const STABLE: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of changed files that a message names. Further files are only counted.
 const FILES_NAMED: usize = 3;
 
+/// Text in an error, or in the name of its rule, that points at k3s's program.
+const BINARY_CLUES: [&str; 7] = ["panic: ", "fatal error: ", "SIGSEGV", "SIGILL", "binary-", "binaries-", "downgrade"];
+
 /// The differences between two invocations of k3s and how to undo them, as sentences for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Changes {
@@ -31,63 +36,133 @@ pub struct Changes {
     pub has_new_binary: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// The file system that holds k3s's data.
+    Volume,
+    Binary,
+    Other,
+}
+
+/// One difference.
+#[derive(Debug)]
+struct Change {
+    kind: Kind,
+    what: String,
+    /// The steps that undo it.
+    way_back: Vec<String>,
+    /// An error that contains one of these points at this change.
+    clues: Vec<String>,
+}
+
+impl Change {
+    fn new(what: String, way_back: String, clues: &[&str]) -> Self {
+        let clues = clues.iter().map(|clue| (*clue).to_owned()).collect();
+        Self { kind: Kind::Other, what, way_back: vec![way_back], clues }
+    }
+
+    fn is_named_in(&self, error: &str) -> bool {
+        self.clues.iter().any(|clue| error.contains(clue))
+    }
+}
+
 impl Changes {
     /// Compares two fingerprints. Returns `None` if nothing is known to differ. Set `unclean` if the node went down
     /// without a clean shutdown between the two.
     pub(crate) fn between(before: &Fingerprint, now: &Fingerprint, unclean: bool) -> Option<Self> {
-        let generation = differing(before.generation.as_ref(), now.generation.as_ref())
-            .filter(|(before, now)| before.system != now.system);
-        let kernel = differing(before.kernel.as_ref(), now.kernel.as_ref());
-        let version = differing(before.version.as_ref(), now.version.as_ref());
-        let new_binary = version.is_some() || differing(before.binary.as_ref(), now.binary.as_ref()).is_some();
-        let files = changed_files(before, now);
-
-        let mut what = Vec::new();
-        what.extend(generation.map(|(before, now)| match before.number.zip(now.number) {
-            Some((before, now)) => format!("the NixOS generation changed from {before} to {now}"),
-            None => "the NixOS generation changed".to_owned(),
-        }));
-        what.extend(match version {
-            Some((before, now)) => Some(format!("k3s changed from {before} to {now}")),
-            None => new_binary.then(|| "the k3s binary changed".to_owned()),
-        });
-        what.extend(kernel.map(|(before, now)| format!("the kernel changed from {before} to {now}")));
-        what.extend(unclean.then(|| "the node went down without a clean shutdown".to_owned()));
-        what.extend(files.iter().take(FILES_NAMED).cloned());
-        what.extend((files.len() > FILES_NAMED).then(|| format!("{} more changed", files.len() - FILES_NAMED)));
-
-        let mut steps = Vec::new();
-        if let Some((before, _)) = generation {
-            let reboot = if kernel.is_some() { " and reboot" } else { "" };
-            steps.push(format!("Run `{}`{reboot}.", before.switch_command()));
-        } else {
-            let previous = before.version.as_deref().unwrap_or("in its previous version");
-            steps.extend(new_binary.then(|| format!("Reinstall k3s {previous}.")));
-            steps.extend(kernel.map(|(before, _)| format!("Boot kernel {before}.")));
-            steps.extend((!files.is_empty()).then(|| "Undo the edit and restart k3s.".to_owned()));
-        }
-        if version.is_some_and(|(before, now)| minor(before) < minor(now)) {
-            steps.insert(0, "On a server, copy server/db first.".to_owned());
-            steps.push("A server may also need a datastore backup from before the upgrade.".to_owned());
-        }
-        steps
-            .extend(unclean.then(|| "Check the disk, and k3s's data directory for empty or damaged files.".to_owned()));
-        (!what.is_empty()).then(|| Self {
-            what: what.join("; ") + ".",
-            way_back: steps.join(" "),
-            has_new_binary: new_binary,
-        })
+        Self::of(&differences(before, now, unclean), |_| true)
     }
 
-    /// Withdraws the advice to undo the changes, because they are not the likely cause.
-    fn cleared(self) -> Self {
-        let way_back = "Probably not needed. k3s has worked since, and this fault has a cause of its own.".to_owned();
-        Self { way_back, has_new_binary: false, ..self }
+    /// Lists `all`, and gives a way back from the suspects among them.
+    fn of(all: &[Change], is_suspect: impl Fn(&Change) -> bool) -> Option<Self> {
+        let suspects: Vec<_> = all.iter().filter(|change| is_suspect(change)).collect();
+        let mut seen = BTreeSet::new();
+        let steps = suspects.iter().flat_map(|change| &change.way_back).filter(|step| seen.insert(*step));
+        let way_back = steps.cloned().reduce(|steps, next| format!("{steps} {next}"));
+
+        Some(Self {
+            what: all.iter().map(|change| change.what.clone()).reduce(|all, next| format!("{all}; {next}"))? + ".",
+            way_back: way_back
+                .unwrap_or_else(|| "Probably not needed. The error does not point at a change.".to_owned()),
+            has_new_binary: suspects.iter().any(|change| change.kind == Kind::Binary),
+        })
     }
 
     pub(crate) fn since(self, when: &str) -> Self {
         Self { what: format!("Since {when}, {}", self.what), ..self }
     }
+}
+
+fn differences(before: &Fingerprint, now: &Fingerprint, unclean: bool) -> Vec<Change> {
+    let mut all = Host::differences(before.host_for(now), &now.host);
+    all.extend(software(before, now));
+    all.extend(unclean.then(|| {
+        let check = "Check the disk, and k3s's data directory for empty or damaged files.";
+        Change::new("the node went down without a clean shutdown".into(), check.into(), &[])
+    }));
+    all
+}
+
+/// The differences in what is installed. On NixOS, one command undoes them all.
+fn software(before: &Fingerprint, now: &Fingerprint) -> Vec<Change> {
+    let kernel = differing(before.kernel.as_ref(), now.kernel.as_ref());
+    let generation =
+        differing(before.generation.as_ref(), now.generation.as_ref()).filter(|(old, new)| old.system != new.system);
+    let switch = generation.map(|(old, _)| {
+        let reboot = if kernel.is_some() { " and reboot" } else { "" };
+        format!("Run `{}`{reboot}.", old.switch_command())
+    });
+    let undo = |step: String| switch.clone().unwrap_or(step);
+
+    let mut all = Vec::new();
+    if let Some(((old, new), switch)) = generation.zip(switch.clone()) {
+        let numbers = old.number.zip(new.number).map(|(old, new)| format!(" from {old} to {new}"));
+        let what = format!("the NixOS generation changed{}", numbers.unwrap_or_default());
+        all.push(Change::new(what, switch, &[]));
+    }
+
+    let reinstall = format!("Reinstall k3s {}.", before.version.as_deref().unwrap_or("in its previous version"));
+    if let Some(mut change) = binary(before, now, undo(reinstall)) {
+        // The copy must come before the switch.
+        if let Some(generation) = all.first_mut() {
+            generation.way_back.clone_from(&change.way_back);
+        }
+        change.kind = Kind::Binary;
+        all.push(change);
+    }
+
+    all.extend(kernel.map(|(old, new)| {
+        let what = format!("the kernel changed from {old} to {new}");
+        Change::new(what, undo(format!("Boot kernel {old}.")), &["kernel", "module"])
+    }));
+
+    let files = changed_files(before, now);
+    let edit = |what, clues: &[&str]| Change::new(what, undo("Undo the edit and restart k3s.".into()), clues);
+    let (named, counted) = files.split_at(files.len().min(FILES_NAMED));
+    all.extend(named.iter().map(|(path, verb)| edit(format!("{path} {verb}"), &[file_name(path)])));
+    if !counted.is_empty() {
+        let names: Vec<_> = counted.iter().map(|(path, _)| file_name(path)).collect();
+        all.push(edit(format!("{} more changed", counted.len()), &names));
+    }
+    all
+}
+
+fn binary(before: &Fingerprint, now: &Fingerprint, way_back: String) -> Option<Change> {
+    let Some((old, new)) = differing(before.version.as_ref(), now.version.as_ref()) else {
+        differing(before.binary.as_ref(), now.binary.as_ref())?;
+        return Some(Change::new("the k3s binary changed".into(), way_back, &BINARY_CLUES));
+    };
+
+    let mut change = Change::new(format!("k3s changed from {old} to {new}"), way_back, &BINARY_CLUES);
+    if minor(old) < minor(new) {
+        change.way_back.insert(0, "On a server, copy server/db first.".into());
+        change.way_back.push("A server may also need a datastore backup from before the upgrade.".into());
+    }
+    Some(change)
+}
+
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
 }
 
 impl fmt::Display for Changes {
@@ -105,7 +180,8 @@ fn minor(version: &str) -> Vec<u32> {
     version.trim_start_matches('v').split('.').take(2).filter_map(|number| number.parse().ok()).collect()
 }
 
-fn changed_files(before: &Fingerprint, now: &Fingerprint) -> Vec<String> {
+/// The path of each file that differs, and what happened to it.
+fn changed_files(before: &Fingerprint, now: &Fingerprint) -> Vec<(String, &'static str)> {
     let Some((old, new)) = before.files.as_ref().zip(now.files.as_ref()) else { return Vec::new() };
     let same_key = before.key.is_some() && before.key == now.key;
     let change = |path: &String| {
@@ -117,7 +193,7 @@ fn changed_files(before: &Fingerprint, now: &Fingerprint) -> Vec<String> {
             (None, _) => "was added",
             (_, None) => "was removed",
         };
-        Some(format!("{path} {verb}"))
+        Some((path.clone(), verb))
     };
     old.keys().chain(new.keys()).collect::<BTreeSet<_>>().into_iter().filter_map(change).collect()
 }

@@ -83,6 +83,8 @@ pub(crate) struct RootDetails {
     pub(crate) etcd: Option<Survey>,
     /// `None` unless k3s runs with a configuration that parses, and neither that nor its binary has changed.
     pub(crate) restartable: Option<Restartable>,
+    /// Why the latest read of k3s's error lines failed.
+    pub(crate) log_error: Option<String>,
     /// One message for each item that could not be read.
     pub(crate) unseen: Vec<String>,
 }

@@ -82,7 +82,7 @@ macro_rules! look {
                 $($field: $field.into(),)*
                 log: None, api_query: None, mismatches: Vec::new(), empty_password: false,
                 conditions: None, levels: None, runtime: None, cut_off: None, lost_link: None, etcd: None,
-                starved: None,
+                starved: None, service_outage: None,
             }
         }
 

@@ -20,6 +20,8 @@ use zeta_bft_status::rfc3339_s;
 
 /// The rule under which a k3s is shown while the credential fails.
 const READINESS_UNKNOWN: &str = "answers-readiness-unknown";
+/// The key of the warning about a probe that cannot run.
+pub(crate) const PROBES_KEY: &str = "probes";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Failure {
@@ -189,7 +191,7 @@ impl Monitor {
             return Some(Vec::new());
         };
         let warning = Warning {
-            key: "probes".to_owned(),
+            key: PROBES_KEY.to_owned(),
             text: format!("the agents cannot run the {port} probe of k3s, so a hang would not be repaired").into(),
             next_step:
                 "Fix what the error names. The agents must be able to read the `ca` file that the configuration gives \

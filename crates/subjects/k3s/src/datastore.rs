@@ -1,10 +1,12 @@
-//! Advises on a damaged datastore.
+//! Advises on a datastore that is damaged, is on the wrong disk, or is external and may be at fault.
 //!
 //! Restoring a snapshot removes every other etcd member and loses all later changes. It is therefore advised only if
 //! this server is known to be the only member.
 
 use crate::Sample;
+use crate::causes::symptom;
 use crate::changes::Changes;
+use crate::changes::record::Record;
 use crate::classify::Finding;
 use crate::etcd_files::{Membership, Survey};
 use crate::options::K3sConfig;
@@ -17,9 +19,39 @@ use zeta_bft_status::rfc3339_s;
 pub(crate) const ETCD_DAMAGED: &str = "etcd-damaged";
 const DAMAGE_RULES: [&str; 2] = ["sqlite-damaged", ETCD_DAMAGED];
 
+/// The rules that blame the datastore, or whose symptom a slow one often causes.
+const SUSPECTING_RULES: [&str; 8] = [
+    "api-start-timeout",
+    "database-refuses",
+    "database-unreachable",
+    "datastore-errors",
+    "datastore-fails-too",
+    "datastore-refuses",
+    "datastore-unavailable",
+    "leader-election-lost",
+];
+
 const REJOIN: &str = "etcd's data files are damaged, and the cluster has had other servers. Stop k3s and copy server/db. \
     If `kubectl get nodes` works on another server, they have quorum: set `server` and rejoin this one, which loses no \
     data. If not, bring them back first. Follow docs/recovery.md.";
+
+const WRONG_VOLUME: &str = "k3s's data is not on the file system that it last worked with. Mount the right one before you \
+    reset, restore or delete anything.";
+
+fn pages_for_fault(finding: &Finding) -> bool {
+    finding.page && finding.class.is_some_and(|class| class != FaultClass::Operator)
+}
+
+/// The changes that may have caused `finding`. Another file system replaces its advice, which would treat the wrong data.
+pub(crate) fn weigh_changes(record: &Record, finding: &mut Finding) -> Option<Changes> {
+    let changes = record.changes_for(&format!("{} {}", finding.row, finding.detail))?;
+
+    if record.has_untried_volume() && (pages_for_fault(finding) || is_damage(&finding.row)) {
+        finding.says = format!("{}. {WRONG_VOLUME}", symptom(&finding.says));
+        return Some(changes);
+    }
+    Some(withdraw_rollback(changes, finding))
+}
 
 /// Whether the rule with this name reports a damaged datastore.
 pub fn is_damage(rule: &str) -> bool {
@@ -42,6 +74,19 @@ pub fn withdraw_rollback(changes: Changes, finding: &Finding) -> Changes {
 
     let way_back = "None. Undoing a change does not repair a damaged datastore.".to_owned();
     Changes { way_back, has_new_binary: false, ..changes }
+}
+
+/// Names the external datastore at `hosts` if the API server fails and no rule knows another cause. Without its
+/// datastore, k3s may log no more than a time-out.
+pub(crate) fn suspect_external(finding: &mut Finding, sample: &Sample, hosts: &str) {
+    let is_unexplained = pages_for_fault(finding) && !finding.is_explained && sample.readyz.fails();
+
+    if is_unexplained || SUSPECTING_RULES.contains(&finding.row.as_str()) {
+        let (symptom, advice) = finding.says.split_once(". ").unwrap_or((finding.says.trim_end_matches('.'), ""));
+        let says =
+            format!("{symptom}. Check the external datastore at {hosts}, which zeta-bft does not probe. {advice}");
+        finding.says = says.trim_end().to_owned();
+    }
 }
 
 /// Fits the advice for a damaged etcd to the files of this host's `k3s.service`, if they can be read.

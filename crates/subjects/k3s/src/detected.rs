@@ -32,6 +32,8 @@ impl Detected {
                 | Self::CutOff
                 | Self::LinkLost
                 | Self::LinkRestorable
+                | Self::ServicesUnreachable
+                | Self::ServicesUnreachableWithoutKubeProxy
         )
     }
 
@@ -58,6 +60,7 @@ impl Detected {
         let failing = sample.runtime.as_ref().filter(|runtime| runtime.state.passes() == Some(false));
         let answered = |port: &Port| history.answered().get(port).is_some_and(|run| Some(*run) == sample.run);
         let lost_link = sample.lost_link.as_ref().filter(|link| link.lasted >= grace);
+        let outage = sample.service_outage.as_ref();
 
         match self {
             Self::CrashLoop => {
@@ -104,12 +107,17 @@ impl Detected {
             Self::LinkRestorable => lost_link
                 .filter(|link| link.obstacle.is_none() && sample.failed_query().is_none())
                 .map(ToString::to_string),
+            Self::ServicesUnreachable => outage.filter(|it| it.is_kube_proxys(sample)).map(ToString::to_string),
+            Self::ServicesUnreachableWithoutKubeProxy => {
+                outage.filter(|it| !it.is_kube_proxys(sample)).map(ToString::to_string)
+            }
             Self::PodSupportIntact => {
                 let has_stopped =
                     |port: &Port| port.of(sample).fails() && (*port.of(sample) != Probe::Refused || answered(port));
                 let is_broken = failing.is_some_and(|runtime| runtime.was_ready)
                     || sample.lost_link.is_some()
                     || sample.cut_off.is_some()
+                    || outage.is_some_and(|it| it.is_kube_proxys(sample))
                     || [Port::Kubelet, Port::KubeProxy].iter().any(has_stopped);
                 (!is_broken).then(|| "no part of k3s has stopped".to_owned())
             }

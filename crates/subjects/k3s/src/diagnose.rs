@@ -203,6 +203,7 @@ impl Replay<'_> {
             runtime: None,
             cut_off: (state == State::CutOff).then_some(CutOff { server: None, lasted: self.config.grace }),
             lost_link: None,
+            service_outage: None,
             starved: None,
             etcd: None,
         }

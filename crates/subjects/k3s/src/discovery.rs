@@ -173,6 +173,7 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
         etcd: EtcdOptions {
             joins: flags.last("server").is_some(),
             is_external: flags.last("datastore-endpoint").is_some(),
+            external_hosts: flags.last("datastore-endpoint").and_then(datastore_hosts),
             snapshot_dir: path("etcd-snapshot-dir"),
             uses_s3: flags.is_set("etcd-s3"),
         },
@@ -201,6 +202,25 @@ fn health_port(flags: &Flags, flag: &'static str, default: SocketAddr) -> Result
         address.set_ip(default.ip());
     }
     Ok((address.port() != 0 && address.ip().is_loopback()).then_some(address))
+}
+
+/// The hosts of a datastore's URL or DSN, or of a list of them. `None` wherever a part of a secret could be taken for one.
+fn datastore_hosts(endpoint: &str) -> Option<String> {
+    let host = |url: &str| {
+        let (scheme, rest) = url.split_once("://")?;
+        let (before_query, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let address = before_query.rsplit('@').next()?.trim_start_matches("tcp(").split(['/', ')']).next()?;
+        let is_plain = address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte));
+        let has_no_password = address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok());
+
+        let is_host = scheme != "sqlite" && !query.contains('@') && is_plain && has_no_password;
+        (is_host && (1..=100).contains(&address.len())).then(|| address.to_owned())
+    };
+
+    // Only etcd takes a list, and its URLs have no password.
+    let is_list = endpoint.starts_with("http") && !endpoint.contains('@');
+    let urls = if is_list { endpoint.split(',').take(3).collect() } else { vec![endpoint] };
+    Some(urls.into_iter().map(host).collect::<Option<Vec<_>>>()?.join(", "))
 }
 
 fn node_name(root: Root<'_>, flags: &Flags) -> Option<String> {

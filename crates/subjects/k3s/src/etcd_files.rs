@@ -32,6 +32,9 @@ pub(crate) struct EtcdOptions {
     pub(crate) joins: bool,
     /// Whether `datastore-endpoint` is set.
     pub(crate) is_external: bool,
+    /// The hosts and ports in `datastore-endpoint`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) external_hosts: Option<String>,
     pub(crate) snapshot_dir: Option<PathBuf>,
     pub(crate) uses_s3: bool,
 }

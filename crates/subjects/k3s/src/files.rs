@@ -154,7 +154,7 @@ fn read_only(mounts: &str) -> BTreeSet<u64> {
 }
 
 /// The id of the mount that contains `path`; `None` before Linux 5.8.
-fn mount_of(path: &Path) -> Option<u64> {
+pub(crate) fn mount_of(path: &Path) -> Option<u64> {
     let seen = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
     (seen.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(seen.stx_mnt_id)
 }

@@ -4,6 +4,7 @@
 //!   worker gets them from its server, and they may have been edited since the start.
 //! * Each agent looks for those links itself ([`LinkWatch`]), because the collector has no access to the host's network.
 
+use crate::network::Network;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -124,7 +125,7 @@ impl LinkWatch {
 pub(crate) fn network_obstacle(parent: Option<&str>) -> Option<Obstacle> {
     match parent {
         Some(parent) => (is_missing(parent) || is_down(parent)).then(|| Obstacle::ParentDown(parent.to_owned())),
-        None => (!has_default_route()).then_some(Obstacle::NoDefaultRoute),
+        None => Network::read().and_then(|network| network.default_route).is_none().then_some(Obstacle::NoDefaultRoute),
     }
 }
 
@@ -138,29 +139,13 @@ pub(crate) fn reports_loss(message: &str) -> Option<bool> {
 }
 
 /// Whether the kernel says that there is no such link. Unlike `/sys`, a socket shows the network that the probes use.
-fn is_missing(link: &str) -> bool {
+pub(crate) fn is_missing(link: &str) -> bool {
     UnixDatagram::unbound().is_ok_and(|socket| rustix::net::netdevice::name_to_index(socket, link) == Err(Errno::NODEV))
 }
 
 fn is_down(link: &str) -> bool {
     std::fs::read_to_string(format!("/sys/class/net/{link}/operstate"))
         .is_ok_and(|state| state.trim().ends_with("down"))
-}
-
-fn has_default_route() -> bool {
-    let table = |name| std::fs::read_to_string(format!("/proc/self/net/{name}")).unwrap_or_default();
-    lists_default_route(&table("route"), &table("ipv6_route"))
-}
-
-/// A default route has an empty mask. IPv6 always lists one through `lo`, which rejects every packet.
-fn lists_default_route(ipv4: &str, ipv6: &str) -> bool {
-    const MASK: usize = 7;
-    const PREFIX_LENGTH: usize = 1;
-
-    ipv4.lines().any(|route| route.split_whitespace().nth(MASK) == Some("00000000"))
-        || ipv6
-            .lines()
-            .any(|route| route.split_whitespace().nth(PREFIX_LENGTH) == Some("00") && !route.ends_with(" lo"))
 }
 
 #[cfg(test)]

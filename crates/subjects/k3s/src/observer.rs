@@ -15,7 +15,7 @@
 
 use super::changes::Fingerprint;
 use super::clock_sync::ClockStatus;
-use super::collected::{CollectedFile, Restartable, RootDetails, RootFacts, SeenRun};
+use super::collected::{CollectedFile, Disbelief, Restartable, RootDetails, RootFacts, SeenRun};
 use super::discovery::Setup;
 use super::discovery::lint::Mistake;
 use super::endpoint::Endpoint;
@@ -23,16 +23,19 @@ use super::fatal::invocation;
 use super::files::{FileFacts, Files};
 use super::flannel::{LinkWatch, network_obstacle};
 use super::listener::Listeners;
+use super::network::Network;
 use super::node::{self, Condition};
 use super::options::K3sConfig;
 use super::pods::Target;
 use super::pressure::Trends;
+use super::renamed::FormerNode;
 use super::sample::CutOff;
 use super::tls::{Identity, Pins};
+use super::unreadable::Source;
 use super::worker::Worker;
 use super::{K3sSettings, Probe, Role, Sample, SettingsError, probe};
 use futures_util::future::join_all;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +67,12 @@ pub struct UnitRun {
     pub killed: bool,
 }
 
-type DiskFacts = (RootFacts, RootDetails, Result<Arc<Identity>, String>);
+struct DiskFacts {
+    root: RootFacts,
+    details: RootDetails,
+    identity: Result<Arc<Identity>, String>,
+    unreadable: BTreeMap<Source, String>,
+}
 
 /// Takes samples of this node's k3s. Dropping it closes its connections.
 pub struct Observer {
@@ -79,7 +87,7 @@ pub struct Observer {
     clock: Option<ClockStatus>,
     /// Whether the last sample found the API server ready.
     is_api_ready: bool,
-    needs_others: bool,
+    pub(crate) needs_others: bool,
     /// Whether to probe the k3s servers directly. True if this node is a worker and its last Kubernetes API query
     /// failed.
     needs_servers: bool,
@@ -105,6 +113,12 @@ pub struct Observer {
     /// The mistakes in k3s's configuration files, from the same report.
     pub(crate) mistakes: Option<Vec<Mistake>>,
     restartable: Option<Restartable>,
+    /// The sources that the last sample could not read, each with its error.
+    pub(crate) unreadable: BTreeMap<Source, String>,
+    /// The names as which this host has registered.
+    pub(crate) node_names: BTreeSet<String>,
+    /// What the last sample found of those that are no longer its name.
+    pub(crate) former_nodes: Vec<FormerNode>,
 }
 
 impl Observer {
@@ -143,6 +157,9 @@ impl Observer {
             fingerprint: None,
             mistakes: None,
             restartable: None,
+            unreadable: BTreeMap::new(),
+            node_names: BTreeSet::new(),
+            former_nodes: Vec::new(),
             settings,
         })
     }
@@ -174,6 +191,22 @@ impl Observer {
             (None, Role::Agent) => (Some(probe::https(api, &self.identity, "/version", *limit).await), None),
             (None, Role::Server) => (None, None),
         }
+    }
+
+    async fn ask_former_nodes(&self) -> Vec<FormerNode> {
+        let ask = async |name: &String| {
+            let (answer, conditions) = probe::node(&self.api, &self.identity, name, self.settings.limit).await;
+            FormerNode { name: name.clone(), answer, is_ready: conditions.as_deref().and_then(node::is_ready) }
+        };
+        let former =
+            self.node_names.iter().filter(|name| self.is_api_ready && self.settings.node.as_ref() != Some(name));
+        let asking: Vec<_> = former.map(|name| Box::pin(ask(name))).collect();
+        join_all(asking).await
+    }
+
+    /// The hosts of k3s's external datastore.
+    pub(crate) fn datastore_hosts(&self) -> Option<&str> {
+        self.setup.as_ref().filter(|setup| setup.server)?.etcd.external_hosts.as_deref()
     }
 
     /// Sends the API query directly to a worker's servers, bypassing its load balancer. Returns the first server that
@@ -258,7 +291,7 @@ impl Observer {
             Role::Agent => Probe::Off,
         };
         // The API probes share one connection and use it in this order.
-        let (ping, livez, readyz, (api_query, conditions), kubelet, kube_proxy, others, server) = tokio::join!(
+        let (ping, livez, readyz, (api_query, conditions), kubelet, kube_proxy, others, server, former_nodes) = tokio::join!(
             api("/ping", limit),
             api(LIVEZ, limit),
             api(READYZ, this.settings.readyz_limit()),
@@ -267,7 +300,9 @@ impl Observer {
             probe::http(this.kube_proxy.as_ref(), "/livez", limit),
             this.others(),
             this.ask_servers(&details.servers),
+            this.ask_former_nodes(),
         );
+        self.former_nodes = former_nodes;
 
         let after = unit();
         let same = before.map(|before| before.run) == after.map(|after| after.run);
@@ -334,6 +369,7 @@ impl Observer {
             runtime: details.runtime.filter(|_| logged_by == run.map(|run| run.invocation)),
             cut_off: None,
             lost_link,
+            service_outage: None,
             starved: None,
             etcd: details.etcd,
         };
@@ -400,13 +436,16 @@ impl Observer {
     async fn root_facts(&mut self, details: &mut RootDetails) -> RootFacts {
         // Tests wait longer, so that a slow disk does not fail them.
         let wait = if cfg!(test) { Duration::from_secs(10) } else { K3sSettings::FILES_WAIT };
-        let read = |disk: &mut Disk| (disk.facts(), disk.details(), disk.pins.refresh());
-        let Some((facts, new_details, identity)) = self.disk.work(wait, read).await else {
-            return RootFacts { files: FileFacts::timed_out(K3sSettings::FILES_WAIT), ..RootFacts::default() };
+        let Some(read) = self.disk.work(wait, Disk::read).await else {
+            let files = FileFacts::timed_out(K3sSettings::FILES_WAIT);
+            self.unreadable.insert(Source::Files, files.unseen.concat());
+            return RootFacts { files, ..RootFacts::default() };
         };
-        *details = new_details;
-        self.identity = identity;
-        facts
+
+        *details = read.details;
+        self.identity = read.identity;
+        self.unreadable = read.unreadable;
+        read.root
     }
 }
 
@@ -418,21 +457,39 @@ struct Disk {
 }
 
 impl Disk {
-    /// The collector's report or, without a valid one, what this process can read itself.
-    fn facts(&mut self) -> RootFacts {
-        let report = self.collector.as_ref().map(|file| file.believed(clock::now()).map_err(|error| file.why(&error)));
-        let rejection = match report {
-            Some(Ok(facts)) => return facts,
-            other => other.and_then(Result::err),
-        };
-        let mut files = self.files.look();
-        files.unseen.splice(..0, rejection);
-        RootFacts { files, ..RootFacts::default() }
-    }
+    /// Reads the collector's report or, without a valid one, what this process can read itself.
+    fn read(&mut self) -> DiskFacts {
+        let report = self.collector.as_ref().map(|file| (file, file.believed(clock::now())));
+        let mut details = self.collector.as_ref().and_then(|file| file.details(clock::now())).unwrap_or_default();
+        if let Some(fingerprint) = &mut details.fingerprint {
+            fingerprint.host.network = Network::read();
+        }
 
-    fn details(&self) -> RootDetails {
-        self.collector.as_ref().and_then(|file| file.details(clock::now())).unwrap_or_default()
+        let (root, unreadable) = match report {
+            Some((_, Ok(root))) => {
+                let unreadable = unreadable_for_collector(&root, &details);
+                (root, unreadable)
+            }
+            Some((file, Err(error))) => {
+                let why = file.why(&error);
+                let mut files = self.files.look();
+                files.unseen.insert(0, why.clone());
+                // The warden itself reports a collector that does not run.
+                let unreadable = (!matches!(error, Disbelief::Missing)).then_some((Source::Report, why));
+                (RootFacts { files, ..RootFacts::default() }, unreadable.into_iter().collect())
+            }
+            None => (RootFacts { files: self.files.look(), ..RootFacts::default() }, BTreeMap::new()),
+        };
+        DiskFacts { root, details, identity: self.pins.refresh(), unreadable }
     }
+}
+
+fn unreadable_for_collector(root: &RootFacts, details: &RootDetails) -> BTreeMap<Source, String> {
+    // The collector adds the journal's error last.
+    let log = if root.journal { details.log_error.clone() } else { root.files.unseen.last().cloned() };
+    let files = details.fingerprint.is_none().then(|| "the collector's reads timed out; check the disk".to_owned());
+
+    [(Source::Log, log), (Source::Files, files)].into_iter().filter_map(|(source, why)| Some((source, why?))).collect()
 }
 
 /// The API server, kubelet and kube-proxy of this node.

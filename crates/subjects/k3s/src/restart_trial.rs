@@ -111,6 +111,7 @@ fn shows_failure(sample: &Sample, unit: &UnitState) -> bool {
                 .is_some_and(|runtime| runtime.state.passes() == Some(false) || runtime.missing_pause_image.is_some());
             is_runtime_failing
                 || sample.node_ready == Some(false)
+                || sample.service_outage.as_ref().is_some_and(|outage| outage.is_confirmed)
                 || Port::probes(sample).any(|(_, probe)| probe.fails())
         }
         _ => false,

@@ -122,6 +122,32 @@ pub struct CutOff {
     pub lasted: Duration,
 }
 
+/// Evidence that the `kubernetes` Service has stopped answering.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceOutage {
+    pub(crate) address: SocketAddr,
+    /// How the probe fails, such as `times out`.
+    pub(crate) failure: String,
+    pub(crate) has_cilium: bool,
+    /// Whether every endpoint answered in the latest round too.
+    pub(crate) is_confirmed: bool,
+}
+
+impl ServiceOutage {
+    /// Whether k3s's own kube-proxy has the job. Cilium can answer on its health port, but has no `/livez` there.
+    pub(crate) fn is_kube_proxys(&self, sample: &Sample) -> bool {
+        if self.has_cilium { sample.kube_proxy.is_ok() } else { sample.kube_proxy.answers() }
+    }
+}
+
+impl std::fmt::Display for ServiceOutage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the kubernetes Service at {} {}", self.address, self.failure)?;
+        f.write_str(if self.is_confirmed { ", but its endpoints answer directly" } else { "" })?;
+        f.write_str(if self.has_cilium { "; Cilium runs on this node" } else { "" })
+    }
+}
+
 /// One sample of k3s: probe results and facts about the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sample {
@@ -177,6 +203,7 @@ pub struct Sample {
     pub runtime: Option<Runtime>,
     pub cut_off: Option<CutOff>,
     pub lost_link: Option<LostLink>,
+    pub service_outage: Option<ServiceOutage>,
     /// Why k3s could not run since the previous sample. Set only if both samples had a time-out.
     pub starved: Option<Kept>,
     /// What etcd's files show, after k3s has exited because they are damaged.

@@ -10,24 +10,30 @@
 //!   unknown and is repeated soon.
 
 use crate::blame::Blame;
-use crate::changes::{Changes, record::Record};
+use crate::changes::Changes;
+use crate::changes::record::{Experience, Record};
 use crate::classify::steady::SteadyCause;
 use crate::classify::{self, Finding, Judge, Unit};
 use crate::collected::CollectedFile;
-use crate::credential::Monitor;
-use crate::datastore::{Adviser, withdraw_rollback};
+use crate::credential::{self, Monitor};
+use crate::datastore::{Adviser, suspect_external, weigh_changes};
 use crate::discovery::lint::Mistake;
 use crate::history::History;
 use crate::observation::Observation;
 use crate::options::K3sConfig;
 use crate::pods::{Target, Watcher};
 use crate::reading::reading;
+use crate::renamed::{self, Renames};
 use crate::restart_trial::{self, RestartTrial};
+use crate::service::{self, Round};
+use crate::unreadable::Unreadable;
 use crate::{Credential, Observer, Role, Sample, SettingsError, UnitRun, causes, node, pressure};
 use std::mem::{Discriminant, discriminant};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 use zeta_bft_backend::starvation::{Processes, Service, Starvation};
@@ -77,7 +83,14 @@ pub struct Sampler {
     trial: RestartTrial,
     starvation: Starvation,
     record: Option<Record>,
-    /// Tells the pod watcher where and how to connect.
+    /// It outlasts this process only if there is a `record`.
+    experience: Experience,
+    service: service::Monitor,
+    service_rounds: watch::Sender<Option<Round>>,
+    renames: Renames,
+    unreadable: Unreadable,
+    data_dir: PathBuf,
+    /// Tells the pod watcher and the Service's prober where and how to connect.
     target: watch::Sender<Option<Target>>,
     every: Duration,
     grace: Duration,
@@ -122,7 +135,13 @@ impl Sampler {
             credential: Monitor::new(config),
             trial: RestartTrial::new(restart, config),
             starvation: Starvation::default(),
+            experience: record.as_ref().map(Record::experience).unwrap_or_default(),
             record,
+            service: service::Monitor::new(config.grace),
+            service_rounds: watch::Sender::new(None),
+            renames: Renames::default(),
+            unreadable: Unreadable::new(config.grace),
+            data_dir: config.data().to_owned(),
             target: watch::Sender::new(None),
             unit: None,
             since: clock::now(),
@@ -143,6 +162,11 @@ impl Sampler {
         let mut ticks = interval(self.every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut retries = 0;
+
+        let mut prober = JoinSet::new();
+        if self.has_credential {
+            prober.spawn(service::prober::run(self.target.subscribe(), self.service_rounds.clone()));
+        }
 
         loop {
             let mut challenge = None;
@@ -186,6 +210,7 @@ impl Sampler {
         mut challenge: Option<Nonce>,
     ) -> Option<bool> {
         let reader = agent.clone();
+        self.observer.node_names.clone_from(&self.experience.nodes);
         let mut sample = loop {
             if self.note_unit(agent) {
                 self.reclassify(agent).await;
@@ -203,6 +228,10 @@ impl Sampler {
         };
 
         sample.starved = self.starved(&sample).await;
+        let round = self.service_rounds.borrow().clone();
+        sample.service_outage = self.service.note(&sample, round, &mut self.experience.service);
+        self.observer.needs_others |= sample.service_outage.is_some();
+
         self.note_unit(agent);
         // Clearing `run` marks the sample as unusable. If the machine was suspended, part of the sample may be stale.
         // If the collector's report lags, the sample may lack k3s's fatal log line, which decides whether a restart can
@@ -218,6 +247,9 @@ impl Sampler {
         }
 
         self.publish_warnings(agent.board(), &sample);
+        if let Some(save) = self.record.as_mut().and_then(|record| record.pending_write(&self.experience)) {
+            tokio::task::spawn_blocking(save);
+        }
         self.target.send_replace(Some(self.observer.target()));
         agent.measure(&sample);
         Some(self.last.insert(sample).run.is_some())
@@ -236,7 +268,7 @@ impl Sampler {
         }
     }
 
-    fn publish_warnings(&self, board: &Board, sample: &Sample) {
+    fn publish_warnings(&mut self, board: &Board, sample: &Sample) {
         let is_starting = sample.age.is_none_or(|age| age < self.grace);
         let unknown = node::unknown(sample.conditions.as_deref().unwrap_or_default(), is_starting);
         board.set_unknown(PageCause::NodeCondition, unknown);
@@ -249,15 +281,39 @@ impl Sampler {
             sample.levels.as_deref().and_then(|all| pressure::warnings(all, self.has_credential)),
         );
         board.set(PageCause::Credential, self.credential.credential_warnings(self.observer.target().node.as_deref()));
-        board.set(PageCause::CheckFails, self.credential.probe_warnings(sample));
-
-        // A start counts as accepting the files, so the warning must not end unless k3s works.
-        let mistakes = self.observer.mistakes.as_ref().filter(|_| !sample.livez.fails() && !sample.kubelet.fails());
-        board.set(PageCause::K3sConfig, mistakes.map(|all| all.iter().map(Mistake::warning).collect()));
+        self.publish_failing_checks(board, sample);
+        self.publish_mistakes(board, sample);
 
         if let Some(write) = board.pending_write(sample.at) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));
         }
+    }
+
+    fn publish_failing_checks(&mut self, board: &Board, sample: &Sample) {
+        let (mut warnings, mut undecided) = self.unreadable.warnings(sample.at, &self.observer.unreadable);
+        warnings.extend(self.service.notice(sample.at, &self.data_dir));
+        match self.credential.probe_warnings(sample) {
+            Some(failing) => warnings.extend(failing),
+            None => undecided.push(credential::PROBES_KEY.to_owned()),
+        }
+
+        board.set_unknown(PageCause::CheckFails, undecided);
+        board.set(PageCause::CheckFails, Some(warnings));
+    }
+
+    fn publish_mistakes(&mut self, board: &Board, sample: &Sample) {
+        let registered = self.observer.target().node.filter(|_| sample.conditions.is_some());
+        let names = &mut self.experience.nodes;
+        let renamed =
+            registered.and_then(|name| self.renames.warnings(sample.at, names, &name, &self.observer.former_nodes));
+        let undecided = names.iter().filter(|_| renamed.is_none() && names.len() > 1).map(|name| renamed::key(name));
+        board.set_unknown(PageCause::K3sConfig, undecided.collect());
+
+        // A start counts as accepting the files, so the warning must not end unless k3s works.
+        let mistakes = self.observer.mistakes.as_ref().filter(|_| !sample.livez.fails() && !sample.kubelet.fails());
+        let warnings =
+            mistakes.map(|all| all.iter().map(Mistake::warning).chain(renamed.into_iter().flatten()).collect());
+        board.set(PageCause::K3sConfig, warnings);
     }
 
     /// Reads the unit's current state. Returns whether it changed.
@@ -311,12 +367,14 @@ impl Sampler {
             shown.class = Some(FaultClass::Unknown);
         }
         self.adviser.complete(&mut shown, sample, &state);
+        if let Some(hosts) = self.observer.datastore_hosts() {
+            suspect_external(&mut shown, sample, hosts);
+        }
+        let changes = self.changes(sample, &mut shown);
         self.note_change(&shown);
-        let changes = self.changes(sample, &shown);
-        agent.show(
-            sample.at,
-            Observation { finding: view(&shown, self.observer.unseen()), changes, facts: facts(sample) },
-        );
+
+        let facts = facts(sample).into_iter().chain(self.service.fact()).collect();
+        agent.show(sample.at, Observation { finding: view(&shown, self.observer.unseen()), changes, facts });
 
         let rule = Some(finding.row.as_str()).filter(|name| self.judge.table().is_built_in(name));
         self.blame.note(&state);
@@ -327,15 +385,13 @@ impl Sampler {
     }
 
     /// Updates the record of k3s's last stable setup. Returns what has changed since then.
-    fn changes(&mut self, sample: &Sample, finding: &Finding) -> Option<Changes> {
+    fn changes(&mut self, sample: &Sample, finding: &mut Finding) -> Option<Changes> {
         let record = self.record.as_mut()?;
         if let Some(seen) = &self.observer.fingerprint {
             let healthy = finding.class.is_none() && seen.run == sample.run.map(|run| run.invocation.to_string());
-            if let Some(save) = record.note(sample.at, seen, healthy) {
-                tokio::task::spawn_blocking(save);
-            }
+            record.note(sample.at, seen, healthy);
         }
-        record.changes_for(finding.is_explained).map(|changes| withdraw_rollback(changes, finding))
+        weigh_changes(record, finding)
     }
 
     /// Logs the finding if it differs from the last one in its rule, its fault class or whether it may be acted on.

@@ -181,7 +181,11 @@ pub(crate) enum Detected {
     LinkLost,
     /// Like `LinkLost`, and nothing is known that would keep k3s from starting again.
     LinkRestorable,
-    /// Nothing that pods need has stopped working in this run: containerd, the kubelet, kube-proxy, flannel's link or a
-    /// worker's connection.
+    /// The `kubernetes` Service has stopped answering, and kube-proxy runs.
+    ServicesUnreachable,
+    /// The same, on a node where something else does kube-proxy's job.
+    ServicesUnreachableWithoutKubeProxy,
+    /// Nothing that pods need has stopped working in this run: containerd, the kubelet, kube-proxy or its rules,
+    /// flannel's link or a worker's connection.
     PodSupportIntact,
 }

@@ -91,8 +91,8 @@ fn the_minted_credential_can_read_only_health_endpoints_and_node_objects(
     assert_eq!(with(&patch, &node), 403);
     assert_eq!(with(&["-H", "Impersonate-User: system:admin"], "/livez"), 403);
 
-    // Ask the API server to list the credential's permissions. Expect only `get nodes`, and the self-review calls that
-    // Kubernetes allows every authenticated user.
+    // Ask the API server to list the credential's permissions. Expect only `get nodes`, the `kubernetes` Service, and the
+    // self-review calls that Kubernetes allows every authenticated user.
     let review =
         r#"{"apiVersion":"authorization.k8s.io/v1","kind":"SelfSubjectRulesReview","spec":{"namespace":"default"}}"#;
     let url = "https://127.0.0.1:6443/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
@@ -103,7 +103,10 @@ fn the_minted_credential_can_read_only_health_endpoints_and_node_objects(
     let may: BTreeSet<_> = rules.iter().map(|rule| format!("{} {}", rule["verbs"], rule["resources"])).collect();
     let everybody = r#"["create"] ["selfsubjectaccessreviews","selfsubjectrulesreviews"]"#;
     let whoami = r#"["create"] ["selfsubjectreviews"]"#;
-    assert_eq!(may, [everybody, whoami, r#"["get"] ["nodes"]"#].map(str::to_owned).into());
+    let service = r#"["list"] ["services","endpointslices"]"#;
+    assert_eq!(may, [everybody, whoami, r#"["get"] ["nodes"]"#, service].map(str::to_owned).into());
+    let lists = rules.iter().filter(|rule| rule["verbs"][0] == "list");
+    assert_eq!(lists.map(|rule| rule["resourceNames"].to_string()).collect::<Vec<_>>(), [r#"["kubernetes"]"#]);
 
     // Renew the credential, and check that it still grants access. Then empty the CA key: the renewal script must fail
     // and leave the credential unchanged.

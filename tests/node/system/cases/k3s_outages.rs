@@ -1,6 +1,6 @@
 //! Gives a node with real pods one k3s fault after another, mixed with an operator's fixes.
 //!
-//! etcd, kube-apiserver, containerd and the kubelet are real, and run under a stand-in for k3s. The faults and the
+//! etcd, kube-apiserver, containerd, the kubelet and kube-proxy are real, and run under a stand-in for k3s. The faults and the
 //! assertions are in `k3s_outages/scenario.sh`, which is read at run time.
 
 use crate::kube;

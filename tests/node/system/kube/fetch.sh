@@ -1,6 +1,6 @@
 #!/bin/sh
-# Fetches kube-apiserver, the kubelet and kubectl from conda-forge into FOLDER/usr. etcd, containerd, runc, the CNI plugins, busybox and
-# openssl come from Debian 12. The host is not changed.
+# Fetches kube-apiserver, the kubelet, kube-proxy and kubectl from conda-forge into FOLDER/usr. etcd, containerd, runc, the CNI plugins,
+# iptables, busybox and openssl come from Debian 12. The host is not changed.
 #
 #   fetch.sh FOLDER DEBIAN_MIRROR
 set -eu
@@ -32,7 +32,17 @@ dpkg-deb --extract busybox-static_*.deb busybox
 install -D busybox/bin/busybox "$place/usr/local/share/busybox"
 dpkg-deb --fsys-tarfile openssl_*.deb | tar -x -C "$place" ./usr/bin/openssl
 
+apt-get -q download iptables libip4tc2 libip6tc2 libnftnl11 libnetfilter-conntrack3 libnfnetlink0
+for package in iptables_*.deb lib*.deb; do
+    dpkg-deb --fsys-tarfile "$package" | tar -x -C "$place" ./usr/lib
+done
+dpkg-deb --fsys-tarfile iptables_*.deb | tar -x -C "$place" ./usr/sbin/xtables-nft-multi
+for name in iptables iptables-save iptables-restore; do
+    ln -s xtables-nft-multi "$place/usr/sbin/$name"
+done
+
 micromamba create --quiet --yes --no-deps --prefix "$work/conda" --channel conda-forge \
     kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3
-install -D -t "$place/usr/local/bin" "$work/conda/bin/kube-apiserver" "$work/conda/bin/kubelet" "$work/conda/bin/kubectl"
+install -D -t "$place/usr/local/bin" "$work/conda/bin/kube-apiserver" "$work/conda/bin/kubelet" "$work/conda/bin/kube-proxy" \
+    "$work/conda/bin/kubectl"
 rm -r "$work"

@@ -19,7 +19,7 @@ keyUsage = critical, digitalSignature, keyEncipherment, keyCertSign
 [server]
 keyUsage = critical, digitalSignature, keyEncipherment
 extendedKeyUsage = serverAuth
-subjectAltName = IP:127.0.0.1, IP:10.43.0.1, DNS:localhost, DNS:kubernetes, DNS:$(cat /proc/sys/kernel/hostname)
+subjectAltName = IP:127.0.0.1, IP:10.43.0.1, IP:192.0.2.1, DNS:localhost, DNS:kubernetes, DNS:$(cat /proc/sys/kernel/hostname)
 [client]
 keyUsage = critical, digitalSignature, keyEncipherment
 extendedKeyUsage = clientAuth
@@ -34,7 +34,10 @@ ca() {
 # leaf FILE CA KIND SUBJECT: a missing key is made, and never one that is there, were it empty. A certificate that is missing or
 # ends within 90 days is issued, unless /run/k3s-renews-nothing.
 leaf() {
-    [ -e "$1.key" ] || openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out "$1.key"
+    if [ ! -e "$1.key" ]; then
+        openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out "$1.key"
+        rm -f "$1.crt"
+    fi
     if [ -e "$1.crt" ]; then
         [ -e /run/k3s-renews-nothing ] && return
         [ -s "$1.crt" ] || return 0

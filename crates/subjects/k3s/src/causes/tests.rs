@@ -99,7 +99,7 @@ fn all_advice() -> Vec<String> {
 #[test]
 fn advice_that_can_lose_data_first_gives_its_condition_and_says_what_to_copy() {
     let pattern = |text| regex::RegexBuilder::new(text).case_insensitive(true).build().unwrap();
-    let loses_data = pattern(r"\bdelete\b|crictl rm|server --cluster-reset|restore a (snapshot|backup)");
+    let loses_data = pattern(r"\bdelete\b|crictl rm|(server|,) --cluster-reset|restore a (snapshot|backup)");
     let condition = pattern(r"\bif\b");
     let copy = pattern(r"\b(copy|save|back up)\b");
 
@@ -117,7 +117,7 @@ fn advice_that_can_lose_data_first_gives_its_condition_and_says_what_to_copy() {
 fn no_advice_is_shortened_or_masked_in_a_page() {
     let table = Table::built_in();
     let explained = table.rows().iter().filter(|rule| table.is_general(rule) || SYMPTOMS.contains(&rule.name.as_str()));
-    let longest = explained.map(symptom).max_by_key(|symptom| symptom.len()).unwrap();
+    let longest = explained.map(|rule| symptom(&rule.says)).max_by_key(|symptom| symptom.len()).unwrap();
 
     for says in all_advice() {
         let text = format!("{longest}. {says}");

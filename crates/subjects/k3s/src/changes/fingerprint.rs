@@ -1,5 +1,6 @@
-//! Identifies the binary, configuration, kernel and NixOS generation that k3s runs with.
+//! Identifies the binary, configuration, kernel, NixOS generation and host that k3s runs with.
 
+use super::host::Host;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -23,6 +24,20 @@ pub struct Fingerprint {
     pub key: Option<String>,
     pub kernel: Option<String>,
     pub generation: Option<Generation>,
+    /// The host as it is now.
+    #[serde(skip_serializing_if = "Host::is_unknown")]
+    pub(crate) host: Host,
+    /// The host as it was when this invocation was first seen.
+    #[serde(skip_serializing_if = "Host::is_unknown")]
+    pub(crate) host_at_start: Host,
+}
+
+impl Fingerprint {
+    /// The host with which to compare that of `later`. k3s reads its name and address only when it starts, so a run that
+    /// outlived a change of them does not show that the next run can work with it.
+    pub(super) fn host_for(&self, later: &Self) -> &Host {
+        if self.run == later.run { &self.host } else { &self.host_at_start }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

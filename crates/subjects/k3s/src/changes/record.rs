@@ -1,15 +1,17 @@
-//! Records the fingerprint (binary and configuration) with which k3s last ran stably. The record is in an agent's state
-//! directory, so it survives a reboot.
+//! Records the fingerprints with which k3s has worked. The record is in an agent's state directory, so it survives a
+//! reboot.
 //!
-//! * The first healthy invocation is recorded at once. A later one replaces it after being healthy for [`STABLE`].
-//! * A change with which k3s has worked for [`WORKING`] is blamed only for a fault that has no other explanation: no newer
-//!   change, and no cause that a rule names. That much is kept in memory only.
+//! * The first healthy invocation is recorded as stable at once. One that differs replaces it after a day of health.
+//! * Until then its changes are listed, with how long k3s has worked. Once it has worked at all, they get a way back only
+//!   if the error points at them.
 //! * A marker file holds the boot id while the agent runs. A marker left from another boot shows an unclean shutdown.
 //!   Removing the marker needs no free space, so a full disk is not mistaken for an unclean shutdown.
 //! * An unreadable record is treated as missing, and a failed write is only logged.
 
-use super::{Changes, Fingerprint, STABLE};
+use super::{Change, Changes, Fingerprint, Kind, STABLE, differences};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tracing::warn;
@@ -20,8 +22,12 @@ use zeta_bft_host::stored::StoredFile;
 
 /// Maximum size of the file in which a [`Record`] is stored, in bytes.
 const MAX_RECORD: u64 = 256 * 1024;
-/// After this much health, the next fault is a new incident.
-const WORKING: Duration = Duration::from_secs(10);
+/// How long k3s has worked, in seconds and in words. The steps are coarse, because the agents must agree on the text.
+/// After the first, the next fault is a new incident.
+const WORKED: [(u64, &str); 7] =
+    [(10, "10 s"), (60, "1 min"), (300, "5 min"), (600, "10 min"), (1800, "30 min"), (3600, "1 h"), (21_600, "6 h")];
+/// After this much health, a change is no longer listed.
+const FORGOTTEN: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -29,6 +35,26 @@ struct Stored {
     stable: Option<Fingerprint>,
     /// Whether the node has had an unclean shutdown since k3s was last stable.
     unclean: bool,
+    worked: Option<Worked>,
+    experience: Experience,
+}
+
+/// The last fingerprint with which k3s was healthy for a step of [`WORKED`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Worked {
+    with: Fingerprint,
+    /// The highest step that it has reached without a break. An unclean shutdown resets it.
+    seconds: u64,
+}
+
+/// What else an agent has learnt about this node, and must still know after a restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Experience {
+    /// The cluster address at which the `kubernetes` Service has answered.
+    pub(crate) service: Option<IpAddr>,
+    /// The Nodes as which this host has registered, and that may still exist.
+    pub(crate) nodes: BTreeSet<String>,
 }
 
 /// Remembers the fingerprint (binary and configuration) with which k3s last ran stably. It also keeps a marker file,
@@ -37,9 +63,9 @@ struct Stored {
 pub struct Record {
     path: PathBuf,
     stored: Stored,
+    /// What was last handed out for saving.
+    saved: Stored,
     current: Fingerprint,
-    /// The last fingerprint with which k3s was healthy for [`WORKING`].
-    worked: Option<Fingerprint>,
     /// Since when k3s has been healthy without a change to `current` (its version, configuration and so on). `None`
     /// while it is unhealthy.
     healthy_since: Option<Timestamp>,
@@ -58,60 +84,108 @@ impl Record {
         let left_by = files::read_text(&marker, 64).ok();
         if left_by.as_ref().is_some_and(|left_by| *left_by != boot) {
             stored.unclean = true;
+            stored.worked.iter_mut().for_each(|worked| worked.seconds = 0);
             stored.save(&path);
         }
         if left_by.as_ref() != Some(&boot) {
             log_failure(&marker, files::replace(&marker, boot.as_bytes(), 0o600));
         }
-        Self { path, stored, current: Fingerprint::default(), worked: None, healthy_since: None }
+        Self { path, saved: stored.clone(), stored, current: Fingerprint::default(), healthy_since: None }
     }
 
-    /// Updates the record with one sample. If the record changed, returns a blocking closure that saves it to disk.
-    pub fn note(&mut self, now: Timestamp, seen: &Fingerprint, healthy: bool) -> Option<impl FnOnce() + Send + use<>> {
-        // The fingerprint must describe the files that k3s loaded, so keep the first hashes seen for this k3s process.
-        // A restarted collector hashes the files again, and may find edits that k3s has not loaded.
-        let earlier = [Some(&self.current), self.stored.stable.as_ref()];
-        let current = match earlier.into_iter().flatten().find(|earlier| seen.run.is_some() && earlier.run == seen.run)
-        {
-            Some(earlier) => Fingerprint {
-                version: earlier.version.clone().or_else(|| seen.version.clone()),
-                kernel: seen.kernel.clone(),
-                generation: seen.generation.clone(),
-                ..earlier.clone()
-            },
-            None => seen.clone(),
-        };
-        let unchanged = std::mem::replace(&mut self.current, current) == self.current;
-        self.healthy_since = healthy.then(|| self.healthy_since.filter(|_| unchanged).unwrap_or(now));
-        let healthy_for = now.saturating_since(self.healthy_since?);
-        if healthy_for >= WORKING {
-            self.worked = Some(self.current.clone());
+    pub(crate) fn experience(&self) -> Experience {
+        self.stored.experience.clone()
+    }
+
+    /// Updates the record with one sample.
+    pub(crate) fn note(&mut self, now: Timestamp, seen: &Fingerprint, healthy: bool) {
+        let current = self.as_started(seen);
+        let previous = std::mem::replace(&mut self.current, current);
+        let is_unchanged = previous.run == self.current.run && self.is_same_as(&previous);
+        self.healthy_since = healthy.then(|| self.healthy_since.filter(|_| is_unchanged).unwrap_or(now));
+        let Some(healthy_for) = self.healthy_since.map(|since| now.saturating_since(since)) else { return };
+
+        if let Some((seconds, _)) = WORKED.into_iter().rfind(|(seconds, _)| healthy_for.as_secs() >= *seconds) {
+            let earlier = self.stored.worked.as_ref().filter(|worked| self.is_same_as(&worked.with));
+            let seconds = seconds.max(earlier.map_or(0, |worked| worked.seconds));
+            self.stored.worked = Some(Worked { with: self.current.clone(), seconds });
         }
 
-        let is_stable = healthy_for >= STABLE;
-        let stored = Stored { stable: Some(self.current.clone()), unclean: self.stored.unclean && !is_stable };
-        if stored == self.stored || !is_stable && self.stored.stable.is_some() {
+        self.stored.unclean &= healthy_for < STABLE;
+        let is_replaced = |stable| healthy_for >= if self.is_same_as(stable) { STABLE } else { FORGOTTEN };
+        if self.stored.stable.as_ref().is_none_or(is_replaced) {
+            self.stored.stable = Some(self.current.clone());
+        }
+    }
+
+    /// `seen`, with the files that k3s loaded. A restarted collector hashes them again, and may find later edits.
+    fn as_started(&self, seen: &Fingerprint) -> Fingerprint {
+        let worked = self.stored.worked.as_ref().map(|worked| &worked.with);
+        let mut known = [Some(&self.current), worked, self.stored.stable.as_ref()].into_iter().flatten();
+        let Some(earlier) = known.find(|earlier| seen.run.is_some() && earlier.run == seen.run) else {
+            return Fingerprint { host_at_start: seen.host.clone(), ..seen.clone() };
+        };
+
+        // An older release recorded no host.
+        let host_at_start = if earlier.host_at_start.is_unknown() { &seen.host } else { &earlier.host_at_start };
+        Fingerprint {
+            version: earlier.version.clone().or_else(|| seen.version.clone()),
+            kernel: seen.kernel.clone(),
+            generation: seen.generation.clone(),
+            host: seen.host.clone(),
+            host_at_start: host_at_start.clone(),
+            ..earlier.clone()
+        }
+    }
+
+    fn is_same_as(&self, earlier: &Fingerprint) -> bool {
+        differences(earlier, &self.current, false).is_empty()
+    }
+
+    /// If the record or `experience` has changed, returns a blocking closure that saves it to disk.
+    pub(crate) fn pending_write(&mut self, experience: &Experience) -> Option<impl FnOnce() + Send + use<>> {
+        self.stored.experience.clone_from(experience);
+        if self.saved == self.stored {
             return None;
         }
-        self.stored = stored.clone();
+
+        self.saved = self.stored.clone();
+        let stored = self.stored.clone();
         let path = self.path.clone();
         Some(move || stored.save(&path))
     }
 
-    /// The changes that may have caused a fault. `is_explained` says whether a rule has found its cause.
-    pub(crate) fn changes_for(&self, is_explained: bool) -> Option<Changes> {
+    /// The changes that may have caused a fault. `error` is the name of its rule and its evidence.
+    pub(crate) fn changes_for(&self, error: &str) -> Option<Changes> {
         let stable = self.stored.stable.as_ref().unwrap_or(&self.current);
-        let all =
-            Changes::between(stable, &self.current, self.stored.unclean).map(|it| it.since("k3s was last stable"));
-        let worked =
-            self.worked.as_ref().filter(|worked| Changes::between(stable, worked, self.stored.unclean).is_some());
-        let Some(worked) = worked else { return all };
+        let worked = self.stored.worked.as_ref();
 
-        match Changes::between(worked, &self.current, false) {
-            Some(newer) => Some(newer.since("k3s last worked")),
-            None if is_explained => all.map(Changes::cleared),
-            None => all,
+        if let Some(untried) = Changes::of(&self.untried(), |_| true) {
+            let has_older = worked.is_some_and(|worked| !differences(stable, &worked.with, false).is_empty());
+            return Some(untried.since(if has_older { "k3s last worked" } else { "k3s was last stable" }));
         }
+
+        let (_, time) = WORKED.into_iter().rfind(|(seconds, _)| worked.is_some_and(|it| it.seconds >= *seconds))?;
+        let tried = differences(stable, &self.current, self.stored.unclean);
+        let changes = Changes::of(&tried, |change| change.is_named_in(error))?;
+        Some(Changes {
+            what: format!("Before this fault, {} k3s then worked for over {time}.", changes.what),
+            ..changes
+        })
+    }
+
+    /// Whether k3s's data is on another file system than it last worked with.
+    pub(crate) fn has_untried_volume(&self) -> bool {
+        self.untried().iter().any(|change| change.kind == Kind::Volume)
+    }
+
+    /// The changes since k3s last worked.
+    fn untried(&self) -> Vec<Change> {
+        let worked = self.stored.worked.as_ref();
+        let last_good = worked.map(|worked| &worked.with).or(self.stored.stable.as_ref()).unwrap_or(&self.current);
+        let is_unclean = self.stored.unclean && worked.is_none_or(|worked| worked.seconds == 0);
+
+        differences(last_good, &self.current, is_unclean)
     }
 }
 

@@ -2,7 +2,10 @@
 
 use super::record::Record;
 use super::*;
+use crate::classify::Finding;
+use crate::datastore::weigh_changes;
 use crate::log::input;
+use crate::network::Network;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::{BootId, Timestamp};
@@ -11,6 +14,8 @@ const CONFIG: &str = "etc/rancher/k3s/config.yaml";
 const PASSWORD: &str = "etc/rancher/node/password";
 const BINARY: &str = "usr/local/bin/k3s";
 const KERNEL: &str = "proc/sys/kernel/osrelease";
+const HOST_NAME: &str = "proc/sys/kernel/hostname";
+const DATA: &str = "/var/lib/rancher/k3s";
 const UNIT: &str = "etc/systemd/system/k3s.service";
 
 /// A simulated node: a temporary root directory, and one agent's record of the k3s setup that last worked.
@@ -20,17 +25,27 @@ struct Node {
     boot: u8,
     run: u32,
     now: Timestamp,
+    /// Edits what was read from the host.
+    host: fn(&mut Host),
 }
 
 impl Node {
     fn new() -> Self {
-        let mut node = Self { root: tempfile::tempdir().unwrap(), record: None, boot: 0, run: 0, now: Timestamp::ZERO };
+        let mut node = Self {
+            root: tempfile::tempdir().unwrap(),
+            record: None,
+            boot: 0,
+            run: 0,
+            now: Timestamp::ZERO,
+            host: |_| {},
+        };
         node.write(UNIT, "[Service]\nEnvironmentFile=-/etc/k3s.env\nExecStart=/usr/local/bin/k3s server\n");
         node.write("etc/k3s.env", "K3S_AGENT_TOKEN=hunter2\n");
         node.write(CONFIG, "token: hunter2\n");
         node.write(PASSWORD, &"0a".repeat(16));
         node.write(BINARY, "\x7fELF one");
         node.write(KERNEL, "6.12.1\n");
+        node.write(HOST_NAME, "node-1\n");
         node.boot();
         node
     }
@@ -72,8 +87,11 @@ impl Node {
     fn fingerprint(&self) -> Fingerprint {
         let root = self.root.path();
         let run = Some(self.run.to_string());
-        let mut fingerprint = Fingerprint::of_unit(root, "k3s.service", Path::new("/var/lib/rancher/k3s"), run);
-        fingerprint.read_host(root);
+        let mut fingerprint = Fingerprint::of_unit(root, "k3s.service", Path::new(DATA), run);
+        fingerprint.read_host(root, Path::new(DATA));
+        fingerprint.host.network = Some(network("192.0.2.1", Some("on eth0")));
+        fingerprint.host.volumes.insert(DATA.into(), volume("/var/lib/rancher", 1));
+        (self.host)(&mut fingerprint.host);
         fingerprint
     }
 
@@ -83,17 +101,32 @@ impl Node {
         let record = self.record.as_mut().unwrap();
         for _ in 0..minutes {
             self.now = self.now + Duration::from_secs(60);
-            if let Some(save) = record.note(self.now, &fingerprint, healthy) {
+            record.note(self.now, &fingerprint, healthy);
+            if let Some(save) = record.pending_write(&record.experience()) {
                 save();
             }
         }
-        record.changes_for(false)
+        record.changes_for("")
     }
 
     fn fails(&mut self) -> Option<String> {
         self.run += 1;
         self.sample(1, false).map(|changes| format!("{} | {}", changes.what, changes.way_back))
     }
+}
+
+fn network(address: &str, default_route: Option<&str>) -> Network {
+    Network { addresses: [address.parse().unwrap()].into(), default_route: default_route.map(str::to_owned) }
+}
+
+fn volume(mount_point: &str, created: u64) -> host::Volume {
+    host::Volume { mount_point: mount_point.into(), created: Some(created) }
+}
+
+/// The finding for a k3s that keeps exiting with `line`.
+fn crash_loop(line: &str) -> Finding {
+    let config = crate::options::K3sConfig::new(crate::Role::Server);
+    crate::diagnose::diagnose(&config, crate::diagnose::State::CrashLoop, &input::read(line.as_bytes()).unwrap().runs)
 }
 
 fn after(edit: impl FnOnce(&Node)) -> Option<String> {
@@ -109,6 +142,11 @@ fn each_kind_of_change_is_reported_with_undo_advice_after_a_reboot() {
     for (path, text, said) in [
         (BINARY, "\x7fELF two", "the k3s binary changed. | Reinstall k3s in its previous version."),
         (KERNEL, "6.18.2\n", "the kernel changed from 6.12.1 to 6.18.2. | Boot kernel 6.12.1."),
+        (
+            HOST_NAME,
+            "node-2\n",
+            "the host name changed from node-1 to node-2. | Set the host name, or k3s's node-name, to node-1.",
+        ),
         (CONFIG, "token: [", "/etc/rancher/k3s/config.yaml changed. | Undo the edit and restart k3s."),
         ("etc/k3s.env", "", "/etc/k3s.env changed."),
         ("etc/rancher/k3s/config.yaml.d/a.yaml", "", "/etc/rancher/k3s/config.yaml.d/a.yaml was added."),
@@ -153,7 +191,7 @@ fn a_config_change_is_reported_throughout_a_crash_loop_until_k3s_stays_healthy()
         assert!(node.fails().is_some());
         assert!(node.sample(9, true).is_some());
     }
-    assert_eq!(node.sample(2, true), None);
+    assert_eq!(node.sample(24 * 60, true), None);
     node.boot();
     assert_eq!(node.fails(), None);
 }
@@ -169,14 +207,81 @@ fn upgraded(minutes: u32) -> Node {
 }
 
 #[test]
-fn an_upgrade_that_has_worked_is_blamed_only_for_a_fault_without_another_cause() {
-    for (minutes, is_explained, is_blamed) in [(2, true, false), (2, false, true), (0, true, true)] {
+fn an_upgrade_that_has_worked_is_listed_but_gets_a_way_back_only_if_the_error_points_at_it() {
+    let timeout = "FATA[0001] apiserver exited: context deadline exceeded";
+    for (minutes, error, worked, is_blamed) in [
+        (13, timeout, "worked for over 10 min.", false),
+        (2, "FATA[0001] bind: address already in use", "worked for over 1 min.", false),
+        (90, "panic: runtime error: index out of range", "worked for over 1 h.", true),
+        (0, timeout, "binary changed.", true),
+    ] {
         let mut node = upgraded(minutes);
+        node.boot();
         node.fails();
 
-        let changes = node.record.as_ref().unwrap().changes_for(is_explained).unwrap();
-        assert!(changes.what.contains("the k3s binary changed"), "{changes}");
+        let changes = weigh_changes(node.record.as_ref().unwrap(), &mut crash_loop(error)).unwrap();
+        assert!(changes.what.contains("the k3s binary changed") && changes.what.ends_with(worked), "{changes}");
         assert_eq!((changes.way_back.contains("Reinstall"), changes.has_new_binary), (is_blamed, is_blamed));
+    }
+}
+
+#[test]
+fn a_change_of_the_host_is_named_when_the_next_start_fails_however_long_the_old_run_outlived_it() {
+    type Edit = fn(&mut Host);
+    let changes: [(Edit, &str); 4] = [
+        (
+            |host| host.network = Some(network("192.0.2.2", Some("on eth0"))),
+            "address changed from 192.0.2.1 to 192.0.2.2",
+        ),
+        (|host| host.network = Some(network("192.0.2.1", None)), "the default route on eth0 was removed"),
+        (|host| host.iptables = Some("nft".into()), "the iptables back end changed from bundled to nft"),
+        (
+            |host| host.volumes = [(DATA.into(), volume("/", 1))].into(),
+            "from the file system at /var/lib/rancher to the one at /",
+        ),
+    ];
+    for (change, said) in changes {
+        let mut node = Node::new();
+        node.sample(2, true);
+        node.host = change;
+        assert_eq!(node.sample(25 * 60, true), None);
+
+        let found = node.fails().unwrap();
+        assert!(found.contains(said) && !found.contains("not needed"), "{found}");
+    }
+}
+
+#[test]
+fn an_additional_address_is_no_change() {
+    let mut node = Node::new();
+    node.sample(2, true);
+    node.host =
+        |host| host.network.as_mut().unwrap().addresses.extend(["192.0.2.9".parse::<std::net::IpAddr>().unwrap()]);
+    assert_eq!(node.fails(), None);
+}
+
+#[test]
+fn the_iptables_back_end_is_read_from_the_programs_real_name() {
+    let node = Node::new();
+    node.write("usr/sbin/xtables-legacy-multi", "");
+    symlink("xtables-legacy-multi", node.path("usr/sbin/iptables")).unwrap();
+    assert_eq!(node.fingerprint().host.iptables.as_deref(), Some("legacy"));
+}
+
+#[test]
+fn on_the_wrong_disk_no_advice_treats_the_data() {
+    for error in ["FATA[0001] etcd cluster join failed: duplicate node name found", "panic: walpb: crc mismatch"] {
+        let mut node = Node::new();
+        node.sample(2, true);
+        node.host = |host| host.volumes = [(DATA.into(), volume("/var/lib/rancher", 2))].into();
+        node.boot();
+        node.fails();
+
+        let mut finding = crash_loop(error);
+        let changes = weigh_changes(node.record.as_ref().unwrap(), &mut finding).unwrap();
+        assert!(changes.what.contains("another file system was mounted at /var/lib/rancher"), "{changes}");
+        assert!(changes.way_back.contains("mount the earlier file system"), "{changes}");
+        assert!(finding.says.contains("Mount the right one") && !finding.says.contains("recovery.md"), "{finding}");
     }
 }
 

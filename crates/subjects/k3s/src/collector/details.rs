@@ -59,6 +59,7 @@ struct DiskFacts {
     setup: Option<Setup>,
     /// The errors in k3s's log file, if k3s runs with `--log FILE`.
     log: Option<RunLog>,
+    log_error: Option<String>,
     empty_password: bool,
     fingerprint: Option<Fingerprint>,
     disks: Option<Vec<Usage>>,
@@ -78,7 +79,7 @@ impl Disk {
         if run.is_none() || run != self.fingerprint.run {
             self.fingerprint = Fingerprint::of_unit(&self.root, &self.unit, &self.data_dir, run);
         }
-        self.fingerprint.read_host(&self.root);
+        self.fingerprint.read_host(&self.root, &self.data_dir);
         self.fingerprint.clone()
     }
 
@@ -143,7 +144,7 @@ impl Disk {
             self.log_file.take_if(|file| file.path() != path);
             match self.log_file.get_or_insert_with(|| LogFile::new(path.clone())).read(uptime()) {
                 Ok(log) => facts.log = Some(log),
-                Err(error) => facts.unseen.push(format!("k3s's log file {}: {error}", path.display())),
+                Err(error) => facts.log_error = Some(format!("k3s's log file {}: {error}", path.display())),
             }
         }
 
@@ -189,6 +190,8 @@ pub(super) struct DetailsWatch {
     /// The metadata of the journal's files just before the last read, used to detect new entries.
     journal_stamps: Vec<Stamp>,
     journal_error: Option<String>,
+    /// The uptime at which the journal was last known to be readable.
+    readable_at: Duration,
 }
 
 impl DetailsWatch {
@@ -224,6 +227,7 @@ impl DetailsWatch {
             cursor: None,
             polled: None,
             journal_error: None,
+            readable_at: Duration::ZERO,
         }
     }
 
@@ -253,6 +257,7 @@ impl DetailsWatch {
     ) -> RootDetails {
         self.follow(present);
         let now = clock::now();
+        let has_journal = journal.is_some();
         if let Some(journal) = journal
             && self.is_poll_due(now, limit).await
         {
@@ -265,6 +270,7 @@ impl DetailsWatch {
         let DiskFacts {
             setup,
             log,
+            log_error,
             empty_password,
             fingerprint,
             disks,
@@ -275,9 +281,15 @@ impl DetailsWatch {
             restartable,
             mut unseen,
         } = self.disk.work(limit, move |disk| disk.read(run, present, &skipped_keys)).await.unwrap_or_default();
-        unseen.extend(self.journal_error.iter().map(|why| format!("the error lines of {}: {why}", self.unit)));
+        let journal_error = self.journal_error.as_ref().map(|why| format!("the error lines of {}: {why}", self.unit));
+        let log_error = log_error.or(journal_error);
+        unseen.extend(log_error.clone());
 
-        let mut log = log.unwrap_or_else(|| self.tally.summary(uptime()));
+        // Errors do not age while the journal cannot be read, or their faults would seem to end.
+        if has_journal && self.journal_error.is_none() {
+            self.readable_at = uptime();
+        }
+        let mut log = log.unwrap_or_else(|| self.tally.summary(self.readable_at));
         log.errors.retain(|error| error.age < FORGET);
         let fingerprint = fingerprint.map(|fingerprint| Fingerprint { version: log.version.clone(), ..fingerprint });
 
@@ -305,6 +317,7 @@ impl DetailsWatch {
             flannel,
             etcd: None,
             restartable,
+            log_error,
             unseen,
         }
     }

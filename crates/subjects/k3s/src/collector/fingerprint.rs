@@ -5,11 +5,14 @@
 //! there is no usable password, only the files' metadata is hashed.
 
 use crate::changes::fingerprint::{FileHashes, Fingerprint, Generation, PROFILES};
+use crate::changes::host::{Host, Volume};
 use crate::collected::NODE_PASSWORD;
 use crate::discovery::inputs::inputs;
+use crate::files::mount_of;
 use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::files;
 
@@ -21,6 +24,9 @@ const BINARY_HEAD: u64 = 64 * 1024;
 /// k3s's node password is the key for hashing configuration files, but only if it has at least this many bytes. k3s
 /// generates passwords of this length; a shorter one could be guessed.
 const MIN_KEY: usize = 32;
+/// The directories in which k3s's unit finds the host's `iptables`.
+const PROGRAMS: [&str; 6] =
+    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/run/current-system/sw/bin"];
 
 impl Generation {
     fn active(root: &Path, known: Option<Self>) -> Option<Self> {
@@ -50,12 +56,42 @@ impl Fingerprint {
         }
     }
 
-    /// Reads the kernel's version and the NixOS generation. The generation can change while k3s is running.
-    pub(crate) fn read_host(&mut self, root: &Path) {
-        let release = files::read_text(&below(root, "/proc/sys/kernel/osrelease"), 256).ok();
-        self.kernel = release.map(|release| release.trim().to_owned());
+    /// Reads the facts that can change while k3s is running.
+    pub(crate) fn read_host(&mut self, root: &Path, data_dir: &Path) {
+        let kernel = |name: &str| {
+            let text = files::read_text(&below(root, "/proc/sys/kernel").join(name), 256).ok()?;
+            Some(text.trim().to_owned())
+        };
+        let located = |path: PathBuf| Some((path.to_str()?.to_owned(), volume(&below(root, &path))?));
+
+        self.kernel = kernel("osrelease");
         self.generation = Generation::active(root, self.generation.take());
+        self.host = Host {
+            name: kernel("hostname"),
+            volumes: [data_dir.to_owned(), data_dir.join("server/db")].into_iter().filter_map(located).collect(),
+            iptables: iptables(root).map(str::to_owned),
+            network: None,
+        };
     }
+}
+
+/// The file system that holds `path`, or that would hold it once k3s has created it.
+fn volume(path: &Path) -> Option<Volume> {
+    let real = path.ancestors().find_map(|path| path.canonicalize().ok())?;
+    let mount = mount_of(&real)?;
+    let mount_point = real.ancestors().take_while(|path| mount_of(path) == Some(mount)).last()?;
+    let created = mount_point.metadata().ok()?.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+
+    Some(Volume { mount_point: mount_point.to_str()?.to_owned(), created: created.map(|time| time.as_secs()) })
+}
+
+/// `None` for a wrapper script. On a host without `iptables`, k3s uses its own.
+fn iptables(root: &Path) -> Option<&'static str> {
+    let Some(program) = PROGRAMS.iter().find_map(|path| below(root, path).join("iptables").canonicalize().ok()) else {
+        return Some("bundled");
+    };
+    let name = program.file_name()?.to_str()?;
+    ["nft", "legacy"].into_iter().find(|back_end| name.contains(back_end))
 }
 
 fn below(root: &Path, path: impl AsRef<Path>) -> PathBuf {

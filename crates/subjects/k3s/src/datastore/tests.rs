@@ -152,3 +152,20 @@ fn the_advice_outlasts_the_stop_of_k3s_but_not_its_recovery() {
     shown(Finding::unknown(), &well(), UnitWord::Active);
     assert_eq!(shown(stopped.clone(), &down, UnitWord::Stopped), stopped.says);
 }
+
+#[test]
+fn an_external_datastore_is_a_suspect_unless_another_cause_is_known() {
+    for (line, is_suspect) in [
+        ("FATA[0001] apiserver exited: context deadline exceeded", true),
+        ("FATA[0001] leaderelection lost", true),
+        ("FATA[0001] flag provided but not defined: -x", false),
+    ] {
+        let mut finding = found(State::CrashLoop, line);
+        let symptom = crate::causes::symptom(&finding.says).to_owned();
+        suspect_external(&mut finding, &silent(), "db:2379");
+
+        assert!(finding.says.starts_with(&symptom), "{finding}");
+        assert_eq!(finding.says.contains("external datastore at db:2379"), is_suspect, "{finding}");
+    }
+    assert!(SUSPECTING_RULES.iter().all(|name| Table::built_in().row(name).is_some()));
+}

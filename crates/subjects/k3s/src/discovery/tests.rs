@@ -138,3 +138,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn only_the_host_of_an_external_datastore_is_kept() {
+    for (endpoint, hosts) in [
+        ("https://192.0.2.1:2379,https://[2001:db8::2]:2379", Some("192.0.2.1:2379, [2001:db8::2]:2379")),
+        ("postgres://k3s:h@nt,er/2@db.example:5432/k3s?sslmode=disable", Some("db.example:5432")),
+        ("mysql://k3s:hunter2@tcp(db:3306)/k3s", Some("db:3306")),
+        ("mysql://k3s:123?hunter2@tcp(db:3306)/k3s", None),
+        ("postgres://k3s:hunter2", None),
+        ("mysql://root@unix(/run/mysqld.sock)/k3s", None),
+        ("postgres://", None),
+    ] {
+        assert_eq!(datastore_hosts(endpoint).as_deref(), hosts, "{endpoint}");
+    }
+}

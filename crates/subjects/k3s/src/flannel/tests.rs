@@ -66,13 +66,3 @@ fn a_link_is_lost_until_it_is_seen_again_and_obstacles_to_a_restart_are_named() 
         Some((0, Some(Obstacle::InvalidFile("config.yaml".into()))))
     );
 }
-
-#[test]
-fn only_a_usable_default_route_counts() {
-    let ipv4 = |mask| format!("eth0\t00000000\t010200C0\t0003\t0\t0\t0\t{mask}\t0\t0\t0\n");
-    let ipv6 = |link| format!("{0} 00 {0} 00 {0} ffffffff 00000001 00000000 00200200 {link:>8}\n", "0".repeat(32));
-
-    assert!(lists_default_route(&ipv4("00000000"), ""));
-    assert!(lists_default_route("", &ipv6("eth0")));
-    assert!(!lists_default_route(&ipv4("00000080"), &ipv6("lo")));
-}

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Stands in for `k3s server` with embedded etcd. It runs the real components, and ends when one does. Containers outlive it.
-# It has no scheduler, controllers or kube-proxy, and a bridge takes flannel's place.
+# It has no scheduler or controllers, and a bridge takes flannel's place.
 set -eu
 [[ ${1:-} != --version ]] || exec /opt/kube/k3s.sh --version
 
@@ -44,16 +44,25 @@ start_kubelet() {
     (await curl -sf http://127.0.0.1:10248/healthz) || { kubelet --help | sed -n '/^Usage:/,$p'; exit 1; }
 }
 
+# These flags keep it from changing the kernel's settings, which belong to the host.
+start_kube_proxy() {
+    start kube-proxy --kubeconfig $agent/kubeproxy.kubeconfig --cluster-cidr 10.42.0.0/16 --healthz-bind-address 127.0.0.1 \
+        --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 \
+        --iptables-localhost-nodeports=false --oom-score-adj 0
+    await curl -sf http://127.0.0.1:10256/livez
+}
+
 echo "time=\"$(date -Is)\" level=info msg=\"Starting k3s v1.34.3+k3s1\""
 journalctl --sync
 write_configuration
 write_kubeconfig $agent/kubelet.kubeconfig $agent/client-kubelet
+write_kubeconfig $agent/kubeproxy.kubeconfig $agent/client-kube-proxy
 write_kubeconfig /etc/rancher/k3s/k3s.yaml $data/server/tls/client-admin
 
 start etcd --data-dir $data/server/db/etcd --logger zap --log-level warn --heartbeat-interval 20 --election-timeout 200
 await curl -sf http://127.0.0.1:2379/health
 
-start env APISERVER_FLAGS='--disable-admission-plugins=ServiceAccount --watch-cache=false' /opt/kube/k3s.sh server
+start env APISERVER_FLAGS='--disable-admission-plugins=ServiceAccount --watch-cache=false --bind-address=0.0.0.0' /opt/kube/k3s.sh server
 await curl -sf --cacert $agent/server-ca.crt --cert $data/server/tls/client-admin.crt --key $data/server/tls/client-admin.key \
     https://127.0.0.1:6443/readyz
 
@@ -62,6 +71,7 @@ start containerd --config $agent/etc/containerd/config.toml --address $socket --
 await ctr --address $socket --connect-timeout 1s version
 
 start_kubelet
+start_kube_proxy
 echo "time=\"$(date -Is)\" level=info msg=\"k3s is up and running\""
 systemd-notify --ready
 wait -n

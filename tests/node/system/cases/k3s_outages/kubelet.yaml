@@ -2,7 +2,7 @@ apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 containerRuntimeEndpoint: unix:///run/k3s/containerd/containerd.sock
 nodeStatusUpdateFrequency: 2s
-# A test node has no cgroup controllers, iptables or DNS, and shares the host's swap and disk.
+# A test node has no cgroup controllers or DNS, and shares the host's swap and disk.
 cgroupsPerQOS: false
 enforceNodeAllocatable: []
 makeIPTablesUtilChains: false

@@ -1,6 +1,8 @@
 # shellcheck shell=bash disable=SC2154 # scenario.sh sets the shared variables.
 # Sets up the node for scenario.sh.
 
+good_config() { echo 'write-kubeconfig-mode: "0600"'; }
+
 # The kubelet insists on some kernel settings, which belong to the host. Files inside the node cover them.
 prepare_host() {
     local setting
@@ -28,8 +30,9 @@ prepare_host() {
     ip address add 10.42.0.1/24 dev cni0
 }
 
+# install_k3s PROGRAM
 install_k3s() {
-    install /opt/k3s_outages/k3s.sh /usr/local/bin/k3s
+    install "$1" /usr/local/bin/k3s
     chmod +x /opt/kube/k3s.sh
     sed 's/^RestartSec=.*/RestartSec=3s\nNotifyAccess=all/' /opt/kube/k3s.service >/etc/systemd/system/k3s.service
 

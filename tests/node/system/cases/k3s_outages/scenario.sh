@@ -4,7 +4,6 @@ set -Eeuo pipefail
 
 data=/var/lib/rancher/k3s
 config=/etc/rancher/k3s/config.yaml
-good_config() { echo 'disable-kube-proxy: true'; }
 
 # shellcheck source=tests/node/system/cases/k3s_outages/support.sh
 source /opt/k3s_outages/support.sh
@@ -15,9 +14,10 @@ trap 'report_failure "$BASH_COMMAND"' ERR
 set_up() {
     prepare_host
     build_image
-    install_k3s
+    install_k3s /opt/k3s_outages/k3s.sh
     ctr images import /root/images.tar >/dev/null
     start_pod web
+    iptables --table raw --append OUTPUT --destination 10.43.0.1 --jump DROP
     start_committee
 
     await pod_answers web
@@ -26,13 +26,23 @@ set_up() {
     await is_healthy
 }
 
+a_service_probe_that_never_passed_is_only_listed() {
+    grep -qx 'IPAddressAllow=10.43.0.1 192.0.2.1' /etc/systemd/system/zeta-bft-agent@.service.d/k3s-service.conf
+    await has_text doctor 'it has never answered them at 10.43.0.1:443'
+    is_healthy
+
+    iptables --table raw --flush
+    await has_text explain 'Service at 10.43.0.1:443 answers'
+    [[ -z $(notices) ]]
+}
+
 the_credential_reads_only_health_and_nodes() {
     local path credential=(--cert /etc/zeta-bft/k3s/client.crt --key /etc/zeta-bft/k3s/client.key)
 
     for path in livez readyz livez/ping readyz/etcd "api/v1/nodes/$HOSTNAME"; do
         [[ $(http_status "$path" "${credential[@]}") == 200 && $(http_status "$path") == 401 ]]
     done
-    for path in api/v1/secrets api/v1/nodes api/v1/namespaces/kube-system metrics logs; do
+    for path in api/v1/secrets api/v1/nodes api/v1/services api/v1/namespaces/kube-system metrics logs; do
         [[ $(http_status $path "${credential[@]}") == 403 ]]
     done
 }
@@ -110,10 +120,21 @@ a_lost_cni_configuration() {
     fails has_text history 'did not help'
 }
 
+# At first the collector's journalctl times out, as on a busy host.
 a_lost_pause_image() {
     next_fault 'failed to get sandbox image'
+    mv /usr/bin/journalctl /usr/bin/journalctl.real
+    install /dev/stdin /usr/bin/journalctl <<'END'
+#!/bin/sh
+! grep -q zeta-bft-lookout /proc/self/cgroup || exec sleep 10
+exec /usr/bin/journalctl.real "$@"
+END
     ctr images remove images.test/pause:1 >/dev/null
     start_pod second
+
+    await has_text status "k3s's log cannot be read"
+    has_text status 'journalctl timed out'
+    mv /usr/bin/journalctl.real /usr/bin/journalctl
 
     await_page 'pause image is missing'
     ctr images import /root/images.tar >/dev/null
@@ -151,13 +172,42 @@ a_restore() {
     repairs_are 'BROKEN restart ok' 'BROKEN restart ok' 'CRASH copy-aside ok'
 }
 
-steps=(set_up the_credential_reads_only_health_and_nodes a_port_clash a_typo_while_fixing_it an_empty_key_just_after a_hung_datastore
-    a_hang a_lost_cni_configuration a_lost_pause_image a_damaged_datastore a_restore)
+# kube-proxy does not notice this, because its chains stay. The budget is spent, so no trial restart follows.
+flushed_iptables() {
+    next_fault 'the kubernetes Service at 10.43.0.1:443'
+    iptables --table nat --flush
+
+    await_page 'Services do not work'
+}
+
+# The operator's restart for the last fault also brings a new name. The pods of the old Node stop.
+a_new_host_name() {
+    local old=$HOSTNAME
+    forget_notices
+    stop_k3s
+    hostname renamed
+    rm $data/agent/client-kubelet.crt
+    systemctl start k3s
+
+    # This stands in for the node controller.
+    kubectl patch node "$old" --subresource status --patch '{"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}' >/dev/null
+    await has_text status "registers as renamed, and its former Node $old is not Ready"
+    await is_healthy
+
+    kubectl delete node "$old" >/dev/null
+    await fails has_text status 'former Node'
+}
+
+steps=(set_up a_service_probe_that_never_passed_is_only_listed the_credential_reads_only_health_and_nodes a_port_clash
+    a_typo_while_fixing_it an_empty_key_just_after a_hung_datastore a_hang a_lost_cni_configuration a_lost_pause_image
+    a_damaged_datastore a_restore flushed_iptables a_new_host_name)
 for step in "${steps[@]}"; do
     started=$SECONDS
     $step
-    kill -0 "$web_process"
-    answers "$web_address"
+    if [[ $step != a_new_host_name ]]; then
+        kill -0 "$web_process"
+        answers "$web_address"
+    fi
     echo "k3s outages: $step took $((SECONDS - started)) s"
 done
 journalctl --quiet --identifier paged --output cat

@@ -12,6 +12,7 @@ report_failure() {
     ((BASH_SUBSHELL == 0)) || return 0
     echo "failed at lines ${BASH_LINENO[*]}: $1"
     set +e
+    zeta-bft status
     zeta-bft explain k3s
     zeta-bft history k3s
     journalctl --quiet --identifier paged
@@ -56,6 +57,10 @@ await_page() {
     await has_text notices "I saw $error"
 }
 
+# These commands wrap their lines, and fail if the node is not healthy.
+doctor() { zeta-bft doctor | tr -s ' \n' ' ' || true; }
+explain() { zeta-bft explain k3s | tr -s ' \n' ' ' || true; }
+status() { zeta-bft status | tr -s ' \n' ' ' || true; }
 history() { zeta-bft history k3s; }
 
 # The fault class, action and outcome of each repair of k3s.

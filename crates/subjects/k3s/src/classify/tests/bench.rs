@@ -59,6 +59,7 @@ pub(crate) fn well() -> Sample {
         runtime: None,
         cut_off: None,
         lost_link: None,
+        service_outage: None,
         starved: None,
         etcd: None,
     }

@@ -334,6 +334,8 @@ fn every_built_in_rule_is_valid_and_covered_by_a_test() {
         "containerd-not-answering",
         "flannel-link-blocked",
         "pause-image-missing",
+        "services-unreachable",
+        "services-unreachable-without-kube-proxy",
     ];
 
     for (row, _) in &rows {

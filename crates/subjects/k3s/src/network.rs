@@ -1,0 +1,146 @@
+//! Reads the host's own addresses and its default route from `/proc`. The agents' sandbox allows no netlink socket.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::Path;
+use zeta_bft_host::files;
+
+/// Maximum size of one of the kernel's tables, in bytes.
+const MAX_TABLE: u64 = 1024 * 1024;
+/// How the names of the links begin that come and go with k3s, its network plugin or another container engine.
+const CONTAINER_LINKS: [&str; 9] = ["cni", "flannel", "cilium", "cali", "vxlan.", "tunl", "kube-", "docker", "br-"];
+/// k3s's default networks for pods and Services. Some of their addresses have no route.
+const CLUSTER_NETWORKS: (u32, u32) = (0x0a2a_0000, 0xfffe_0000);
+/// The flag of an IPv6 privacy address, which the kernel replaces daily.
+const TEMPORARY: u8 = 0x01;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Network {
+    /// Without those of loopback and of containers' networks.
+    pub(crate) addresses: BTreeSet<IpAddr>,
+    /// Such as `via 192.0.2.254 on eth0`.
+    pub(crate) default_route: Option<String>,
+}
+
+struct Route<'a> {
+    link: &'a str,
+    destination: u32,
+    gateway: u32,
+    metric: u32,
+    mask: u32,
+}
+
+impl<'a> Route<'a> {
+    fn parse(line: &'a str) -> Option<Self> {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        let [link, destination, gateway, _, _, _, metric, mask, ..] = fields[..] else { return None };
+        let address = |hex| u32::from_str_radix(hex, 16).ok().map(u32::from_be);
+
+        Some(Self {
+            link,
+            destination: address(destination)?,
+            gateway: address(gateway)?,
+            metric: metric.parse().ok()?,
+            mask: address(mask)?,
+        })
+    }
+}
+
+impl Network {
+    /// `None` if the IPv4 tables cannot be read. A kernel may have no IPv6.
+    pub(crate) fn read() -> Option<Self> {
+        let table = |name| files::read_text(&Path::new("/proc/self/net").join(name), MAX_TABLE).ok();
+        let ipv6 = |name| table(name).unwrap_or_default();
+        Some(Self::parse(&table("route")?, &table("fib_trie")?, &ipv6("ipv6_route"), &ipv6("if_inet6")))
+    }
+
+    fn parse(route: &str, fib_trie: &str, ipv6_route: &str, if_inet6: &str) -> Self {
+        let routes: Vec<_> = route.lines().filter_map(Route::parse).collect();
+        let of_containers = routes.iter().filter(|route| is_of_containers(route.link) && route.mask != 0);
+        let excluded: Vec<_> =
+            of_containers.map(|route| (route.destination, route.mask)).chain([CLUSTER_NETWORKS]).collect();
+        let is_own = |address: &Ipv4Addr| {
+            let is_excluded = excluded.iter().any(|(network, mask)| address.to_bits() & mask == *network);
+            !(is_excluded || address.is_loopback() || address.is_link_local())
+        };
+        let ipv4 = local_addresses(fib_trie).into_iter().filter(is_own).map(IpAddr::from);
+
+        let default = routes.iter().filter(|route| route.mask == 0).min_by_key(|route| route.metric);
+        let default_route = default.map(|Route { link, gateway, .. }| match *gateway {
+            0 => format!("on {link}"),
+            gateway => format!("via {} on {link}", Ipv4Addr::from_bits(gateway)),
+        });
+
+        Self {
+            addresses: ipv4.chain(if_inet6.lines().filter_map(lasting_ipv6_address)).collect(),
+            default_route: default_route.or_else(|| ipv6_route.lines().find_map(ipv6_default_route)),
+        }
+    }
+}
+
+fn is_of_containers(link: &str) -> bool {
+    CONTAINER_LINKS.iter().any(|start| link.starts_with(start))
+}
+
+/// Each leaf of the trie is a line with its address, and then one line for each of its routes.
+fn local_addresses(fib_trie: &str) -> Vec<Ipv4Addr> {
+    let mut addresses = Vec::new();
+    let mut leaf = None;
+
+    for line in fib_trie.lines().map(str::trim) {
+        match line.strip_prefix("|-- ") {
+            Some(address) => leaf = address.parse::<Ipv4Addr>().ok(),
+            None if line == "/32 host LOCAL" => addresses.extend(leaf),
+            None => {}
+        }
+    }
+    addresses
+}
+
+fn lasting_ipv6_address(line: &str) -> Option<IpAddr> {
+    let [address, _, _, scope, flags, link] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+    let is_lasting = scope == "00" && u8::from_str_radix(flags, 16).ok()? & TEMPORARY == 0 && !is_of_containers(link);
+    is_lasting.then_some(Ipv6Addr::from_bits(u128::from_str_radix(address, 16).ok()?).into())
+}
+
+/// IPv6 always lists a default route through `lo`, which rejects every packet.
+fn ipv6_default_route(line: &str) -> Option<String> {
+    let [_, prefix_length, .., link] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+    (prefix_length == "00" && link != "lo").then(|| format!("on {link}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// All tables here are constructed.
+    fn route(link: &str, [destination, gateway, mask]: [[u8; 4]; 3], metric: u32) -> String {
+        let [destination, gateway, mask] = [destination, gateway, mask].map(u32::from_ne_bytes);
+        format!("{link}\t{destination:08X}\t{gateway:08X}\t0003\t0\t0\t{metric}\t{mask:08X}\t0\t0\t0\n")
+    }
+
+    #[test]
+    fn only_the_preferred_usable_default_route_counts() {
+        let default = |ipv4: &str, ipv6: &str| Network::parse(ipv4, "", ipv6, "").default_route;
+        let ipv6 = |link| format!("{0} 00 {0} 00 {0} ffffffff 00000001 00000000 00200200 {link:>8}\n", "0".repeat(32));
+        let two = route("wlan0", [[0; 4]; 3], 600) + &route("eth0", [[0; 4], [192, 0, 2, 254], [0; 4]], 100);
+
+        assert_eq!(default(&two, &ipv6("eth1")).as_deref(), Some("via 192.0.2.254 on eth0"));
+        assert_eq!(default("", &ipv6("eth0")).as_deref(), Some("on eth0"));
+        assert_eq!(default(&route("tun0", [[0; 4], [0; 4], [128, 0, 0, 0]], 0), &ipv6("lo")), None);
+    }
+
+    #[test]
+    fn addresses_that_come_and_go_by_themselves_are_left_out() {
+        let routes = route("cni0", [[10, 8, 0, 0], [0; 4], [255, 255, 255, 0]], 0);
+        let local = ["10.8.0.0", "10.8.0.1", "10.43.0.10", "127.0.0.1", "192.0.2.1"];
+        let trie = local.map(|address| format!("  |-- {address}\n     /32 host LOCAL\n")).concat()
+            + "  |-- 192.0.2.255\n     /32 link BROADCAST\n";
+        let ipv6 = [(1, "00 80 eth0"), (2, "00 01 eth0"), (3, "20 80 eth0"), (4, "00 80 flannel-v6.1")]
+            .map(|(last, rest)| format!("20010db8{last:024x} 02 40 {rest}\n"));
+
+        let found = Network::parse(&routes, &trie, "", &ipv6.concat()).addresses;
+        assert_eq!(found.iter().map(IpAddr::to_string).collect::<Vec<_>>(), ["192.0.2.1", "2001:db8::1"]);
+    }
+}

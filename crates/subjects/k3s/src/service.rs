@@ -1,0 +1,147 @@
+//! Tells whether Services work from this node, by connecting to the cluster address of the `kubernetes` Service.
+//!
+//! * That tests the rules of kube-proxy or its replacement, but not the forwarding between pods.
+//! * An outage begins only if the probe has passed on this node, and every endpoint answers directly. Otherwise the
+//!   cause may be the agents' sandbox or a server that is down.
+//! * Only a passing probe ends an outage. A restart of k3s that does not help is then not taken for a repair.
+
+pub(crate) mod prober;
+#[cfg(test)]
+mod tests;
+
+pub use prober::addresses_for_root;
+
+use crate::sample::ServiceOutage;
+use crate::when::shown;
+use crate::{Probe, Sample};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_published::warnings::Warning;
+use zeta_bft_settings::platform::platform;
+
+/// kube-proxy notices within 30 s that its chains were deleted, and writes them again.
+const SELF_REPAIR: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Addresses {
+    pub(crate) cluster: SocketAddr,
+    pub(crate) endpoints: Vec<SocketAddr>,
+}
+
+impl Addresses {
+    /// The value of `IPAddressAllow=` that the probe needs. systemd's filter sees an endpoint's address in the packets
+    /// that leave, and the cluster address in those that return.
+    pub fn allow_list(&self) -> String {
+        let all: BTreeSet<_> = self.endpoints.iter().chain([&self.cluster]).map(SocketAddr::ip).collect();
+        all.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// One round of probes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Round {
+    /// The Service's cluster address and its answer, if the address is known.
+    pub(crate) answer: Option<(SocketAddr, Probe)>,
+    /// Why a failure at that address would prove nothing.
+    pub(crate) doubt: Option<Doubt>,
+    pub(crate) has_cilium: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// The API server does not give the Service's addresses.
+    Lookup(Probe),
+    /// This endpoint does not answer directly.
+    Silent(SocketAddr, Addresses),
+}
+
+/// Follows the rounds of probes.
+#[derive(Debug)]
+pub(crate) struct Monitor {
+    /// How long a failure must last.
+    wait: Duration,
+    grace: Duration,
+    latest: Option<Round>,
+    failing_since: Option<Timestamp>,
+    outage: Option<ServiceOutage>,
+    /// Since when a failure would not have counted, although k3s was ready.
+    blind_since: Option<Timestamp>,
+}
+
+impl Monitor {
+    pub(crate) fn new(grace: Duration) -> Self {
+        Self { wait: grace.min(SELF_REPAIR), grace, latest: None, failing_since: None, outage: None, blind_since: None }
+    }
+
+    /// Takes the latest round, and returns the outage if there is one. `passed` is where the Service last answered.
+    pub(crate) fn note(
+        &mut self,
+        sample: &Sample,
+        round: Option<Round>,
+        passed: &mut Option<IpAddr>,
+    ) -> Option<ServiceOutage> {
+        let Round { answer, doubt, has_cilium } = self.latest.insert(round?).clone();
+        if let Some((address, _)) = answer.as_ref().filter(|(_, answer)| answer.answers()) {
+            *passed = Some(address.ip());
+            self.outage = None;
+        }
+
+        let counts = |(address, _): &(SocketAddr, Probe)| *passed == Some(address.ip()) && doubt.is_none();
+        let answer = answer.filter(counts);
+        let is_ready = matches!(sample.readiness(), Some(Probe::Status { code: 200 | 404, .. }));
+        let is_expected = sample.kube_proxy.answers() || has_cilium || passed.is_some();
+        let is_blind = answer.is_none() && is_ready && is_expected;
+        self.blind_since = is_blind.then(|| self.blind_since.unwrap_or(sample.at));
+
+        let failure = answer.filter(|(_, answer)| !answer.answers());
+        self.failing_since = failure.as_ref().map(|_| self.failing_since.unwrap_or(sample.at));
+        let has_lasted = self.failing_since.is_some_and(|since| sample.at.saturating_since(since) >= self.wait);
+
+        match failure.filter(|_| has_lasted || self.outage.is_some()) {
+            Some((address, answer)) => {
+                self.outage = Some(ServiceOutage { address, failure: shown(&answer), has_cilium, is_confirmed: true });
+            }
+            None => self.outage.iter_mut().for_each(|outage| outage.is_confirmed = false),
+        }
+        self.outage.clone()
+    }
+
+    /// The latest answer, for `explain`.
+    pub(crate) fn fact(&self) -> Option<String> {
+        let (address, answer) = self.latest.as_ref()?.answer.as_ref()?;
+        let answer = if answer.answers() { "answers".to_owned() } else { shown(answer) };
+        Some(format!("the kubernetes Service at {address} {answer}"))
+    }
+
+    /// Says why an outage would go unnoticed. It does not page, because nothing is known to be broken.
+    pub(crate) fn notice(&self, now: Timestamp, data_dir: &Path) -> Option<Warning> {
+        self.blind_since.filter(|since| now.saturating_since(*since) >= self.grace)?;
+        let round = self.latest.as_ref()?;
+        let allow = |what: &str| {
+            let by_hand = "run `zeta-bft guard k3s` again, which opens the agents' sandbox".to_owned();
+            format!("If {what}, {}.", platform().allow_addresses(by_hand, "tcpAllow"))
+        };
+
+        let (why, next_step) = match &round.doubt {
+            Some(Doubt::Lookup(answer)) => (
+                format!("the query for its addresses {}", shown(answer)),
+                format!(
+                    "On a server, copy this version's share/zeta-bft/k3s/rbac.yaml to {}/server/manifests/zeta-bft.yaml.",
+                    data_dir.display()
+                ),
+            ),
+            Some(Doubt::Silent(endpoint, addresses)) => (
+                format!("its endpoint {endpoint} does not answer them; they must reach {}", addresses.allow_list()),
+                allow("that server works"),
+            ),
+            None => {
+                (format!("it has never answered them at {}", round.answer.as_ref()?.0), allow("Services work in pods"))
+            }
+        };
+        let text = format!("the agents cannot tell whether Services work, by the kubernetes Service: {why}").into();
+        Some(Warning { key: "service".to_owned(), text, next_step, page: false, ..Warning::default() })
+    }
+}
