@@ -6,11 +6,11 @@ use std::fmt;
 use std::time::Duration;
 
 pub struct Outage {
-    downtime: Duration,
+    pub downtime: Duration,
     /// Whether the subject worked at the end. If not, `downtime` is a lower bound.
-    has_ended: bool,
+    pub has_ended: bool,
     /// The time from the first failure to the first page, and that page's cause.
-    page: Option<(Duration, String)>,
+    pub page: Option<(Duration, String)>,
 }
 
 impl Outage {
