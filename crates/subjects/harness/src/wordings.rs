@@ -81,7 +81,7 @@ pub(super) static API: &[Rule] = rules![
     Setup: r"\bmodels?\b[ -~]{0,80}\b(not found|not exist|not supported|deprecated|retired|no longer available)\b",
     Setup: r"\bapi has not been used in project\b|\baccessnotconfigured\b|\bservice_disabled\b",
     // The CLI refuses its input.
-    Setup: r"\berror processing the \S+ command\b|\bunknown slash command\b|\b(empty|invalid) prompt\b",
+    Setup: r"\berror processing the [!-~]+ command\b|\bunknown slash command\b|\b(empty|invalid) prompt\b",
     Setup: r"\bno (input|prompt) (was )?provided\b|\b(input|prompt) (must be provided|cannot be empty)\b",
     Quota: r"\bspend(ing)? (limit|cap)\b|\bout of credits\b|\b(hit|reached) your [\w' -]*limits?\b",
     Auth: r"\binvalid_grant\b|\b(token|session|login|credentials?) (has |have |is |was )?(been )?(expired|revoked)\b",

@@ -157,7 +157,8 @@ impl PersonaHistory {
     }
 
     pub(super) fn calls_have_run_with(&self, program: Option<&str>, cli: Option<&CliHistory>) -> bool {
-        let is_same_release = self.release.as_ref().zip(cli).is_none_or(|(release, cli)| *release == cli.installed);
+        let update = cli.filter(|cli| cli.is_update);
+        let is_same_release = self.release.as_ref().zip(update).is_none_or(|(release, cli)| *release == cli.installed);
         self.program.as_deref() == program && is_same_release
     }
 }

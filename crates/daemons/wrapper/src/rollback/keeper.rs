@@ -8,7 +8,7 @@ use super::settings::{Fingerprint, SettingsKeeper};
 use super::target::{Members, Target};
 use super::trial::Trial;
 use super::unfinished;
-use super::worker::{Scan, Worker};
+use super::worker::{self, Scan, Worker};
 use crate::judge::{CliHistory, PersonaHistory};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ type Variable = (&'static str, &'static str);
 /// Identifies an installation of the CLI together with its settings.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Setup {
-    installed: String,
+    installed: Option<worker::Fingerprint>,
     settings: Option<Vec<Fingerprint>>,
 }
 
@@ -51,6 +51,8 @@ pub struct Keeper {
     trial: Trial,
     /// A scan of the CLI installation that the current tick uses.
     before: Option<Scan>,
+    /// The installation's metadata in the last scan that finished.
+    scanned: Option<worker::Fingerprint>,
     is_scan_late: bool,
     /// When this wrapper was first about to run the CLI.
     first_run_due: Option<Timestamp>,
@@ -112,6 +114,7 @@ impl Keeper {
         match scan {
             Ok(Ok(Some(scan))) => {
                 self.trial.observe(scan.installed.id.clone(), scan.saved.clone(), scan.record.clone());
+                self.scanned = scan.fingerprint();
                 self.before = Some(scan);
                 self.remember_version();
             }
@@ -189,9 +192,11 @@ impl Keeper {
     }
 
     pub(crate) async fn has_changed_since_scan(&self) -> bool {
-        let Some(scanned) = self.before.as_ref().map(Scan::fingerprint) else { return false };
+        if self.before.is_none() {
+            return false;
+        }
         let now = tokio::time::timeout(SCAN_LIMIT, self.spawn(|worker| worker.fingerprint())).await;
-        !matches!(now, Ok(Ok(now)) if now == scanned)
+        !matches!(now, Ok(Ok(now)) if now == self.scanned)
     }
 
     /// The history of the CLI with which the tick began. `persona` takes over what an earlier zeta-bft stored here.
@@ -211,7 +216,7 @@ impl Keeper {
 
     /// The installation as last scanned, and the current settings.
     pub(crate) async fn setup(&mut self) -> Setup {
-        Setup { installed: self.trial.installed.clone(), settings: self.settings.fingerprints().await }
+        Setup { installed: self.scanned.clone(), settings: self.settings.fingerprints().await }
     }
 
     /// Retries or verifies the copy between ticks. Call this only if the last tick succeeded with the scanned installation.

@@ -17,7 +17,7 @@ const RETRY: Duration = Duration::from_mins(10);
 /// How long to wait before verifying the saved copy's checksums again, while the installation is unchanged.
 const VERIFY: Duration = Duration::from_hours(24);
 
-type Fingerprint = Vec<(PathBuf, String)>;
+pub(super) type Fingerprint = Vec<(PathBuf, String)>;
 
 /// The state of the installed CLI and of its saved copy before a tick.
 #[derive(Debug)]
@@ -113,10 +113,15 @@ impl Worker {
     /// last-known-good copy.
     pub fn finish(&mut self, scan: Scan, mut record: Record, save: bool) {
         let is_new = scan.saved.as_ref() != Some(&scan.installed.id);
-        let saved =
-            if save { scan.fingerprint.and_then(|ticked| self.save(scan.installed.id, &ticked)) } else { Ok(false) };
+        let saved = if save {
+            scan.fingerprint.and_then(|ticked| self.save(scan.installed.id.clone(), &ticked))
+        } else {
+            Ok(false)
+        };
         if is_new && matches!(saved, Ok(true)) {
             record.rollback = None;
+            // From now on, the release has the id of its copy.
+            record.remember(Release { id: self.handled.clone(), ..scan.installed }, None);
         }
         let recorded = self.write(&scan.record, record);
         if save || recorded.is_err() {
