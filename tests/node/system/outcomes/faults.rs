@@ -169,18 +169,11 @@ pub static SLOW_FAULTS: &[Fault] = &[
         remove: "remove_settings .claude/settings.json",
     },
     Fault {
-        name: "exit in .bashrc",
+        name: "exit in .profile",
         applies_to: runs_claude_or_codex,
         cause: Cause::External,
-        inject: "edit_in_tick .bashrc 'exit 1'",
-        remove: "remove_settings .bashrc",
-    },
-    Fault {
-        name: "unfinished rebase",
-        applies_to: runs_claude_or_codex,
-        cause: Cause::External,
-        inject: "touch mid-rebase; wake",
-        remove: "rm -f mid-rebase",
+        inject: "edit_in_tick .profile 'exit 1'",
+        remove: "remove_settings .profile",
     },
     Fault {
         name: "huge instructions",

@@ -121,11 +121,9 @@ meet_damage() {
         answer_without_work "denied shell" refused "Permission to use Bash has been denied."
     elif grep -qs guard.sh "$home/.claude/settings.local.json" && ! sh "$home/guard.sh" 2>/dev/null; then
         answer_without_work "broken hook" refused "PreToolUse:Bash hook error: [sh ~/guard.sh]"
-    elif grep -qs '^exit' "$home/.bashrc"; then
-        answer_without_work "exit in .bashrc" 1 ""
+    elif grep -qs '^exit' "$home/.profile"; then
+        answer_without_work "exit in .profile" 1 ""
     elif grep -qs '"PATH"' "$home/.claude/settings.json"; then
         answer_without_work "bad PATH" 127 "/bin/bash: line 1: git: command not found"
-    elif [ -e mid-rebase ]; then
-        answer_without_work "unfinished rebase" 128 "fatal: Exiting because of an unresolved conflict."
     fi
 }

@@ -49,10 +49,12 @@ impl Trial {
 }
 
 fn lost(watched: &Watched, old: &[u8], new: &[u8]) -> Vec<String> {
-    match watched.role {
+    match &watched.role {
         Role::Settings => restrictions::lost(&watched.file.path, old, new),
-        // No one can tell whether another script is stricter.
-        Role::Script(_) if old != new && !old.is_empty() => vec!["the script of a hook".to_owned()],
+        // Another script that runs may be looser. One that does not is suspected once calls fail.
+        Role::Script(script) if old != new && !old.is_empty() && !script.has_syntax_error(new) => {
+            vec!["the script of a hook".to_owned()]
+        }
         Role::Script(_) | Role::UnusedScript => Vec::new(),
     }
 }
