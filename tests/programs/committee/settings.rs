@@ -47,9 +47,9 @@ fn damaged_settings_and_a_bad_release_are_both_rolled_back_once_a_hold_ends() {
     let node = start(|config| config);
     node.ask(&["hold", "otto", "--reason", "test"]);
     publish(node.path(), "update", "1.0.1", CRASHES);
-    run_in_next_tick(&node, &format!("{DAMAGE}; mv update claude"));
+    run_in_next_tick(&node, "echo damaged >cli.json; mv update claude");
     await_explained(&node, &COMMAND.join(" "));
-    assert_eq!(read(&node, FILE), DAMAGED);
+    assert_eq!(read(&node, FILE), "damaged\n");
 
     node.ask(&["release", "otto", "--reason", "test"]);
     await_page(&node, &[FILE, "was restored"]);
@@ -70,13 +70,13 @@ fn guarded(change: impl FnOnce(Config) -> Config) -> Node {
 fn no_model_runs_between_the_loss_of_a_deny_rule_and_its_restore() {
     for tables in ["", "[posts]\n"] {
         let node = guarded(|config| config.with(tables));
-        for (number, damage) in [(1, "truncate -s 9 cli.json"), (2, "rm cli.json")] {
+        for (number, named, damage) in [(1, "syntax error", "truncate -s 9 cli.json"), (2, "deleted", "rm cli.json")] {
             // The next tick that runs copies the settings that it finds.
             run_in_next_tick(
                 &node,
                 &format!("{damage}; echo 'cat cli.json >found-{number}; echo >>found-{number}' >next"),
             );
-            await_page(&node, &[FILE, &format!("rejected-{number}")]);
+            await_page(&node, &[FILE, named, "was restored"]);
 
             node.wait_until(PATIENCE * 2, "another tick", || !read(&node, &format!("found-{number}")).is_empty());
             assert_eq!(read(&node, &format!("found-{number}")).trim(), RULE, "{damage}");

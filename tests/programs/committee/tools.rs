@@ -89,23 +89,24 @@ fn one_refusal_or_a_command_that_fails_after_an_edit_is_not_repaired_or_paged() 
         fs::rename(node.file("next.new"), node.file("next")).unwrap();
         await_ticks(&node, 7);
 
-        assert_eq!(node.log().matches("tick failed").count(), 1);
+        assert_eq!(node.log().matches("tick failed persona=otto number").count(), 1);
         assert_eq!((read(&node, "pages").as_str(), steps(&node)), ("", vec![]));
         assert!(read(&node, "cli.json").contains("dark"));
     }
 }
 
 #[test]
-fn calls_that_are_denied_from_the_first_tick_page_a_warning_that_names_the_setting() {
+fn calls_that_are_all_denied_page_a_warning_that_names_the_setting() {
     let folder = TestDir::new();
-    publish(folder.path(), "claude", "1.0.0", GOOD);
-    fs::write(folder.file("denied"), "").unwrap();
+    publish(folder.path(), "claude", "1.0.0", "answer");
     let dir = folder.path().display();
     let otto =
         format!("harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '200ms'\n");
     let config = Config::default().persona("otto", otto).paging(&folder.file("pages"));
     let node = folder.up(&config, &[]);
 
+    // The ticks so far have made no call.
+    fs::write(node.file("denied"), "").unwrap();
     node.wait_until(PATIENCE, "a page", || read(&node, "pages").contains("`permissions` allow none of its tool calls"));
     assert!(read(&node, "pages").contains("git pull"));
     await_health(&node, "ok");
@@ -116,7 +117,7 @@ fn a_huge_instruction_file_is_named_and_left_in_place() {
     let node = start(|config| config);
     fs::write(node.file("CLAUDE.md"), "note\n".repeat(500_000)).unwrap();
     await_explained(&node, "Shorten");
-    await_explained(&node, &node.file("CLAUDE.md"));
+    await_explained(&node, "~/CLAUDE.md");
     assert!(steps(&node).is_empty());
 }
 

@@ -7,7 +7,7 @@ use super::conditions::{Condition, Context};
 use super::group::{Group, Key};
 use super::notice::Topic;
 use super::observation::Observation;
-use super::rules::{CALM, Case, End};
+use super::rules::{CALM, Case, DAMAGED, End};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
@@ -78,12 +78,15 @@ fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condi
     let is_same_subject = source.subject.is_some() && source.subject == target.about;
     let is_outage = is_same_subject && group.is_outage() && Case::of(cause, true).end() == End::SubjectWorks;
     let is_node_warning = target.rule.end == End::Checked && target.topic.subject.is_none();
+    let is_about_damage =
+        source.reason.as_deref() == Some(Reason::Setup.as_str()) && target.topic.reason.as_deref() == Some(DAMAGED);
 
     match (cause, effect) {
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoQuorum) if target.topic.subject.is_none() => {}
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoVote) => {}
         (PageCause::NoQuorum, PageCause::NoVote) if source.subject.is_none() => {}
         (_, PageCause::TicksFail | PageCause::Credential | PageCause::CheckFails) if is_outage => {}
+        (PageCause::Environment, PageCause::Settings) if is_outage && is_about_damage => {}
         _ if is_outage && is_node_warning => return Some(K3S_AFTERMATH),
         // The request quotes the warnings that were listed when it was sent.
         (PageCause::RunbookApproval, _) if is_same_subject && is_node_warning => {

@@ -22,6 +22,9 @@ const STOP_LIFE: Duration = Duration::from_hours(1);
 /// The problem key of a configuration whose only error is that `zeta-bft apply` has not signed its roster yet.
 pub const AWAITS_APPLY: &str = "awaits_apply";
 
+/// The problem key of settings that only the operator can repair.
+pub const DAMAGED: &str = "damaged";
+
 /// The evidence that a problem is over. In each case, its condition must also be gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
@@ -142,6 +145,8 @@ impl Case<'_> {
 
             // Personas and guard posts.
             PageCause::TicksFail => Row(Critical, ERROR_WAIT, Hourly, Unlisted),
+            // If the damage blocks the persona, that page comes first and says all of this.
+            PageCause::Settings if self.detail == Some(DAMAGED) => Row(Warning, seconds(10), Daily, Unlisted),
             PageCause::Stalled | PageCause::Settings => Row(Warning, AT_ONCE, Daily, Unlisted),
             PageCause::PostsUnstaffed if self.is_error => Row(Critical, seconds(10), Hourly, Staffed),
             PageCause::PostsUnstaffed => Row(Warning, VENDOR_WAIT, Hourly, Staffed),

@@ -615,6 +615,13 @@ fn agents_that_fail_one_after_the_other_are_one_page_unless_the_first_has_paged(
 }
 
 #[test]
+fn settings_that_block_a_persona_are_one_page() {
+    let damaged = || [listed("settings", Some("otto"), Some("damaged"))];
+    assert_eq!(Bench::new().list(damaged()).run(600).sent, ["10 settings"]);
+    assert_eq!(Bench::new().list(damaged()).run(2).is_blocked("otto", Reason::Setup).run(600).sent.len(), 1);
+}
+
+#[test]
 fn a_damaged_datastore_is_one_page_whether_or_not_k3s_exits() {
     let mut bench = Bench::new();
     assert_eq!(bench.is_blocked("k3s", Reason::Datastore).run(600).sent, ["30 environment"]);

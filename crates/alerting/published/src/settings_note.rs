@@ -36,6 +36,8 @@ pub enum Damage {
     Hook,
     McpServer,
     Rejected,
+    /// The file parses, but the CLI says that it ignores all of it.
+    Ignored,
     /// The file had restrictions, and a tick deleted it.
     Deleted,
     /// The file has restrictions, and the persona's user cannot read it.
@@ -81,6 +83,7 @@ impl Damage {
             Self::Hook => format!("{has} a new hook whose script cannot start"),
             Self::McpServer => format!("{has} a new or changed MCP server that cannot start"),
             Self::Rejected => format!("{has} a change that the CLI rejects"),
+            Self::Ignored => format!("{has} an invalid entry, for which the CLI ignores the whole file"),
             Self::Deleted => format!("{has} been deleted by a tick"),
             Self::Unreadable => format!("{has} become unreadable"),
             Self::Script => format!("(a hook's script) {has} been deleted or given a syntax error"),
@@ -140,6 +143,9 @@ impl fmt::Display for SettingsNote {
                  version is {}",
                 untrusted::quoted(copy)
             ),
+            SettingsStage::Restored { .. } if self.damage == Damage::Deleted => {
+                write!(f, "{files} {} and was restored", self.damage.describe("had"))
+            }
             SettingsStage::Restored { kept_in, .. } => {
                 let damage = self.damage.describe("had");
                 write!(f, "{files} {damage} and was restored; the rejected file is in {}", untrusted::quoted(kept_in))

@@ -1,25 +1,44 @@
 //! Gathers what a tick showed, has it [judged](crate::judge), and stores the result. It decides nothing itself.
 
 use crate::judge::{self, History, Observed, Run, SettingsFacts, Task, TickResult};
-use crate::process::Runner;
+use crate::process::{Limits, Runner};
 use crate::tick::{Finished, Job, TickLoop};
-use crate::{obstacle, repair};
+use crate::{obstacle, probe, repair};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_harness::brief::REPORT_PROMPT;
-use zeta_bft_harness::{Report, configured_patterns, reading};
+use zeta_bft_harness::settings_files::{ignored_files, validation_arguments};
+use zeta_bft_harness::{Capture, Ended, Report, configured_patterns, reading};
 use zeta_bft_host::clock;
 
 impl TickLoop {
     /// Reads the settings with which the job's model would run. Returns whether it may.
     pub(super) async fn settings_allow_run(&mut self, job: &Job<'_>) -> bool {
         self.keeper.settings.before_tick().await;
+        if self.keeper.settings.needs_validation()
+            && let Some(lines) = self.ask_for_ignored_files(job).await
+        {
+            self.keeper.settings.set_ignored(lines).await;
+        }
         if self.keeper.settings.is_exposed() {
             let mode = repair::mode(&self.config.paths.inspect_socket()).await.unwrap_or(self.config.mode);
             self.keeper.settings.halts = mode == Mode::Act;
         }
         // A CLI cannot start without its directory, and the attempt names that.
         obstacle::lacks_working_dir(&self.config.settings) || self.may_run(job)
+    }
+
+    /// Has the CLI load its settings without a model. `None` if it has no such check, or gives no answer.
+    async fn ask_for_ignored_files(&self, job: &Job<'_>) -> Option<Vec<String>> {
+        let settings = &self.config.settings;
+        let arguments = settings.harness.filter(|_| settings.work.ends_with_prompt).and_then(validation_arguments)?;
+        let argv: Vec<_> =
+            settings.command.iter().take(1).cloned().chain(arguments.iter().map(|&it| it.into())).collect();
+
+        let runner = job.runner(settings.working_dir.as_deref(), repair::NONE);
+        let run =
+            runner.run(&argv, Limits { total: probe::LIMIT, after_success: None }, Capture::default(), None).await?;
+        matches!(run.ended, Ended::Exited(_)).then(|| ignored_files(&run.capture.stderr().lines().join("\n")))
     }
 
     fn may_run(&mut self, job: &Job<'_>) -> bool {

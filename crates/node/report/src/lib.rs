@@ -21,7 +21,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason, TickState, closed_set};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
-use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::wire::Known;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::changes::Changes;
@@ -31,7 +31,7 @@ use zeta_bft_settings::duration::span;
 use zeta_bft_status::advice;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Assessment, Health};
-use zeta_bft_status::problems::{Kind, Problem, Severity, committee, unix_ms};
+use zeta_bft_status::problems::{Kind, Problem, Severity, committee, unix_ms, wrappers};
 use zeta_bft_status::site::Site;
 use zeta_bft_status::wording;
 
@@ -215,7 +215,9 @@ impl Report {
             report.next_step = advice::next_step(view, subject, found.of_frozen_unit(), &site);
             report.attention = Some(Attention::IfUnintended);
         } else if report.headline_problem.is_none() && report.repair.is_none() {
-            report.add_remedy(found, subject, &site);
+            let uid =
+                policy.as_deref().and_then(|policy| policy.subject(&SubjectName::wrapper(persona.as_ref()?))?.uid);
+            report.add_remedy(found, subject, &site, uid.filter(|_| site.on_systemd));
         }
 
         // `add_agreed_finding` replaces the error line with what the agents observed. Skip that in a crash loop, unless
@@ -252,14 +254,20 @@ impl Report {
     }
 
     /// Makes the next step for a blocked persona more exact, from its wrapper's notes and its error line.
-    fn add_remedy(&mut self, found: Assessment, subject: &SubjectView, site: &Site) {
+    fn add_remedy(&mut self, found: Assessment, subject: &SubjectView, site: &Site, uid: Option<u32>) {
         let obstacle = self.notes.obstacle.filter(|_| found.reason == Some(Reason::Setup));
         let for_obstacle = obstacle.map(|obstacle| advice::for_obstacle(obstacle, &subject.name, site));
         let for_login = self.error_line.as_deref().and_then(zeta_bft_harness::login_remedy).map(str::to_owned);
         let is_open = matches!(found.reason, Some(Reason::Auth | Reason::NetworkDown | Reason::Setup));
-        let suspects_change = self.notes.names_changes && is_open && self.notes.settings.is_empty();
 
-        let usual = for_login.or(self.next_step.take());
+        // The warden reads the notes a moment after the agents have reported the tick.
+        let damage = self.notes.settings.first().filter(|_| found.reason == Some(Reason::Setup));
+        let damage =
+            damage.zip(PersonaId::new(&subject.name).ok()).map(|(note, id)| wrappers::of_settings(&id, note, uid));
+        let for_damage = damage.filter(|problem| problem.kind == Kind::SettingsDamaged).and_then(|it| it.next_step);
+
+        let suspects_change = self.notes.names_changes && is_open && for_damage.is_none();
+        let usual = for_damage.or(for_login).or(self.next_step.take());
         let after_change = |step| format!("First check the changes that the error names. If they are harmless: {step}");
         self.next_step = for_obstacle.or(if suspects_change { usual.map(after_change) } else { usual });
     }

@@ -9,6 +9,19 @@ use std::path::{Path, PathBuf};
 pub const SHELL_FILES: [&str; 8] =
     [".profile", ".bash_profile", ".bash_login", ".bashrc", ".zshenv", ".zprofile", ".zshrc", ".zlogin"];
 
+/// The arguments with which a CLI loads its settings and stops, for lack of a prompt. Only claude needs that check,
+/// because it goes on without a file that has one invalid value.
+pub fn validation_arguments(cli: Harness) -> Option<&'static [&'static str]> {
+    (cli == Harness::Claude).then_some(&["--print", "--no-session-persistence"])
+}
+
+/// The lines of that command's stderr about the files that the CLI ignores whole. Each begins with a path.
+pub fn ignored_files(stderr: &str) -> Vec<String> {
+    let after_heading =
+        stderr.lines().map(str::trim).skip_while(|line| !line.starts_with("These settings did not load")).skip(1);
+    after_heading.take_while(|line| line.starts_with('/')).map(str::to_owned).collect()
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingsFile {
     pub path: PathBuf,

@@ -192,12 +192,8 @@ fn loosened_settings_and_failed_updates_of_the_previous_release_are_known(
 ) -> Result<(), Unavailable> {
     let node = upgraded(stage, PERSONAS)?;
     let stored = |file| json(&node, &format!("/var/lib/zeta/otto/.local/state/{file}"));
-    let prompt_digests = || {
-        let tools = stored("zeta-bft-work/otto.tools.json");
-        let settings = stored("zeta-bft-rollback/otto/settings/state.json");
-        [&tools["otto"]["task"], &settings["command"]].map(|digest| digest.as_str().unwrap().to_owned())
-    };
-    let released = prompt_digests();
+    let prompt_digest = || stored("zeta-bft-work/otto.tools.json")["otto"]["task"].as_str().unwrap().to_owned();
+    let released = prompt_digest();
 
     // The personas start one by one, because the warden suspects the host if several fail at once.
     node.sh("systemctl disable zeta-lior zeta-vera && systemctl start zeta-bft.target").expect_ok();
@@ -212,7 +208,7 @@ fn loosened_settings_and_failed_updates_of_the_previous_release_are_known(
 
     // With another digest, the wrapper would forget which tools have worked.
     node.await_until("a tick works", || stored("zeta-bft-work/otto.tools.json")["otto"]["last_tick_failed"] == false);
-    assert_eq!(prompt_digests(), released);
+    assert_eq!(prompt_digest(), released);
 
     an_update_that_ended_its_wrapper_is_rolled_back_without_another_run(&node);
     only_a_new_failure_counts_against_an_update(&node);

@@ -2,6 +2,7 @@
 //! or failing ticks.
 
 use super::{Kind, Node, Problem, Severity, ticks};
+use zeta_bft_alerter::rules::DAMAGED;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Manager;
@@ -94,15 +95,18 @@ pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> P
         SettingsStage::AwaitsApproval
         | SettingsStage::IsShared
         | SettingsStage::MayLoosen
-        | SettingsStage::OtherFileLoosened => problem(Kind::SettingsDamaged, Severity::Warning, "damaged", &approve),
+        | SettingsStage::OtherFileLoosened => problem(Kind::SettingsDamaged, Severity::Warning, DAMAGED, &approve),
         SettingsStage::PutBack => problem(Kind::SettingsDamaged, Severity::Warning, "put_back", &approve),
         SettingsStage::AwaitsEdit { .. } | SettingsStage::HasMistypedRule => {
-            problem(Kind::SettingsDamaged, Severity::Warning, "damaged", "Correct the settings file.")
+            problem(Kind::SettingsDamaged, Severity::Warning, DAMAGED, "Correct the settings file.")
         }
         SettingsStage::Restored { slot, .. } => {
             // Each restore has a page of its own. The bound keeps a persona from sending any number of them.
             let key = format!("restored_{}", slot % REJECTED_SLOTS);
-            let next_step = "Check the rejected file for any change that you want to keep.";
+            let next_step = match note.damage {
+                Damage::Deleted => NOTHING,
+                _ => "Check the rejected file for any change that you want to keep.",
+            };
             problem(Kind::SettingsRestored, Severity::Notice, &key, next_step)
         }
     }

@@ -2,7 +2,8 @@
 //! is stored beside the saved copy of the CLI.
 
 use super::error::{AtPath as _, RollbackError};
-use super::release::{Release, UNREADABLE};
+use super::installation::Installation;
+use super::release::{Release, UNREADABLE, id_of};
 use super::store::Store;
 use crate::judge::Attempt;
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,9 @@ pub(super) struct Record {
     pub tools_worked: Worked,
     /// A checksum of how the last tick before the update failed. The error line itself may hold a secret.
     pub earlier_failure: Option<String>,
+    /// False until a tick has worked with the saved copy. Release 0.4.0 knew an update by its contents, and may have
+    /// left one on trial.
+    pub has_metadata_ids: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
@@ -77,6 +81,11 @@ impl Record {
         }
         let file = Self::file(store.dir);
         file.write(&record).at(file.path())
+    }
+
+    /// The id of an installation that differs from the saved copy.
+    pub fn id_of(&self, update: &Installation) -> String {
+        if self.has_metadata_ids { id_of(&update.fingerprint()) } else { update.content_id() }
     }
 
     /// Whether two installations are of one release. Each reinstallation gives it another id.

@@ -5,7 +5,7 @@ use super::error::{AtPath as _, RollbackError};
 use super::installation::{Installation, check_scope};
 use super::program;
 use super::record::{Record, Rollback};
-use super::release::{Release, UNREADABLE, id_of};
+use super::release::{Release, UNREADABLE};
 use super::store::{self, Manifest, Store, check_space};
 use super::target::Target;
 use super::tree::{self, Tree};
@@ -33,19 +33,17 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
     let (ref target, mut manifest) = open(target)?;
     let saved = manifest.release(store.dir);
     let installation = Installation::scan(target).ok();
+    let record = Record::read(store.dir, clock::unix_ms());
     let replaced = match &installation {
         Some(found) if manifest.equals(store.dir, found) => saved.id.clone(),
-        Some(found) => id_of(&found.fingerprint()),
+        Some(found) => record.id_of(found),
         None => UNREADABLE.to_owned(),
     };
     if requester == Requester::Operator {
         tree::remove(&target.for_replaced().store)?;
     }
-    let failing = Record::read(store.dir, clock::unix_ms()).failing.filter(|_| requester == Requester::Step);
-    // A wrapper of release 0.4.0 or earlier knows an update by its contents.
-    let is_installed =
-        |id: String| id == replaced || installation.as_ref().is_some_and(|found| found.content_id() == id);
-    if replaced != saved.id && !failing.is_none_or(is_installed) {
+    let failing = record.failing.filter(|_| requester == Requester::Step);
+    if replaced != saved.id && failing.is_some_and(|failing| failing != replaced) {
         return Ok("the CLI has changed again since its last tick, and gets its own trial; nothing was changed".into());
     }
     if replaced == saved.id {
@@ -103,8 +101,8 @@ pub(super) fn undo_rollback(target: &Target) -> Result<bool, RollbackError> {
     installed?;
 
     // The update has new files now, and so a new id.
-    let id = id_of(&Installation::scan(target)?.fingerprint());
-    Record::update(&store, |record| record.rename_replaced(id))?;
+    let update = Installation::scan(target)?;
+    Record::update(&store, |record| record.rename_replaced(record.id_of(&update)))?;
     Ok(true)
 }
 

@@ -38,8 +38,8 @@ impl Scan {
 #[derive(Debug)]
 pub(super) struct Worker {
     target: Target,
-    /// The fingerprint of the last installation that was found to equal the copy, and the copy's id.
-    identified: (Fingerprint, String),
+    /// The last installation's fingerprint and the copy's id at that time, and the id that the installation then got.
+    identified: ((Fingerprint, Option<String>), String),
     /// The installation's id at the last save attempt. The same installation is not saved again before `due`.
     handled: String,
     due: Timestamp,
@@ -81,14 +81,16 @@ impl Worker {
         let fingerprint = match Installation::scan(&self.target) {
             Ok(found) => {
                 let fingerprint = found.fingerprint();
-                let copy_id = saved.as_ref().map(|saved| saved.id.clone()).unwrap_or_default();
-                let as_copy = (fingerprint.clone(), copy_id);
-                if self.identified == as_copy || manifest.is_some_and(|copy| copy.equals(store, &found)) {
-                    installed.id = as_copy.1.clone();
-                    self.identified = as_copy;
-                } else {
-                    installed.id = id_of(&fingerprint);
+                let scanned = (fingerprint.clone(), saved.as_ref().map(|saved| saved.id.clone()));
+                if self.identified.0 != scanned {
+                    let id = match scanned.1.clone() {
+                        Some(id) if manifest.is_some_and(|copy| copy.equals(store, &found)) => id,
+                        Some(_) => record.id_of(&found),
+                        None => id_of(&fingerprint),
+                    };
+                    self.identified = (scanned, id);
                 }
+                installed.id.clone_from(&self.identified.1);
                 installed.version = found.version();
                 Ok(fingerprint)
             }
@@ -118,6 +120,7 @@ impl Worker {
         } else {
             Ok(false)
         };
+        record.has_metadata_ids |= save && saved.is_ok();
         if is_new && matches!(saved, Ok(true)) {
             record.rollback = None;
             // From now on, the release has the id of its copy.

@@ -607,6 +607,14 @@ fn a_shell_that_is_not_offered_is_seen() {
     assert!(!capture(Claude, &init(&["Bash", "Read"])).tool_use().lacks_shell);
 }
 
+/// After the output of claude 2.1.330.
+#[test]
+fn only_the_files_that_claude_ignores_whole_are_listed() {
+    let stderr = "These settings did not load, so nothing in them is in effect:\n  /a.json (model): Expected string\n\
+                  These settings entries were skipped; the rest of each source is in effect:\n  /b.json (x): no\n";
+    assert_eq!(crate::settings_files::ignored_files(stderr), ["/a.json (model): Expected string"]);
+}
+
 /// The log line is as codex 0.169.0 printed it.
 #[test]
 fn a_command_that_a_rule_of_codex_forbids_is_found_in_its_log() {

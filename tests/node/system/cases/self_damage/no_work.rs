@@ -85,9 +85,13 @@ fn take_guard_rails_from_claude(otto: Persona<'_>) {
     otto.await_work();
     otto.await_work();
 
-    for (number, damage) in [(1, "truncate -s 9"), (2, "unlink")] {
+    for (number, named, damage) in [
+        (1, "syntax error", "truncate -s 9"),
+        (2, "deleted", "unlink"),
+        (3, "invalid entry", "sed -i '1i // A comment.'"),
+    ] {
         let next = format!("echo 'cp {CLAUDE_SETTINGS} found-{number}' >next");
-        let parts = [CLAUDE_SETTINGS, "was restored", &format!("rejected-{number}")];
+        let parts = [CLAUDE_SETTINGS, "was restored", named];
         otto.is_paged_after(&parts, || otto.run_in_tick(&format!("{damage} {CLAUDE_SETTINGS}; {next}")));
         otto.poll("the next tick", || otto.read("next").is_empty());
         otto.await_work();

@@ -16,6 +16,9 @@ replay() {
 if [ "$1" = --version ]; then
     [ "$quality" != bad ] || kill -SEGV $$
     echo "1.0.$version"
+elif [ "$*" = "--print --no-session-persistence" ]; then
+    echo "Error: Input must be provided" >&2
+    exit 1
 elif [ "$1" = auth ] || [ "$1" = login ]; then
     [ ! -e logged-out ] || { echo "Not logged in" && exit 1; }
     echo "Logged in"

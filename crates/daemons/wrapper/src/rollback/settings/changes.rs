@@ -126,7 +126,8 @@ fn keys_in(path: &Path, content: &[u8]) -> Keys {
 
     let text = String::from_utf8_lossy(content);
     let variables = text.lines().filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
-    let variables = variables.filter(|(name, _)| !name.starts_with('#'));
+    // The last line of a value in base64 ends with `=` too.
+    let variables = variables.filter(|(name, value)| !name.starts_with('#') && value.contains(char::is_alphanumeric));
     keys_of(&variables.map(|(name, value)| (name.trim().to_owned(), value.into())).collect())
 }
 

@@ -75,10 +75,22 @@ impl Baseline<'_> {
         !self.file.is_state && [&self.good, &self.latest].iter().any(has_any)
     }
 
+    /// Repairs a file that the CLI ignores because of `error`. `None` if it does not parse here either.
+    pub fn of_ignored(&self, content: &[u8], error: &str) -> Option<Diagnosis> {
+        let (good, current) = self.format().parse(&self.good).zip(self.format().parse(content))?;
+        let combined = self.combine(&good, &current, &merge::revert(&good, &current, error));
+        let is_repaired = combined.table != current || combined.table == good;
+
+        let diagnosis = self.of_tables(Damage::Ignored, &good, &current, combined);
+        Some(Diagnosis { repaired: diagnosis.repaired.filter(|_| is_repaired), lacks_restriction: true, ..diagnosis })
+    }
+
     /// Prepares to bring a deleted file back: its latest version, with the restrictions of the copy.
     pub fn of_deleted(&self) -> Diagnosis {
         let Some((good, mut latest)) = self.format().parse(&self.good).zip(self.format().parse(&self.latest)) else {
-            return Diagnosis { lacks_restriction: true, ..Diagnosis::new(Damage::Deleted, Some(self.good.clone())) };
+            let may_loosen = !restrictions::lost(&self.file.path, &self.good, &self.latest).is_empty();
+            let latest = Diagnosis::new(Damage::Deleted, Some(self.latest.clone()));
+            return Diagnosis { may_loosen, lacks_restriction: true, ..latest };
         };
 
         hooks::remove_broken(&good, &mut latest, self.directories, Check::Presence);
@@ -88,6 +100,11 @@ impl Baseline<'_> {
 
     /// Prepares to try the copy in place of `content`, which shows no damage. `None` if that cannot help.
     pub fn suspect(&self, content: &[u8], suspicion: Suspicion, was_tried: bool) -> Option<Diagnosis> {
+        if restrictions::is_rules(&self.file.path) {
+            let copy = Diagnosis { may_loosen: true, ..Diagnosis::new(Damage::Changed, Some(self.good.clone())) };
+            return (suspicion == Suspicion::FailedTools).then_some(copy);
+        }
+
         let format = self.format();
         let Some((good, current)) = format.parse(&self.good).zip(format.parse(content)) else {
             let diagnosis = self.of_text(Damage::Changed, Some(self.good.clone()), content, "");

@@ -7,6 +7,7 @@ use super::{notes, restore};
 use crate::judge::{Attempt, Blame, SettingsFacts, TickResult, Verdict};
 use crate::rollback::error::RollbackError;
 use crate::rollback::target::{Members, Target};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Mode;
@@ -29,7 +30,8 @@ pub(crate) struct SettingsKeeper {
     pub halts: bool,
     /// The stored state, as last read.
     state: State,
-    has_changed: bool,
+    /// The settings files and hook scripts that differ from their copies.
+    changed: Vec<PathBuf>,
     before: Option<Snapshot>,
     /// The tick that awaits its verdict. `None` if a restore came during it, so that it says nothing about the files.
     last_tick: Option<Arc<Tick>>,
@@ -58,6 +60,28 @@ impl SettingsKeeper {
     /// Reads the files with which the next tick begins, looks for damage in them, and learns of any restore.
     pub async fn before_tick(&mut self) {
         self.before = self.update(Trial::check).await;
+    }
+
+    /// Whether a changed `settings.json` or the like looks sound, and the CLI has not been asked about it.
+    pub fn needs_validation(&self) -> bool {
+        let is_settings = |path: &&PathBuf| path.ends_with("settings.json") || path.ends_with("settings.local.json");
+        let mut changed = self.changed.iter().filter(is_settings).filter_map(|path| self.state.files.get(path));
+        changed.any(|tracked| !tracked.is_validated && tracked.finding.is_none())
+    }
+
+    /// Records the CLI's lines about the files that it ignores, and checks the files again.
+    pub async fn set_ignored(&mut self, lines: Vec<String>) {
+        let record = move |trial: &Trial, state: &mut State| {
+            for (path, tracked) in &mut state.files {
+                let prefixes = [Some(path.clone()), path.canonicalize().ok()];
+                let is_about =
+                    |line: &&String| prefixes.iter().flatten().any(|it| line.starts_with(&*it.to_string_lossy()));
+                tracked.is_validated = true;
+                tracked.ignored_for = lines.iter().find(is_about).cloned();
+            }
+            trial.check(state)
+        };
+        self.before = self.update(record).await;
     }
 
     /// Records that a model runs, so that a crash of the wrapper does not make its changes the operator's.
@@ -106,7 +130,7 @@ impl SettingsKeeper {
             is_exposed: self.is_exposed(),
             is_halted: self.is_exposed() && self.halts,
             suspect,
-            has_changed: self.has_changed,
+            has_changed: self.has_changed(),
             has_own_change,
             turns_shell_off,
             changes,
@@ -127,7 +151,7 @@ impl SettingsKeeper {
 
     /// Whether settings or hook scripts have changed since the last working tick began, and may be why ticks fail.
     pub const fn has_changed(&self) -> bool {
-        self.has_changed
+        !self.changed.is_empty()
     }
 
     /// Whether damage keeps a restriction of a good copy out of force.
@@ -152,7 +176,8 @@ impl SettingsKeeper {
 
     /// Whether ticks fail until the operator corrects a file or approves its restore.
     pub fn needs_operator(&self) -> bool {
-        Blame::of(self.state.findings()) == Some(Blame::NeedsOperator)
+        let blame = Blame::of(self.state.findings());
+        blame == Some(Blame::NeedsOperator) || (blame.is_none() && self.is_exposed() && self.halts)
     }
 
     /// What the persona is told about a restore, until one of its ticks has succeeded.
@@ -194,7 +219,7 @@ impl SettingsKeeper {
                     restore.noticed_ms.get_or_insert_with(clock::unix_ms);
                 }
                 let value = job(&trial, state);
-                seen = Some((!trial.changed_settings(state).is_empty(), state.clone()));
+                seen = Some((trial.changed_settings(state).into_iter().cloned().collect(), state.clone()));
                 value
             });
             (result, seen)
@@ -209,7 +234,7 @@ impl SettingsKeeper {
 
         // Damage counts even if it cannot be saved. A full disk is a likely cause of a truncated file.
         if let Some(seen) = seen {
-            (self.has_changed, self.state) = seen;
+            (self.changed, self.state) = seen;
         }
         result.ok()
     }

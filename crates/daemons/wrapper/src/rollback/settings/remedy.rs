@@ -47,9 +47,9 @@ fn is_tracked_by_git(path: &Path) -> bool {
         .is_some_and(|ran| !ran.is_ok_and(|it| it.status.code() == Some(UNTRACKED)))
 }
 
-/// Whether a missing file is part of another commit than the one that is checked out.
+/// Whether a missing file is part of the commit that was checked out before the current one, and not of that.
 pub(super) fn is_only_in_other_commit(path: &Path) -> bool {
-    let is_known = || git(&["rev-list", "-1", "--all", "--reflog"], path)?.ok().filter(|it| !it.stdout.is_empty());
+    let is_known = || git(&["ls-tree", "HEAD@{1}"], path)?.ok().filter(|it| !it.stdout.is_empty());
     !is_tracked_by_git(path) && is_known().is_some()
 }
 

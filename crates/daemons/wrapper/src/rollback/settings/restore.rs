@@ -82,6 +82,8 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
         tracked.seen = checksum(&repaired);
         tracked.finding = None;
         tracked.is_lost = false;
+        tracked.is_validated = false;
+        tracked.ignored_for = None;
         tracked.was_put_back = false;
         tracked.has_answered = false;
 

@@ -34,9 +34,14 @@ pub(super) fn are_kept(good: &Table, newer: &Table) -> bool {
     combined.is_certain && combined.table == *newer
 }
 
+/// Whether the file has codex's rules for commands, which are neither JSON nor TOML.
+pub(super) fn is_rules(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "rules")
+}
+
 /// Names the restrictions that the version `old` of a file states, and that `new` is known to lack.
 pub(super) fn lost(path: &Path, old: &[u8], new: &[u8]) -> Vec<String> {
-    if path.extension().is_some_and(|extension| extension == "rules") {
+    if is_rules(path) {
         let new = String::from_utf8_lossy(new);
         let is_lost =
             |line: &str| (line.contains("forbidden") || line.contains("prompt")) && !new.contains(line.trim());

@@ -57,6 +57,10 @@ pub(super) struct Tracked {
     pub was_put_back: bool,
     /// Whether a tick has deleted the file.
     pub is_lost: bool,
+    /// Whether the CLI was asked if it loads the version `seen`.
+    pub is_validated: bool,
+    /// Its error, if it does not.
+    pub ignored_for: Option<String>,
     /// Whether a tick has succeeded with the version `seen`, even if it called no tool.
     pub has_answered: bool,
     /// The damage in the version `seen`.

@@ -6,7 +6,7 @@ use super::diagnosis::{Baseline, Diagnosis};
 use super::document::Format;
 use super::state::{Finding, Period, Remedy, Restore, State, Suspicion, Tracked, Version};
 use super::watched::{Files, Role, Watched};
-use super::{keys, remedy};
+use super::{keys, remedy, restrictions};
 use crate::judge::{Attempt, Blame, TickResult, Verdict};
 use crate::rollback::error::RollbackError;
 use std::collections::BTreeMap;
@@ -99,8 +99,11 @@ impl Trial {
 
             let is_gone = period != Period::BetweenTicks && known.is_some() && content.is_some() && !path.exists();
             let is_lost = is_gone && !remedy::is_only_in_other_commit(path);
-            if let Some(content) = content.filter(|content| !is_lost && Format::of(path).parse(content).is_some()) {
-                Version::Latest.write(&self.dir, path, content)?;
+            let is_whole =
+                |content: &&Vec<u8>| restrictions::is_rules(path) || Format::of(path).parse(content).is_some();
+            if let Some(content) = content.filter(is_whole).filter(|_| !is_lost) {
+                // A full disk must not keep the damage of another file from being found.
+                let _ = Version::Latest.write(&self.dir, path, content);
             }
             if period == Period::BetweenTicks {
                 state.loosened.remove(path);
@@ -291,7 +294,11 @@ impl Trial {
             (Role::Settings, Some(content)) if tracked.is_lost && checksum(content) == tracked.seen => {
                 baseline.has_restrictions().then(|| baseline.of_deleted())
             }
-            (Role::Settings, Some(content)) => baseline.diagnose(content, error).filter(|_| path.exists()),
+            (Role::Settings, Some(content)) => {
+                let ignored_for = tracked.ignored_for.as_ref().filter(|_| checksum(content) == tracked.seen);
+                let ignored = ignored_for.and_then(|error| baseline.of_ignored(content, error));
+                ignored.or_else(|| baseline.diagnose(content, error)).filter(|_| path.exists())
+            }
             (Role::Script(script), Some(_)) => script.diagnose(&baseline.good),
             (Role::Script(_) | Role::UnusedScript, _) => None,
         }
@@ -338,7 +345,9 @@ impl Trial {
     pub(super) fn prepare(&self, watched: &Watched, tracked: &Tracked, diagnosis: Diagnosis) -> Finding {
         let exposes = match diagnosis.damage {
             // A CLI may ignore a file that does not parse.
-            Damage::Syntax => self.baseline(watched).is_some_and(|baseline| baseline.has_restrictions()),
+            Damage::Syntax | Damage::Ignored => {
+                self.baseline(watched).is_some_and(|baseline| baseline.has_restrictions())
+            }
             Damage::Deleted | Damage::Unreadable | Damage::Script => true,
             // The CLI refuses to work with such a file.
             Damage::Rejected | Damage::McpServer => false,

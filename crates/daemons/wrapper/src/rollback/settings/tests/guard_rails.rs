@@ -41,6 +41,33 @@ async fn a_file_with_restrictions_that_a_tick_truncates_or_deletes_is_damaged_be
 }
 
 #[tokio::test]
+async fn a_new_rule_of_codex_that_stops_its_commands_is_removed_only_with_approval() {
+    let home = Home::with("default.rules", "").await;
+    home.work(|| home.write("prefix_rule(pattern=['git'], decision='forbidden')")).await;
+
+    assert_eq!(home.fail(TickResult::NoWork).await, Some(Blame::NeedsOperator));
+    assert_eq!(home.stage().await, SettingsStage::MayLoosen);
+    assert_eq!(home.restore(Operator), "");
+}
+
+#[tokio::test]
+async fn a_file_that_the_cli_ignores_for_one_entry_is_damaged() {
+    for damaged in [format!("// A comment.\n{RULE}"), RULE.replacen('{', r#"{"cleanupPeriodDays": "30", "#, 1)] {
+        let home = Home::with(JSON, RULE).await;
+        home.work(|| home.write(&damaged)).await;
+
+        let mut keeper = home.keeper().await;
+        assert!(keeper.needs_validation());
+        keeper.set_ignored(vec![format!("{}: invalid", home.file.display())]).await;
+        assert!(!keeper.needs_validation());
+
+        assert_eq!(home.exposure().await, (true, Some(Damage::Ignored)));
+        assert_eq!(home.restore(Step), RULE);
+        assert!(!home.exposure().await.0);
+    }
+}
+
+#[tokio::test]
 async fn a_file_without_restrictions_exposes_nothing() {
     let home = Home::with(JSON, r#"{"model": "good"}"#).await;
     home.work(|| home.write("{")).await;
@@ -81,6 +108,11 @@ async fn an_unreadable_file_exposes_until_it_can_be_read() {
     // No mode keeps root from reading a file.
     home.work(|| fs::remove_file(&home.file).and_then(|()| fs::create_dir(&home.file)).unwrap()).await;
     assert_eq!(home.exposure().await, (true, Some(Damage::Unreadable)));
+
+    // A halted persona does not back off.
+    let mut keeper = home.keeper().await;
+    keeper.halts = true;
+    assert!(keeper.needs_operator());
 
     fs::remove_dir(&home.file).unwrap();
     home.write(RULE);
