@@ -89,7 +89,8 @@ impl Trial {
         let read = |it: &Watched| Some((it.file.path.clone(), read_settings(&it.file.path)?));
         let contents: BTreeMap<_, _> = watched.iter().filter_map(read).collect();
 
-        for path in watched.iter().map(|it| &it.file.path) {
+        for Watched { file, .. } in &watched {
+            let path = &file.path;
             let content = contents.get(path);
             let seen = content.map(|content| checksum(content)).unwrap_or_default();
             let known = state.files.get(path);
@@ -98,7 +99,7 @@ impl Trial {
             }
 
             let is_gone = period != Period::BetweenTicks && known.is_some() && content.is_some() && !path.exists();
-            let is_lost = is_gone && !remedy::is_only_in_other_commit(path);
+            let is_lost = is_gone && !(file.is_shared && remedy::is_only_in_other_commit(path));
             let is_whole =
                 |content: &&Vec<u8>| restrictions::is_rules(path) || Format::of(path).parse(content).is_some();
             if let Some(content) = content.filter(is_whole).filter(|_| !is_lost) {

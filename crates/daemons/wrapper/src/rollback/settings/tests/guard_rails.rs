@@ -147,7 +147,7 @@ async fn an_edit_that_removes_no_restriction_is_not_reported() {
 
 #[tokio::test]
 async fn a_checkout_without_the_file_is_only_a_warning() {
-    let home = Home::with(JSON, RULE).await;
+    let home = Home { is_shared: true, ..Home::with(JSON, RULE).await };
     let git = "git init -q; git config user.name otto; git config user.email otto@localhost; \
                git commit -q --allow-empty -m one; git add settings.json; git commit -qm two";
     let run =
