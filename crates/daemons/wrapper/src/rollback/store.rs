@@ -57,12 +57,12 @@ impl Manifest {
 
     /// Whether `installation` has the copy's files. Their metadata nearly always decides.
     pub fn equals(&self, store: &Path, installation: &Installation) -> bool {
-        let is_same = |(index, ((root, tree), (saved, _))): (usize, (&(PathBuf, Tree), &(PathBuf, String)))| {
-            root == saved && self.part(store, index).is_ok_and(|copy| copy.equals(tree))
+        let is_same = |index: usize| {
+            let (root, tree) = &installation.parts[index];
+            *root == self.parts[index].0 && self.part(store, index).is_ok_and(|copy| copy.equals(tree))
         };
-        let mut parts = installation.parts.iter().zip(&self.parts).enumerate();
         installation.fingerprint() == self.fingerprint
-            || (installation.parts.len() == self.parts.len() && parts.all(is_same))
+            || (installation.parts.len() == self.parts.len() && (0..self.parts.len()).all(is_same))
     }
 
     fn part(&self, store: &Path, index: usize) -> Result<Tree, RollbackError> {
