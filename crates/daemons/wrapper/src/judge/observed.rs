@@ -107,6 +107,23 @@ pub(crate) enum TickResult {
 }
 
 impl Run<'_> {
+    /// A run that exits with 0, makes no call and has this result.
+    #[cfg(test)]
+    pub fn with(reading: Reading) -> Self {
+        Self {
+            reading,
+            ended: Ended::Exited(0),
+            duration: Duration::ZERO,
+            error_line: None,
+            obstacle: None,
+            has_known_cause: false,
+            tools: ToolUse::default(),
+            failed_call: None,
+            shell_error: None,
+            program: None,
+        }
+    }
+
     pub(super) const fn evidence(&self) -> Evidence {
         match (self.reading.fault, self.reading.reason, self.ended) {
             _ if self.obstacle.is_some() => Evidence::Unrelated,

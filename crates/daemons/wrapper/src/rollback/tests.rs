@@ -10,10 +10,9 @@ use crate::judge::{History, Observed, Run, judge};
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::PathBuf;
-use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::{Ended, Probe, Reading, ToolUse, reading};
+use zeta_bft_harness::{Probe, Reading, reading};
 use zeta_bft_published::wrapper_notes::Stage;
 
 const PACKAGE: &str = "lib/node_modules/@v/cli";
@@ -212,18 +211,7 @@ impl<'a> Wrapper<'a> {
     }
 
     async fn end(&mut self, reading: Reading, error_line: Option<&str>) -> bool {
-        let run = Run {
-            reading,
-            ended: Ended::Exited(0),
-            duration: Duration::ZERO,
-            error_line,
-            obstacle: None,
-            has_known_cause: false,
-            tools: ToolUse::default(),
-            failed_call: None,
-            shell_error: None,
-            program: None,
-        };
+        let run = Run { error_line, ..Run::with(reading) };
         let cli_changed_meanwhile = self.1.has_changed_since_scan().await;
         let history = History { cli: self.1.history(&mut Default::default()), ..History::default() };
 

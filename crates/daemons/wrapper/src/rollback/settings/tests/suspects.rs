@@ -4,8 +4,6 @@ use super::*;
 use crate::judge::{History, Observed, Run, judge};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
-use std::time::Duration;
-use zeta_bft_harness::{Ended, ToolUse};
 
 impl Home {
     /// A judged tick whose error names nothing. Returns how the settings are blamed for it.
@@ -16,18 +14,7 @@ impl Home {
             TickResult::Failed(_) => reading::broken(Reason::TickFailed),
             TickResult::Unrelated => reading::environment(Reason::NetworkDown),
         };
-        let run = Run {
-            reading,
-            ended: Ended::Exited(0),
-            duration: Duration::ZERO,
-            error_line: None,
-            obstacle: None,
-            has_known_cause: false,
-            tools: ToolUse::default(),
-            failed_call: None,
-            shell_error: None,
-            program: None,
-        };
+        let run = Run::with(reading);
 
         let mut keeper = self.keeper().await;
         let observed = Observed { run: Some(run), settings: keeper.after_tick(result).await, ..Observed::default() };
