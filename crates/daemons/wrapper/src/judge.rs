@@ -94,8 +94,9 @@ impl Case<'_> {
 
         let mut verdict = self.verdict(symptom, cause, &next.persona);
         verdict.saves_cli = symptom == Symptom::Works && next.cli.as_ref().is_some_and(|cli| !cli.is_on_trial());
-        verdict.saves_settings =
-            symptom == Symptom::Works && (self.run.tools.all.any_worked() || !next.persona.has_worked);
+        verdict.saves_settings = symptom == Symptom::Works
+            && (self.run.tools.all.any_worked() || !next.persona.has_worked)
+            && !self.tick.settings.lacks_validation;
         self.describe(&mut verdict, symptom, cause, &next.persona);
         self.pace(&mut verdict, symptom, cause, &mut next.persona);
         verdict

@@ -15,11 +15,7 @@ impl TickLoop {
     /// Reads the settings with which the job's model would run. Returns whether it may.
     pub(super) async fn settings_allow_run(&mut self, job: &Job<'_>) -> bool {
         self.keeper.settings.before_tick().await;
-        if self.keeper.settings.needs_validation()
-            && let Some(lines) = self.ask_for_ignored_files(job).await
-        {
-            self.keeper.settings.set_ignored(lines).await;
-        }
+        self.validate_settings(job).await;
         if self.keeper.settings.is_exposed() {
             let mode = repair::mode(&self.config.paths.inspect_socket()).await.unwrap_or(self.config.mode);
             self.keeper.settings.halts = mode == Mode::Act;
@@ -28,17 +24,24 @@ impl TickLoop {
         obstacle::lacks_working_dir(&self.config.settings) || self.may_run(job)
     }
 
-    /// Has the CLI load its settings without a model. `None` if it has no such check, or gives no answer.
-    async fn ask_for_ignored_files(&self, job: &Job<'_>) -> Option<Vec<String>> {
+    /// Has the CLI load changed settings without a model, if it has such a check.
+    async fn validate_settings(&mut self, job: &Job<'_>) {
         let settings = &self.config.settings;
-        let arguments = settings.harness.filter(|_| settings.work.ends_with_prompt).and_then(validation_arguments)?;
+        let arguments = settings.harness.filter(|_| settings.work.ends_with_prompt).and_then(validation_arguments);
+        self.keeper.settings.lacks_validation = false;
+        let Some(arguments) = arguments.filter(|_| self.keeper.settings.needs_validation()) else { return };
+
         let argv: Vec<_> =
             settings.command.iter().take(1).cloned().chain(arguments.iter().map(|&it| it.into())).collect();
-
         let runner = job.runner(settings.working_dir.as_deref(), repair::NONE);
-        let run =
-            runner.run(&argv, Limits { total: probe::LIMIT, after_success: None }, Capture::default(), None).await?;
-        matches!(run.ended, Ended::Exited(_)).then(|| ignored_files(&run.capture.stderr().lines().join("\n")))
+        let limits = Limits { total: probe::LIMIT, after_success: None };
+        let run = runner.run(&argv, limits, Capture::default(), None).await;
+
+        if let Some(run) = run.filter(|run| matches!(run.ended, Ended::Exited(_))) {
+            self.keeper.settings.set_ignored(ignored_files(&run.capture.stderr().lines().join("\n"))).await;
+        } else {
+            self.keeper.settings.lacks_validation = true;
+        }
     }
 
     fn may_run(&mut self, job: &Job<'_>) -> bool {

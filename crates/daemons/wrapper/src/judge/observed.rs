@@ -71,6 +71,8 @@ pub(crate) struct SettingsFacts {
     /// Whether the persona's own tick made such a change.
     pub has_own_change: bool,
     pub turns_shell_off: bool,
+    /// Whether the CLI was asked if it loads the changed settings, and gave no answer.
+    pub lacks_validation: bool,
     /// Names the files and keys that have changed since the last working tick.
     pub changes: Option<String>,
 }

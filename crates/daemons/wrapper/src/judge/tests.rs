@@ -318,6 +318,13 @@ fn only_a_working_call_saves_the_settings_once_calls_have_run() {
 }
 
 #[test]
+fn settings_that_the_cli_may_be_ignoring_do_not_become_the_copy() {
+    let mut wrapper = Wrapper::working();
+    wrapper.settings.lacks_validation = true;
+    assert!(!wrapper.tick(CallWorks).saves_settings);
+}
+
+#[test]
 fn two_ticks_are_brought_forward_after_a_change_and_only_those_after_a_crash_are_not_spaced_out() {
     for (change, tick, expected) in [
         (Update, Crash, [Some(1), Some(1), None]),

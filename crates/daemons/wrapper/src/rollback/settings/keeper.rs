@@ -28,6 +28,8 @@ pub(crate) struct SettingsKeeper {
     needs_approval: bool,
     /// Whether no model may start while damage keeps a restriction out of force.
     pub halts: bool,
+    /// Whether the CLI gave no answer when it was last asked about changed settings.
+    pub lacks_validation: bool,
     /// The stored state, as last read.
     state: State,
     /// The settings files and hook scripts that differ from their copies.
@@ -133,6 +135,7 @@ impl SettingsKeeper {
             has_changed: self.has_changed(),
             has_own_change,
             turns_shell_off,
+            lacks_validation: self.lacks_validation,
             changes,
         }
     }
