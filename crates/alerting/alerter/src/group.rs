@@ -66,7 +66,7 @@ pub(super) struct Group {
     /// How long the problem must be over before it is resolved.
     calm: Duration,
     flapping: Flapping,
-    /// When the subject was last [`Health::Unseen`], and how long the agents then get to report.
+    /// When the subject was last [`Health::Unseen`], or working after a page, and how long the agents then get to report.
     unseen: Option<(Moment, Duration)>,
     working_since: Option<Moment>,
     recoveries: Option<u32>,
@@ -174,13 +174,16 @@ impl Group {
         self.follow_blindness(context, subject);
 
         let start = self.outage_start(subject);
+        let is_working = matches!(subject.health, Health::Works | Health::Recovering);
         if subject.health == Health::Unseen {
             let was_paged = start.is_some_and(|start| now.since(start) >= page_after(&context.settings.timing));
             self.unseen = Some((now, if was_paged { CATCH_UP } else { SHORT_CATCH_UP }));
+        } else if is_working && self.is_open() {
+            // A fix often ends with a reload of systemd, which hides every unit for a moment.
+            self.unseen = Some((now, CATCH_UP));
         }
 
         // After a boot, a broken unit may run for a moment before the core has seen any fault.
-        let is_working = matches!(subject.health, Health::Works | Health::Recovering);
         self.working_since = is_working.then(|| self.working_since.unwrap_or(now));
         let has_worked = subject.health == Health::Works && self.working_since.is_some_and(|at| now.since(at) >= CALM);
         let has_recovered = self.recoveries.replace(subject.recoveries).is_some_and(|it| it != subject.recoveries);

@@ -112,9 +112,9 @@ pub enum Health {
     Runs,
     /// A quorum of other vendors has seen it work since its fault, but not for long enough.
     Recovering,
-    /// A quorum of other vendors or systemd has shown a fault, and it has not recovered.
+    /// A quorum of other vendors or systemd has shown a fault, and it has not been seen to work since.
     Down,
-    /// It is not shown to work, although no quorum has reported a fault.
+    /// It is not shown to work, although no quorum has reported a fault since it last was.
     Unproven,
     /// As for `Unproven`, but the node's [`Blindness`] explains that.
     #[default]

@@ -124,7 +124,7 @@ impl<C: StatementCodec> Warden<C> {
                 true => Health::Recovering,
                 false => Health::Runs,
             }
-        } else if awaits_recovery {
+        } else if awaits_recovery && subject.plan.observed.health == Health::Down {
             Health::Down
         } else if self.blind_since.is_some_and(|since| since <= outage.since + BLINDNESS_LAG) {
             Health::Unseen

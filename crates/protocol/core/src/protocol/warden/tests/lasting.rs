@@ -85,6 +85,24 @@ fn a_crashed_unit_is_retried_at_growing_intervals_until_it_recovers() {
 }
 
 #[test]
+fn a_reload_of_systemd_during_a_recovery_sends_no_page_although_a_repeat_is_due() {
+    let mut bench = with_defaults(|_| {});
+    spend_ladder(&mut bench, "tunnel");
+    stays_crashed(&mut bench, "tunnel", 59 * MIN, MIN);
+    bench.start("tunnel");
+    bench.pass(8 * S);
+
+    let state = Some(bench.units[&subject("tunnel")]);
+    bench.make_unreadable("tunnel");
+    bench.pass(50 * S);
+    bench.step(WardenInput::UnitChanged { subject: subject("tunnel"), state });
+    bench.pass(30 * S);
+
+    assert_eq!(bench.pages, ["ladder_spent"]);
+    assert!(has_ended(&bench, "ladder_spent", "tunnel"));
+}
+
+#[test]
 fn a_fault_that_lasts_a_day_leaves_repairs_for_others_and_is_retried_the_next_day() {
     let mut bench = with_defaults(|_| {});
     spend_ladder(&mut bench, "tunnel");
