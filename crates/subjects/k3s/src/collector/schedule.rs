@@ -38,10 +38,6 @@ impl Schedule {
     /// Returns the checks that are due and records them as done.
     pub(super) fn due(&mut self, now: Timestamp, present: Option<InvocationId>) -> Due {
         let passed = |since: Option<Timestamp>, time| since.is_none_or(|since| now.saturating_since(since) >= time);
-        let files = passed(self.checked, LOOK_EVERY);
-        if files {
-            self.checked = Some(now);
-        }
         let changed = self.asked.is_none() || present != self.run || self.may_have_run;
         let late = self
             .changed
@@ -56,6 +52,12 @@ impl Schedule {
                 Some((at, again)) if !changed => Some((at, if late { again + 1 } else { again })),
                 _ => Some((now, 0)),
             };
+        }
+
+        // An exit is classified from its fatal line and the files together, so they must be equally new.
+        let files = passed(self.checked, LOOK_EVERY) || (journal && present.is_none());
+        if files {
+            self.checked = Some(now);
         }
         Due { files, journal }
     }
@@ -139,6 +141,13 @@ mod tests {
             _ => TWO,
         });
         assert_eq!(journal, [30_000, 31_000, 35_000, 40_000, 41_000, 45_000]);
+    }
+
+    #[test]
+    fn an_exit_gets_the_two_file_checks_that_confirm_an_empty_key_within_a_second() {
+        let mut schedule = Schedule::default();
+        times(&mut schedule, 0, 21_000, |_| ONE);
+        assert_eq!(times(&mut schedule, 21_000, 32_000, |_| None)[0], [21_000, 22_000, 26_000, 31_000]);
     }
 
     #[test]
