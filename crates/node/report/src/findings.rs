@@ -61,7 +61,7 @@ pub(super) fn may_restart(
     settings: Option<&Settings>,
 ) -> bool {
     let config = settings.and_then(|settings| settings.k3s.get(&settings.policy.named(&subject.name).ok()?));
-    let Some(config) = config.filter(|_| view.mode == Mode::Act) else { return false };
+    let Some(config) = config.filter(|_| view.mode == Mode::Act && subject.budget > 0) else { return false };
     let Some(look) = agreed(view, looks, |one, other| one.says == other.says) else { return false };
 
     let is_operators_rule = config.faults.iter().any(|rule| rule.name == look.row);
