@@ -15,7 +15,7 @@ pub const CALM: Duration = Duration::from_secs(10);
 /// Long enough for a blocked persona to try again twice, at the default tick interval.
 const VENDOR_WAIT: Duration = Duration::from_mins(4);
 /// How long voters may disagree. One may probe later than the others, or may have just started.
-const MAX_DISAGREEMENT: Duration = Duration::from_secs(60);
+pub(crate) const MAX_DISAGREEMENT: Duration = Duration::from_secs(60);
 /// How long an operator's stop explains a subject.
 const STOP_LIFE: Duration = Duration::from_hours(1);
 

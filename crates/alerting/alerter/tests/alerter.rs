@@ -278,6 +278,24 @@ fn a_blocked_persona_stays_a_warning_while_no_quorum_reports_and_pages_again_if_
 }
 
 #[test]
+fn a_blocked_subject_pages_once_the_agents_agree_on_the_cause_or_after_a_minute() {
+    let disagree = |bench: &mut Bench| {
+        let next = Next::NoRepair(Obstacle::Environment { reason: None, stays_down: false });
+        bench.fails("k3s", EXIT_1, next).with("k3s", |k3s| k3s.fault = None);
+    };
+
+    let mut bench = Bench::new();
+    disagree(&mut bench);
+    bench.run(5).is_blocked("k3s", Reason::DiskFull).run(100);
+    assert_eq!(bench.sent, ["5 environment"]);
+    assert_eq!(bench.open[0].0.topic.reason.as_deref(), Some("disk_full"));
+
+    let mut bench = Bench::new();
+    disagree(&mut bench);
+    assert_eq!(bench.run(100).sent, ["60 environment"]);
+}
+
+#[test]
 fn a_vendors_outage_pages_only_if_it_lasts_and_is_not_held() {
     let mut bench = Bench::new();
     bench.is_blocked("otto", Reason::VendorDown).run(239).recovers("otto").run(1);

@@ -1,7 +1,7 @@
 //! The conditions of one subject. Their causes say why it is still down, and all belong to one group.
 
 use super::super::notice::Topic;
-use super::super::rules::Case;
+use super::super::rules::{Case, MAX_DISAGREEMENT};
 use super::super::time::Moment;
 use super::{Condition, Context, Readiness, Repair};
 use std::time::Duration;
@@ -143,9 +143,14 @@ impl Reader<'_> {
     /// `None` for an obstacle that may well pass, or that only the operator has caused.
     fn of_obstacle(&self, obstacle: &Obstacle) -> Option<Condition> {
         let cause = match obstacle {
-            // While the cause changes, the agents disagree for a moment.
+            // While the cause appears or changes, the agents disagree for a moment.
             Obstacle::Environment { reason, .. } => {
-                return Some(self.condition(PageCause::Environment, reason.or(self.blocked_by())));
+                let reason = reason.or(self.blocked_by());
+                let mut condition = self.condition(PageCause::Environment, reason);
+                if reason.is_none() {
+                    condition.rule.wait = self.context.limit(MAX_DISAGREEMENT);
+                }
+                return Some(condition);
             }
             Obstacle::NoStep(reason) => return Some(self.condition(PageCause::WantsHuman, Some(*reason))),
             // k3s's fault table may ask for a person at once.
