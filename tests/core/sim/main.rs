@@ -8,7 +8,7 @@
 //! and [`incidents`] rule L6 over sequences of faults. [`seal`] checks the kernel against random proposals.
 //!
 //! Most seeds use cheap symbolic [`signatures`]; one in 16 of the first 10,000 uses Ed25519, and fewer after that.
-//! `./tests/run` builds the simulator with `--profile sim`, which optimises it.
+//! `./tests/run --full` builds the simulator with `--profile sim`, which optimises it.
 //!
 //! * `ZETA_BFT_SEED=123` runs one seed and prints its log. `ZETA_BFT_CUT='keep=3,5 honest calm heal=4000'` runs only
 //!   part of that seed's plan.
