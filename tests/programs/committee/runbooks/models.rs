@@ -39,7 +39,7 @@ fn start_in(folder: TestDir, tables: &str) -> Node {
 }
 
 #[test]
-fn the_demonstration_in_the_readme_shows_the_question_the_answers_and_the_fix() {
+fn the_demonstration_in_the_guide_shows_the_question_the_answers_and_the_fix() {
     let folder = TestDir::new();
     let example = include_str!("../../../../deploy/examples/runbooks.toml");
     let given = folder.file("given.toml");
