@@ -1,5 +1,6 @@
 //! A webhook receiver on loopback, with or without TLS.
 
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use serde_json::Value;
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -65,10 +66,13 @@ impl Webhook {
         let pem = ca.self_signed(&ca_key).unwrap().pem();
         let leaf = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
         let leaf = leaf.signed_by(&key, &rcgen::Issuer::new(ca, ca_key)).unwrap();
+        (Self::with_certificate(leaf.der().clone(), PrivatePkcs8KeyDer::from(key.serialize_der()).into()), pem)
+    }
+
+    pub fn with_certificate(certificate: CertificateDer<'static>, key: PrivateKeyDer<'static>) -> Self {
         let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
-        let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());
-        (Self::new(Some(config.with_single_cert(vec![leaf.der().clone()], key.into()).unwrap())), pem)
+        Self::new(Some(config.with_single_cert(vec![certificate], key).unwrap()))
     }
 
     pub fn answer(&self, status: u16) {

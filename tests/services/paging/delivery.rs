@@ -3,7 +3,10 @@
 use crate::node::{Node, http_get, wait_until};
 use crate::webhook::Webhook;
 use crate::{QUOTA, start, write};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::json;
+use std::process::Command;
 
 pub const SPOOL: &str = "state/warden/pages.json";
 /// The warden's saved pages (`pages.json`), with one unresolved page about guard posts. Such a page is left over when
@@ -141,8 +144,44 @@ pub fn test_page_reports_each_destination_and_no_secret_is_shown() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     url(&format!("http://{}/hunter2", silent.local_addr().unwrap()));
     fails_with("no response within 5s");
+    // The default limit is as long as the warden's limit for its other gRPC calls.
+    configure("webhook = 'secret'");
+    fails_with("no response within 10s");
     assert!(undelivered(&node, 0) && !node.file(SPOOL).exists(), "a test page is not retried");
     assert!(node.read("log").contains("test page failed") && !node.read("log").contains("hunter2"));
+}
+
+/// A receiver whose certificate, `self-signed.pem`, is made by `openssl req -x509` with these further arguments.
+fn self_signed_webhook(node: &Node, arguments: &[&str]) -> Webhook {
+    let certificate = node.file("self-signed.pem");
+    let key = node.file("self-signed.key");
+    let mut openssl = Command::new("openssl");
+    openssl.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=localhost"]).args(arguments);
+    let made = openssl.arg("-out").arg(&certificate).arg("-keyout").arg(&key).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+
+    Webhook::with_certificate(
+        CertificateDer::from_pem_file(certificate).unwrap(),
+        PrivateKeyDer::from_pem_file(key).unwrap(),
+    )
+}
+
+pub fn the_error_for_a_plain_self_signed_certificate_says_how_to_make_one_that_works() {
+    let node = start("");
+    let base = node.read("etc/node.toml");
+    let test_page = |webhook: Webhook| {
+        let ca = node.file("self-signed.pem");
+        write(&node, "etc/node.toml", &format!("{base}webhook = 'secret'\nca = '{}'\n", ca.display()));
+        write(&node, "etc/keys/page-webhook-url", &format!("https://localhost:{}/", webhook.port));
+        node.run(&["test-page"]).text
+    };
+
+    let error = test_page(self_signed_webhook(&node, &[])).replace("HOST", "localhost");
+    assert!(error.contains("is marked as a CA") && error.contains("set `ca` in [page] to it"), "{error}");
+
+    let advised = error.split_once("-x509 ... ").and_then(|(_, rest)| rest.split('`').next()).expect(&error);
+    let arguments: Vec<_> = advised.split(' ').collect();
+    assert_eq!(test_page(self_signed_webhook(&node, &arguments)), "webhook: delivered\ncommand: delivered\n");
 }
 
 pub fn a_guard_post_page_is_resolved_once_posts_are_turned_off() {

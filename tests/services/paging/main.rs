@@ -80,6 +80,7 @@ fn main() -> ExitCode {
         alertmanager::each_alertmanager_gets_the_resolved_notice_repeatedly_even_if_another_is_down: [],
         delivery::pages_and_resolved_notices_are_sent_despite_a_broken_spool: [],
         delivery::test_page_reports_each_destination_and_no_secret_is_shown: [],
+        delivery::the_error_for_a_plain_self_signed_certificate_says_how_to_make_one_that_works: [],
         delivery::a_guard_post_page_is_resolved_once_posts_are_turned_off: [],
         sizes::a_page_is_whole_at_each_services_limit_and_cut_above_it: [],
         sizes::a_secret_and_a_ca_bundle_are_used_at_their_limits_and_refused_above: [],

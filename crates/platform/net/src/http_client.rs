@@ -3,14 +3,29 @@
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::{Request, Response};
+use hyper::{Request, Response, Uri};
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
+use std::error::Error as _;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
+use tower::ServiceExt as _;
 
 /// The usual limit for a response's headers, in bytes.
 pub const MAX_HEAD: usize = 64 * 1024;
+
+/// Opens a TCP stream to a host name or an IP address without brackets. The error does not name the host.
+///
+/// If the host has both IPv6 and IPv4 addresses, the second family is tried after 300 ms (RFC 6555).
+pub async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
+    let uri = if host.contains(':') { format!("http://[{host}]:{port}") } else { format!("http://{host}:{port}") };
+    let uri = Uri::try_from(uri).map_err(|error| error.to_string())?;
+
+    let stream = HttpConnector::new().oneshot(uri).await;
+    stream.map(TokioIo::into_inner).map_err(|error| error.source().unwrap_or(&error).to_string())
+}
 
 /// One connection. Dropping it closes the stream.
 #[derive(Debug)]

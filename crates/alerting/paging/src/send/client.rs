@@ -12,9 +12,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use zeta_bft_host::{clock, files};
-use zeta_bft_net::http_client::{Connection, MAX_HEAD, read_body};
+use zeta_bft_net::http_client::{Connection, MAX_HEAD, connect, read_body};
 
 /// CA bundle paths on Debian and NixOS, on Fedora, and on Alpine and Arch.
 const SYSTEM_BUNDLES: [&str; 3] =
@@ -61,8 +60,7 @@ pub(super) async fn send(Request { url, headers, body }: Request, ca: Option<&Pa
     let request = request.body(body).map_err(|error| format!("invalid request: {error}"))?;
 
     let tls = url.tls.then(|| connector(ca)).transpose()?;
-    let tcp =
-        TcpStream::connect((url.host.as_str(), url.port)).await.map_err(|error| format!("cannot connect: {error}"))?;
+    let tcp = connect(&url.host, url.port).await.map_err(|error| format!("cannot connect: {error}"))?;
     let connection = match tls {
         None => Connection::open(tcp, MAX_HEAD).await,
         Some(tls) => {
@@ -138,14 +136,20 @@ fn connector(ca: Option<&Path>) -> Result<tokio_rustls::TlsConnector, String> {
 }
 
 fn handshake_failure(error: &io::Error) -> String {
-    use CertificateError::{NotValidForName, NotValidForNameContext, UnknownIssuer};
+    use CertificateError::{NotValidForName, NotValidForNameContext, Other, UnknownIssuer};
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => {
             "the server's certificate is from an unknown CA; set `ca` in [page]".to_owned()
         }
         // Use a fixed message. The one from rustls includes the host name, and the destination's URL may be a secret.
         Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
-            "the server's certificate is for another host name".to_owned()
+            "the server's certificate is for another host name; its subjectAltName must have the URL's host".to_owned()
+        }
+        // rustls has no variant of its own for this error.
+        Some(rustls::Error::InvalidCertificate(Other(why))) if why.to_string() == "CaUsedAsEndEntity" => {
+            "the server's certificate is marked as a CA. Make a new one with `openssl req -x509 ... \
+             -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:HOST` (or IP:ADDRESS), and set `ca` in [page] to it"
+                .to_owned()
         }
         _ => format!("TLS handshake failed: {error}"),
     }

@@ -55,8 +55,9 @@ pub(super) const CONNECTION_WINDOW: u32 = 65_535;
 pub(super) const HEADERS: u32 = 8 * 1024;
 /// Timeout for a response to begin, and for a started message to arrive completely.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The only method without a response timeout: it responds when its request stream ends.
-const UNTIMED: &str = "/zeta.bft.v1.WardenService/Submit";
+/// The methods without a response timeout. `Submit` responds when its request stream ends, and `Test` when each
+/// destination has answered or reached its own time limit.
+const UNTIMED: [&str; 2] = ["/zeta.bft.v1.WardenService/Submit", "/zeta.bft.v1.PageService/Test"];
 const CHALLENGE: &str = "/zeta.bft.v1.WardenService/Challenge";
 /// Length of the gRPC message prefix: a compression flag and a 4-byte length.
 const PREFIX: usize = 5;
@@ -88,7 +89,7 @@ pub(super) async fn limit<K: Ord + Send + Sync + 'static>(request: Request, next
 
     let path = request.uri().path();
     let limit = Limit::of(path, client.refusals.is_some());
-    let timed = path != UNTIMED;
+    let timed = !UNTIMED.contains(&path);
     // The warden opens a challenge stream only after systemd has identified the caller, which can be slow or fail. Count
     // the caller as refused meanwhile, so that it is not restarted for ignoring a challenge that it could not receive.
     let wants_challenges = path == CHALLENGE;
