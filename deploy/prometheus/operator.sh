@@ -5,9 +5,10 @@ set -euo pipefail
 
 usage() {
     cat >&2 <<'END'
-usage: zeta-bft targets | bash operator.sh [--release NAME] [--manual URL] [--personas-on-workers]
+usage: zeta-bft targets | bash operator.sh [--release NAME] [--namespace NAME] [--manual URL] [--personas-on-workers]
 
   --release NAME          the Helm release of kube-prometheus-stack (default: kube-prometheus-stack)
+  --namespace NAME        the alerts' namespace label, which must be that of your AlertmanagerConfig (default: monitoring)
   --manual URL            where your copy of zeta-bft's repository can be read; each runbook_url then starts with it
   --personas-on-workers   also scrape the wrappers on workers
 END
@@ -15,6 +16,7 @@ END
 }
 
 release=kube-prometheus-stack
+namespace=monitoring
 manual=
 personas_on_workers=no
 while (($# > 0)); do
@@ -22,6 +24,11 @@ while (($# > 0)); do
     --release)
         [[ ${2-} =~ ^[a-z0-9][a-z0-9.-]*$ ]] || usage
         release=$2
+        shift
+        ;;
+    --namespace)
+        [[ ${2-} =~ ^[a-z0-9][a-z0-9-]*$ ]] || usage
+        namespace=$2
         shift
         ;;
     --manual)
@@ -86,4 +93,6 @@ done <<<"$targets"
 header v1 PrometheusRule zeta-bft
 sed -n '/^groups:/,$p' "$(dirname "$0")/zeta-bft.rules.yml" | while IFS= read -r line; do
     printf '%s\n' "${line:+  }${line/runbook_url: /"runbook_url: $manual"}"
+    # The operator lets an AlertmanagerConfig route only the alerts of its own namespace, and a node's series have none.
+    [[ $line != *' labels:' ]] || printf '  %s  namespace: "%s"\n' "${line%labels:}" "$namespace"
 done

@@ -151,6 +151,7 @@ spec:
           expr: avg_over_time(zeta_bft_subject_health{job="zeta-bft", daemon="warden", health="failing"}[5m]) > 0.4
           for: 2m
           labels:
+            namespace: "monitoring"
             severity: critical
           annotations:
             summary: "{{ $labels.node }}: {{ $labels.subject }} is failing"
@@ -160,6 +161,7 @@ spec:
           expr: zeta_bft_subject_health{job="zeta-bft", daemon="warden", health="blocked"} == 1
           for: 15m
           labels:
+            namespace: "monitoring"
             severity: warning
           annotations:
             summary: "{{ $labels.node }}: {{ $labels.subject }} is blocked by its quota, login, vendor, network or disk"
@@ -172,6 +174,7 @@ spec:
             unless on (node) zeta_bft_quorum_vendors_live{job="zeta-bft", daemon="warden"} < zeta_bft_quorum_threshold{job="zeta-bft", daemon="warden"}
           for: 15m
           labels:
+            namespace: "monitoring"
             severity: warning
           annotations:
             summary: "{{ $labels.node }}: the health of {{ $labels.subject }} is unknown"
@@ -182,6 +185,7 @@ spec:
           expr: zeta_bft_quorum_vendors_live{job="zeta-bft", daemon="warden"} == zeta_bft_quorum_threshold{job="zeta-bft", daemon="warden"}
           for: 10m
           labels:
+            namespace: "monitoring"
             severity: warning
           annotations:
             summary: "{{ $labels.node }}: too few vendors can vote to repair every persona"
@@ -191,6 +195,7 @@ spec:
           expr: zeta_bft_quorum_vendors_live{job="zeta-bft", daemon="warden"} < zeta_bft_quorum_threshold{job="zeta-bft", daemon="warden"}
           for: 2m
           labels:
+            namespace: "monitoring"
             severity: critical
           annotations:
             summary: "{{ $labels.node }}: quorum lost, nothing is repaired"
@@ -200,6 +205,7 @@ spec:
           expr: zeta_bft_posts_staffed{job="zeta-bft", daemon="warden"} < 3
           for: 5m
           labels:
+            namespace: "monitoring"
             severity: critical
           annotations:
             summary: "{{ $labels.node }}: fewer than three guard posts are staffed"
@@ -212,6 +218,7 @@ spec:
             and zeta_bft_posts_failed_over{job="zeta-bft", daemon="warden"} > 0
           for: 15m
           labels:
+            namespace: "monitoring"
             severity: warning
           annotations:
             summary: "{{ $labels.node }}: the guard posts run on fewer than three vendors after a failover"
@@ -221,6 +228,7 @@ spec:
           expr: zeta_bft_held{job="zeta-bft", daemon="warden"} == 1
           for: 2h
           labels:
+            namespace: "monitoring"
             severity: warning
           annotations:
             summary: "{{ $labels.node }}: repairs of {{ $labels.subject }} have been paused for two hours"
@@ -233,6 +241,7 @@ spec:
             or (zeta_bft_equivocations_total{job="zeta-bft", daemon="warden"} > 0
               unless last_over_time(zeta_bft_equivocations_total{job="zeta-bft", daemon="warden"}[1d] offset 1h))
           labels:
+            namespace: "monitoring"
             severity: critical
           annotations:
             summary: "{{ $labels.node }}: the agent of {{ $labels.persona }} signed conflicting statements"
@@ -242,6 +251,7 @@ spec:
           expr: up{job="zeta-bft", daemon="warden"} == 0
           for: 2m
           labels:
+            namespace: "monitoring"
             severity: critical
           annotations:
             summary: "{{ $labels.node }}: the warden does not answer, so it cannot repair or page"
@@ -251,6 +261,7 @@ spec:
           expr: absent(up{job="zeta-bft", daemon="warden"})
           for: 5m
           labels:
+            namespace: "monitoring"
             severity: critical
           annotations:
             summary: "Prometheus has no zeta-bft warden among its targets"
@@ -260,6 +271,7 @@ spec:
           expr: zeta_bft_pages_undelivered{job="zeta-bft", daemon="warden"} > 0
           for: 5m
           labels:
+            namespace: "monitoring"
             severity: critical
           annotations:
             summary: "{{ $labels.node }}: a page has not been delivered"
@@ -270,6 +282,7 @@ spec:
           expr: zeta_bft_problems{job="zeta-bft", daemon="warden", severity="error"} > 0
           for: 10m
           labels:
+            namespace: "monitoring"
             severity: critical
           annotations:
             summary: "{{ $labels.node }}: work, repairs or pages are failing; run zeta-bft status there"
@@ -280,6 +293,7 @@ spec:
           expr: max by (fleet) (zeta_bft_fleet_nodes{job="zeta-bft", daemon="fleet", state="stale"}) > 0
           for: 5m
           labels:
+            namespace: "monitoring"
             severity: warning
           annotations:
             summary: "fleet {{ $labels.fleet }}: a node has stopped reporting"
@@ -288,6 +302,7 @@ spec:
         - alert: ZetaBftSlotStuck
           expr: max by (fleet) (zeta_bft_fleet_slot_age_seconds{job="zeta-bft", daemon="fleet"}) > 600
           labels:
+            namespace: "monitoring"
             severity: critical
           annotations:
             summary: "fleet {{ $labels.fleet }}: a repair slot has been held for over ten minutes"
@@ -296,6 +311,7 @@ spec:
         - alert: ZetaBftBreakerTripped
           expr: max by (fleet) (zeta_bft_fleet_breaker_tripped{job="zeta-bft", daemon="fleet"}) == 1
           labels:
+            namespace: "monitoring"
             severity: critical
           annotations:
             summary: "fleet {{ $labels.fleet }}: k3s fails on many nodes, and the circuit breaker has tripped"
@@ -305,6 +321,7 @@ spec:
           expr: max by (fleet, endpoint) (zeta_bft_fleet_etcd_member_up{job="zeta-bft", daemon="fleet"}) == 0
           for: 5m
           labels:
+            namespace: "monitoring"
             severity: warning
           annotations:
             summary: "fleet {{ $labels.fleet }}: etcd member {{ $labels.endpoint }} is down"
@@ -313,6 +330,7 @@ spec:
         - alert: ZetaBftEtcdAlarm
           expr: max by (fleet, alarm) (zeta_bft_fleet_etcd_alarm{job="zeta-bft", daemon="fleet"}) == 1
           labels:
+            namespace: "monitoring"
             severity: critical
           annotations:
             summary: "fleet {{ $labels.fleet }}: etcd has raised the alarm {{ $labels.alarm }}"
@@ -324,6 +342,7 @@ spec:
             or up{job="zeta-bft", daemon="fleet"} == 0
           for: 5m
           labels:
+            namespace: "monitoring"
             severity: warning
           annotations:
             summary: "{{ $labels.node }}: cut off from the fleet, so a running k3s cannot be restarted"

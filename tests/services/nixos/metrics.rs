@@ -110,7 +110,13 @@ fn the_operators_resources_match_the_rules_file_and_the_examples_ports() {
     let resources = documents(&shipped);
     let (alerts, scrapes) = resources.split_last().unwrap();
     let rules = documents(&std::fs::read(root().join("deploy/prometheus/zeta-bft.rules.yml")).unwrap());
-    assert_eq!(alerts["spec"], rules[0]);
+    let mut expected = rules[0].clone();
+    for group in expected["groups"].as_sequence_mut().unwrap() {
+        for rule in group["rules"].as_sequence_mut().unwrap() {
+            rule["labels"]["namespace"] = "monitoring".into();
+        }
+    }
+    assert_eq!(alerts["spec"], expected, "an AlertmanagerConfig routes only alerts with its namespace");
 
     let replacement = |scrape: &Yaml| scrape["spec"]["relabelings"][0]["replacement"].as_str().unwrap().to_owned();
     let addresses: Vec<_> = scrapes.iter().map(replacement).collect();
@@ -125,6 +131,9 @@ fn the_operators_resources_can_be_made_for_another_cluster() {
     let link = &resources[7]["spec"]["groups"][0]["rules"][0]["annotations"]["runbook_url"];
     assert_eq!(link.as_str(), Some("https://git.example/a&b/docs/operations.md#zetabftsubjectfailing"));
     assert!(!String::from_utf8_lossy(&generated.stdout).contains("control_plane"));
+
+    let elsewhere = documents(&generate(&["--namespace", "2026"]).stdout);
+    assert_eq!(elsewhere[7]["spec"]["groups"][0]["rules"][0]["labels"]["namespace"].as_str(), Some("2026"));
 
     let refused = generate(&["--manual"]);
     assert_eq!((refused.status.code(), refused.stdout.len()), (Some(2), 0));
