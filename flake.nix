@@ -2,8 +2,8 @@
   description = "zeta-bft: quorum-based repair of a node's AI agents and k3s";
 
   inputs = {
-    nixpkgs.url = "github:NixOS/nixpkgs/nixos-25.11";
-    # Builds the binaries, and runs the VM test a second time. The Rust of 25.11 is older than `rust-version` in Cargo.toml.
+    nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
+    # Builds the binaries, so that `nixpkgs` may follow a system whose Rust is older than `rust-version` in Cargo.toml.
     nixpkgs-rust.url = "github:NixOS/nixpkgs/nixos-26.05";
   };
 
@@ -24,8 +24,8 @@
         config.zeta.bft.package = lib.mkDefault self.packages.${pkgs.stdenv.hostPlatform.system}.default;
       };
 
-      checks = perSystem (system:
-        let vm = input: input.legacyPackages.${system}.testers.runNixOSTest (import ./tests/services/nixos/vm self.nixosModules.default);
-        in { vm = vm nixpkgs; vm-26_05 = vm nixpkgs-rust; });
+      checks = perSystem (system: {
+        vm = nixpkgs.legacyPackages.${system}.testers.runNixOSTest (import ./tests/services/nixos/vm self.nixosModules.default);
+      });
     };
 }

@@ -24,12 +24,11 @@ let
     nixpkgs = input { testers.runNixOSTest = test: test; };
     nixpkgs-rust = input {
       callPackage = file: args: pkgs.callPackage file args // { inherit (pkgs.writeText "from-flake" "") outPath; };
-      testers.runNixOSTest = test: test // { isNewer = true; };
     };
   };
   test = self.checks.x86_64-linux.vm;
 in
-assert test.testScript != "" && self.checks.x86_64-linux.vm-26_05.isNewer;
+assert test.testScript != "";
 { imports = test.nodes.machine.imports ++ [ test.nodes.machine.specialisation.changed.configuration ]; }"#;
 
 fn the_vm_tests_node_gets_the_flakes_package() {
