@@ -275,7 +275,7 @@ fn explained(paths: &Paths, error: SetupError) -> Failure {
         SetupError::DamagedJournal { .. } => {
             "restore the journal and the roster, or move the journal away to start over"
         }
-        SetupError::NoUser { .. } => platform().create_users(),
+        SetupError::NoUser { .. } => &platform().create_users(),
         SetupError::Io { .. } if Manager::of(paths) == Manager::Systemd => "run it as root, or with `--dir DIR`",
         _ => return Failure::new(error),
     };

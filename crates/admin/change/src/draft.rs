@@ -22,6 +22,7 @@ use zeta_bft_harness::{Harness, brief, preset};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::keys;
+use zeta_bft_settings::platform::Platform;
 use zeta_bft_settings::toml_source::Source;
 use zeta_bft_setup::activation::adoption_drop_in;
 
@@ -62,12 +63,12 @@ impl fmt::Display for Request {
 impl Request {
     /// Refuses configuration edits on NixOS, which generates those files. Keys and the roster may still change.
     pub(super) fn refuse_on_nixos(&self, paths: &Paths) -> Result<(), Failure> {
-        let sign = "run `nixos-rebuild switch`, then `zeta-bft apply` to sign the new roster";
+        let sign = format!("{}, then run `zeta-bft apply` to sign the new roster", Platform::NixOs.apply());
         let quorum = |q: &Option<u32>| q.map(|q| format!(" and zeta.bft.q = {q};")).unwrap_or_default();
         let hint = match self {
             _ if !is_nixos(paths) => return Ok(()),
             Self::Apply { .. } | Self::RotateKey(_) => return Ok(()),
-            Self::Mode(mode) => format!("set zeta.bft.mode = \"{}\"; and run `nixos-rebuild switch`", mode.as_str()),
+            Self::Mode(mode) => Platform::NixOs.set_mode("zeta-bft", mode.as_str()),
             Self::Add { member: NewMember { name, vendor, .. }, q } => {
                 let vendor = format!("zeta.bft.personas.{name}.vendor = \"{vendor}\";");
                 format!("set zeta.bft.enable.{name} = true; and {vendor}{} {sign}", quorum(q))

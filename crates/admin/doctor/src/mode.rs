@@ -42,7 +42,7 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
         let text = "no page destination is configured; pages appear only in the log and metrics";
         let file = settings.paths.node_toml();
         let fix =
-            format!("{}, then {} and `zeta-bft test-page`", platform().add_table("page", file), platform().apply());
+            format!("{}, then {} and run `zeta-bft test-page`", platform().add_table("page", file), platform().apply());
         section.warning("no-page", "page", text, fix);
     }
 

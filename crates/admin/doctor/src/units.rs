@@ -288,7 +288,7 @@ impl<'a> Unit<'a> {
             "loaded" => return true,
             "not-found" => {
                 let fix = if self.part.is_ours() {
-                    platform().reinstall().to_owned()
+                    platform().reinstall()
                 } else {
                     format!("install the service, or remove it from {}", platform().configuration())
                 };

@@ -6,6 +6,10 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+/// A bare `nixos-rebuild switch` builds /etc/nixos. On a node that was installed from a flake elsewhere, that is another
+/// system.
+const REBUILD: &str = "rebuild the system as you always do (such as `nixos-rebuild switch --impure --flake PATH#HOST`)";
+
 static IS_STANDALONE: AtomicBool = AtomicBool::new(false);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +82,7 @@ impl Platform {
 
     /// Puts an edit of the configuration in force.
     pub fn apply(self) -> &'static str {
-        self.either("run `zeta-bft apply`", "run `nixos-rebuild switch`")
+        self.either("run `zeta-bft apply`", REBUILD)
     }
 
     /// `program` is `zeta-bft`, with its `--dir` if it has one.
@@ -129,17 +133,17 @@ impl Platform {
     }
 
     pub fn write_polkit_rule(self) -> &'static str {
-        self.either("run `zeta-bft init --refresh` to write the rule", "run `nixos-rebuild switch` to write the rule")
+        self.either("run `zeta-bft init --refresh` to write the rule", REBUILD)
     }
 
-    pub fn reinstall(self) -> &'static str {
-        self.either("reinstall the package", "import zeta-bft's module and run `nixos-rebuild switch`")
+    pub fn reinstall(self) -> String {
+        self.either("reinstall the package".to_owned(), format!("import zeta-bft's module and {REBUILD}"))
     }
 
-    pub fn create_users(self) -> &'static str {
+    pub fn create_users(self) -> String {
         self.either(
-            "run `systemd-sysusers` to create the users in /usr/lib/sysusers.d/zeta-bft.conf",
-            "declare the user in users.users, unless the module does, and run `nixos-rebuild switch`",
+            "run `systemd-sysusers` to create the users in /usr/lib/sysusers.d/zeta-bft.conf".to_owned(),
+            format!("declare the user in users.users, unless the module does, and {REBUILD}"),
         )
     }
 
@@ -178,7 +182,7 @@ impl Platform {
 
     /// `by_hand` is the advice for a node whose units the operator can edit. `option` is below `zeta.bft`.
     pub fn allow_addresses(self, by_hand: String, option: &str) -> String {
-        self.either(by_hand, format!("list the addresses in zeta.bft.{option}, and run `nixos-rebuild switch`"))
+        self.either(by_hand, format!("list the addresses in zeta.bft.{option}, and {REBUILD}"))
     }
 
     /// `command` is the `systemctl` command that enables the unit.
@@ -197,7 +201,7 @@ impl Platform {
 }
 
 fn rebuild(option: &str) -> String {
-    format!("set {option} and run `nixos-rebuild switch`")
+    format!("set {option} and {REBUILD}")
 }
 
 /// The NixOS option that defines a unit.

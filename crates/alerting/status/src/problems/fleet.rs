@@ -55,7 +55,7 @@ impl MemberFault {
                  lost, `zeta-bft fleet replace --help`."
             }
             Self::Masked if platform().is_nixos() => {
-                "Set systemd.services.zeta-bft-etcd.enable = true and run `nixos-rebuild switch`."
+                "Set systemd.services.zeta-bft-etcd.enable = true and rebuild the system as you always do."
             }
             // The mask has taken the place of the unit file that `fleet join` installed.
             Self::Masked => {
