@@ -9,6 +9,7 @@
 pub mod accounts;
 pub mod bus;
 pub mod clis;
+mod cpu_share;
 pub mod filter;
 pub mod finding;
 mod fleet;
@@ -214,6 +215,7 @@ async fn check_installed_node(
             (Some(settings), Ok(reported)) => {
                 let mut section = units::check(&wanted, reported, cast, accounts);
                 tcp::filters(settings, reported, &mut section);
+                cpu_share::check(cpu_share::ask().await, &mut section);
                 probes::check(settings, &mut section).await;
                 section
             }
