@@ -7,10 +7,8 @@ let
   inherit (cfg) k3s;
 
   count = builtins.length;
-  k3sHint =
-    if k3s.role == "server"
-    then "  Create the k3s credential:                zeta-bft-k3s-credential     (once; it is renewed automatically)"
-    else "  Create the k3s credential on a server:    zeta-bft-k3s-credential --for ${k3s.nodeName} --out DIR";
+  k3sHint = lib.optionalString (k3s.enable && k3s.role == "agent")
+    "\n  Create the k3s credential on a server:    zeta-bft-k3s-credential --for ${k3s.nodeName} --out DIR${kubeconfigHint}";
   kubeconfigHint = lib.optionalString k3s.personaKubeconfig
     "\n  Create the personas' kubeconfig:          the same command with --personas${
       lib.optionalString (cfg.subjects.k3s.api != null) " --server ${cfg.subjects.k3s.api}"}";
@@ -25,7 +23,7 @@ in
   Set-up
     Log each CLI in as its user:              su - ${builtins.head users}
     Move the operator key off this node:      /etc/zeta-bft/keys/operator.pem
-    Check the node:                           zeta-bft doctor${lib.optionalString k3s.enable "\n${k3sHint}${kubeconfigHint}"}
+    Check the node:                           zeta-bft doctor${k3sHint}
     Review past or proposed repairs:          zeta-bft history${modeHint}
 
   Daily use

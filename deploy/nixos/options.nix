@@ -210,7 +210,7 @@ in
       "Whether to install the RBAC manifest for the agents' credential. One server per cluster is enough.";
     safeRunbooks = mkEnableOption "the built-in runbooks that are safe on any node, as `zeta-bft guard k3s --safe-runbooks` does";
     personaKubeconfig = mkEnableOption
-      "a read-only kubeconfig for the personas, without Secrets or logs. Create it with `zeta-bft-k3s-credential --personas`";
+      "a read-only kubeconfig for the personas, without Secrets or logs. A server creates its own";
     otherServers = mkOption {
       type = strings;
       default = [ ];

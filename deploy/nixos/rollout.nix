@@ -50,6 +50,10 @@ let
   tickLimit = largest (mapAttrsToList (_: p: seconds p.tickLimit) personas);
 
   script = pkgs.writeShellScript "zeta-bft-rollout" (builtins.readFile ./rollout.sh);
+  # The script gives a reason for the failures that it expects. This records any other, such as a kill.
+  noteFailure = pkgs.writeShellScript "zeta-bft-rollout-end" ''
+    [ "$SERVICE_RESULT" = success ] || touch "$ZETA_BFT_ROLLOUT_FAILURE"
+  '';
 in
 {
   # For `systemd.packages`. A unit cannot hold the hash of its own text.
@@ -66,6 +70,7 @@ in
     wantedBy = [ "zeta-bft.target" ];
     path = [ cfg.package config.systemd.package ] ++ (with pkgs; [ coreutils curl gnugrep iproute2 jq ]);
     environment = {
+      ZETA_BFT_ROLLOUT_FAILURE = "/run/zeta-bft/rollout-failure";
       ZETA_BFT_ROLLOUT_LOOP = toString tickLimit;
       ZETA_BFT_ROLLOUT_TICK = toString (largest [ (seconds "2h") (2 * tickLimit) ]);
     };
@@ -75,6 +80,7 @@ in
       Type = "exec";
       RemainAfterExit = true;
       ExecStart = "${script} ${builtins.replaceStrings [ "\\" "%" ] [ "\\\\" "%%" ] (lib.escapeShellArgs arguments)}";
+      ExecStopPost = "${noteFailure}";
       TimeoutStopSec = "10s";
     };
     stopIfChanged = false;

@@ -13,7 +13,8 @@
 #   * An up-to-date unit is skipped, so an interrupted rollout can be repeated.
 #   * A persona's unit that still runs its program from before zeta-bft, such as a shell loop, is restarted while that sleeps.
 #     It has no tick limit and is not guarded, so it is restarted in any case after LOOP_PATIENCE.
-#     Its health cannot be seen before the restart, so it counts as having worked.
+#     Its health cannot be seen before the restart, so it counts as having worked, unless a login, a quota, the vendor,
+#     the network or the disk then blocks it. Those blocked its loop too.
 #   * The first failure ends the rollout. The remaining units keep running unchanged.
 #   * Only worse health than before counts as a failure.
 #   * A wrapper is under the AI's control. None of its files is opened, its answers are limited in time and size, and one
@@ -28,8 +29,17 @@ PAUSE=${ZETA_BFT_ROLLOUT_PAUSE:-2}               # seconds between two looks
 MOST=1048576                                     # bytes that are read of a scrape
 PROC=${ZETA_BFT_ROLLOUT_PROC:-/proc}
 CONFIG=${ZETA_BFT_ROLLOUT_CONFIG:-/etc/zeta-bft}
+FAILURE=${ZETA_BFT_ROLLOUT_FAILURE:?}            # the file from which the warden reads why the rollout failed
 
-fail() { printf 'rollout stopped: %s\n' "$*" >&2; exit 1; }
+fail() {
+    printf 'rollout stopped: %s\n' "$*" >&2
+    printf '%s\n' "$*" >"$FAILURE"
+    exit 1
+}
+
+# A jq function on the output of `zeta-bft quorum`.
+BLOCKED='def blocked_by(reasons): [.subjects[] | select(.health == "blocked" and any(.verdicts[]?; IN(.reason; reasons))).name];
+    def blocked_in_loop_too: blocked_by("auth", "quota", "vendor_down", "network_down", "disk_full");'
 
 # Whether the unit's main process was started with this word in its environment.
 was_started_with() {
@@ -118,12 +128,12 @@ is_no_worse() {
     status=$(ask status) && view=$(ask quorum) || return 1
 
     worse=$(jq -r --argjson before "$status_before" --argjson quorum "$quorum_before" --argjson view "$view" \
-        --arg also "${1-}" --arg loops "${replaced_loops[*]}" '
+        --arg also "${1-}" --arg loops "${replaced_loops[*]}" "$BLOCKED"'
         [$before.problems[]? | select(.severity != "notice")] as $known
         | [$known[] | select(.kind == "ticks_fail").subject] as $unsteady
-        | [$view.subjects[] | select(.health == "blocked" and any(.verdicts[]?; .reason == "disk_full")).name] as $lack_space
-        | (if IN("disk_full"; $known[].kind) then $lack_space else [] end) as $explained
-        | ([$quorum.subjects[]? | select(.health == "ok").name] - $unsteady - $explained + ($loops | split(" "))) as $worked
+        | (if IN("disk_full"; $known[].kind) then $view | blocked_by("disk_full") else [] end) as $explained
+        | (($loops | split(" ")) - ($view | blocked_in_loop_too)) as $working_loops
+        | ([$quorum.subjects[]? | select(.health == "ok").name] - $unsteady - $explained + $working_loops) as $worked
         | def stopped_working: IN(.subject; $worked[]) and IN(.kind; "failing", "no_good_tick", "blocked", "unknown", $also);
           def is_new_error: $before and .subject == null and .severity == "error" and (IN(.kind; "agent", $known[].kind) | not);
           [.problems[] | select(stopped_working or is_new_error or .kind == "no_quorum").text] | join("; ")
@@ -145,18 +155,18 @@ check_first_ticks() {
         fail "$1 has failed since its restart, so the remaining wrappers were not restarted. See: zeta-bft status"
 }
 
-is_healthy() {
+does_as_well_as_its_loop() {
     local view
     view=$(ask quorum) || return 1
-    jq -e --arg name "$1" 'any(.subjects[]; .name == $name and .health == "ok")' <<<"$view" >/dev/null
+    jq -e --arg name "$1" "$BLOCKED"'any((.subjects[] | select(.health == "ok").name), blocked_in_loop_too[]; . == $name)' <<<"$view" >/dev/null
 }
 
 # Ends the rollout if the wrapper that replaced a loop fails. This waits for a good tick, because at first the warden still
 # reports on the loop. A first tick that is still running is no failure.
 check_former_loop() {
-    until_true "$PATIENCE" is_healthy "$1" || is_free_of "$1" 'failing|no_good_tick|blocked|unknown|repair' ||
+    until_true "$PATIENCE" does_as_well_as_its_loop "$1" || is_free_of "$1" 'failing|no_good_tick|blocked|unknown|repair' ||
         fail "$1 does not work since its wrapper replaced its loop. Any remaining loops still run. See: zeta-bft explain $1." \
-            "To go on, fix it and run: systemctl restart zeta-bft-rollout. To go back, run: nixos-rebuild switch --rollback"
+            "To go on, fix it and run: systemctl restart zeta-bft-rollout. To go back, add --rollback to your usual nixos-rebuild command"
 }
 
 # Sets `heard` to the configured personas whose agents report to the warden, one per line.
@@ -291,6 +301,7 @@ renew() {
         stop_unless_lost "after restarting $unit, an agent stopped reporting (expected: ${wanted[*]}). See: zeta-bft quorum"
 }
 
+rm -f -- "$FAILURE"
 zeta-bft check-config ||
     fail "nothing was restarted. Fix the error above (after changing personas or vendors, run zeta-bft apply), then run: systemctl restart zeta-bft-rollout"
 

@@ -9,7 +9,7 @@ let
   inherit (import ./shipped-units.nix { inherit lib program; }) common read service words;
 
   fleet = import ./fleet.nix { inherit cfg lib pkgs metrics service; };
-  k3s = import ./k3s.nix { inherit lib pkgs node; };
+  k3s = import ./k3s.nix { inherit lib pkgs node service; };
   rollout = import ./rollout.nix { inherit config lib pkgs node; };
   checks = import ./checks.nix { inherit config lib node; ourServices = builtins.attrNames services; };
 
@@ -144,7 +144,10 @@ in
 
       systemd.slices.zetabft =
         let slice = read "zetabft.slice"; in
-        { inherit (common slice.Unit) description; sliceConfig = slice.Slice; };
+        {
+          inherit (common slice.Unit) description;
+          sliceConfig = slice.Slice // { CPUWeight = mkDefault (config.systemd.slices.system.sliceConfig.CPUWeight or slice.Slice.CPUWeight); };
+        };
 
       systemd.targets.zeta-bft =
         let target = read "zeta-bft.target"; in

@@ -10,8 +10,7 @@ in
   zeta.aiAgents.enable = lib.mapAttrs (_: _: lib.mkForce false) harnesses;
 
   zeta.bft = {
-    active = true;
-    mode = "act";
+    active = true;    # only observes until you set mode = "act"
 
     # As in the loops. Personas that share a user also share /tmp.
     user = "zeta";
@@ -27,12 +26,14 @@ in
       (_: harness: {
         inherit harness;    # turns on the rollback of a bad CLI release
         prompt = "<<autonomous-loop>>";    # without it, agy and codex are asked for a health report
+        # No quietInterval: these ticks work on the checkout, and it would skip that work while the node is healthy.
         stopped = lib.mkDefault (config.services.k3s.role == "agent");    # a worker runs only the agents, which guard its k3s
       })
       harnesses;
 
     k3s = { enable = true; safeRunbooks = true; };
     subjects.k3s.kube_proxy = false;    # Cilium replaces it, and a worker's flags do not show that
+    subjects.k3s.pod_namespaces = [ "*" ];    # pages for a workload that crashes; lets the agents read every pod's specification
 
     metrics.allowFrom = [ (config.zeta.cluster.podCidr or "10.42.0.0/16") ];    # Prometheus runs in a pod
   };

@@ -57,7 +57,9 @@ fn the_example_keeps_each_personas_prompt_paths_and_tmp() {
         assert_eq!(node.0["settings"]["personas"][persona]["ladder"][2], json!({ "action": "rollback" }));
     }
 
-    assert_eq!(node.0["settings"]["mode"], "act");
+    assert_eq!(node.0["settings"]["mode"], "observe");
+    assert_eq!(node.0["settings"]["subjects"]["k3s"]["pod_namespaces"], json!(["*"]));
+    assert!(!node.node_toml().contains("quiet_interval"), "it would skip the personas' work");
     assert_eq!(node.0["settings"]["runbooks"]["roll-back-k3s"], json!({}));
     assert!(strings(&node.0["warnings"])[0].contains("voids the guarantee against a hostile persona"));
 }
@@ -88,8 +90,8 @@ fn a_personas_packages_come_before_the_examples_path() {
 fn the_installed_readme_offers_repairs_only_while_they_are_off() {
     let offers = |node: &Node| node.0["etc"]["zeta-bft/README"]["text"].as_str().unwrap().contains("Turn on repairs");
 
-    assert!(offers(&node("{ zeta.bft.active = true; }")));
-    assert!(!offers(&server()));
+    assert!(offers(&server()));
+    assert!(!offers(&with_example("server", r#"{ zeta.bft.mode = "act"; }"#)));
 }
 
 fn the_build_does_not_warn_about_programs_that_only_the_node_has() {

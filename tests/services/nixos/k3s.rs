@@ -20,6 +20,7 @@ tests! {
     probes_follow_the_flags_of_services_k3s,
     another_data_dir_moves_the_manifest_and_the_steps,
     the_credential_is_minted_by_the_shipped_script,
+    only_a_server_creates_its_credential_unless_the_operator_gives_one,
     personas_get_the_read_only_kubeconfig_only_on_request,
     the_right_to_watch_pods_is_granted_only_for_the_listed_namespaces,
 }
@@ -124,22 +125,28 @@ fn the_credential_is_minted_by_the_shipped_script() {
         assert!(install.contains(&format!("deploy/k3s/{file} $out/share/zeta-bft/k3s/{file}")), "{install}");
     }
     assert!(strings(&node.0["groups"]).contains(&"zeta-bft-agents"));
-    for (k3s, says) in [
-        ("k3s.enable = true;", "  zeta-bft-k3s-credential "),
-        ("k3s = { enable = true; role = \"agent\"; };", "zeta-bft-k3s-credential --for box --out DIR"),
-    ] {
-        let node = with(k3s);
-        let hint = node.0["etc"]["zeta-bft/README"]["text"].as_str().unwrap();
-        assert!(hint.contains(says), "{hint}");
-    }
-    assert!(!with("").0["etc"]["zeta-bft/README"]["text"].as_str().unwrap().contains("zeta-bft-k3s-credential"));
+
+    let readme = |k3s| with(k3s).0["etc"]["zeta-bft/README"]["text"].as_str().unwrap().to_owned();
+    let hint = readme(r#"k3s = { enable = true; role = "agent"; };"#);
+    assert!(hint.contains("zeta-bft-k3s-credential --for box --out DIR"), "{hint}");
+    assert!(!readme("k3s.enable = true;").contains("zeta-bft-k3s-credential"));
+}
+
+fn only_a_server_creates_its_credential_unless_the_operator_gives_one() {
+    let command = |node: Node| node.exec_start("zeta-bft-credentials").replace('\'', "");
+
+    assert!(command(running(r#"extraFlags = "-d /mnt/k3s";"#, "")).ends_with(" /mnt/k3s/server/tls agents"));
+    assert!(command(running("", r#"subjects.k3s.credential.token = "/etc/token";"#)).ends_with("/server/tls"));
+    assert!(!running(r#"role = "agent";"#, "").services().contains(&"zeta-bft-credentials"));
 }
 
 fn personas_get_the_read_only_kubeconfig_only_on_request() {
     let without = running("", "");
-    // The renewal unit names the personas' directory, but only renews a certificate that is already there.
+    // The renewal's sandbox names the personas' directory, but only a certificate that is already there is renewed.
     let mut services = without.0["services"].clone();
-    services["zeta-bft-renew"].take();
+    for unit in ["zeta-bft-renew", "zeta-bft-credentials"] {
+        services[unit]["serviceConfig"]["ReadWritePaths"].take();
+    }
     assert!(!services.to_string().contains("-personas"));
     assert!(without.service("zeta-otto")["serviceConfig"]["SupplementaryGroups"].is_null());
 
@@ -151,8 +158,8 @@ fn personas_get_the_read_only_kubeconfig_only_on_request() {
     }
     let manifest = &manifests(&server)["zeta-bft-personas.yaml"];
     assert!(manifest.ends_with("/share/zeta-bft/k3s/rbac-personas.yaml"), "{manifest}");
-    let hint = server.0["etc"]["zeta-bft/README"]["text"].as_str().unwrap();
-    assert!(hint.contains("--personas --server https://127.0.0.1:7443"), "{hint}");
+    let command = server.exec_start("zeta-bft-credentials");
+    assert!(command.contains("personas=https://127.0.0.1:7443"), "{command}");
     assert!(manifests(&running(r#"role = "agent";"#, asked)).is_empty());
     let idle = evaluate(&format!("{{ zeta.bft = {{ active = true; {asked} }}; }}")).unwrap();
     assert!(idle.failed()[0].contains("personaKubeconfig need zeta.bft.k3s.enable"), "{:?}", idle.failed());

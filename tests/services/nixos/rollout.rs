@@ -36,6 +36,7 @@ tests! {
     a_shell_loop_is_replaced_while_it_sleeps,
     a_shell_loop_whose_tick_never_ends_is_replaced_too,
     the_first_wrapper_that_fails_in_place_of_a_loop_ends_the_rollout,
+    a_loop_that_was_logged_out_does_not_hold_up_the_others,
     the_last_check_counts_a_former_loop_as_having_worked,
     the_rollout_waits_as_long_as_the_largest_tick_limit,
 }
@@ -227,6 +228,7 @@ impl Node {
             .env("NODE", self.path())
             .env("ZETA_BFT_ROLLOUT_PROC", self.path().join("proc"))
             .env("ZETA_BFT_ROLLOUT_CONFIG", self.path().join("config"))
+            .env("ZETA_BFT_ROLLOUT_FAILURE", self.path().join("failure"))
             .env("ZETA_BFT_ROLLOUT_PATIENCE", "1")
             .env("ZETA_BFT_ROLLOUT_TICK", patience.to_string())
             .env("ZETA_BFT_ROLLOUT_LOOP", LOOP_PATIENCE.to_string())
@@ -388,6 +390,11 @@ fn a_failed_configuration_check_restarts_nothing() {
     node.write("check-config", "1");
     ended(&node.roll_out(), "Fix the error above");
     assert_eq!(node.restarted(), [""; 0]);
+
+    let failure = node.path().join("failure");
+    assert!(std::fs::read_to_string(&failure).unwrap().starts_with("nothing was restarted."));
+    node.write("check-config", "0");
+    assert!(node.roll_out().status.success() && !failure.exists());
 }
 
 /// The old warden would refuse agents that have the new roster.
@@ -586,6 +593,20 @@ fn the_first_wrapper_that_fails_in_place_of_a_loop_ends_the_rollout() {
 
         ended(&node.roll_out(), "vera does not work since its wrapper replaced its loop");
         assert_eq!(node.restarted(), ALL, "{kind}: a second rollout goes on, and checks the last loop too");
+    }
+}
+
+fn a_loop_that_was_logged_out_does_not_hold_up_the_others() {
+    for (reason, goes_on) in [("auth", true), ("quota", true), ("setup", false)] {
+        let node = Node::new();
+        node.make_both_loops();
+        let blocked = json!([problem("blocked", "warning", Some("otto"))]);
+        let block = format!("echo {reason} >\"$NODE/blocker\"; echo '{blocked}' >\"$NODE/problems\"");
+        node.write(&format!("{}/on-restart", WRAPPERS[0]), &block);
+
+        let output = node.roll_out();
+        assert_eq!(output.status.success(), goes_on, "{reason}: {output:?}");
+        assert_eq!(node.restarted(), ALL[..if goes_on { 6 } else { 5 }], "{reason}");
     }
 }
 

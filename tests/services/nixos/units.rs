@@ -16,6 +16,7 @@ tests! {
     root_daemons_can_read_the_k3s_data_directory_but_not_its_secrets,
     the_setup_unit_runs_once_before_the_daemons,
     no_service_depends_on_k3s_the_network_or_a_vendor,
+    the_slice_has_the_cpu_weight_of_the_system_slice,
 }
 
 const FIVE: &str = r#"{ zeta.bft = {
@@ -377,4 +378,15 @@ fn no_service_depends_on_k3s_the_network_or_a_vendor() {
             }
         }
     }
+}
+
+fn the_slice_has_the_cpu_weight_of_the_system_slice() {
+    let weight = |slices: &str| {
+        let node = node(&format!("{{ zeta.bft.active = true; systemd.slices = {{ {slices} }}; }}"));
+        node.0["slices"]["zetabft"]["sliceConfig"]["CPUWeight"].clone()
+    };
+
+    assert_eq!(weight(""), "100");
+    assert_eq!(weight("system.sliceConfig.CPUWeight = 1000;"), 1000);
+    assert_eq!(weight("system.sliceConfig.CPUWeight = 1000; zetabft.sliceConfig.CPUWeight = 2000;"), 2000);
 }

@@ -1,6 +1,7 @@
 //! Suggests the operator's next step. Advice names only the affected units, so following it starts no other unit.
 
 use super::health::{Assessment, FirstTick, Health};
+use super::rollout;
 use super::runbooks::progress;
 use super::site::{Site, unmask_command};
 use zeta_bft_core::protocol::evidence::Reason;
@@ -102,8 +103,8 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
         }
         _ if found.first_tick.is_some() => format!("Run the CLI{as_user} and fix what it reports, or see {log}."),
         (_, Some(Reason::NotFound)) if subject.kind == KindName::Persona && platform().is_nixos() => format!(
-            "After a switch, zeta-bft-rollout.service replaces the unit's earlier program when its tick ends. To replace it \
-             now, run `systemctl restart {unit}`. If that does not help, {}.",
+            "{} To replace the unit's earlier program now, run `systemctl restart {unit}`. If that does not help, {}.",
+            rollout::next_step(),
             platform().adopt()
         ),
         (_, Some(Reason::NotFound)) if subject.kind == KindName::Persona => format!(

@@ -19,6 +19,7 @@ pub mod problems;
 pub mod receipts;
 mod response;
 pub mod results;
+pub mod rollout;
 pub mod runbooks;
 pub mod site;
 pub mod step_names;

@@ -32,6 +32,7 @@ pub mod journal;
 mod overrides;
 mod pages;
 pub mod posts;
+mod rollout;
 pub mod slowness;
 pub mod ticks;
 pub(crate) mod unchecked;
@@ -127,6 +128,8 @@ closed_set!(
         Budget = "budget",
         /// The repair policy was edited, and the daemons still run with the old one.
         Unapplied = "config_unapplied",
+        /// The rolling restart after a NixOS switch has stopped with an error.
+        RolloutFailed = "rollout_failed",
         /// A process still runs the version of zeta-bft from before an upgrade.
         OldVersion = "old_version",
         Freeze = "node",
@@ -286,6 +289,7 @@ pub fn survey(node: &Node) -> Vec<Problem> {
         .chain(disk::problems(node))
         .chain(overrides::problems(node))
         .chain(pages::problems(node))
+        .chain(rollout::problem(node))
         .chain(wrappers::problems(node))
         .collect()
 }

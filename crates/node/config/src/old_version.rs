@@ -5,6 +5,7 @@ use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_posts::layout;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
+use zeta_bft_status::rollout;
 
 pub(crate) fn problems(node: &Node) -> Vec<Problem> {
     let is_old = |daemon: &Daemon| {
@@ -18,9 +19,9 @@ pub(crate) fn problems(node: &Node) -> Vec<Problem> {
 
     let text = format!("the previous version of zeta-bft still runs in {}", old.join(", "));
     let next_step = if platform().is_nixos() && node.paths.dir().is_none() {
-        "Wait for the rollout. If this lasts, see `journalctl -u zeta-bft-rollout`."
+        rollout::next_step()
     } else {
-        "Run `zeta-bft apply`. It waits for running ticks."
+        "Run `zeta-bft apply`. It waits for running ticks.".to_owned()
     };
     // Only a notice, because a rolling upgrade waits for a healthy node before it restarts the next daemon.
     vec![Problem::new(Kind::OldVersion, Severity::Notice, text, next_step)]

@@ -52,7 +52,7 @@ impl Problem {
             // Only the rollback of a configuration pages, because it takes back the operator's own edit.
             Kind::RolledBack => self.cause,
             // The operator's own doing.
-            Kind::Hold | Kind::Unapplied | Kind::OldVersion | Kind::Unchecked => None,
+            Kind::Hold | Kind::Unapplied | Kind::RolloutFailed | Kind::OldVersion | Kind::Unchecked => None,
             // The alerter has a subject's health from the protocol core.
             Kind::Failing | Kind::NoGoodTick | Kind::Blocked | Kind::Stopped | Kind::Unknown => return None,
             // The subject is paged if one of these gets in the way of its repair.

@@ -8,6 +8,11 @@ cli=${0##*/}
 
 while [[ -e /tmp/pause-$cli ]]; do sleep 0.2; done
 
+if [[ -e /tmp/logged-out-$cli ]]; then
+    echo 'Not logged in · Please run /login' >&2
+    exit 1
+fi
+
 item=$(<work-item)
 mkdir -p /tmp/zeta-bus
 ln -s "$cli" "/tmp/zeta-bus/$item" 2>/dev/null

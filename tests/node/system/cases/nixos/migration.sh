@@ -61,35 +61,48 @@ END
     cat $home/{claude,codex,agy}.run >/root/first-ticks
 }
 
-# otto's loop is in a tick during the switch, and the others sleep.
+# otto's loop is in a tick during the switch, and the others sleep. lior is logged out.
 first_switch() {
     local otto advice
-    touch /tmp/pause-claude
+    touch /tmp/{pause-claude,logged-out-agy}
     systemctl restart zeta-otto
     otto=$(invocations zeta-otto)
 
-    configure example <<<"imports = [ $example ]; zeta.bft.tickIntervalSec = 1;"
+    configure example <<<"imports = [ $example ]; zeta.bft = { tickIntervalSec = 1; personas.lior.blockedRetryMax = \"2s\"; };"
     nixos-rebuild switch
     mv /etc/zeta-bft/keys/operator.pem /root
     join_cluster
-    env --ignore-environment "$(command -v zeta-bft-k3s-credential)"
 
-    await has_health lior ok
+    await has_health lior blocked
     await has_health vera ok
+    await has_health k3s ok
     [[ $(invocations zeta-otto) == "$otto" ]]
     for command in status doctor; do
         advice=$(zeta-bft $command --json) || true
         [[ $advice == *'systemctl restart zeta-otto.service'* ]]
     done
 
+    systemctl kill --signal KILL zeta-bft-rollout
+    await has_problem rollout_failed
+    json_of status 'any(.problems[]; .subject == "otto" and (.next_step | startswith("The rollout has failed")))'
+    systemctl restart zeta-bft-rollout
+    await fails has_problem rollout_failed
+
     rm /tmp/pause-claude
     await_rollout
+    rm /tmp/logged-out-agy
     await all_work
     for persona in otto lior vera; do runs_wrapper $persona; done
     [[ -L /tmp/zeta-bus/first ]]
 
     echo second >$home/Zeta/work-item
     await_unchanged_ticks second
+}
+
+start_repairs() {
+    json_of quorum '.mode == "observe"'
+    configure act <<<'zeta.bft.mode = "act";'
+    switch
 }
 
 bad_release() {
@@ -107,6 +120,8 @@ bad_release() {
 all_loops_sleep() { [[ $(pgrep --count --uid zeta --full --exact 'sleep 1h') == 3 ]]; }
 
 back_to_loops() {
+    # Skip the generation that only observes.
+    nix-env --profile /nix/var/nix/profiles/system --rollback
     nixos-rebuild switch --rollback
     await all_loops_sleep
     await_unchanged_ticks third
@@ -124,5 +139,5 @@ worker() {
     fails grep 'no persona can work' <<<"$(zeta-bft status)"
     findings=$(zeta-bft doctor --json) || true
     fails grep -E 'unit-masked|socket-silent' <<<"$findings"
-    rm /etc/nixos/changes/{loops,example}.nix
+    rm /etc/nixos/changes/{loops,example,act}.nix
 }

@@ -14,7 +14,7 @@ data=/var/lib/rancher/k3s
 manifests=$data/server/manifests
 
 before_reboot() {
-    run shell_loops first_switch bad_release back_to_loops worker
+    run shell_loops first_switch start_repairs bad_release back_to_loops worker
     run own_users vm_test change_units renew_credential upgrade persona_runbook roll_back_k3s mistyped_flag advice add_persona go_back
 }
 after_reboot() { run boot_earlier_generation go_forward catalogue; }
@@ -32,7 +32,7 @@ own_users() {
     configure node <<'END'
         imports = [ ../zeta-bft/tests/services/nixos/vm/node.nix ];
         services.k3s.extraFlags = [ "--disable-kube-proxy" ];
-        zeta.bft.k3s.enable = true;
+        zeta.bft.k3s = { enable = true; personaKubeconfig = true; };
         zeta.bft.runbooks.roll-back-k3s.verify = "10s";
         zeta.bft.runbooks.roll-back-config = { verify = "10s"; unedited_for = "1s"; };
         zeta.bft.subjects.k3s.pod_namespaces = lib.mkDefault [ "default" ];
@@ -41,6 +41,7 @@ END
     apply_manifests
     await_rollout
     await all_work
+    await "$(bin_of kubernetes)/kubectl" --kubeconfig /etc/zeta-bft/k3s-personas/kubeconfig get nodes
 }
 
 # The scenarios of tests/services/nixos/vm/script.py. Its switch is part of `change_units`, and its repair of
@@ -190,8 +191,12 @@ mistyped_flag() {
 advice() {
     local output
     output=$(zeta-bft doctor 2>&1; zeta-bft init --refresh 2>&1; zeta-bft status 2>&1) || true
-    [[ $output == *zeta.bft.personas.vera.stopped* ]]
-    fails grep -E '/usr/share|mode act|apt-get|systemctl (enable|disable|mask|unmask)' <<<"$output"
+    [[ $output == *zeta.bft.personas.vera.stopped* && $output == *'--flake PATH#HOST'* && $output != *'CPU weight'* ]]
+    fails grep -E 'nixos-rebuild switch`|/usr/share|mode act|apt-get|systemctl (enable|disable|mask|unmask)' <<<"$output"
+
+    systemctl set-property --runtime system.slice CPUWeight=1000
+    json_of doctor 'any(.findings[]; .id == "cpu-weight" and .level == "warning" and (.fix | contains("CPUWeight=1000")))'
+    systemctl set-property --runtime system.slice CPUWeight=100
 }
 
 add_persona() {
