@@ -20,6 +20,7 @@ mod kube;
 mod lab;
 mod node;
 mod outcomes;
+mod packages;
 mod stage;
 mod vendors;
 

@@ -4,10 +4,11 @@
 //! The faults and the checks are in `real_services/`, which is read at run time. `ZETA_BFT_CLOCK` selects the run; see
 //! tests/README.md.
 
-use crate::lab::{Done, Layer, Machine, Release, Unavailable, run};
-use crate::node::{Node, PATIENCE};
+use crate::lab::{Done, Release, Unavailable};
+use crate::node::Node;
 use crate::outcomes::webhook::Request;
 use crate::outcomes::{setting, setup};
+use crate::packages::{self, copy_into};
 use crate::stage::{self, Stage};
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -23,7 +24,7 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/system/ca
 const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/configuration.md");
 /// A recovery must outlast three failed probes and the page, and still end within twice the clock.
 const SHORT_CLOCK: u64 = 60;
-const INSTALL_LIMIT: Duration = Duration::from_mins(15);
+const SERVICES: &str = "postgresql redis-server nginx haproxy logrotate socat";
 const RELAY_INTERVAL: Duration = Duration::from_millis(500);
 
 fn real_services_are_repaired_when_broken_and_left_alone_when_busy(stage: &'static Stage) -> Result<(), Unavailable> {
@@ -32,7 +33,7 @@ fn real_services_are_repaired_when_broken_and_left_alone_when_busy(stage: &'stat
     }
     let clock = setting("ZETA_BFT_CLOCK", SHORT_CLOCK).max(SHORT_CLOCK);
 
-    let machine = stage.with_package_under(&[&layer(stage)?])?;
+    let machine = stage.with_package_under(&[&packages::layer(stage, "services", SERVICES)?])?;
     stage::install(&machine)?;
     copy_into(&machine, SCRIPTS, "/opt");
     copy_into(&machine, MANUAL, "/opt/real_services");
@@ -91,29 +92,4 @@ fn save_logs(node: &Node, directory: &Path) -> Result<(), Unavailable> {
         fs::write(directory.join(file), node.sh(command).out)?;
     }
     Ok(())
-}
-
-/// A disk layer on which the services are installed. It is built once and cached.
-fn layer(stage: &Stage) -> Result<Layer, Unavailable> {
-    let base = stage.debian.path().to_string_lossy();
-    let fetch = fs::read_to_string(format!("{SCRIPTS}/fetch.sh"))?;
-    let install = "DEBIAN_FRONTEND=noninteractive dpkg --install /opt/packages/*.deb";
-
-    stage.lab.cached("services", &[&fetch, install, &base], |layer| {
-        let packages = format!("{}/packages", stage.lab.place());
-        let fetched = run(INSTALL_LIMIT, &["sh", "-c", &fetch, "fetch.sh", &packages, &base]);
-        if !fetched.ok() {
-            return Err(Unavailable::FetchFailed(format!("cannot fetch the services: {}", fetched.err)));
-        }
-
-        let machine = stage.lab.machine("services", &[&stage.debian])?;
-        machine.boot()?;
-        copy_into(&machine, &packages, "/opt");
-        machine.exec_within(INSTALL_LIMIT, &["sh", "-c", install]).expect_ok();
-        Ok(fs::rename(machine.into_layer()?.path(), layer)?)
-    })
-}
-
-fn copy_into(machine: &Machine<'_>, source: &str, directory: &str) {
-    run(PATIENCE, &["cp", "-r", source, &machine.file(directory).to_string_lossy()]).expect_ok();
 }

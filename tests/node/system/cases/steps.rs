@@ -1,7 +1,8 @@
 //! Repair steps other than a restart, and page delivery.
 
 use crate::lab::Unavailable;
-use crate::node::{Config, Node};
+use crate::node::{Config, Node, PATIENCE};
+use crate::packages;
 use crate::stage::Stage;
 
 super::tests! {
@@ -19,6 +20,8 @@ super::tests! {
     a_persona_step_has_only_the_personas_rights,
 }
 
+const DESTINATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/system/cases/destinations");
+const PAGING_GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/paging.md");
 const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
 
 /// Configures two repair steps: `first`, then a restart.
@@ -159,7 +162,10 @@ fn a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
     let ladder = "[[subjects.worker.ladder]]\naction = \"page\"\n[[subjects.worker.ladder]]\naction = \"restart\"\n";
-    let node = Node::healthy_with(stage, &Config::drilling().service("worker", SLEEPER, ladder))?;
+    let machine = stage.with_committee_under(&[&packages::layer(stage, "mail", "apprise python3-aiosmtpd")?])?;
+    let node = Node::set_up(machine, &Config::drilling().service("worker", SLEEPER, ladder))?;
+    node.await_until("the worker", || node.unit("worker.service").runs());
+    node.await_healthy();
     node.sh("umask 022; printf '[page]\\nwebhook = \"secret\"\\ncommand = [\"/bin/true\"]\\n' >/etc/zeta-bft/conf.d/page.toml").expect_ok();
     let test = || node.sh("zeta-bft test-page").out;
     let output = test();
@@ -195,6 +201,12 @@ fn a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets(
     let beats = || received().matches("GET /beat ").count();
     let before = beats();
     node.await_until("the warden sends more", || beats() >= before + 2);
+
+    packages::copy_into(&node, DESTINATIONS, "/opt");
+    packages::copy_into(&node, PAGING_GUIDE, "/opt/destinations");
+    for script in ["broken-ipv6.sh", "apprise.sh"] {
+        node.exec_within(PATIENCE * 5, &["bash", &format!("/opt/destinations/{script}")]).expect_ok();
+    }
     Ok(())
 }
 

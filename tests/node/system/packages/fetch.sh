@@ -1,15 +1,18 @@
 #!/bin/sh
-# Downloads Debian 12's services into DIRECTORY, with the packages that they need and BASE_IMAGE lacks. The host is not changed.
+# Downloads Debian's packages into DIRECTORY, with those that they need and BASE_IMAGE lacks. The host is not changed.
 #
-#   fetch.sh DIRECTORY BASE_IMAGE
+#   fetch.sh DIRECTORY BASE_IMAGE PACKAGE...
 set -eu
 umask 022
+directory=$1
 base=$2
-work=$1/work
+shift 2
+work=$directory/work
+release=$(sed -n 's/^VERSION_CODENAME=//p' "$base/usr/lib/os-release")
 
 mkdir -p "$work/lists/partial" "$work/cache/archives/partial"
 keyring=$base/usr/share/keyrings/debian-archive-keyring.gpg
-echo "deb [signed-by=$keyring] ${ZETA_BFT_MIRROR:-http://deb.debian.org/debian} bookworm main" >"$work/sources"
+echo "deb [signed-by=$keyring] ${ZETA_BFT_MIRROR:-http://deb.debian.org/debian} $release main" >"$work/sources"
 cp "$base/var/lib/dpkg/status" "$work/status"
 cat >"$work/apt.conf" <<END
 Dir::Etc::SourceList "$work/sources";
@@ -24,6 +27,6 @@ END
 
 export APT_CONFIG="$work/apt.conf"
 apt-get -q update
-apt-get -qy install --download-only --no-install-recommends postgresql redis-server nginx haproxy logrotate socat
-mv "$work"/cache/archives/*.deb "$1"
+apt-get -qy install --download-only --no-install-recommends "$@"
+mv "$work"/cache/archives/*.deb "$directory"
 rm -r "$work"
