@@ -68,7 +68,7 @@ fn a_crashed_or_hung_k3s_is_restarted_but_an_unverifiable_one_is_not(stage: &'st
     await_ready(&kube);
     let done = ["CRASH restart ok", "BROKEN restart ok"];
     kube.await_lasting("the repair is judged", || kube.k3s_repairs() == done);
-    assert!(kube.pages().is_empty(), "{:?}", kube.pages());
+    kube.assert_no_page();
 
     // Rotate the CA, so that the agents cannot verify the server. Expect a page and no repair.
     kube.rotate_ca();
@@ -148,7 +148,7 @@ fn a_k3s_that_hangs_during_startup_is_restarted_once(stage: &'static Stage) -> R
     await_ready(&kube);
     kube.await_lasting("the repair is judged", || kube.k3s_repairs() == ["BROKEN restart ok"]);
     assert_no_more_repairs(&kube, 3, &["BROKEN restart ok"]);
-    assert!(kube.pages().is_empty(), "{:?}", kube.pages());
+    kube.assert_no_page();
     kube.verify();
     Ok(())
 }
@@ -257,7 +257,7 @@ fn k3s_is_repaired_under_load_but_not_while_other_servers_fail_too(stage: &'stat
     let now: Vec<_> =
         ["otto", "lior", "vera"].map(|persona| kube.starts(&format!("zeta-bft-agent@{persona}.service"))).into();
     assert_eq!((kube.receipts().len(), now), (2, others), "{:?}", kube.history());
-    assert!(kube.pages().is_empty(), "{:?}", kube.pages());
+    kube.assert_no_page();
 
     // Hang k3s while the other node's API server is down too. The fault may not be local, so expect a page and no
     // repair.
@@ -344,7 +344,7 @@ fn a_k3s_worker_is_judged_by_its_kubelet_and_its_flannel_link(stage: &'static St
     node.await_replaced(unit, &third);
     node.await_logged_rule("flannel-link-lost", "BROKEN");
     node.await_until("the link is back", || node.sh("ip link show flannel.1").ok());
-    assert!(node.pages().is_empty(), "{:?}", node.pages());
+    node.assert_no_page();
     Ok(())
 }
 

@@ -83,6 +83,13 @@ impl Node {
         paged.filter_map(|line| Some(line.split_once("cause=\"")?.1.split('"').next()?.to_owned())).collect()
     }
 
+    /// Asserts that k3s has not been paged. A failure shows the page after the findings that led to it.
+    #[track_caller]
+    pub fn assert_no_page(&self) {
+        let story = "journalctl -o cat | grep -E '^page: |subject=k3s row=' | grep -B 6 -m 1 '^page: k3s'";
+        assert!(self.pages().is_empty(), "{}", self.sh(story).out);
+    }
+
     /// Waits for a page with this cause.
     #[track_caller]
     pub fn await_page(&self, cause: &str) {

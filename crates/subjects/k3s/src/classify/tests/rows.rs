@@ -259,9 +259,9 @@ fn a_veto_wins_over_an_operators_rule() {
     assert_eq!(yielded(&Sample { clock_synchronised: None, ..expired }, runs), "stranger", "the clock is unknown");
     assert_eq!(yielded(&Sample { certificates: ended, ..silent() }, runs), "ours", "a restart renews it");
 
-    for word in [starts, runs] {
+    for (word, overloaded) in [(starts, "host-overloaded-at-start"), (runs, "host-overloaded")] {
         assert_eq!(yielded(&Sample { clock_synchronised: Some(false), ..silent() }, word), "clock-unsynchronised");
-        assert_eq!(yielded(&Sample { starved: Some(Kept::Blocked), ..silent() }, word), "host-overloaded");
+        assert_eq!(yielded(&Sample { starved: Some(Kept::Blocked), ..silent() }, word), overloaded);
         assert_eq!(yielded(&Sample { others: (2, 1), ..silent() }, word), "others-fail-too");
         assert_eq!(yielded(&Sample { others: (100, 49), ..silent() }, word), "ours", "most other servers are healthy");
     }
