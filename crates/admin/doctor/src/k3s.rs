@@ -181,12 +181,13 @@ impl Check<'_> {
                 "differs from k3s's CA in {} (was it rotated?), so agents cannot verify the API server",
                 own.display()
             );
-            self.section.error(
-                "k3s-ca-other",
-                &place,
-                text,
-                format!("run {} to copy k3s's current CA", platform().mint_program()),
+            let fix = format!(
+                "if you did not rotate it, check `findmnt -T {}` first: k3s creates a new cluster on an empty disk. \
+                 If you did, run {} to copy k3s's current CA",
+                own.display(),
+                platform().mint_program()
             );
+            self.section.error("k3s-ca-other", &place, text, fix);
         }
     }
 

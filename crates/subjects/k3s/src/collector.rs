@@ -25,6 +25,7 @@ mod restartable;
 mod schedule;
 mod setup;
 mod snapshots;
+mod stale_mount;
 mod unit_events;
 
 use crate::collected::{RootFacts, SeenRun, publish, publish_details};
@@ -35,6 +36,7 @@ use details::DetailsWatch;
 use etcd::EtcdWatch;
 use journal::Journal;
 use schedule::Schedule;
+use stale_mount::StaleMount;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -75,7 +77,7 @@ pub struct Watched {
     pub place: PathBuf,
 }
 
-/// Collects and publishes reports until `shutdown` completes.
+/// Collects and publishes reports until `shutdown` completes, or until the collector needs a new start.
 pub async fn run(watched: Vec<Watched>, shutdown: impl Future<Output = ()>) -> Result<(), CollectorError> {
     let boot = clock::boot_id().map_err(CollectorError::Boot)?;
     let subjects: Vec<_> = watched.iter().map(|watched| watched.subject.as_str()).collect();
@@ -90,7 +92,7 @@ pub async fn run(watched: Vec<Watched>, shutdown: impl Future<Output = ()>) -> R
     }
     tokio::select! {
         () = shutdown => Ok(()),
-        _ = watches.join_next() => Err(CollectorError::Blind),
+        ended = watches.join_next() => ended.and_then(Result::ok).ok_or(CollectorError::Blind),
     }
 }
 
@@ -105,6 +107,7 @@ struct Watch {
     journal: Journal,
     details: DetailsWatch,
     etcd: EtcdWatch,
+    stale_mount: StaleMount,
     /// The time limit for one check of k3s's files, and for one query of the systemd journal.
     limit: Duration,
     schedule: Schedule,
@@ -138,6 +141,7 @@ impl Watch {
         let complaints = Sparing::default();
         let data_dir = watched.settings.agent_folder.parent().map(PathBuf::from).unwrap_or_default();
         let etcd = EtcdWatch::new(data_dir.clone());
+        let stale_mount = StaleMount::new(data_dir.clone());
         let details = DetailsWatch::new("/".into(), &watched.unit, data_dir, &watched.place);
         Self {
             watched,
@@ -146,6 +150,7 @@ impl Watch {
             journal,
             details,
             etcd,
+            stale_mount,
             limit: LIMIT,
             schedule,
             seen,
@@ -155,12 +160,17 @@ impl Watch {
 
     async fn run(mut self) {
         let mut last_change = None;
+        let mut last_run = None;
         let events = UnitEvents::watch(RUNS.as_ref()).ok();
         loop {
             let changed_at = std::fs::metadata(RUNS).and_then(|directory| directory.modified()).ok();
             let present = present_run(&self.watched.unit);
             if std::mem::replace(&mut last_change, changed_at) != changed_at && present.is_none() {
                 self.schedule.note_possible_run();
+            }
+            // k3s must be stopped for an unmount.
+            if last_run.replace(present) != Some(present) && self.stale_mount.is_found() {
+                return info!(subject = %self.watched.subject, "the data directory's disk has changed; starting again");
             }
             self.poll(present).await;
             tokio::time::sleep(RUN_CHECK_INTERVAL).await;

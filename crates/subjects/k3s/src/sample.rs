@@ -123,13 +123,14 @@ pub struct CutOff {
 }
 
 /// Evidence that the `kubernetes` Service has stopped answering.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceOutage {
     pub(crate) address: SocketAddr,
     /// How the probe fails, such as `times out`.
     pub(crate) failure: String,
     pub(crate) has_cilium: bool,
     /// Whether every endpoint answered in the latest round too.
+    #[serde(skip)]
     pub(crate) is_confirmed: bool,
 }
 

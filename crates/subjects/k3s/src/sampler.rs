@@ -229,7 +229,7 @@ impl Sampler {
 
         sample.starved = self.starved(&sample).await;
         let round = self.service_rounds.borrow().clone();
-        sample.service_outage = self.service.note(&sample, round, &mut self.experience.service);
+        sample.service_outage = self.service.note(&sample, round, &mut self.experience).filter(|_| self.has_credential);
         self.observer.needs_others |= sample.service_outage.is_some();
 
         self.note_unit(agent);
@@ -291,7 +291,11 @@ impl Sampler {
 
     fn publish_failing_checks(&mut self, board: &Board, sample: &Sample) {
         let (mut warnings, mut undecided) = self.unreadable.warnings(sample.at, &self.observer.unreadable);
-        warnings.extend(self.service.notice(sample.at, &self.data_dir));
+        let lost = self.record.as_ref().map(Record::lost_addresses).unwrap_or_default();
+        warnings.extend(self.service.notice(sample.at, &self.data_dir, &lost));
+        if self.has_credential && self.service.is_undecided(sample.at) {
+            undecided.push(service::KEY.to_owned());
+        }
         match self.credential.probe_warnings(sample) {
             Some(failing) => warnings.extend(failing),
             None => undecided.push(credential::PROBES_KEY.to_owned()),

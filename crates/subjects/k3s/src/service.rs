@@ -3,7 +3,7 @@
 //! * That tests the rules of kube-proxy or its replacement, but not the forwarding between pods.
 //! * An outage begins only if the probe has passed on this node, and every endpoint answers directly. Otherwise the
 //!   cause may be the agents' sandbox or a server that is down.
-//! * Only a passing probe ends an outage. A restart of k3s that does not help is then not taken for a repair.
+//! * Only a passing probe ends an outage. A restart of k3s or of the agent is then not taken for a repair.
 
 pub(crate) mod prober;
 #[cfg(test)]
@@ -11,6 +11,7 @@ mod tests;
 
 pub use prober::addresses_for_root;
 
+use crate::changes::record::Experience;
 use crate::sample::ServiceOutage;
 use crate::when::shown;
 use crate::{Probe, Sample};
@@ -22,6 +23,8 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::warnings::Warning;
 use zeta_bft_settings::platform::platform;
 
+/// The key of the warning that [`Monitor::notice`] gives.
+pub(crate) const KEY: &str = "service";
 /// kube-proxy notices within 30 s that its chains were deleted, and writes them again.
 const SELF_REPAIR: Duration = Duration::from_secs(60);
 
@@ -66,27 +69,28 @@ pub(crate) struct Monitor {
     grace: Duration,
     latest: Option<Round>,
     failing_since: Option<Timestamp>,
-    outage: Option<ServiceOutage>,
     /// Since when a failure would not have counted, although k3s was ready.
     blind_since: Option<Timestamp>,
 }
 
 impl Monitor {
     pub(crate) fn new(grace: Duration) -> Self {
-        Self { wait: grace.min(SELF_REPAIR), grace, latest: None, failing_since: None, outage: None, blind_since: None }
+        Self { wait: grace.min(SELF_REPAIR), grace, latest: None, failing_since: None, blind_since: None }
     }
 
-    /// Takes the latest round, and returns the outage if there is one. `passed` is where the Service last answered.
+    /// Takes the latest round, and returns the outage if there is one.
     pub(crate) fn note(
         &mut self,
         sample: &Sample,
         round: Option<Round>,
-        passed: &mut Option<IpAddr>,
+        experience: &mut Experience,
     ) -> Option<ServiceOutage> {
-        let Round { answer, doubt, has_cilium } = self.latest.insert(round?).clone();
+        let Experience { service: passed, service_outage: outage, .. } = experience;
+        let Some(round) = round else { return outage.clone() };
+        let Round { answer, doubt, has_cilium } = self.latest.insert(round).clone();
         if let Some((address, _)) = answer.as_ref().filter(|(_, answer)| answer.answers()) {
             *passed = Some(address.ip());
-            self.outage = None;
+            *outage = None;
         }
 
         let counts = |(address, _): &(SocketAddr, Probe)| *passed == Some(address.ip()) && doubt.is_none();
@@ -100,13 +104,13 @@ impl Monitor {
         self.failing_since = failure.as_ref().map(|_| self.failing_since.unwrap_or(sample.at));
         let has_lasted = self.failing_since.is_some_and(|since| sample.at.saturating_since(since) >= self.wait);
 
-        match failure.filter(|_| has_lasted || self.outage.is_some()) {
+        match failure.filter(|_| has_lasted || outage.is_some()) {
             Some((address, answer)) => {
-                self.outage = Some(ServiceOutage { address, failure: shown(&answer), has_cilium, is_confirmed: true });
+                *outage = Some(ServiceOutage { address, failure: shown(&answer), has_cilium, is_confirmed: true });
             }
-            None => self.outage.iter_mut().for_each(|outage| outage.is_confirmed = false),
+            None => outage.iter_mut().for_each(|outage| outage.is_confirmed = false),
         }
-        self.outage.clone()
+        outage.clone()
     }
 
     /// The latest answer, for `explain`.
@@ -116,9 +120,15 @@ impl Monitor {
         Some(format!("the kubernetes Service at {address} {answer}"))
     }
 
-    /// Says why an outage would go unnoticed. It does not page, because nothing is known to be broken.
-    pub(crate) fn notice(&self, now: Timestamp, data_dir: &Path) -> Option<Warning> {
-        self.blind_since.filter(|since| now.saturating_since(*since) >= self.grace)?;
+    /// Whether it is too early to say if there is a [notice](Self::notice).
+    pub(crate) fn is_undecided(&self, now: Timestamp) -> bool {
+        self.latest.is_none() || self.blind_since.is_some_and(|since| now.saturating_since(since) < self.grace)
+    }
+
+    /// Says why an outage would go unnoticed. That pages only if the host has `lost` an endpoint's address, because
+    /// otherwise nothing is known to be broken.
+    pub(crate) fn notice(&self, now: Timestamp, data_dir: &Path, lost: &BTreeSet<IpAddr>) -> Option<Warning> {
+        self.blind_since.filter(|_| !self.is_undecided(now))?;
         let round = self.latest.as_ref()?;
         let allow = |what: &str| {
             let by_hand = "run `zeta-bft guard k3s` again, which opens the agents' sandbox".to_owned();
@@ -133,6 +143,9 @@ impl Monitor {
                     data_dir.display()
                 ),
             ),
+            Some(Doubt::Silent(endpoint, _)) if lost.contains(&endpoint.ip()) => {
+                return Some(lost_endpoint(endpoint.ip()));
+            }
             Some(Doubt::Silent(endpoint, addresses)) => (
                 format!("its endpoint {endpoint} does not answer them; they must reach {}", addresses.allow_list()),
                 allow("that server works"),
@@ -142,6 +155,20 @@ impl Monitor {
             }
         };
         let text = format!("the agents cannot tell whether Services work, by the kubernetes Service: {why}").into();
-        Some(Warning { key: "service".to_owned(), text, next_step, page: false, ..Warning::default() })
+        Some(Warning { key: KEY.to_owned(), text, next_step, page: false, ..Warning::default() })
+    }
+}
+
+/// k3s is not restarted for this, because an embedded etcd does not start with another address.
+fn lost_endpoint(address: IpAddr) -> Warning {
+    Warning {
+        key: KEY.to_owned(),
+        text: format!("the host has lost {address}, to which the kubernetes Service still sends the pods' requests")
+            .into(),
+        next_step: format!(
+            "Give the host {address} again. A restart of k3s takes the new address, but an embedded etcd then refuses to start."
+        ),
+        page: true,
+        ..Warning::default()
     }
 }

@@ -45,7 +45,9 @@ fn token_copy(configured: &[RunbookSettings]) -> Option<String> {
     };
 
     let (unit, step) = match unit_of(ROLL_BACK_TOKEN) {
-        Some(unit) => (unit, "is on; see `zeta-bft runbooks`".to_owned()),
+        Some(unit) => {
+            (unit, "is on. Approve it only once k3s's configuration no longer has the wrong token".to_owned())
+        }
         None => (
             unit_of(RESTORE_TOKEN)?,
             format!("can restore it, but is off: {}", platform().add_runbook(ROLL_BACK_TOKEN)),

@@ -59,11 +59,12 @@ fn volume(path: &str, old: &Volume, new: &Volume) -> Option<Change> {
         differing(old.created.as_ref(), new.created.as_ref())?;
         format!("another file system was mounted at {}", new.mount_point)
     } else {
-        format!("{path} moved from the file system at {} to the one at {}", old.mount_point, new.mount_point)
+        format!("{path} is now on the file system at {}, and was on the one at {}", new.mount_point, old.mount_point)
     };
 
-    let way_back =
-        format!("Stop k3s, and mount the earlier file system for {path} again; see `findmnt` and `lsblk -f`.");
+    let way_back = format!(
+        "Stop k3s, and unmount this file system or mount the earlier file system for {path} again; see `findmnt` and `lsblk -f`."
+    );
     Some(Change { kind: Kind::Volume, ..Change::new(what, way_back, &[]) })
 }
 

@@ -9,6 +9,7 @@
 //! * An unreadable record is treated as missing, and a failed write is only logged.
 
 use super::{Change, Changes, Fingerprint, Kind, STABLE, differences};
+use crate::sample::ServiceOutage;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -53,6 +54,8 @@ struct Worked {
 pub(crate) struct Experience {
     /// The cluster address at which the `kubernetes` Service has answered.
     pub(crate) service: Option<IpAddr>,
+    /// Its outage, until it answers again.
+    pub(crate) service_outage: Option<ServiceOutage>,
     /// The Nodes as which this host has registered, and that may still exist.
     pub(crate) nodes: BTreeSet<String>,
 }
@@ -177,6 +180,12 @@ impl Record {
     /// Whether k3s's data is on another file system than it last worked with.
     pub(crate) fn has_untried_volume(&self) -> bool {
         self.untried().iter().any(|change| change.kind == Kind::Volume)
+    }
+
+    /// The addresses that the host has lost since k3s started.
+    pub(crate) fn lost_addresses(&self) -> BTreeSet<IpAddr> {
+        let networks = self.current.host_at_start.network.as_ref().zip(self.current.host.network.as_ref());
+        networks.map(|(at_start, now)| &at_start.addresses - &now.addresses).unwrap_or_default()
     }
 
     /// The changes since k3s last worked.

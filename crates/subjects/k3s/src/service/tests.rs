@@ -37,19 +37,20 @@ struct Events {
     notice: Option<u64>,
 }
 
-fn play(kube_proxy: &Probe, mut passed: Option<IpAddr>, round_at: impl Fn(u64) -> Round) -> Events {
+fn play(kube_proxy: &Probe, passed: Option<IpAddr>, round_at: impl Fn(u64) -> Round) -> Events {
     let config = K3sConfig::new(Role::Server);
     let judge = Judge::new(&config);
     let state = unit(UnitWord::Active);
     let mut history = History::default();
     let mut trial = RestartTrial::new(Policy { wait: Duration::from_mins(5), has_fleet: false }, &config);
     let mut monitor = Monitor::new(config.grace);
+    let mut experience = Experience { service: passed, ..Experience::default() };
     let mut events = Events::default();
 
     for second in (0..900).step_by(5) {
         let mut sample =
             Sample { at: well().at + Duration::from_secs(second), kube_proxy: kube_proxy.clone(), ..well() };
-        sample.service_outage = monitor.note(&sample, Some(round_at(second)), &mut passed);
+        sample.service_outage = monitor.note(&sample, Some(round_at(second)), &mut experience);
 
         let seen = Unit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
         let mut finding = judge.finding(sample.at, &sample, seen, &history);
@@ -59,7 +60,7 @@ fn play(kube_proxy: &Probe, mut passed: Option<IpAddr>, round_at: impl Fn(u64) -
 
         events.restart = events.restart.or(finding.is_votable().then_some(second));
         events.recovery = events.recovery.or((events.page.is_some() && finding.class.is_none()).then_some(second));
-        events.notice = events.notice.or(monitor.notice(sample.at, config.data()).map(|_| second));
+        events.notice = events.notice.or(monitor.notice(sample.at, config.data(), &BTreeSet::new()).map(|_| second));
         events.page = events.page.or(finding.page.then_some((second, finding.row)));
     }
     events
@@ -99,6 +100,27 @@ fn a_server_that_fails_during_an_outage_prevents_the_restart_but_does_not_end_th
         _ => passing(),
     });
     assert_eq!((events.restart, events.recovery), (None, Some(800)));
+}
+
+#[test]
+fn an_outage_outlasts_a_restart_of_the_agent_until_the_probe_passes() {
+    let mut experience = Experience { service: Some(addresses().cluster.ip()), ..Experience::default() };
+    assert!(Monitor::new(Duration::ZERO).note(&well(), Some(failing()), &mut experience).is_some());
+
+    let mut stored: Experience = serde_json::from_value(json!(experience)).unwrap();
+    let mut restarted = Monitor::new(Duration::from_mins(2));
+    let mut is_confirmed = |round| restarted.note(&well(), round, &mut stored).map(|outage| outage.is_confirmed);
+    assert_eq!([None, Some(failing()), Some(passing())].map(&mut is_confirmed), [Some(false), Some(true), None]);
+}
+
+#[test]
+fn a_silent_endpoint_pages_if_it_was_this_hosts_own_address() {
+    let mut monitor = Monitor::new(Duration::ZERO);
+    assert!(monitor.is_undecided(well().at));
+    assert_eq!(monitor.note(&well(), Some(with_silent_endpoint()), &mut Experience::default()), None);
+
+    let pages = |lost: [u8; 4]| monitor.notice(well().at, Path::new("/"), &[lost.into()].into()).unwrap().page;
+    assert_eq!([[192, 0, 2, 1], [192, 0, 2, 9]].map(pages), [true, false]);
 }
 
 #[test]

@@ -1,0 +1,60 @@
+//! Notices that the sandbox still has a disk on k3s's data directory which the host has unmounted.
+//!
+//! systemd hides k3s's secrets with mounts below that directory, and an unmount does not reach a mount that has others
+//! below it. Only a new start of the collector gives it the host's mounts again.
+
+use procfs_core::process::MountInfo;
+use std::path::{Path, PathBuf};
+
+pub(super) struct StaleMount {
+    data_dir: PathBuf,
+    /// A sandbox that has never shown the host's disk would not do so after a restart either.
+    was_current: bool,
+}
+
+impl StaleMount {
+    pub(super) const fn new(data_dir: PathBuf) -> Self {
+        Self { data_dir, was_current: false }
+    }
+
+    /// Whether the collector and the host no longer have the same disk on the data directory.
+    pub(super) fn is_found(&mut self) -> bool {
+        let table = |process| std::fs::read(format!("/proc/{process}/mountinfo")).unwrap_or_default();
+        self.compare(&String::from_utf8_lossy(&table("self")), &String::from_utf8_lossy(&table("1")))
+    }
+
+    fn compare(&mut self, own: &str, hosts: &str) -> bool {
+        let path = self.data_dir.canonicalize().unwrap_or_else(|_| self.data_dir.clone());
+        let Some((own, hosts)) = device(own, &path).zip(device(hosts, &path)) else { return false };
+
+        self.was_current |= own == hosts;
+        self.was_current && own != hosts
+    }
+}
+
+/// The device of the innermost mount that holds `path`.
+fn device(table: &str, path: &Path) -> Option<String> {
+    let mounts = table.lines().filter_map(|line| MountInfo::from_line(line).ok());
+    let holding = mounts.filter(|mount| path.starts_with(&mount.mount_point));
+    Some(holding.max_by_key(|mount| mount.mount_point.as_os_str().len())?.majmin)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The lines are constructed.
+    #[test]
+    fn only_a_disk_that_the_host_once_had_there_is_stale() {
+        let root = "21 1 8:1 / / rw - ext4 /dev/sda1 rw\n";
+        let with_disk = format!("{root}22 21 8:16 / /nowhere/k3s rw - ext4 /dev/sdb rw\n");
+        let with_bind = format!("{root}23 21 8:1 /nowhere/k3s /nowhere/k3s ro - ext4 /dev/sda1 rw\n");
+        let mut stale = StaleMount::new("/nowhere/k3s".into());
+
+        assert!(!stale.compare(&with_disk, root), "it has differed from the start");
+        assert!(!stale.compare(&with_disk, &with_disk));
+        assert!(!stale.compare(&with_bind, root), "the sandbox's own mount is of the same disk");
+        assert!(!stale.compare(&with_disk, ""), "the host's mounts are unknown");
+        assert!(stale.compare(&with_disk, root));
+    }
+}
