@@ -4,8 +4,8 @@
 use std::fmt::Write as _;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 
-/// The shipped example configuration, which explains every option.
-const EXAMPLE: &str = include_str!("../../../../deploy/node.toml");
+/// The settings of the shipped example, `deploy/node.toml`, without most of its comments.
+const NODE_TOML: &str = include_str!("node.toml");
 
 /// Each example persona with its vendor and its preset. The preset's name is also the name of the CLI program.
 const PERSONAS: [(&str, &str, &str); 3] =
@@ -47,7 +47,7 @@ const METRICS: &str = "\n[metrics]\n# Prometheus addresses of the warden, the fi
 
 /// The configuration that `init` writes. The node starts in observe mode.
 pub fn default_node_toml(cluster: &ClusterId, node: &NodeId) -> String {
-    EXAMPLE
+    NODE_TOML
         .replace("cluster = \"zeta\"", &format!("cluster = \"{cluster}\""))
         .replace("node = \"node\"", &format!("node = \"{node}\""))
 }

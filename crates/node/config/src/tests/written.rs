@@ -1,4 +1,4 @@
-//! Tests the configurations that `zeta-bft up` and `init` write, including their commented-out keys.
+//! Tests the configurations that `zeta-bft up` and `init` write, and the example with its commented-out keys.
 
 use super::{NODE_USERS, paths, users, with};
 use crate::{Settings, default_node_toml, default_up_toml, parse, parse_files};
@@ -8,6 +8,8 @@ use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName};
 use zeta_bft_harness::brief::{QUIET_INTERVAL, REPORT_PROMPT};
 use zeta_bft_harness::settings::Reporting;
 use zeta_bft_host::paths::Paths;
+
+const EXAMPLE: &str = include_str!("../../../../../deploy/node.toml");
 
 #[test]
 fn the_configurations_written_by_up_and_init_are_valid() {
@@ -41,15 +43,22 @@ fn the_configurations_written_by_up_and_init_are_valid() {
 }
 
 #[test]
-fn every_key_shown_in_the_example_file_exists() {
-    let cluster = ClusterId::new("home").unwrap();
-    let node = NodeId::new("n1").unwrap();
+fn init_writes_the_settings_of_the_example_file() {
+    let settings = |text: &str| {
+        let settings = parse(text, "node.toml", &paths()).unwrap();
+        format!("{settings:?}")
+    };
+    let written = default_node_toml(&ClusterId::new("zeta").unwrap(), &NodeId::new("node").unwrap());
+    assert_eq!(settings(&written), settings(EXAMPLE));
+}
 
+#[test]
+fn every_key_shown_in_the_example_file_exists() {
     let is_option = |line: &str| {
         let line = line.trim_start_matches("# ");
         line.starts_with('[') || line.split_once(" = ").is_some_and(|(name, _)| !name.contains(' '))
     };
-    let shown: String = default_node_toml(&cluster, &node)
+    let shown: String = EXAMPLE
         .lines()
         .map(|line| match line.strip_prefix("# ") {
             Some(option) if is_option(line) => format!("{option}\n"),
