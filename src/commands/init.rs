@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Manager, Paths, stopped_persona};
 use zeta_bft_net::v1::QuorumRequest;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::outside::{self, RuleFile};
@@ -21,6 +21,9 @@ use zeta_bft_status::{tracker, wording};
 
 const DAY: Duration = Duration::from_hours(24);
 const START_POLL: Duration = Duration::from_millis(200);
+const WITHOUT_PERSONAS: &str = "No persona runs, and no vendor is contacted. The agents are copies of one program under \
+    separate users, so the quorum protects against one agent that fails or is compromised. It does not protect against a \
+    wrong probe or a bug that they share.";
 
 /// Create this node's configuration, keys and roster, then start the committee.
 ///
@@ -37,6 +40,9 @@ pub struct Args {
     /// Write the files, but do not enable or start any unit.
     #[arg(long)]
     no_start: bool,
+    /// Run only the personas' agents, which guard k3s and your services. No vendor's CLI or account is needed.
+    #[arg(long, conflicts_with = "refresh")]
+    no_personas: bool,
     /// After a change to node.toml: rewrite the polkit rule, start the units of added personas and stop those of removed ones.
     /// Changes nothing in /etc/zeta-bft, and restarts no daemon; see `zeta-bft apply`.
     #[arg(long, conflicts_with_all = ["node", "cluster"])]
@@ -48,6 +54,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     if args.refresh {
         return refresh(paths, args.no_start);
+    }
+
+    if args.no_personas {
+        check_personas_can_stay_stopped(paths)?;
     }
 
     let node = match &args.node {
@@ -71,6 +81,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
     let made =
         setup::initialise(paths, &default_node_toml(&cluster, &node)).map_err(|error| explained(paths, error))?;
+    if args.no_personas {
+        activation::keep_personas_stopped(&made.settings)
+            .map_err(|error| Failure::new(format!("cannot mark the personas as stopped: {error}")))?;
+    }
     for path in &made.written {
         say!("wrote {}", path.display());
     }
@@ -101,7 +115,11 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         }
     }
 
-    describe_model_runs(&made.settings, &again);
+    if args.no_personas {
+        say!("\n{WITHOUT_PERSONAS}");
+    } else {
+        describe_model_runs(&made.settings, &again);
+    }
 
     say!("\nnext:");
     say!("  move {} off this node: this key can change who votes", paths.operator_key().display());
@@ -122,8 +140,27 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         ),
     }
     zeta_bft_setup::guard::hint(&made.settings).inspect(|hint| say!("  {hint}"));
+    if args.no_personas {
+        say!("  to guard a service, run `zeta-bft guard UNIT`");
+    }
 
     Ok(if certified.is_ok() { done } else { ExitCode::FAILURE })
+}
+
+fn check_personas_can_stay_stopped(paths: &Paths) -> Result<(), Failure> {
+    if Manager::of(paths) == Manager::Up {
+        return Err(Failure::new("--no-personas needs systemd; `up` starts every persona").code(2));
+    }
+    if platform().is_nixos() {
+        return Err(Failure::new("NixOS manages this node's units").hint("set zeta.bft.personas.NAME.stopped = true"));
+    }
+    if setup::is_initialised(paths) {
+        return Err(Failure::new(SetupError::Finished { roster: paths.roster() }).hint(format!(
+            "to keep a persona stopped, run `systemctl disable --now zeta-NAME` and `install -D -m 644 /dev/null {}`",
+            stopped_persona(paths, "NAME").display()
+        )));
+    }
+    Ok(())
 }
 
 /// Says how often the personas with a `quiet_interval` run their models, and where their answers are.

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use zeta_bft_config::status_page::canonical_host;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Manager, Paths, stopped_persona};
 
 /// The size limit for a file that holds one socket address.
 const MAX_ADDRESS_BYTES: u64 = 128;
@@ -39,7 +39,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     for (name, persona) in &settings.personas {
         let labels = |daemon| json!({ "daemon": daemon, "member": name.as_str() });
         daemons.push((format!("agent-{name}"), persona.agent_metrics, labels("agent")));
-        daemons.push((format!("wrap-{name}"), persona.wrapper_metrics, labels("wrapper")));
+        let wrapper = format!("wrap-{name}");
+        if !stopped_persona(paths, name.as_str()).exists() || announced(paths, &wrapper).is_some() {
+            daemons.push((wrapper, persona.wrapper_metrics, labels("wrapper")));
+        }
     }
     if let Some(fleet) = &settings.fleet {
         daemons.push((

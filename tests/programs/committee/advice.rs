@@ -133,6 +133,29 @@ fn a_spent_budget_shows_in_every_output_and_the_advice_resolves_it() {
 }
 
 #[test]
+fn a_persona_waits_for_its_cli_only_until_it_has_worked_once() {
+    let folder = TestDir::new();
+    let cli = folder.file("cli");
+    let config = Config::default().persona("lior", format!("command = ['{cli}']\ntick_interval = '200ms'\n"));
+    let node = folder.up_unchecked(&config, &["--verbose"]);
+    let says = |text: &str| String::from_utf8_lossy(&node.run(&["status"]).stdout).contains(text);
+
+    node.wait_until(PATIENCE, "five failed ticks", || node.log().matches("tick_not_started").count() >= 5);
+    node.wait_until(PATIENCE, "lior waits", || says("lior: waits for its CLI"));
+    assert_eq!(node.ask(&["history", "--json"]).trim(), "");
+
+    std::os::unix::fs::symlink("/bin/date", &cli).unwrap();
+    node.wait_until(PATIENCE, "lior works", || says("healthy: 6 of 6"));
+
+    // The second restart gives the agents a wrapper that has seen no good tick.
+    std::fs::remove_file(&cli).unwrap();
+    for _ in 0..2 {
+        node.ask(&["apply", "--restart-all", "--interrupt-ticks", "--force", "--wait", "1s"]);
+    }
+    node.wait_until(PATIENCE, "lior is failing", || says("lior: failing"));
+}
+
+#[test]
 fn a_persona_is_not_ok_before_its_first_good_tick() {
     let folder = TestDir::new();
     let cli = folder.file("cli");

@@ -19,6 +19,7 @@ use std::fmt;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_host::paths::stopped_persona;
 use zeta_bft_host::users::Login;
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_posts::layout;
@@ -166,6 +167,8 @@ impl Plan {
             let has_old_version = matches!(request, Request::Apply { .. })
                 && loaded::read(committee.paths, &daemon).is_some_and(|loaded| loaded.is_old_version(committee.paths));
             let must_restart = all || has_old_sandbox || has_old_version;
+            let stays_stopped =
+                matches!(&daemon, Daemon::Wrapper(name) if stopped_persona(committee.paths, name.as_str()).exists());
 
             match committee.services.state(&daemon)? {
                 State::Running { pid } if must_restart || committee.is_outdated(&daemon, pid, draft)? => {
@@ -174,7 +177,7 @@ impl Plan {
                 State::Changing if matches!(daemon, Daemon::Warden | Daemon::Agent(_)) => {
                     steps.push(Step::Restart { daemon, outdated: None });
                 }
-                State::Stopped if !self.steps.iter().any(is_new) => {
+                State::Stopped if !self.steps.iter().any(is_new) && !stays_stopped => {
                     self.notes.push(format!(
                         "{daemon} is not running and stays so; it will use these settings when it starts"
                     ));

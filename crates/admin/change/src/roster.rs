@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{NameError, PersonaId, PublicKey};
 use zeta_bft_core::wire::{Proto, encode_envelope};
-use zeta_bft_host::paths::Paths;
+use zeta_bft_host::paths::{Paths, tracked_persona};
 use zeta_bft_net::grpc::tls::Material;
 use zeta_bft_net::grpc::tls::issue::{Authority, LEAF_LIFE, Validity};
 use zeta_bft_net::keys::{self, KeyFileError};
@@ -104,6 +104,10 @@ pub(super) fn next(
     for persona in settings.personas.keys() {
         let owner = KeyOwner::Persona(persona.clone());
         let listed = current.member(persona).map(|member| member.key);
+        if listed.is_none() && !paths.persona_key(persona).exists() {
+            let description = format!("record that {persona} is new");
+            next.writes.push(FileWrite::new(&tracked_persona(paths, persona), b"", 0o644, description)?);
+        }
         personas.insert(persona.clone(), next.key(&owner, &paths.persona_key(persona), listed, rotated)?);
     }
 

@@ -24,7 +24,12 @@ pub struct StartAdvice {
 
 impl StartAdvice {
     pub(super) fn new(settings: &Settings, reported: BTreeMap<String, UnitFacts>) -> Self {
-        Self { reported, watchers: watchers(settings), everything: outside::units(&settings.policy) }
+        let parts = units::wanted(settings);
+        let is_stopped = |unit: &String| {
+            parts.get(unit).zip(reported.get(unit)).is_some_and(|(part, facts)| units::is_declared_stopped(part, facts))
+        };
+        let everything = outside::units(&settings.policy).into_iter().filter(|unit| !is_stopped(unit)).collect();
+        Self { reported, watchers: watchers(settings), everything }
     }
 
     /// Loads the configuration and asks systemd, waiting at most `limit`.

@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_backend::systemd::wrapper::Definition;
 use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{Action, SubjectKind};
 use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_settings::platform::platform;
+use zeta_bft_status::site::is_declared_stop;
 
 const PROPERTIES: &str = "Id,LoadState,ActiveState,LoadError,UnitFileState,NeedDaemonReload,FragmentPath,DropInPaths,User,DynamicUser,Type,\
     StartLimitIntervalUSec,TimeoutStopUSec,WatchdogUSec,Restart,After,Requires,Requisite,BindsTo,PartOf,WantedBy,RequiredBy,SupplementaryGroups,\
@@ -162,9 +164,15 @@ fn runs_earlier_program(part: &Part, facts: &UnitFacts) -> bool {
     is_running && Definition::of(property(facts, "ExecStart")).is_wrapper_process(pid) == Some(false)
 }
 
-/// Whether NixOS has masked a persona's unit, because the persona's `stopped` option is set.
-fn is_declared_stopped(part: &Part, facts: &UnitFacts) -> bool {
-    matches!(part, Part::Of(Role::Wrapper(_))) && property(facts, "LoadState") == "masked" && platform().is_nixos()
+/// Whether the configuration keeps a persona's unit stopped.
+pub(super) fn is_declared_stopped(part: &Part, facts: &UnitFacts) -> bool {
+    let Part::Of(Role::Wrapper(persona)) = part else { return false };
+    let reason = match (property(facts, "LoadState"), property(facts, "ActiveState")) {
+        ("masked", _) => Reason::Masked,
+        (_, "inactive") if is_disabled(facts) => Reason::Disabled,
+        _ => return false,
+    };
+    is_declared_stop(persona.as_str(), reason)
 }
 
 /// Checks the properties (`said`) of each unit in `wanted`. A unit that systemd did not report is listed as not

@@ -11,9 +11,10 @@ use super::systemctl::{CommandError, UnitStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
+use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_host::files;
-use zeta_bft_host::paths::Paths;
+use zeta_bft_host::paths::{Paths, stopped_persona};
 
 const TARGET: &str = "zeta-bft.target";
 
@@ -47,9 +48,26 @@ pub fn save_known(paths: &Paths, known: &BTreeSet<String>) -> io::Result<()> {
     files::replace(&known_file(paths), text.as_bytes(), 0o644)
 }
 
+/// Marks every persona as stopped, so that its unit is not enabled, and the node is healthy without it.
+pub fn keep_personas_stopped(settings: &Settings) -> io::Result<()> {
+    settings.personas.keys().try_for_each(|persona| {
+        let marker = stopped_persona(&settings.paths, persona.as_str());
+        marker.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        files::replace(&marker, b"", 0o644)
+    })
+}
+
+/// The units that only the operator may enable: those that were enabled before, and those of stopped personas.
+pub fn known(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
+    let stopped = policy.subjects.iter().filter(|(name, _)| stopped_persona(paths, name.as_str()).exists());
+    let mut known = enabled_before(paths, policy, links)?;
+    known.extend(stopped.map(|(_, subject)| subject.unit.clone()));
+    Ok(known)
+}
+
 /// Reads the list of units that have been enabled before. The file may be missing after an upgrade or a restore. The
 /// list is then inferred from the agents' state directories and from `links`, the units that `zeta-bft.target` wants.
-pub fn known(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
+fn enabled_before(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
     match files::read_text(&known_file(paths), files::SMALL_FILE) {
         Ok(text) => return Ok(text.split_whitespace().map(str::to_owned).collect()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -177,6 +195,17 @@ mod tests {
         assert!(plan.enable == LIOR && plan.start == LIOR, "{plan:?}");
         let plan = planned(&all_but(&LIOR), &[], "UnitFileState=enabled\nActiveState=inactive", &new);
         assert!(plan.enable == LIOR && plan.start.is_empty(), "{plan:?}");
+    }
+
+    #[test]
+    fn stopped_personas_get_only_their_agents_even_on_a_new_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::below(dir.path());
+        keep_personas_stopped(&parse(&default_up_toml(false), "node.toml", &paths).unwrap()).unwrap();
+
+        let plan = planned(&known(&paths, &policy(), &[]).unwrap(), &[], DISABLED, &[]);
+        let wrappers = ["zeta-lior.service", "zeta-otto.service", "zeta-vera.service"];
+        assert_eq!(BTreeSet::from_iter(plan.start), all_but(&wrappers));
     }
 
     #[test]

@@ -28,7 +28,7 @@ use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Manager, Paths, tracked_persona};
 use zeta_bft_host::users::{Account, Users, WARDEN};
 use zeta_bft_journal::{Damage, Journal, JournalError, Salt};
 use zeta_bft_net::keys::{self, KeyFileError};
@@ -109,6 +109,10 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
     }
 
     folder(&paths.keys(), 0o700)?;
+    for persona in settings.personas.keys().filter(|persona| !paths.persona_key(persona).exists()) {
+        let marker = tracked_persona(paths, persona);
+        files::replace(&marker, b"", 0o644).map_err(SetupError::io(&marker))?;
+    }
     let mut key = |path: PathBuf| load_or_generate(&path, &mut written);
     let operator = key(paths.operator_key())?;
     let warden = key(paths.warden_key())?.public();

@@ -30,6 +30,20 @@ fn setup_creates_the_keys_the_roster_and_an_empty_journal() {
 }
 
 #[test]
+fn a_persona_that_already_has_a_key_is_not_taken_for_a_new_one() {
+    let (_dir, paths) = place();
+    let settings = initialise(&paths, &default_up_toml(false)).unwrap().settings;
+    let markers: Vec<_> = settings.personas.keys().map(|persona| tracked_persona(&paths, persona)).collect();
+
+    // This is what an earlier release has left, if its operator starts over.
+    for file in markers.iter().chain([&paths.roster()]) {
+        std::fs::remove_file(file).unwrap();
+    }
+    initialise(&paths, "not read").unwrap();
+    assert!(!markers.iter().any(|marker| marker.exists()));
+}
+
+#[test]
 fn a_second_setup_does_not_recreate_a_lost_journal() {
     let (_dir, paths) = place();
     initialise(&paths, &default_up_toml(false)).unwrap();

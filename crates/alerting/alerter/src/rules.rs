@@ -154,6 +154,10 @@ impl Case<'_> {
             PageCause::FewVendors => Row(Warning, minutes(15), Daily, Staffed),
             PageCause::Environment if self.is_persona_blocked_by(OUTAGES) => of_subject(Warning, VENDOR_WAIT),
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::Quota]) => of_subject(Warning, AT_ONCE),
+            // It has never worked, and an installer may be about to bring its CLI.
+            PageCause::Environment if self.is_persona_blocked_by(&[Reason::TickNotStarted]) => {
+                Row(Warning, minutes(2), Daily, SubjectWorks)
+            }
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::NetworkDown]) => {
                 of_subject(Critical, VENDOR_WAIT)
             }

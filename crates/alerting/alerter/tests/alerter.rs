@@ -308,6 +308,16 @@ fn a_vendors_outage_pages_only_if_it_lasts_and_is_not_held() {
 }
 
 #[test]
+fn a_new_persona_that_waits_for_its_cli_is_a_daily_warning_that_asks_for_no_one() {
+    let mut bench = Bench::new();
+    bench.is_blocked("otto", Reason::TickNotStarted).run(25 * HOUR);
+    assert_eq!(bench.sent, ["120 environment", "86520 environment"]);
+
+    let (page, _) = &bench.open[0];
+    assert_eq!((page.severity, page.needs_person), (zeta_bft_alerter::Severity::Warning, false));
+}
+
+#[test]
 fn a_persona_whose_tool_calls_all_fail_pages_only_after_two_minutes() {
     let mut bench = Bench::new();
     bench.is_blocked("otto", Reason::TickFailed).run(119).recovers("otto").run(1);

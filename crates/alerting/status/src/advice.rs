@@ -98,7 +98,7 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
     Some(match (found.health, found.reason) {
         (Health::Ok, _) => return None,
         _ if found.first_tick == Some(FirstTick::Running) => return None,
-        (_, Some(Reason::TickNotStarted)) if found.first_tick.is_some() => {
+        (_, Some(Reason::TickNotStarted)) if found.first_tick.is_some() || found.awaits_cli() => {
             format!("Install the CLI, or correct `program` or `command` in {}.", platform().persona(name))
         }
         _ if found.first_tick.is_some() => format!("Run the CLI{as_user} and fix what it reports, or see {log}."),

@@ -89,6 +89,11 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
 }
 
 impl Assessment {
+    /// Whether the subject is a persona that has never worked, and whose CLI is not installed yet.
+    pub fn awaits_cli(self) -> bool {
+        self.health == Health::Blocked && self.reason == Some(Reason::TickNotStarted)
+    }
+
     /// Whether the subject is a service whose probe fails. Its unit is then active, even if it has no main process.
     pub fn is_from_probe(self, subject: &SubjectView) -> bool {
         use Reason::{CannotSee, HostInDoubt, ProbeFailed, WantsHuman};

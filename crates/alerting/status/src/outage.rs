@@ -84,6 +84,7 @@ fn state(subject: &SubjectView, found: Assessment, cause: PageCause) -> &'static
         (Health::Failing, Some(Reason::AutoRestart)) => "keeps crashing",
         (Health::Failing, Some(Reason::PingSilent)) => "hangs",
         (Health::Stopped, _) => "is stopped",
+        _ if found.awaits_cli() => "waits for its CLI",
         (Health::Failing, _) if found.is_from_probe(subject) => "is failing",
         (Health::Failing | Health::Blocked, reason) if subject.pid.is_none() && reason != Some(Reason::ProbeFailed) => {
             "is down"
@@ -99,7 +100,7 @@ fn state(subject: &SubjectView, found: Assessment, cause: PageCause) -> &'static
 
 /// `None` if the agents' reason adds nothing to [`state`].
 fn why(subject: &SubjectView, found: Assessment) -> Option<String> {
-    let reason = found.reason.filter(|_| found.health != Health::Ok)?;
+    let reason = found.reason.filter(|_| found.health != Health::Ok && !found.awaits_cli())?;
     match reason {
         Reason::AutoRestart | Reason::PingSilent | Reason::Stopped | Reason::WantsHuman => None,
         Reason::NotFound if subject.kind == KindName::Persona => Some(wording::NO_WRAPPER.to_owned()),

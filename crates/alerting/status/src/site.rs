@@ -10,15 +10,24 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::wire::v1::SubjectView;
-use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_settings::platform::{Platform, platform};
+use zeta_bft_host::paths::{Manager, Paths, stopped_persona};
+use zeta_bft_settings::platform::platform;
 
 impl Assessment {
     /// Whether the node's configuration keeps this persona stopped, as on a worker. That is the node's normal state.
-    /// NixOS masks the unit of such a persona, and a unit cannot be masked there in any other way.
-    pub fn is_declared_stopped(self, subject: &SubjectView, platform: Platform) -> bool {
-        let is_masked = self.health == Health::Stopped && self.reason == Some(Reason::Masked);
-        is_masked && subject.kind == KindName::Persona && platform.is_nixos()
+    pub fn is_declared_stopped(self, subject: &SubjectView) -> bool {
+        let is_stopped_persona = self.health == Health::Stopped && subject.kind == KindName::Persona;
+        is_stopped_persona && self.reason.is_some_and(|reason| is_declared_stop(&subject.name, reason))
+    }
+}
+
+/// Whether the configuration explains why a persona's unit is not running. NixOS masks the unit of a `stopped` persona,
+/// and a unit cannot be masked there in any other way. `init --no-personas` leaves the unit disabled, with a marker.
+pub fn is_declared_stop(persona: &str, reason: Reason) -> bool {
+    match reason {
+        Reason::Masked => platform().is_nixos(),
+        Reason::Disabled => stopped_persona(&Paths::system(), persona).exists(),
+        _ => false,
     }
 }
 

@@ -182,6 +182,17 @@ fn a_persona_without_a_good_tick_is_not_counted_as_ok() {
 }
 
 #[test]
+fn a_persona_that_waits_for_its_cli_is_a_warning_and_not_healthy() {
+    let waiting = with_otto(Verdict::Down, Some(FaultClass::Environment), Reason::TickNotStarted);
+    let found = tracked(&tracker(), &waiting, now(), 0);
+    assert_eq!((found.word(), kinds(&found)), ("degraded", vec![Kind::NoGoodTick]));
+
+    let problem = &found.problems[0];
+    assert_eq!(problem.severity, problems::Severity::Warning);
+    assert!(problem.text.starts_with("otto: waits for its CLI"), "{}", problem.text);
+}
+
+#[test]
 fn a_problem_keeps_its_start_time_until_it_ends() {
     let tracker = tracker();
     let mut spent = all_well();

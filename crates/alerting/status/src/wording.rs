@@ -36,7 +36,8 @@ pub fn headline(subject: &SubjectView, found: Assessment) -> String {
             let advice = if platform().is_nixos() { "" } else { ". Run `zeta-bft adopt`" };
             format!("{name}: misconfigured: {NO_WRAPPER}, so it is not checked or restarted{advice}")
         }
-        _ if found.is_declared_stopped(subject, platform()) => format!("{name}: stopped by the configuration"),
+        _ if found.is_declared_stopped(subject) => format!("{name}: stopped by the configuration"),
+        _ if found.awaits_cli() => format!("{name}: waits for its CLI, and has had no good tick yet"),
         _ if found.first_tick == Some(FirstTick::Running) => format!("{name}: starting: its first tick is running"),
         (_, reason) if found.first_tick.is_some() => {
             format!("{name}: no good tick yet: {}", cause(reason.unwrap_or(Reason::TickFailed)))
@@ -81,7 +82,7 @@ pub fn counts(view: &QuorumView) -> String {
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
 
     let should_work = |subject: &&SubjectView| {
-        subject.kind == KindName::Persona && !health::assess(view, subject).is_declared_stopped(subject, platform())
+        subject.kind == KindName::Persona && !health::assess(view, subject).is_declared_stopped(subject)
     };
     let personas: Vec<_> = view.subjects.iter().filter(should_work).collect();
     let is_down = |persona: &&SubjectView| {

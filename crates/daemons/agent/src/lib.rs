@@ -14,6 +14,7 @@ mod connections;
 mod delay;
 mod diagnosis;
 mod event_loop;
+mod first_tick;
 mod inspect;
 mod k3s;
 mod lateness;

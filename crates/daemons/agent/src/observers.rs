@@ -1,5 +1,6 @@
 //! Starts the tasks that observe the subjects: k3s, the wrappers and the units' probes.
 
+use crate::first_tick::FirstTick;
 use crate::pace::Pace;
 use crate::peers::Gossip;
 use crate::ping_schedule::PingSchedule;
@@ -101,6 +102,7 @@ impl Observers {
             let wrapper = wrappers::Wrapper {
                 subject: subject.clone(),
                 persona: watched.clone(),
+                first_tick: FirstTick::awaited(&agent.paths, &agent.me, watched),
                 pings: schedule.add(subject, &socket),
                 socket,
                 tick_log: self.tick_log.clone(),

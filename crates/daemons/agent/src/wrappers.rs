@@ -10,6 +10,7 @@
 //! * The connection is closed after an unsolicited response, or if no response arrives within [`ANSWER_LIMIT`].
 
 use super::connections::Gone;
+use super::first_tick::FirstTick;
 use super::mailbox::{EventSender, Message};
 use super::pace::Pace;
 use super::ping_schedule::{Answered, Pings};
@@ -50,6 +51,8 @@ pub(super) struct Wrapper {
     pub(super) persona: PersonaId,
     pub(super) socket: PathBuf,
     pub(super) tick_log: TickLog,
+    /// Set if the persona had never worked when this agent started.
+    pub(super) first_tick: Option<FirstTick>,
     pub(super) pings: Arc<Pings>,
     pub(super) pace: Pace,
     /// How long a BROKEN vote is valid.
@@ -110,6 +113,11 @@ impl Wrapper {
         let mut number = 0;
         let mut run = None;
         let mut has_skipped = false;
+
+        let never_worked = GuardianInput::NeverWorked { subject: self.subject.clone() };
+        if self.first_tick.is_some() && self.sender.send(Message::Input(never_worked)).await.is_err() {
+            return;
+        }
 
         loop {
             match &link {
@@ -215,7 +223,7 @@ impl Wrapper {
         let mut client = client(&link.connection);
         let pid = link.connection.peer.pid;
         let events = link.events.clone();
-        let Self { subject, persona, tick_log, sender, units, metrics, .. } = self.clone();
+        let Self { subject, persona, tick_log, first_tick, sender, units, metrics, .. } = self.clone();
         let limit = self.answer_limit();
 
         tokio::spawn(async move {
@@ -236,6 +244,7 @@ impl Wrapper {
                 tick_log.record(&subject, &ticks, error_line);
                 if let Some(at) = ticks.last_good_at {
                     metrics.peer_progress(&persona, at);
+                    first_tick.iter().for_each(FirstTick::save);
                 }
             }
 

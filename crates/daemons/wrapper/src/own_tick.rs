@@ -187,7 +187,9 @@ impl TickLoop {
             self.progress.end_idle(clock::now());
             return Some(Tick::Skipped);
         };
-        let report = Report::new(reading::broken(Reason::CliBroken), failed.error_line);
+        let is_missing = program::identify(job.argv, runner.working_dir).await.is_none();
+        let reason = if is_missing { Reason::TickNotStarted } else { Reason::CliBroken };
+        let report = Report::new(reading::broken(reason), failed.error_line);
         let mut finished = Finished::without_run(self.progress.begin(clock::now()), report);
         self.judge_run(job, runner, None, &mut finished).await;
         Some(Tick::Ran(Box::new(finished)))

@@ -219,3 +219,14 @@ pub fn last_valid_config(paths: &Paths) -> PathBuf {
 pub fn root_policy(paths: &Paths) -> PathBuf {
     last_valid_config(paths).with_file_name("root-policy.json")
 }
+
+/// The marker of a persona that `init --no-personas` has left stopped.
+pub fn stopped_persona(paths: &Paths, persona: &str) -> PathBuf {
+    paths.config.join("stopped").join(persona)
+}
+
+/// The marker of a persona whose every good tick the agents have had the chance to record. It is written with the
+/// persona's first key, so the personas of releases before 0.5.0 have none.
+pub fn tracked_persona(paths: &Paths, persona: &PersonaId) -> PathBuf {
+    paths.state.join(format!("tracked-{persona}"))
+}

@@ -20,7 +20,7 @@ fn installing_the_package_and_running_init_starts_a_committee(stage: &'static St
     assert_eq!(node.quorum().view["vendors_live"], 3, "init waits for the agents");
     node.await_until("the missing CLIs are reported", || {
         let status = node.exec(&["zeta-bft", "status"]);
-        status.code == 1 && status.out.contains("3 of 6 subjects ok") && status.out.contains("Install the CLI")
+        status.code == 1 && status.out.contains("3 of 6 subjects ok") && status.out.contains("otto: waits for its CLI")
     });
     for unit in ["zeta-bft.target", "zeta-bft-warden.service"] {
         node.await_until(unit, || node.exec(&["systemctl", "is-active", unit]).ok());

@@ -207,11 +207,12 @@ fn of_scene(scene: Scene<'_>, facts: Option<&SubjectFacts>) -> Option<Problem> {
         (_, Some(FirstTick::Running)) if is_idle => (Kind::Starting, Severity::Notice),
         (Health::Ok, _) | (_, Some(FirstTick::Running)) => (Kind::Repair, Severity::Warning),
         (_, Some(FirstTick::Failed)) => (Kind::NoGoodTick, Severity::Error),
+        _ if found.awaits_cli() => (Kind::NoGoodTick, Severity::Warning),
         (Health::Failing, _) => (Kind::Failing, Severity::Error),
         (Health::Blocked, _) => (Kind::Blocked, Severity::Warning),
         // The agents take it for stopped, and the warden knows that no one asked for that.
         (Health::Stopped, _) if explanation.is_some() => (Kind::Failing, Severity::Error),
-        _ if found.is_declared_stopped(subject, platform()) => (Kind::Stopped, Severity::Notice),
+        _ if found.is_declared_stopped(subject) => (Kind::Stopped, Severity::Notice),
         (Health::Stopped, _) => (Kind::Stopped, Severity::Warning),
         (Health::Unknown, _) => (Kind::Unknown, Severity::Warning),
     };

@@ -248,7 +248,7 @@ impl<B: Backend> Observer<B> {
     fn is_broken(&mut self, member: &str, found: &Assessment) -> bool {
         use Reason::{CliBroken, TickFailed, TickHollow, TickNotStarted, TickTimeout};
         let now = clock::now();
-        if found.health != Health::Failing || self.frozen.contains(member) {
+        if (found.health != Health::Failing && !found.awaits_cli()) || self.frozen.contains(member) {
             self.failing_since.remove(member);
             return false;
         }

@@ -118,6 +118,8 @@ pub enum GuardianInput {
     },
     /// From now on, `subject` counts as UP only while it has a passing [`Self::ServiceRead`] no older than `max_age`.
     ProbeRequired { subject: SubjectName, max_age: Duration },
+    /// As far as this agent has recorded, the persona `subject` has never had a good tick. That holds until it reports one.
+    NeverWorked { subject: SubjectName },
     /// `peer`'s main process wrote its pulse (unsigned liveness timestamp) at `at`. Pass this before a [`Self::Timer`].
     PulseRead { peer: PersonaId, at: Timestamp },
     /// Whether every connected peer reads this agent's pulse. Only then can the agent send fewer heartbeats.
@@ -134,7 +136,10 @@ impl GuardianInput {
     /// Whether the agent only stores this input, which then has no effects. So all peers' pulses can be read before any
     /// peer is judged.
     const fn is_only_stored(&self) -> bool {
-        matches!(self, Self::ProbeRequired { .. } | Self::PulseRead { .. } | Self::OwnPulseIsRead(_))
+        matches!(
+            self,
+            Self::ProbeRequired { .. } | Self::NeverWorked { .. } | Self::PulseRead { .. } | Self::OwnPulseIsRead(_)
+        )
     }
 }
 
@@ -385,6 +390,9 @@ impl<C: StatementCodec> Guardian<C> {
                 self.observe(&subject, |seen| seen.service_read(now, reading, challenge));
             }
             GuardianInput::ProbeRequired { subject, max_age } => self.require_probe(&subject, max_age),
+            GuardianInput::NeverWorked { subject } => {
+                self.observe(&subject, |seen| seen.has_never_worked = true);
+            }
             GuardianInput::PulseRead { peer, at } => self.take_pulse(now, &peer, at),
             GuardianInput::OwnPulseIsRead(is_read) => self.set_pulse_is_read(now, is_read),
             GuardianInput::TimerLate(late) => {

@@ -6,7 +6,7 @@
 //! 3. Liveness, if the agent itself is healthy: silence is DOWN HANG; a reply from the wrong process, or none yet, is
 //!    UNKNOWN.
 //! 4. A wrapper's ticks: ENVIRONMENT is reported without a vote; [`Timing::broken_ticks`] failures in a row are DOWN
-//!    BROKEN.
+//!    BROKEN. A CLI that cannot be started is ENVIRONMENT if the persona has never worked: it is not installed yet.
 //! 5. Otherwise UP. Waiting between ticks and a long tick are both healthy.
 //!
 //! After a vote or repair for BROKEN, one failed tick is enough for DOWN BROKEN. After such a repair, the verdict is
@@ -61,6 +61,8 @@ pub(super) struct Observation {
     /// The subject is an agent that was caught equivocating, so its heartbeats are not trusted.
     pub(super) distrusted: bool,
     has_ticks: bool,
+    /// False unless the persona is known to be new.
+    pub(super) has_never_worked: bool,
     reading: Option<Reading>,
     /// The latest health sample, if this subject is k3s. k3s is judged by samples instead of pings and ticks.
     service: Option<Service>,
@@ -104,6 +106,7 @@ impl Observation {
             wrong_peer: false,
             distrusted: false,
             has_ticks: matches!(policy.kind, SubjectKind::Wrapper(_)),
+            has_never_worked: false,
             reading: None,
             service: (policy.kind == SubjectKind::K3s).then(Service::default),
             probe: None,
@@ -227,6 +230,7 @@ impl Observation {
             if ended && ticks.last.as_ref().is_some_and(|last| last.fault != Some(FaultClass::Broken)) {
                 self.broken = None;
             }
+            self.has_never_worked &= ticks.last_good_at.is_none();
             self.reading = Some(Reading { ticks, at: now });
             self.challenge_met = challenge.or(self.challenge_met);
             if changed {
@@ -380,6 +384,10 @@ impl Observation {
         match last.fault {
             Some(FaultClass::Environment) => Attestation {
                 resume_at: last.resume_at,
+                observed_at: reading.at,
+                ..attest(Verdict::Down, Some(FaultClass::Environment), last.reason)
+            },
+            Some(FaultClass::Broken) if self.has_never_worked && last.reason == Reason::TickNotStarted => Attestation {
                 observed_at: reading.at,
                 ..attest(Verdict::Down, Some(FaultClass::Environment), last.reason)
             },

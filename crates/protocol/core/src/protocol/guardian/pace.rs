@@ -156,6 +156,7 @@ pub(super) fn is_routine(input: &GuardianInput) -> bool {
         | GuardianInput::TicksRead { .. }
         | GuardianInput::ServiceRead { .. }
         | GuardianInput::ProbeRequired { .. }
+        | GuardianInput::NeverWorked { .. }
         | GuardianInput::PulseRead { .. }
         | GuardianInput::OwnPulseIsRead(_)
         | GuardianInput::TimerLate(_)

@@ -278,7 +278,10 @@ impl Obstacle {
     pub fn may_pass(&self) -> bool {
         match self {
             Self::Environment { reason, .. } => {
-                matches!(reason, Some(Reason::Quota | Reason::VendorDown | Reason::VendorSilent))
+                matches!(
+                    reason,
+                    Some(Reason::Quota | Reason::VendorDown | Reason::VendorSilent | Reason::TickNotStarted)
+                )
             }
             Self::Restrained { restraint, .. } => restraint.until().is_some(),
             Self::Freeze | Self::StepHangs { .. } => true,

@@ -15,6 +15,41 @@ fn a_quota_error_is_reported_with_its_reset_time_and_gets_no_vote() {
     assert_eq!(alone.votes(), []);
 }
 
+fn without_cli() -> TickState {
+    TickState { last: Some(tick(3, Some(FaultClass::Broken), Reason::TickNotStarted)), ..broken(3) }
+}
+
+fn with_new_otto() -> Alone {
+    let mut alone = Alone::healthy();
+    alone.step(GuardianInput::NeverWorked { subject: subject("otto") });
+    alone
+}
+
+#[test]
+fn a_persona_that_has_never_worked_gets_no_vote_for_a_missing_cli_but_does_for_other_failures() {
+    let mut alone = with_new_otto();
+    alone.ticks("otto", 2, without_cli(), None);
+    alone.run(10_000);
+    assert_eq!(alone.says("otto"), (DOWN, Some(FaultClass::Environment), Reason::TickNotStarted));
+    assert_eq!(alone.votes(), []);
+
+    alone.ticks("otto", 2, broken(4), None);
+    assert_eq!(alone.votes().len(), 1);
+}
+
+#[test]
+fn a_missing_cli_gets_a_vote_unless_the_persona_is_known_to_be_new() {
+    // Its next report shows no good tick, as after a restart with an empty home.
+    let mut has_worked = with_new_otto();
+    has_worked.ticks("otto", 2, TickState { last_good_at: Some(Timestamp::ZERO), ..TickState::default() }, None);
+
+    for mut alone in [has_worked, Alone::healthy()] {
+        alone.ticks("otto", 2, without_cli(), None);
+        assert_eq!(alone.says("otto"), (DOWN, Some(FaultClass::Broken), Reason::TickNotStarted));
+        assert_eq!(alone.votes().len(), 1);
+    }
+}
+
 #[test]
 fn an_agent_votes_broken_after_three_failed_ticks_and_renews_only_after_rereading_the_ticks() {
     let mut alone = Alone::healthy();
