@@ -10,8 +10,13 @@ let
     zeta-bft-hand = service "zeta-bft-hand.service" (_: seesHomes);
     zeta-bft-warden = service "zeta-bft-warden.service" (_: { });
     "zeta-bft-agent@" = service "zeta-bft-agent@.service" (s:
-      optionalAttrs (agentPeers != [ ]) { IPAddressAllow = [ s.IPAddressAllow ] ++ agentPeers; });
+      optionalAttrs (probePrograms != [ ]) { ExecPaths = [ program builtins.storeDir ] ++ map (path: ''"-${path}"'') probePrograms; }
+      // optionalAttrs (agentPeers != [ ]) { IPAddressAllow = [ s.IPAddressAllow ] ++ agentPeers; });
   } // lib.genAttrs (map node.postService posts.numbers) (_: service "zeta-guard-post-1.service" (_: { }));
+
+  # The probes' programs that are not in the store, where the agents may already run everything.
+  probePrograms = builtins.filter (path: !hasPrefix builtins.storeDir path && !hasPrefix "/run/current-system/" path)
+    (lib.concatLists (mapAttrsToList (_: s: optionals ((s.probe.exec or [ ]) != [ ]) [ "${builtins.head s.probe.exec}" ]) cfg.subjects));
 
   agentPeers = farServers ++ optionals k3s.enable node.k3sFlags.serviceAddresses ++ cfg.tcpAllow ++ cfg.metrics.allowFrom;
 

@@ -23,9 +23,16 @@ pub struct Args {
     /// Shut down when this `up` process exits.
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<u32>,
+    /// Only run the probe on standard input once, and print the result. Both are JSON. Run by `zeta-bft guard`.
+    #[arg(long, hide = true)]
+    try_probe: bool,
 }
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    if args.try_probe {
+        return try_probe();
+    }
+
     daemon::start_log();
     loaded::publish(paths, &Daemon::Agent(args.persona.clone()));
     let (settings, roster) = daemon::load_committee(paths)?;
@@ -50,6 +57,13 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         Ok(())
     })?;
     Ok(code)
+}
+
+fn try_probe() -> Result<ExitCode, Failure> {
+    let probe = serde_json::from_reader(std::io::stdin())?;
+    let result = super::ask::block_on(async { Ok(agent::try_probe(&probe).await) })?;
+    super::ask::print(&serde_json::to_string(&result)?)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 fn explained(error: AgentError) -> Failure {

@@ -167,7 +167,7 @@ pub(super) fn rotate_key(paths: &Paths, args: RotateKeyArgs) -> Result<ExitCode,
     run(paths, &Request::RotateKey(owner), &options)
 }
 
-fn run(paths: &Paths, request: &Request, options: &Options) -> Result<ExitCode, Failure> {
+pub(super) fn run(paths: &Paths, request: &Request, options: &Options) -> Result<ExitCode, Failure> {
     // Make new files world-readable, because every daemon's user reads the configuration and the roster.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     change::run(paths, request, options, &|line| say!("{line}"))?;

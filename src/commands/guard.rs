@@ -1,317 +1,44 @@
 //! `zeta-bft guard`: makes an existing service a subject of the committee.
 
-use super::ask::block_on;
-use crate::commands::error::Failure;
-use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
-use zeta_bft_config as config;
-use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_k3s::credential::renewal::Holder;
-use zeta_bft_k3s::discovery::DiscoveryError;
-use zeta_bft_k3s::{Role, service};
-use zeta_bft_runbooks::catalogue::ENTRIES;
-use zeta_bft_runbooks::collector;
-use zeta_bft_settings::platform::platform;
-use zeta_bft_setup::guard::{self, Found};
-use zeta_bft_setup::systemctl;
+mod k3s;
+mod service;
 
-/// Where the package installs `mint-credential` and `rbac.yaml`.
-const SHARE: &str = "/usr/share/zeta-bft/k3s";
-/// Opens the agents' sandbox for the probe of the `kubernetes` Service.
-const SERVICE_DROP_IN: &str = "/etc/systemd/system/zeta-bft-agent@.service.d/k3s-service.conf";
-/// The daemons to restart so that they load the new subject. Personas are not interrupted.
-const DAEMONS: [&str; 3] = ["zeta-bft-hand.service", "zeta-bft-warden.service", "zeta-bft-agent@*.service"];
+use crate::commands::error::Failure;
+use std::process::ExitCode;
+use zeta_bft_host::paths::{Manager, Paths};
+
+const USAGE: &str = "zeta-bft guard [OPTIONS] <UNIT> [--http <URL> | --tcp <ADDRESS> | -- <COMMAND>...]
+       zeta-bft guard k3s [OPTIONS]";
 
 /// Start guarding a service that already runs on this node.
+///
+/// Tries the probe in the agents' sandbox, adds the subject to node.toml, and restarts the agents and the warden one at a time. The
+/// service itself is not restarted. If the probe fails, nothing is changed. To replace a probe, run it again with the new one.
 #[derive(Debug, clap::Args)]
+#[command(arg_required_else_help = true, override_usage = USAGE)]
 pub(super) struct Args {
     #[command(subcommand)]
-    service: Service,
+    special: Option<Special>,
+    #[command(flatten)]
+    service: service::Args,
 }
 
+/// The services that zeta-bft has its own checks for.
 #[derive(Debug, clap::Subcommand)]
-enum Service {
-    /// Add this node's k3s as a subject. k3s itself is not restarted.
-    ///
-    /// Writes conf.d/k3s.toml, copies the cluster CA for the agents, and restarts the zeta-bft daemons that are running. On a
-    /// server it also issues a client certificate and installs a read-only RBAC manifest for it.
-    K3s {
-        /// The unit that runs k3s, if it is not k3s.service or k3s-agent.service.
-        #[arg(long)]
-        unit: Option<String>,
-        /// Also turn on the runbooks that are safe on any node. This works on a k3s that is already guarded, too.
-        #[arg(long)]
-        safe_runbooks: bool,
-        /// Print the configuration and change nothing.
-        #[arg(long)]
-        dry_run: bool,
-        /// Only renew the client certificates that are due. Run by `zeta-bft-renew.service`.
-        #[arg(long, hide = true, conflicts_with_all = ["unit", "safe_runbooks", "dry_run"])]
-        renew: bool,
-    },
+enum Special {
+    K3s(k3s::Args),
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let Service::K3s { unit, safe_runbooks, dry_run, renew } = &args.service;
     if Manager::of(paths) == Manager::Up {
         return Err(Failure::new("`guard` needs a node that was set up with `zeta-bft init`, without --dir"));
     }
-    if *renew {
-        return renew_credentials(paths);
-    }
-    let settings = config::load(paths).map_err(super::misconfigured)?;
-    if let Some(name) = settings.k3s.keys().next() {
-        say!("k3s is already guarded as subject {name}. See `zeta-bft explain {name}`.");
-        let found = guard::find(Some(&settings.policy.subjects[name].unit)).and_then(Result::ok);
-        let is_reopened = found.map_or(Ok(false), |found| allow_service(&found, *dry_run))?;
-        if *safe_runbooks && add_safe_runbooks(paths, &settings, *dry_run)? || is_reopened {
-            restart_daemons()?;
-        }
-        return list_runbooks(paths);
-    }
-    let unit = unit.as_ref().map(|unit| format!("{}.service", unit.strip_suffix(".service").unwrap_or(unit)));
-    let found = guard::find(unit.as_deref())
-        .ok_or_else(|| Failure::new("found no k3s unit on this node").hint("name the unit with --unit"))?
-        .map_err(|error| match error {
-            DiscoveryError::Yaml { .. } => Failure::new(error).hint("correct that line; k3s would reject it too"),
-            _ => Failure::new(error).hint(format!(
-                "run it as root, or {} as k3s.md describes",
-                platform().add_table("subjects.k3s", "node.toml")
-            )),
-        })?;
-    let file = paths.conf_d().join("k3s.toml");
-    let credentials = guard::credential_directory(paths);
-    let lacks_kube_proxy = found.lacks_kube_proxy();
-    if lacks_kube_proxy.is_none() {
-        complain!(
-            "note: kube-proxy does not listen, but this worker may still be joining. If its servers run with \
-             --disable-kube-proxy, add `kube_proxy = false` to [subjects.k3s]."
-        );
-    }
-    let subject = |has_certificate| found.subject(&credentials, has_certificate, lacks_kube_proxy == Some(true));
-    let has_certificate = || ["client.crt", "client.key"].iter().all(|name| credentials.join(name).exists());
-    if *dry_run {
-        say!("# {}\n{}", file.display(), subject(found.setup.server || has_certificate()));
-        found.drop_ins().iter().for_each(|(path, text)| say!("# {}\n{text}", path.display()));
-        allow_service(&found, *dry_run)?;
-        if *safe_runbooks {
-            add_safe_runbooks(paths, &settings, *dry_run)?;
-        }
-        return Ok(ExitCode::SUCCESS);
-    }
-    if platform().is_nixos() {
-        return Err(Failure::new("NixOS manages this node's configuration").hint(platform().guard_k3s()));
-    }
-    if file.exists() {
-        return Err(Failure::new(format!("{} exists but configures no k3s", file.display())).hint("move it away first"));
-    }
 
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    let ca = files::read_regular(&found.ca(), files::SMALL_FILE).map_err(|error| {
-        Failure::new(format!("cannot read {}: {error}", found.ca().display()))
-            .hint("run it as root, after k3s has started once")
-    })?;
-    write_new(&credentials.join("ca.crt"), &ca)?;
-    if found.setup.server {
-        issue_credential(&found, has_certificate())?;
+    match &args.special {
+        None => service::run(paths, &args.service),
+        Some(Special::K3s(k3s)) if args.service.is_empty() => k3s::run(paths, k3s),
+        Some(Special::K3s(_)) => Err(Failure::new("`guard k3s` takes no unit or probe, and its options follow `k3s`")
+            .hint("example: zeta-bft guard k3s --dry-run")
+            .code(2)),
     }
-    write_new(&file, subject(has_certificate()).as_bytes())?;
-    if let Err(error) = config::load(paths) {
-        files::remove(&file)?;
-        return Err(
-            Failure::new(error).hint(format!("{} was removed again; see `--dry-run` for its text", file.display()))
-        );
-    }
-    for (path, text) in found.drop_ins() {
-        write_new(&path, text.as_bytes())?;
-    }
-    allow_service(&found, *dry_run)?;
-    if *safe_runbooks {
-        add_safe_runbooks(paths, &settings, *dry_run)?;
-    }
-
-    systemctl(&["daemon-reload"])?;
-    // Restart the collector, because it exited while the node had no k3s subject. A failure, such as a masked unit, is
-    // only a warning, because agents can check k3s without the collector.
-    if systemctl(&["is-active", "--quiet", "zeta-bft-warden.service"]).is_ok()
-        && systemctl(&["restart", "zeta-bft-lookout.service"]).is_err()
-    {
-        complain!("warning: cannot start zeta-bft-lookout.service, so k3s's log is not read");
-    }
-    restart_daemons()?;
-
-    say!("k3s ({}) is now a subject. See `zeta-bft explain k3s`.", found.unit);
-    if !has_certificate() {
-        say!(
-            "The agents have no client certificate, so they cannot read readiness. k3s.md describes how to issue one."
-        );
-    }
-    if settings.policy.mode == Mode::Observe {
-        say!("This node is in observe mode: nothing is repaired until you {}.", platform().set_mode("zeta-bft", "act"));
-    }
-    list_runbooks(paths)
-}
-
-/// Lets the agents reach the `kubernetes` Service and its present endpoints. Returns whether that changed their unit.
-fn allow_service(found: &Found, dry_run: bool) -> Result<bool, Failure> {
-    if platform().is_nixos() || found.setup.kubelet.is_none() {
-        return Ok(false);
-    }
-    let addresses = match block_on(async { Ok(service::addresses_for_root(&found.setup).await) })? {
-        Ok(addresses) => addresses.allow_list(),
-        Err(why) => {
-            complain!("note: cannot look up the kubernetes Service ({why}). Run this again as root once k3s is ready.");
-            return Ok(false);
-        }
-    };
-
-    let path = Path::new(SERVICE_DROP_IN);
-    let text = format!("# `zeta-bft guard k3s` rewrites this file.\n[Service]\nIPAddressAllow={addresses}\n");
-    if dry_run {
-        say!("# {SERVICE_DROP_IN}\n{text}");
-    }
-    if dry_run || files::read_text(path, files::SMALL_FILE).is_ok_and(|old| old == text) {
-        return Ok(false);
-    }
-
-    write(path, text.as_bytes())?;
-    systemctl(&["daemon-reload"])?;
-    Ok(true)
-}
-
-/// Writes a table for each safe runbook that has none. Returns whether the configuration changed.
-fn add_safe_runbooks(paths: &Paths, settings: &config::Settings, dry_run: bool) -> Result<bool, Failure> {
-    let is_configured = |name: &str| settings.runbooks.iter().any(|it| it.runbook.name == name);
-    let missing = ENTRIES.iter().filter(|entry| entry.is_safe_anywhere && !is_configured(entry.name));
-    let tables: Vec<_> = missing.map(|entry| format!("# {}\n[runbooks.{}]\n", entry.description, entry.name)).collect();
-    let text = tables.join("\n");
-    let file = paths.conf_d().join("k3s-runbooks.toml");
-
-    if text.is_empty() {
-        return Ok(false);
-    }
-    if dry_run {
-        say!("# {}\n{text}", file.display());
-        return Ok(false);
-    }
-    if platform().is_nixos() {
-        return Err(
-            Failure::new("NixOS manages this node's configuration").hint("set zeta.bft.k3s.safeRunbooks = true")
-        );
-    }
-    if file.exists() {
-        say!("kept {}, which leaves some safe runbooks off", file.display());
-        return Ok(false);
-    }
-
-    write_new(&file, text.as_bytes())?;
-    if let Err(error) = config::load(paths) {
-        files::remove(&file)?;
-        return Err(Failure::new(error).hint(format!("{} was removed again", file.display())));
-    }
-    Ok(true)
-}
-
-fn restart_daemons() -> Result<(), Failure> {
-    // Without this job mode, the restart would also start stopped dependencies.
-    systemctl(&[&["try-restart", "--job-mode=ignore-requirements"][..], &DAEMONS].concat())?;
-
-    // The evidence service exits while no runbook needs it.
-    if systemctl::run(&["is-active", "--quiet", "zeta-bft-warden.service"]).is_ok()
-        && systemctl::run(&["restart", collector::UNIT]).is_err()
-    {
-        complain!("warning: cannot start {}, so no built-in runbook can run", collector::UNIT);
-    }
-    Ok(())
-}
-
-fn list_runbooks(paths: &Paths) -> Result<ExitCode, Failure> {
-    let settings = config::load(paths).map_err(super::misconfigured)?;
-
-    say!(
-        "\nRunbooks fix more than a restart can. To turn one on, {} and {}:",
-        platform().add_runbook("NAME"),
-        platform().apply()
-    );
-    for entry in ENTRIES {
-        let state = if entry.is_on(&settings.runbooks) { "on" } else { "off" };
-        say!("  {:<24} {state:<4} {}", entry.name, entry.description);
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-/// Issues the agents' client certificate for k3s if `exists` is false, and installs its RBAC manifest. A failure to
-/// issue it is only a warning, because k3s can be guarded without the certificate.
-fn issue_credential(found: &Found, exists: bool) -> Result<(), Failure> {
-    let server = found.setup.data_dir.join("server");
-    if !exists {
-        let mut mint = Command::new(Path::new(SHARE).join("mint-credential"));
-        // Discard the script's output: it lists manual steps that this command does itself.
-        match mint.arg("--tls").arg(server.join("tls")).stdin(Stdio::null()).stdout(Stdio::null()).status() {
-            Ok(status) if status.success() => {
-                say!("issued a client certificate that is valid for 365 days and is renewed automatically")
-            }
-            failed => {
-                let why = failed.map_or_else(|error| error.to_string(), |status| status.to_string());
-                complain!("warning: {SHARE}/mint-credential failed: {why}");
-                return Ok(());
-            }
-        }
-    }
-    write_new(
-        &server.join("manifests/zeta-bft.yaml"),
-        &files::read_regular(&Path::new(SHARE).join("rbac.yaml"), files::SMALL_FILE)?,
-    )
-}
-
-/// On a k3s server, runs `mint-credential --renew` for each credential that exists.
-fn renew_credentials(paths: &Paths) -> Result<ExitCode, Failure> {
-    let mut holders = vec![Holder::Agents, Holder::Personas];
-    holders.retain(|holder| holder.certificate().exists());
-    if holders.is_empty() {
-        return Ok(ExitCode::SUCCESS);
-    }
-
-    let settings = config::load(paths).map_err(super::misconfigured)?;
-    let configured = settings.k3s.values().next().map(|k3s| (k3s.role, k3s.data().to_owned()));
-    let discovered = || guard::find(None)?.ok().map(|found| (found.setup.role(), found.setup.data_dir));
-    let Some((Role::Server, data)) = configured.or_else(discovered) else { return Ok(ExitCode::SUCCESS) };
-
-    // Find the script relative to this program, because NixOS has no /usr/share.
-    let script = std::env::current_exe()?.with_file_name("../share/zeta-bft/k3s/mint-credential");
-    let mut code = ExitCode::SUCCESS;
-    for holder in holders {
-        let mut mint = Command::new(&script);
-        mint.args(holder.flag()).args(["--renew", "--tls"]).arg(data.join("server/tls"));
-        let status =
-            mint.status().map_err(|error| Failure::new(format!("cannot run {}: {error}", script.display())))?;
-        if !status.success() {
-            code = ExitCode::FAILURE;
-        }
-    }
-    Ok(code)
-}
-
-fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    if path.exists() {
-        say!("kept {}", path.display());
-        return Ok(());
-    }
-    write(path, bytes)
-}
-
-fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let written =
-        path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| files::replace(path, bytes, 0o644));
-    written.map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;
-    say!("wrote {}", path.display());
-    Ok(())
-}
-
-fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
-    say!("systemctl {}", arguments.join(" "));
-    let hint = "the configuration is complete; see `systemctl --failed`";
-    systemctl::run(arguments).map(drop).map_err(|error| Failure::new(error).hint(hint))
 }

@@ -60,6 +60,14 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         &[("member add riven --vendor xai-grok", "a fourth vendor"), ("member remove riven", "its data is kept")],
     ),
     ("rotate-key", &[("rotate-key vera --operator-key operator.pem", "with an offline operator key")]),
+    (
+        "guard",
+        &[
+            ("guard nginx --http http://127.0.0.1/", "with an HTTP probe"),
+            ("guard postgresql@15-main -- pg_isready", "with a command as its probe"),
+            ("guard k3s", "with its built-in checks"),
+        ],
+    ),
     ("adopt", &[("adopt", "show the plan"), ("adopt lior --apply", "take over one persona")]),
 ];
 

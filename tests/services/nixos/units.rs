@@ -14,6 +14,7 @@ tests! {
     only_changed_units_get_a_new_generation,
     a_step_can_write_only_its_own_subjects_directories,
     root_daemons_can_read_the_k3s_data_directory_but_not_its_secrets,
+    the_agents_may_run_a_probes_program_outside_the_store,
     the_setup_unit_runs_once_before_the_daemons,
     no_service_depends_on_k3s_the_network_or_a_vendor,
     the_slice_has_the_cpu_weight_of_the_system_slice,
@@ -275,6 +276,18 @@ fn only_changed_units_get_a_new_generation() {
         let changed = daemons.into_iter().filter(|name| after.generation(name) != before.generation(name));
         assert_eq!(changed.collect::<Vec<_>>(), expected, "{change}");
     }
+}
+
+fn the_agents_may_run_a_probes_program_outside_the_store() {
+    let node = node(
+        r#"{ zeta.bft = { active = true; subjects = {
+          db = { kind = "unit"; unit = "db.service"; probe.exec = [ "/srv/db-ready" "-q" ]; };
+          web = { kind = "unit"; unit = "web.service"; probe.exec = [ "/run/current-system/sw/bin/true" ]; };
+          other = { kind = "unit"; unit = "other.service"; };
+        }; }; }"#,
+    );
+    let allowed = strings(&node.service("zeta-bft-agent@")["serviceConfig"]["ExecPaths"]);
+    assert_eq!(allowed[1..], ["/nix/store", "\"-/srv/db-ready\""]);
 }
 
 fn the_setup_unit_runs_once_before_the_daemons() {

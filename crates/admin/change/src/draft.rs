@@ -2,7 +2,9 @@
 //! until all of them are valid.
 
 use super::accounts::{Accounts, is_nixos};
+use super::edit::written;
 use super::roster::{self, KeyOwner};
+use super::subject::NewSubject;
 use super::transaction::FileWrite;
 use super::{Failure, Options, cannot, edit, refusal};
 use std::collections::BTreeSet;
@@ -34,6 +36,7 @@ pub enum Request {
     Add { member: NewMember, q: Option<u32> },
     Remove { name: PersonaId, q: Option<u32> },
     RotateKey(KeyOwner),
+    Guard(NewSubject),
 }
 
 /// The settings that `member add` writes.
@@ -56,6 +59,7 @@ impl fmt::Display for Request {
             Self::Add { member, .. } => write!(f, "member add {}", member.name),
             Self::Remove { name, .. } => write!(f, "member remove {name}"),
             Self::RotateKey(owner) => write!(f, "rotate-key {owner}"),
+            Self::Guard(subject) => write!(f, "guard {}", subject.unit),
         }
     }
 }
@@ -73,6 +77,7 @@ impl Request {
                 let vendor = format!("zeta.bft.personas.{name}.vendor = \"{vendor}\";");
                 format!("set zeta.bft.enable.{name} = true; and {vendor}{} {sign}", quorum(q))
             }
+            Self::Guard(subject) => format!("set {} and {}", subject.nix_option(), Platform::NixOs.apply()),
             Self::Remove { name, q } => format!("set zeta.bft.enable.{name} = false;{} {sign}", quorum(q)),
         };
         Err(refusal("NixOS generates this node's configuration, so it is read-only", hint))
@@ -220,6 +225,7 @@ fn edit_for(
             edit::set(sources, "mode", &mode.as_str().into())?;
             return Ok(format!("mode = \"{}\"", mode.as_str()));
         }
+        Request::Guard(subject) => return subject.write(sources),
         Request::Add { member, q } => (add(member, sources, paths)?, q),
         Request::Remove { name, q } => (remove(name, *q, sources, roster, paths, notes)?, q),
     };
@@ -228,14 +234,6 @@ fn edit_for(
         edits.push(format!("q = {q}"));
     }
     Ok(edits.join(", "))
-}
-
-/// The value of the key at `path`, from the last file that sets it.
-fn written(sources: &[Source], path: &[&str]) -> Option<Value> {
-    sources.iter().rev().find_map(|source| {
-        let file = Value::Table(source.text.parse().ok()?);
-        path.iter().try_fold(&file, |table, key| table.get(key)).cloned()
-    })
 }
 
 fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<String>, Failure> {
@@ -284,7 +282,7 @@ fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<
         keys.push(("ladder", Vec::from(["restart", "reset-failed", "rollback", "page"].map(step)).into()));
     }
 
-    edit::add_persona(&mut sources[0], name, &keys)?;
+    edit::add_table(&mut sources[0], &["personas", name], &keys)?;
     Ok(vec![format!("add [personas.{name}]")])
 }
 
@@ -319,9 +317,9 @@ fn remove(
     }
 
     for source in sources {
-        edit::comment_out(source, "personas", name)?;
-        edit::comment_out(source, "subjects", &format!("{name}/agent"))?;
-        edit::comment_out(source, "tcp", name)?;
+        edit::comment_out(source, &["personas", name])?;
+        edit::comment_out(source, &["subjects", &format!("{name}/agent")])?;
+        edit::comment_out(source, &["tcp", name])?;
     }
 
     notes.push(format!("{name}'s key, user, home, memory and receipts are kept"));

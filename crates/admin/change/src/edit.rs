@@ -36,35 +36,65 @@ pub(super) fn set(sources: &mut [Source], key: &str, value: &Value) -> Result<()
     accept(source, edited, expected)
 }
 
-/// Appends `[personas.NAME]` with these keys.
-pub(super) fn add_persona(source: &mut Source, name: &str, keys: &[(&str, Value)]) -> Result<(), Failure> {
+/// Appends the table at `path`, such as `[personas.NAME]`, with these keys.
+pub(super) fn add_table(source: &mut Source, path: &[&str], keys: &[(&str, Value)]) -> Result<(), Failure> {
     let end = line_end(&source.text);
     let mut edited = source.text.clone();
     if !edited.ends_with('\n') {
         edited += end;
     }
-    edited += &format!("{end}[personas.{name}]{end}");
-    edited.extend(keys.iter().map(|(key, value)| format!("{key} = {value}{end}")));
+    edited += &format!("{end}{}{end}", header(path));
+    edited.extend(keys.iter().map(|(key, value)| format!("{key} = {}{end}", on_one_line(value))));
+
     let mut expected = values(source)?;
-    let persona: Table = keys.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
-    if let Value::Table(personas) = expected.entry("personas").or_insert_with(|| Table::new().into()) {
-        personas.insert(name.to_owned(), persona.into());
+    let table = path
+        .iter()
+        .try_fold(&mut expected, |table, key| table.entry(*key).or_insert_with(|| Table::new().into()).as_table_mut());
+    if let Some(table) = table {
+        table.extend(keys.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
     }
     accept(source, edited, expected)
 }
 
-/// Turns everything under `table.name` into comments, so that the settings are not lost.
-pub(super) fn comment_out(source: &mut Source, table: &str, name: &str) -> Result<(), Failure> {
+/// The header of the table at `path`, whose keys are valid names.
+pub(super) fn header(path: &[&str]) -> String {
+    let quoted = |key: &&str| if key.contains('.') { format!("\"{key}\"") } else { (*key).to_owned() };
+    format!("[{}]", path.iter().map(quoted).collect::<Vec<_>>().join("."))
+}
+
+/// The `toml` crate would write a text with a line feed over several lines.
+fn on_one_line(value: &Value) -> String {
+    match value {
+        Value::String(text) if text.contains('\n') => serde_json::Value::from(text.as_str()).to_string(),
+        value => value.to_string(),
+    }
+}
+
+/// The value of the key at `path`, from the last file that sets it.
+pub(super) fn written(sources: &[Source], path: &[&str]) -> Option<Value> {
+    sources.iter().rev().find_map(|source| {
+        let file = Value::Table(source.text.parse().ok()?);
+        path.iter().try_fold(&file, |table, key| table.get(key)).cloned()
+    })
+}
+
+/// Turns everything under `path` into comments, so that the settings are not lost.
+pub(super) fn comment_out(source: &mut Source, path: &[&str]) -> Result<(), Failure> {
+    let Some((name, tables)) = path.split_last() else { return Ok(()) };
     let mut expected = values(source)?;
-    if expected.get_mut(table).and_then(|all| all.as_table_mut()?.remove(name)).is_none() {
+    let table = tables.iter().try_fold(&mut expected, |table, key| table.get_mut(*key)?.as_table_mut());
+    if table.and_then(|table| table.remove(*name)).is_none() {
         return Ok(());
     }
+
     let text = &source.text;
     let mut spans = Vec::new();
     let document = DeTable::parse(text)?;
-    if let Some(entry) = document.get_ref().get(table).and_then(|all| all.get_ref().get(name)) {
+    let first = document.get_ref().get(path[0]);
+    if let Some(entry) = path[1..].iter().fold(first, |entry, key| entry?.get_ref().get(*key)) {
         collect_spans(text, entry, &mut spans);
     }
+
     let mut edited = String::new();
     let mut start = 0;
     for line in text.split_inclusive('\n') {
@@ -96,11 +126,8 @@ fn values(source: &Source) -> Result<Table, Failure> {
 }
 
 fn accept(source: &mut Source, edited: String, mut expected: Table) -> Result<(), Failure> {
-    // Ignore empty tables in the comparison, because `[personas]` disappears with its last entry unless it has its own
-    // header.
-    let is_kept = |_: &str, value: &mut Value| value.as_table().is_none_or(|table| !table.is_empty());
     let mut found: Option<Table> = edited.parse().ok();
-    found.iter_mut().chain([&mut expected]).for_each(|table| table.retain(is_kept));
+    found.iter_mut().chain([&mut expected]).for_each(drop_empty_tables);
     if found != Some(expected) {
         return Err(refusal(
             format!("cannot edit {} without changing other settings, because of its layout", source.name),
@@ -109,6 +136,12 @@ fn accept(source: &mut Source, edited: String, mut expected: Table) -> Result<()
     }
     source.text = edited;
     Ok(())
+}
+
+/// A table such as `[personas]` disappears with its last entry, unless it has its own header.
+fn drop_empty_tables(table: &mut Table) {
+    table.iter_mut().filter_map(|(_, value)| value.as_table_mut()).for_each(drop_empty_tables);
+    table.retain(|_, value| value.as_table().is_none_or(|table| !table.is_empty()));
 }
 
 fn line_start(text: &str, at: usize) -> usize {

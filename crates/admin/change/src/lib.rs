@@ -1,4 +1,4 @@
-//! The commands that change a running node: `mode`, `apply`, `member` and `rotate-key`.
+//! The commands that change a running node: `mode`, `apply`, `guard UNIT`, `member` and `rotate-key`.
 //!
 //! 1. [`draft`] works out the new configuration, keys and roster in memory, and validates them.
 //! 2. [`plan`] compares them with what each daemon has loaded, and [`committee`] decides whether it is safe to begin.
@@ -15,14 +15,17 @@ pub mod committee;
 mod draft;
 mod edit;
 mod plan;
+mod preflight;
 mod rollout;
 mod roster;
 mod services;
+mod subject;
 mod transaction;
 mod wait;
 
 pub use draft::{NewMember, Request};
 pub use roster::KeyOwner;
+pub use subject::{NewProbe, NewSubject};
 pub use transaction::{lock, unfinished};
 
 use committee::Committee;
@@ -144,8 +147,14 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
     let draft = Draft::new(paths, request, repeated, options)?;
     let services = Services::find(paths, &draft.settings)?;
     let committee = Committee { paths, services: &services, options, say };
-    let plan = Plan::new(&draft, &committee, request)?;
+    if let Request::Guard(subject) = request {
+        if interrupted.is_none() && !options.dry_run {
+            preflight::refuse_pending_edit(&committee)?;
+        }
+        preflight::try_probe(&draft.settings, &subject.name, say)?;
+    }
 
+    let plan = Plan::new(&draft, &committee, request)?;
     if !plan.steps.is_empty() {
         committee.check_ready(&draft, request, interrupted.is_some(), &plan.new_units())?;
     }
@@ -155,7 +164,7 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
 
     let mut steps = draft.steps();
     if agent_sandbox::is_outdated(&draft.settings) {
-        steps.push("update which runbook checks the agents may execute".to_owned());
+        steps.push("update which programs the agents may execute".to_owned());
     }
     steps.extend(plan.steps.iter().map(ToString::to_string));
 

@@ -1,11 +1,15 @@
-//! Relaxes the agents' systemd sandbox so that they can execute the runbooks' precondition checks.
+//! Relaxes the agents' systemd sandbox so that they can execute the probes' programs and the runbooks' checks.
+
+pub mod trial;
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 use zeta_bft_cli::error::Failure;
 use zeta_bft_config::Settings;
+use zeta_bft_config::probe::Target;
+use zeta_bft_harness::script_interpreter;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_settings::platform::platform;
@@ -13,7 +17,7 @@ use zeta_bft_settings::platform::platform;
 const DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
 const FILE: &str = "zeta-bft-runbooks.conf";
 
-/// Writes the systemd drop-in that lets the agents execute the runbooks' checks, or removes it if no check needs it.
+/// Writes the systemd drop-in that lets the agents execute those programs, or removes it if there are none.
 /// The change takes effect after a `daemon-reload`, when an agent restarts.
 pub fn update(settings: &Settings) -> Result<(), Failure> {
     if !is_outdated(settings) {
@@ -34,8 +38,32 @@ pub fn is_outdated(settings: &Settings) -> bool {
 }
 
 fn wanted(settings: &Settings) -> Option<String> {
-    let checks = settings.runbooks.iter().filter(|runbook| !runbook.check_as_root);
-    drop_in(checks.map(|runbook| runbook.check[0].as_str()).collect())
+    let header = "# Written by `zeta-bft apply`, so that the agents can run the probes and the runbooks' checks.";
+    exec_paths(settings).map(|paths| format!("{header}\n[Service]\nExecPaths={paths}\n"))
+}
+
+/// What the agents' `ExecPaths=` needs in addition to the shipped value. `None` if they run no program.
+fn exec_paths(settings: &Settings) -> Option<String> {
+    let checks = settings.runbooks.iter().filter(|runbook| !runbook.check_as_root).map(|runbook| &runbook.check[0]);
+    let probes = settings.probes.values().filter_map(|probe| match &probe.target {
+        Target::Exec { argv } => argv.first(),
+        Target::Http { .. } | Target::Tcp { .. } => None,
+    });
+    allow_list(&checks.chain(probes).flat_map(|program| needed_by(program)).collect())
+}
+
+/// The program, and the interpreter of a script, with their links followed. Software in /opt keeps its libraries and
+/// helpers in its own directory, so all of that is needed.
+fn needed_by(program: &str) -> Vec<String> {
+    let real = |path: &str| fs::canonicalize(path).unwrap_or_else(|_| path.into());
+    let script = files::read_text(&real(program), files::SMALL_FILE).unwrap_or_default();
+    let interpreter = script_interpreter(&script).filter(|path| path.starts_with('/'));
+
+    let with_package = |file: PathBuf| {
+        let package = file.ancestors().find(|directory| directory.parent() == Some(Path::new("/opt")));
+        package.unwrap_or(&file).display().to_string()
+    };
+    [program].into_iter().chain(interpreter).map(real).map(with_package).collect()
 }
 
 fn write(path: &Path, text: &str) -> io::Result<()> {
@@ -44,24 +72,48 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(0o644))
 }
 
-/// The drop-in that lets the agents execute `programs`; `None` if there are none. It also allows /usr, /bin and /sbin,
-/// because a script needs its interpreter and tools.
-fn drop_in(programs: BTreeSet<&str>) -> Option<String> {
+/// The `ExecPaths=` value that allows `programs`; `None` if there are none. It also allows /usr, /bin and /sbin, because
+/// a script needs its tools.
+fn allow_list(programs: &BTreeSet<String>) -> Option<String> {
     let others = programs.iter().filter(|program| !program.starts_with("/usr/") && !program.contains(char::is_control));
     let escape = |path: &str| path.replace('\\', r"\\").replace('"', r#"\""#).replace('%', "%%");
     let others: String = others.map(|program| format!(" \"-{}\"", escape(program))).collect();
-    let header = "# Written by `zeta-bft apply`, so that the agents can run the runbooks' checks.";
-    (!programs.is_empty()).then(|| format!("{header}\n[Service]\nExecPaths=/usr -/bin -/sbin{others}\n"))
+    (!programs.is_empty()).then(|| format!("/usr -/bin -/sbin{others}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use zeta_bft_config::{default_up_toml, parse};
+    use zeta_bft_host::paths::Paths;
+
+    fn with_probe(probe: &str) -> Option<String> {
+        let text =
+            format!("{}[subjects.db]\nkind = 'unit'\nunit = 'db'\nprobe = {{ {probe} }}", default_up_toml(false));
+        exec_paths(&parse(&text, "node.toml", &Paths::below("/nonexistent".as_ref())).unwrap())
+    }
 
     #[test]
-    fn the_drop_in_exists_only_with_checks_and_quotes_their_paths() {
-        assert_eq!(drop_in(BTreeSet::new()), None);
-        let text = drop_in(["/usr/bin/test", "/opt/a b%i", "/opt/x\nUser=root"].into()).unwrap();
-        assert!(text.ends_with("\nExecPaths=/usr -/bin -/sbin \"-/opt/a b%%i\"\n"), "{text}");
+    fn only_an_exec_probe_widens_the_sandbox() {
+        assert_eq!(with_probe("tcp = '127.0.0.1:5432'"), None);
+        assert_eq!(with_probe("exec = ['/usr/bin/db-ready']").unwrap(), "/usr -/bin -/sbin");
+        assert_eq!(with_probe("exec = ['/opt/db/bin/ready']").unwrap(), r#"/usr -/bin -/sbin "-/opt/db""#);
+    }
+
+    #[test]
+    fn a_linked_script_needs_its_target_and_its_interpreter() {
+        let dir = tempfile::tempdir().unwrap();
+        let script = dir.path().canonicalize().unwrap().join("script");
+        let link = dir.path().join("link");
+        fs::write(&script, "#!/srv/venv/python -I\n").unwrap();
+        std::os::unix::fs::symlink(&script, &link).unwrap();
+
+        assert_eq!(needed_by(link.to_str().unwrap()), [script.to_str().unwrap(), "/srv/venv/python"]);
+    }
+
+    #[test]
+    fn paths_are_quoted_and_cannot_add_a_setting() {
+        let programs = ["/usr/bin/test", "/opt/a b%i", "/opt/x\nUser=root"].map(str::to_owned);
+        assert_eq!(allow_list(&programs.into()).unwrap(), r#"/usr -/bin -/sbin "-/opt/a b%%i""#);
     }
 }

@@ -13,7 +13,7 @@ use zeta_bft_k3s::{K3sSettings, holders};
 use zeta_bft_settings::platform::platform;
 
 /// The units that k3s's install script and NixOS create. NixOS runs workers as `k3s.service` too.
-const UNITS: [&str; 2] = ["k3s.service", "k3s-agent.service"];
+pub(crate) const UNITS: [&str; 2] = ["k3s.service", "k3s-agent.service"];
 
 #[derive(Debug)]
 pub struct Found {

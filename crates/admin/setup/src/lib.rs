@@ -9,6 +9,7 @@ pub mod activation;
 pub mod agent_sandbox;
 pub mod certificates;
 pub mod guard;
+pub mod guardable;
 pub mod outside;
 pub mod root_policy;
 pub mod succession;

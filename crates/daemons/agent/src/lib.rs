@@ -39,6 +39,8 @@ mod wrappers;
 #[cfg(test)]
 mod tests;
 
+pub use probes::try_probe;
+
 use crate::metrics::AgentMetrics;
 use event_loop::EventLoop;
 use observers::Observers;

@@ -51,6 +51,22 @@ pub(super) fn max_age(probe: &Probe) -> Duration {
     (probe.interval + probe.timeout + STALL) * 2
 }
 
+async fn run_once(target: &Target, root_owned: bool, limit: Duration) -> Outcome {
+    match target {
+        Target::Http { address, host, path } => network::http(*address, host, path, limit).await,
+        Target::Tcp { address, send, expect } => network::tcp(*address, send, expect, limit).await,
+        Target::Exec { argv } => exec::run(argv, root_owned, limit).await,
+    }
+}
+
+/// Runs a probe once, as an agent under systemd does. The error says why it did not pass.
+pub async fn try_probe(probe: &Probe) -> Result<(), String> {
+    match run_once(&probe.target, true, probe.timeout).await {
+        Outcome::Passed => Ok(()),
+        Outcome::Failed(_, error) | Outcome::Unable(error) => Err(untrusted::line(&error)),
+    }
+}
+
 /// When a subject was last probed, and the results as `zeta-bft explain` shows them.
 type Latest = (Timestamp, Observation);
 
@@ -208,12 +224,7 @@ impl Prober {
 
     async fn check(&self, limit: Duration) -> Outcome {
         let began = clock::now();
-        let outcome = match &self.probe.target {
-            Target::Http { address, host, path } => network::http(*address, host, path, limit).await,
-            Target::Tcp { address, send, expect } => network::tcp(*address, send, expect, limit).await,
-            Target::Exec { argv } => exec::run(argv, self.root_owned, limit).await,
-        };
-        match outcome {
+        match run_once(&self.probe.target, self.root_owned, limit).await {
             Outcome::Failed(..) if clock::now() > began + limit + STALL => {
                 Outcome::Unable("the agent was stalled during the probe".into())
             }

@@ -29,10 +29,12 @@ mod templates;
 mod tests;
 pub mod timing;
 mod unapplied;
+mod unit_name;
 pub mod users;
 
 pub use settings::Settings;
 pub use templates::{default_node_toml, default_up_toml, up_toml};
+pub use unit_name::full_unit_name;
 pub use zeta_bft_settings::merged::ConfigError;
 pub use zeta_bft_settings::ownership::owned_by_root;
 pub use zeta_bft_settings::toml_source::Complaint;

@@ -1,12 +1,12 @@
 //! The health check of an ordinary service, as configured in `[subjects.NAME.probe]`.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 /// A validated probe. Its serialised form is part of the policy digest.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
     pub target: Target,
     /// The time from the start of one probe to the start of the next. It can be shorter while the subject starts or
@@ -19,7 +19,7 @@ pub struct Probe {
     pub grace: Duration,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Target {
     /// `host` is the value of the `Host` header, and `path` includes the query.

@@ -58,5 +58,9 @@ fn a_probe_that_cannot_run_or_never_passed_causes_no_restart(stage: &'static Sta
         ["forbidden", "removed", "mistyped"].iter().all(|name| node.intents(name) == 0)
     });
     assert_ne!(node.quorum().code, 0, "unknown is not healthy");
+
+    // The probes were configured behind `apply`'s back, so only now are their programs allowed.
+    node.exec_within(crate::node::PATIENCE * 3, &["zeta-bft", "apply"]).expect_ok();
+    await_explained(&node, "forbidden", &["forbidden: healthy"]);
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Guards Debian's own postgres, redis, nginx and haproxy with the manual's probes, and checks that no repair harms
-//! them.
+//! Guards Debian's own postgres, redis, nginx and haproxy with the manual's `guard` commands, and checks that no
+//! repair harms them.
 //!
 //! The faults and the checks are in `real_services/`, which is read at run time. `ZETA_BFT_CLOCK` selects the run; see
 //! tests/README.md.

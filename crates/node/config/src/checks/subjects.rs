@@ -4,6 +4,7 @@
 use super::{COMMAND_LIMIT, command_limit};
 use crate::Inputs;
 use crate::fragments::{ExitWord, Fragment, KindWord};
+use crate::unit_name::full_unit_name;
 use crate::users;
 use crate::{ConfigError, k3s};
 use std::collections::BTreeMap;
@@ -180,7 +181,7 @@ impl Builder<'_> {
         header: &Place,
         ours: bool,
     ) -> Result<String, ConfigError> {
-        let (unit, place) = written.as_ref().map_or((default, header), |at| (at.value.clone(), &at.place));
+        let (unit, place) = written.as_ref().map_or((default, header), |at| (full_unit_name(at.value), &at.place));
         if unit.is_empty() {
             return place.refuse(format!("subject {subject} has no `unit`: add unit = \"NAME.service\""));
         }

@@ -66,40 +66,36 @@ start_services() {
     sql 'create table orders (name text)'
 }
 
-# The probe that the manual's table gives for a unit.
-manual_probe() {
+# The `zeta-bft guard` command that the manual's table gives for a unit.
+manual_command() {
     # shellcheck disable=SC2016 # The backticks are Markdown.
-    grep -F "| \`$1\` |" /opt/real_services/configuration.md | cut -d '`' -f 4 | grep .
+    grep -F "| \`zeta-bft guard ${1%.service} " /opt/real_services/configuration.md | cut -d '`' -f 2 | grep .
 }
 
-probe_of() {
+# guard SUBJECT: runs the manual's command. A further redis gets its own unit and port.
+guard() {
+    local command
     if [[ $(unit_of "$1") == redis-server@* ]]; then
-        manual_probe redis-server.service | sed "s/:6379/:${PORTS[$1]}/"
+        command=$(manual_command redis-server | sed "s/redis-server/&@$1/; s/:6379/:${PORTS[$1]}/")
     else
-        manual_probe "$(unit_of "$1")"
+        command=$(manual_command "$(unit_of "$1")")
     fi
+    bash -c "${command/guard/guard --name $1}" | grep -F 'the probe passes' >/dev/null
 }
 
-# subject NAME [PROBE]
+# subject NAME [PROBE]: a mistake that `guard` would not make.
 subject() {
     printf '%s\n' "[subjects.$1]" 'kind = "unit"' "unit = \"$(unit_of "$1")\"" ${2:+"probe = $2"}
 }
 
-guard() {
-    local probe
-    probe=$(probe_of "$1")
-    subject "$1" "$probe" >"$CONFIG/50-$1.toml"
-}
-
-# Budgets, ladders and the probes' timings are the defaults. The personas have no CLI to run.
+# Budgets, ladders and the probes' timings are the defaults. The node has no personas.
 # At first, postgres is guarded only through its umbrella unit.
 start_committee() {
     local name
-    zeta-bft init --no-start >/dev/null
+    zeta-bft init --no-start --no-personas >/dev/null
     {
         printf '%s\n' 'mode = "act"' "page.webhook = \"$WEBHOOK\""
         ((CLOCK == 300)) || echo "policy.page_interval = \"${CLOCK}s\""
-        printf 'personas.%s.command = ["/bin/date"]\n' otto lior vera
         subject umbrella
     } >$CONFIG/40-node.toml
     for name in "${GUARDED[@]}"; do

@@ -24,7 +24,8 @@ trap 'note "line $LINENO of ${BASH_SOURCE[0]##*/} failed: $BASH_COMMAND"' ERR
 start_services
 start_committee
 
-play only_an_umbrella_unit_is_guarded a_probe_goes_through_another_unit an_ordinary_day
+play only_an_umbrella_unit_is_guarded guard_changes_nothing_after_a_mistake_or_a_second_time the_node_is_healthy_without_personas
+play a_probe_goes_through_another_unit an_ordinary_day
 
 # Within a line, the scenarios that need the probe come first, because it has a grace after each start.
 play postgres_recovers_slowly 'it_hangs postgres' 'it_is_killed postgres' postgres_is_stopped_for_a_cold_backup &

@@ -23,15 +23,53 @@ only_an_umbrella_unit_is_guarded() {
             violation "\`$command\` has no warning about umbrella that names $(unit_of postgres)"
     done
 
+    [[ $(systemctl show --property ExecPaths zeta-bft-agent@otto) != *'/usr '* ]] || violation "the agents may run /usr without an exec probe"
     guard postgres
-    zeta-bft apply >/dev/null
     within 60 is_healthy postgres
+}
+
+# refuses TEXT ARGUMENT...: `guard` must fail with that text.
+refuses() {
+    local said
+    if said=$(zeta-bft guard "${@:2}" 2>&1) || [[ $said != *"$1"* ]]; then
+        violation "\`guard ${*:2}\` is not refused with \"$1\": ${said//$'\n'/ }"
+    fi
+}
+
+guard_changes_nothing_after_a_mistake_or_a_second_time() {
+    local before primary
+    state() { cat /etc/zeta-bft/node.toml && systemctl show --property InvocationID 'zeta-bft-agent@*' | sort; }
+    before=$(state)
+    primary=$(unit_of primary)
+
+    refuses 'does not exist' ngnix
+    refuses "guard $(unit_of postgres)" postgresql -- pg_isready
+    refuses 'Connection refused' "$primary" --tcp 127.0.0.1:8009
+    refuses 'not a loopback address' "$primary" --tcp 192.0.2.1:6380
+    refuses 'already guards nginx.service' "$primary" --name nginx
+    # Only the sandbox hides this file.
+    touch /tmp/ready
+    refuses 'exit status 1' "$primary" -- test -e /tmp/ready
+
+    echo 'mode = "observe"' >"$CONFIG/60-pending.toml"
+    refuses 'not applied' "$primary"
+    rm "$CONFIG/60-pending.toml"
+
+    guard redis
+    [[ $(state) == "$before" ]] || violation "\`guard\` changed node.toml or restarted an agent"
+}
+
+the_node_is_healthy_without_personas() {
+    within 30 zeta-bft status || violation "\`status\` fails: $(zeta-bft status | xargs -d '\n')"
+    local errors
+    errors=$({ zeta-bft doctor --json || true; } | tr -d '\n' | grep -o '{[^{}]*}' | grep -E '"(error|warning)"' | grep -E 'otto|lior|vera|persona') || true
+    [[ -z $errors ]] || violation "\`doctor\` reports the stopped personas: ${errors//$'\n'/ }"
 }
 
 a_probe_goes_through_another_unit() {
     fails warns doctor nginx.service || violation "\`doctor\` warns about nginx.service, although each probe has its own unit's port"
 
-    subject primary "$(probe_of nginx)" >"$CONFIG/60-mistake.toml"
+    subject primary '{ http = "http://127.0.0.1/" }' >"$CONFIG/60-mistake.toml"
     warns doctor primary nginx.service || violation "\`doctor\` does not warn that the port of primary's probe belongs to nginx.service"
     rm "$CONFIG/60-mistake.toml"
 }

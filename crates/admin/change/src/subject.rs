@@ -1,0 +1,147 @@
+//! The edit that `guard UNIT` makes.
+
+use super::Failure;
+use super::edit::{self, written};
+use toml::{Table, Value};
+use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_settings::toml_source::Source;
+
+/// The keys of a probe that say what it tests. The others are its timings.
+const TARGET_KEYS: [&str; 5] = ["http", "tcp", "send", "expect", "exec"];
+
+/// A service to guard. If `name` is configured already, it has this unit.
+#[derive(Debug)]
+pub struct NewSubject {
+    pub name: SubjectName,
+    pub unit: String,
+    /// `None` keeps any probe that the subject has.
+    pub probe: Option<NewProbe>,
+}
+
+/// A probe as the operator gave it. The configuration's checks validate it.
+#[derive(Debug)]
+pub enum NewProbe {
+    Http(String),
+    Tcp { address: String, send: Option<String>, expect: Option<String> },
+    Exec(Vec<String>),
+}
+
+impl NewProbe {
+    fn keys(&self) -> Vec<(&'static str, Value)> {
+        match self {
+            Self::Http(url) => vec![("http", url.as_str().into())],
+            Self::Exec(argv) => vec![("exec", argv.clone().into())],
+            Self::Tcp { address, send, expect } => {
+                let keys = [("tcp", Some(address)), ("send", send.as_ref()), ("expect", expect.as_ref())];
+                keys.into_iter().filter_map(|(key, text)| Some((key, text?.as_str().into()))).collect()
+            }
+        }
+    }
+}
+
+impl NewSubject {
+    /// Adds the subject to `sources`, or gives it its new probe. Returns a description of the edit.
+    pub(super) fn write(&self, sources: &mut [Source]) -> Result<String, Failure> {
+        let table = ["subjects", self.name.as_str()];
+        let has_table = |source: &Source| written(std::slice::from_ref(source), &table).is_some();
+        let file = sources.iter().rposition(has_table);
+        if file.is_none() {
+            edit::add_table(&mut sources[0], &table, &[("kind", "unit".into()), ("unit", self.unit.as_str().into())])?;
+        }
+
+        if let Some(probe) = &self.probe {
+            self.write_probe(probe, sources, file.unwrap_or(0))?;
+        }
+        Ok(format!("{} {}", if file.is_some() { "set the probe of" } else { "add" }, edit::header(&table)))
+    }
+
+    /// Appends the probe to `sources[file]`. An earlier probe becomes comments, and its timings are kept.
+    fn write_probe(&self, probe: &NewProbe, sources: &mut [Source], file: usize) -> Result<(), Failure> {
+        let table = ["subjects", self.name.as_str(), "probe"];
+        let tables = sources.chunks(1).filter_map(|source| written(source, &table)?.as_table().cloned());
+        let earlier: Table = tables.flatten().collect();
+
+        let mut keys: Vec<(&str, Value)> = probe.keys();
+        let timings = earlier.iter().filter(|(key, _)| !TARGET_KEYS.contains(&key.as_str()));
+        keys.extend(timings.map(|(key, value)| (key.as_str(), value.clone())));
+        if keys.len() == earlier.len() && keys.iter().all(|(key, value)| earlier.get(*key) == Some(value)) {
+            return Ok(());
+        }
+
+        sources.iter_mut().try_for_each(|source| edit::comment_out(source, &table))?;
+        edit::add_table(&mut sources[file], &table, &keys)
+    }
+
+    /// The same subject as an option of the NixOS module.
+    pub(super) fn nix_option(&self) -> String {
+        let quoted = |text: &Value| serde_json::json!(text).to_string().replace("${", "\\${");
+        let setting = |(key, value): (&str, Value)| match &value {
+            Value::Array(words) => {
+                format!(" probe.{key} = [ {} ];", Vec::from_iter(words.iter().map(quoted)).join(" "))
+            }
+            text => format!(" probe.{key} = {};", quoted(text)),
+        };
+
+        let probe: String = self.probe.iter().flat_map(NewProbe::keys).map(setting).collect();
+        let unit = quoted(&self.unit.as_str().into());
+        format!("zeta.bft.subjects.\"{}\" = {{ kind = \"unit\"; unit = {unit};{probe} }};", self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEB: &str = "[subjects.web]\nkind = \"unit\"\nunit = \"web.service\"\n";
+
+    fn web(probe: Option<NewProbe>) -> NewSubject {
+        NewSubject { name: SubjectName::new("web").unwrap(), unit: "web.service".into(), probe }
+    }
+
+    fn http() -> NewSubject {
+        web(Some(NewProbe::Http("http://127.0.0.1/".into())))
+    }
+
+    fn edited<const N: usize>(files: [&str; N], subject: &NewSubject) -> [String; N] {
+        let mut sources = files.map(|text| Source { name: "node.toml".into(), text: text.into() });
+        subject.write(&mut sources).unwrap();
+        sources.map(|source| source.text)
+    }
+
+    #[test]
+    fn a_subject_is_appended_once_and_keeps_its_probe() {
+        let [once] = edited(["f = 1 # why"], &http());
+        assert_eq!(once, format!("f = 1 # why\n\n{WEB}\n[subjects.web.probe]\nhttp = \"http://127.0.0.1/\"\n"));
+        assert_eq!(edited([&once], &http()), [once.as_str()]);
+        assert_eq!(edited([&once], &web(None)), [once.as_str()]);
+    }
+
+    #[test]
+    fn a_new_probe_keeps_the_timings_and_leaves_the_old_probe_as_comments() {
+        let new = "\n[subjects.web.probe]\nhttp = \"http://127.0.0.1/\"\ngrace = \"5m\"\n";
+        for old in [
+            "probe = { tcp = \"[::1]:80\", expect = \"x\", grace = \"5m\" } # why\n",
+            "[subjects.web.probe]\nexec = [\n  \"/bin/true\",\n]\ngrace = \"5m\"\n",
+            "probe.tcp = \"[::1]:80\"\nprobe.grace = \"5m\"\n",
+        ] {
+            let comments: String = old.split_inclusive('\n').flat_map(|line| ["# ", line]).collect();
+            let files = edited(["f = 1\n", &format!("{WEB}{old}")], &http());
+            assert_eq!(files, ["f = 1\n".to_owned(), format!("{WEB}{comments}{new}")]);
+        }
+    }
+
+    #[test]
+    fn a_dotted_name_and_a_line_end_are_quoted() {
+        let probe = NewProbe::Tcp { address: "[::1]:1".into(), send: Some("PING\r\n".into()), expect: None };
+        let [text] = edited([""], &NewSubject { name: SubjectName::new("a.b").unwrap(), ..web(Some(probe)) });
+        assert!(text.ends_with("[subjects.\"a.b\".probe]\ntcp = \"[::1]:1\"\nsend = \"PING\\r\\n\"\n"), "{text}");
+    }
+
+    #[test]
+    fn nixos_gets_the_subject_as_an_option() {
+        assert_eq!(
+            web(Some(NewProbe::Exec(vec!["/bin/check".into(), "${x}".into()]))).nix_option(),
+            r#"zeta.bft.subjects."web" = { kind = "unit"; unit = "web.service"; probe.exec = [ "/bin/check" "\${x}" ]; };"#
+        );
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds the unit that the operator names, and refuses one that the committee would not check or repair.
+
+use crate::guard::UNITS as K3S_UNITS;
+use zeta_bft_cli::error::Failure;
+use zeta_bft_cli::tools::{block_on, show};
+use zeta_bft_config::full_unit_name;
+use zeta_bft_host::tools::systemctl::Properties;
+use zeta_bft_settings::platform::platform;
+
+const PROPERTIES: &str = "Id,LoadState,ActiveState,UnitFileState,Type,MainPID,ConsistsOf,TriggeredBy,Triggers";
+
+/// The real name of the service that `typed` names, which may be an alias or lack `.service`.
+pub fn find(typed: &str) -> Result<String, Failure> {
+    let name = full_unit_name(typed);
+    if name.contains(['*', '?', '[']) || name.contains("@.") {
+        return Err(Failure::new(format!("{name} does not name a single unit"))
+            .hint(format!("choose one from `systemctl list-units '{}'`", name.replace("@.", "@*."))));
+    }
+
+    let shown = block_on("systemctl", show(&name, PROPERTIES))?;
+    let unit = shown.get("Id").unwrap_or(&name);
+    match objection(unit, &shown) {
+        Some((problem, hint)) => Err(Failure::new(format!("{unit} {problem}")).hint(hint)),
+        None => Ok(unit.to_owned()),
+    }
+}
+
+/// Why `unit` should not be guarded, and what to do instead.
+fn objection(unit: &str, shown: &Properties) -> Option<(&'static str, String)> {
+    let get = |name| shown.get(name).unwrap_or_default();
+    let guard_each = |property| {
+        let services = get(property).split_whitespace().filter(|other| other.ends_with(".service"));
+        let commands: Vec<_> = services.map(|service| format!("`zeta-bft guard {service}`")).collect();
+        (!commands.is_empty()).then(|| format!("guard what it runs: {}", commands.join(", ")))
+    };
+
+    let is_service = unit.ends_with(".service");
+    let has_no_process = !is_service || (get("Type") == "oneshot" && get("MainPID") == "0");
+    let is_triggered = !get("TriggeredBy").is_empty();
+    let is_started = matches!(get("ActiveState"), "active" | "activating" | "reloading");
+
+    Some(if get("LoadState") == "not-found" {
+        ("does not exist", "find its name with `systemctl list-units --type=service`".to_owned())
+    } else if K3S_UNITS.contains(&unit) {
+        ("runs k3s, which has its own checks", platform().guard_k3s().to_owned())
+    } else if unit.starts_with("zeta-bft-") {
+        ("is part of zeta-bft", "`zeta-bft status` already reports on it".to_owned())
+    } else if get("LoadState") == "masked" || get("UnitFileState").starts_with("masked") {
+        ("is masked, so it would not be repaired", platform().unmask(unit, None, &format!("systemctl unmask {unit}")))
+    } else if get("LoadState") != "loaded" {
+        ("cannot be loaded", format!("see `systemctl status {unit}`"))
+    } else if let Some(hint) = guard_each("ConsistsOf").filter(|_| has_no_process) {
+        ("only groups other units, and has no process to watch", hint)
+    } else if !is_service {
+        ("is not a service", guard_each("Triggers").unwrap_or_else(|| "name a .service unit".to_owned()))
+    } else if get("UnitFileState") == "disabled" && !is_triggered {
+        ("is disabled, so it would not be repaired", platform().enable(unit, &format!("systemctl enable --now {unit}")))
+    } else if !is_started && !is_triggered {
+        ("is not running", format!("run `systemctl start {unit}` first"))
+    } else {
+        return None;
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The objection to a running, enabled service with these changes. The properties are constructed.
+    fn objection_to(unit: &str, changes: &str) -> String {
+        let text = format!("LoadState=loaded\nActiveState=active\nUnitFileState=enabled\nMainPID=7\n{changes}");
+        objection(unit, &text.as_str().into()).map(|(problem, hint)| format!("{problem}: {hint}")).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_running_service_or_one_that_waits_for_its_trigger_is_accepted() {
+        let idle = "ActiveState=inactive\nUnitFileState=disabled\nTriggeredBy=a.socket";
+        for changes in ["", "UnitFileState=static", "ConsistsOf=b.service", "Type=oneshot\nMainPID=0", idle] {
+            assert_eq!(objection_to("a.service", changes), "", "{changes}");
+        }
+    }
+
+    #[test]
+    fn a_unit_that_would_not_be_repaired_is_refused_with_the_next_step() {
+        for (unit, changes, expected) in [
+            ("a.service", "LoadState=not-found", "does not exist"),
+            ("a.service", "LoadState=masked", "is masked"),
+            ("a.service", "LoadState=bad-setting", "systemctl status a.service"),
+            ("a.service", "UnitFileState=disabled", "is disabled"),
+            ("a.service", "ActiveState=failed", "systemctl start a.service"),
+            ("a.service", "Type=oneshot\nMainPID=0\nConsistsOf=a@1.service", "`zeta-bft guard a@1.service`"),
+            ("a.target", "ConsistsOf=b.service c.timer", "runs: `zeta-bft guard b.service`"),
+            ("a.timer", "Triggers=a.service", "`zeta-bft guard a.service`"),
+            ("k3s-agent.service", "", "its own checks"),
+            ("zeta-bft-warden.service", "", "part of zeta-bft"),
+        ] {
+            let objection = objection_to(unit, changes);
+            assert!(objection.contains(expected), "{unit} with {changes}: {objection}");
+        }
+    }
+}

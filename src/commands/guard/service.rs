@@ -1,0 +1,163 @@
+//! `zeta-bft guard UNIT`: turns the command line into a subject, and has it added.
+
+use crate::commands::error::Failure;
+use crate::commands::{change, misconfigured};
+use std::path::Path;
+use std::process::ExitCode;
+use zeta_bft_change::{NewProbe, NewSubject, Options, Request};
+use zeta_bft_config::{self as config, Settings};
+use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_host::paths::Paths;
+use zeta_bft_settings::platform::platform;
+use zeta_bft_setup::guardable;
+
+#[derive(Debug, clap::Args)]
+#[group(id = "service")]
+pub(super) struct Args {
+    /// The systemd service, such as nginx or nginx.service.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    unit: Option<String>,
+    /// Probe it with a GET of this http:// URL on loopback.
+    #[arg(long, value_name = "URL", group = "probe")]
+    http: Option<String>,
+    /// Probe it by connecting to this loopback address and port.
+    #[arg(long, value_name = "ADDRESS", group = "probe")]
+    tcp: Option<String>,
+    /// With --tcp: send this text, in which \r, \n, \t and \\ are escapes.
+    #[arg(long, value_name = "TEXT", requires = "expect", value_parser = unescape, allow_hyphen_values = true)]
+    send: Option<String>,
+    /// With --tcp: the reply must contain this text. Without it, a hung service still passes.
+    #[arg(long, value_name = "TEXT", value_parser = unescape, allow_hyphen_values = true)]
+    #[arg(requires = "tcp", conflicts_with_all = ["http", "command"])]
+    expect: Option<String>,
+    /// The subject's name [default: from the unit's name].
+    #[arg(long, value_parser = |name: &str| PersonaId::new(name).map(|name| SubjectName::wrapper(&name)))]
+    name: Option<SubjectName>,
+    #[command(flatten)]
+    options: Options,
+    /// Probe it with this command, which must exit with 0.
+    #[arg(last = true, group = "probe")]
+    command: Vec<String>,
+}
+
+impl Args {
+    pub(super) fn is_empty(&self) -> bool {
+        let has_probe = self.http.is_some() || self.tcp.is_some() || !self.command.is_empty();
+        self.unit.is_none() && self.name.is_none() && !has_probe && !self.options.dry_run
+    }
+
+    fn probe(&self) -> Result<Option<NewProbe>, Failure> {
+        if let Some((program, arguments)) = self.command.split_first() {
+            return Ok(Some(NewProbe::Exec([&[find_program(program)?], arguments].concat())));
+        }
+
+        let tcp = |address| NewProbe::Tcp { address, send: self.send.clone(), expect: self.expect.clone() };
+        Ok(self.http.clone().map(NewProbe::Http).or_else(|| self.tcp.clone().map(tcp)))
+    }
+}
+
+pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
+    let Some(typed) = &args.unit else {
+        return Err(Failure::new("name the unit to guard").hint("example: zeta-bft guard nginx").code(2));
+    };
+    if !zeta_bft_setup::is_initialised(paths) {
+        return Err(Failure::new("this node is not set up").hint("run `zeta-bft init` first"));
+    }
+
+    let settings = config::load(paths).map_err(misconfigured)?;
+    let unit = guardable::find(typed)?;
+    let name = subject_name(&settings, &unit, args.name.as_ref())?;
+    let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.probe()? };
+    let has_probe = subject.probe.is_some() || settings.probes.contains_key(&name);
+
+    let code = change::run(paths, &Request::Guard(subject), &args.options)?;
+    if args.options.dry_run {
+        return Ok(code);
+    }
+
+    say!("{unit} is guarded as subject {name}. See `zeta-bft explain {name}`.");
+    if !has_probe {
+        say!("It has no probe, so a hang goes unnoticed. To add one, run this again with --http, --tcp or -- COMMAND.");
+    }
+    mention_observe_mode(&settings);
+    Ok(code)
+}
+
+pub(super) fn mention_observe_mode(settings: &Settings) {
+    if settings.policy.mode == Mode::Observe {
+        say!("This node is in observe mode: nothing is repaired until you {}.", platform().set_mode("zeta-bft", "act"));
+    }
+}
+
+/// The subject that already guards `unit`, or a name that is free.
+fn subject_name(settings: &Settings, unit: &str, asked: Option<&SubjectName>) -> Result<SubjectName, Failure> {
+    let subjects = &settings.policy.subjects;
+    if let Some((name, subject)) = subjects.iter().find(|(_, subject)| subject.unit == unit) {
+        if subject.kind == SubjectKind::Unit && asked.is_none_or(|asked| asked == name) {
+            return Ok(name.clone());
+        }
+        return Err(Failure::new(format!("{unit} is already guarded as subject {name}"))
+            .hint(format!("see `zeta-bft explain {name}`")));
+    }
+
+    let choose = "choose a name with --name";
+    let name = match asked {
+        Some(name) => name.clone(),
+        None => SubjectName::new(&default_name(unit)).map_err(|error| Failure::new(error).hint(choose))?,
+    };
+    match subjects.get(&name) {
+        Some(other) => Err(Failure::new(format!("the subject {name} already guards {}", other.unit)).hint(choose)),
+        None => Ok(name),
+    }
+}
+
+/// Such as `postgresql-15-main` for `postgresql@15-main.service`. It has no dot, which a TOML key would have to quote.
+fn default_name(unit: &str) -> String {
+    let stem = unit.strip_suffix(".service").unwrap_or(unit);
+    stem.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-")
+}
+
+/// The absolute path of `program`, found as a shell would. Links stay, because a program may depend on its name.
+fn find_program(program: &str) -> Result<String, Failure> {
+    let search_path = std::env::var_os("PATH").filter(|_| !program.contains('/')).unwrap_or_default();
+    let mut candidates = std::env::split_paths(&search_path).map(|directory| directory.join(program));
+    let found = candidates.find(|path| Path::is_file(path)).ok_or_else(|| {
+        Failure::new(format!("the probe's program `{program}` was not found"))
+            .hint("give its path, and each argument as a word of its own. For a pipeline, use `-- sh -c '...'`")
+    })?;
+    Ok(std::path::absolute(found)?.display().to_string())
+}
+
+fn unescape(text: &str) -> Result<String, &'static str> {
+    let mut plain = String::new();
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        plain.push(match (character == '\\').then(|| characters.next()) {
+            None => character,
+            Some(Some('r')) => '\r',
+            Some(Some('n')) => '\n',
+            Some(Some('t')) => '\t',
+            Some(Some('\\')) => '\\',
+            Some(_) => return Err(r"a backslash must begin \r, \n, \t or \\"),
+        });
+    }
+    Ok(plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subject_is_named_after_its_unit() {
+        let units = ["nginx.service", "postgresql@15-main.service", "php8.2-fpm.service", "NetworkManager.service"];
+        assert_eq!(units.map(default_name), ["nginx", "postgresql-15-main", "php8-2-fpm", "networkmanager"]);
+    }
+
+    #[test]
+    fn only_known_escapes_are_accepted() {
+        assert_eq!(unescape(r"PING\r\n\\n").as_deref(), Ok("PING\r\n\\n"));
+        assert!(unescape(r"\x00").is_err() && unescape("PING\\").is_err());
+    }
+}
