@@ -2,8 +2,11 @@
 
 use crate::Settings;
 use crate::fallback::{self, Invalid, Substitute};
+use crate::program::Program;
+use std::sync::{Mutex, PoisonError};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_host::config_watch::Stamp;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::collected::CollectedFile;
 use zeta_bft_status::problems::AWAITS_APPLY;
@@ -12,10 +15,9 @@ use zeta_bft_status::problems::{Kind, Node, Problem, Severity, collectors};
 /// The sources that the warden polls on a node with these settings.
 pub fn sources(settings: &Settings) -> Vec<fn(&Node) -> Vec<Problem>> {
     let mut sources: Vec<fn(&Node) -> Vec<Problem>> = vec![
-        configuration_problems,
+        installation_problems,
         zeta_bft_posts::problems::problems,
         crate::certificates::problems,
-        crate::old_version::problems,
         k3s_collector_problems,
     ];
     if settings.needs_checks() {
@@ -36,8 +38,22 @@ fn k3s_collector_problems(node: &Node) -> Vec<Problem> {
     unseen.map(|(name, _)| collectors::of_k3s(name)).collect()
 }
 
-fn configuration_problems(node: &Node) -> Vec<Problem> {
-    Vec::from_iter(fault(&node.paths).or_else(|| crate::unapplied::problem(node, zeta_bft_host::clock::unix())))
+/// The problems of the configuration and of the installed program. Files that were in order are read again only after a
+/// change.
+fn installation_problems(node: &Node) -> Vec<Problem> {
+    static IN_ORDER: Mutex<Option<(Stamp, Option<Program>)>> = Mutex::new(None);
+    let mut in_order = IN_ORDER.lock().unwrap_or_else(PoisonError::into_inner);
+    let unapplied = || crate::unapplied::problem(node, zeta_bft_host::clock::unix());
+
+    let installed = Some((Stamp::take(&node.paths), Program::installed(&node.paths)));
+    if *in_order == installed {
+        return Vec::from_iter(unapplied());
+    }
+
+    let fault = fault(&node.paths);
+    let old_version = crate::old_version::problems(node);
+    *in_order = installed.filter(|_| fault.is_none() && old_version.is_empty());
+    fault.or_else(unapplied).into_iter().chain(old_version).collect()
 }
 
 /// Returns why the configuration files are invalid, or `None` if they are valid. Files that equal the last valid copy

@@ -146,6 +146,20 @@ pub fn is_key_or_certificate(path: &Path) -> bool {
     ["crt", "key", "kubeconfig"].iter().any(|wanted| path.extension() == Some(wanted.as_ref()))
 }
 
+/// A value that changes when one of the files is written, replaced, created or removed, or gets another owner or mode.
+/// It follows symbolic links, and is valid only in this process.
+pub fn stamp(paths: impl IntoIterator<Item = std::path::PathBuf>) -> u64 {
+    use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+    use std::os::unix::fs::MetadataExt as _;
+
+    let mut hasher = DefaultHasher::new();
+    for path in paths {
+        let version = path.metadata().ok().map(|file| (file.ino(), file.len(), file.ctime(), file.ctime_nsec()));
+        (path, version).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,6 +7,8 @@ pub mod lock;
 pub mod rate;
 
 #[cfg(feature = "node")]
+pub mod config_watch;
+#[cfg(feature = "node")]
 pub mod log;
 #[cfg(feature = "node")]
 pub mod output_tail;

@@ -14,16 +14,15 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use zeta_bft_host::config_watch::{self, Changes};
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Paths, last_valid_config, root_policy};
+use zeta_bft_host::paths::{Paths, root_policy};
 use zeta_bft_policy::types::Digest;
 
 /// Size limit for each file read here. It must fit the largest one: the copy of the last valid configuration.
 const MAX_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum attempts to compile the policy while the configuration files keep changing.
 const ATTEMPTS: usize = 3;
-const POLL: Duration = Duration::from_secs(2);
 
 /// Provides the policy that the root services use, compiling it from the configuration files if needed. The methods
 /// block: they read the disk and may run `zeta-bft` to compile the policy.
@@ -76,12 +75,6 @@ impl Compiled {
 
 /// A digest of the content, owner and mode of every file that decides which configuration is in force.
 pub fn fingerprint(paths: &Paths) -> String {
-    let mut inputs = vec![paths.roster(), last_valid_config(paths), paths.conf_d(), PathBuf::from("/etc/passwd")];
-    for directory in [paths.config(), &paths.conf_d()] {
-        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-        inputs.extend(entries.filter(|path| path.extension().is_some_and(|extension| extension == "toml")));
-    }
-    inputs.sort();
     let describe = |path: &PathBuf| {
         // Include each parent directory's owner and mode, because wrong permissions make the configuration invalid.
         let target = path.canonicalize().unwrap_or_default();
@@ -90,7 +83,7 @@ pub fn fingerprint(paths: &Paths) -> String {
         let content = files::read_regular(path, MAX_BYTES).ok().map(|bytes| Digest::of(&bytes).0);
         format!("{path:?} {access:?} {content:?}\n")
     };
-    Digest::of(inputs.iter().map(describe).collect::<String>().as_bytes()).to_string()
+    Digest::of(config_watch::inputs(paths).iter().map(describe).collect::<String>().as_bytes()).to_string()
 }
 
 /// The saved policy, if it was compiled from `inputs` and only this user can change it.
@@ -111,9 +104,10 @@ pub fn is_saved(paths: &Paths) -> bool {
     read(paths, &fingerprint(paths)).is_some()
 }
 
-/// Keeps the saved copy of the configuration up to date. Calls `save` at once, then polls `is_saved` every two seconds
-/// and saves again if needed. Both the executor and `zeta-bft up` run this.
+/// Keeps the saved copy of the configuration up to date. Calls `save` at once, and again after a change if `is_saved`
+/// says so. Both the executor and `zeta-bft up` run this.
 pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&Paths) -> io::Result<()>) -> Infallible {
+    let mut changes = Changes::watch(paths.clone());
     let mut first = true;
     let mut failing = false;
     loop {
@@ -126,6 +120,11 @@ pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&P
         }
         first = false;
         failing = saved.is_err();
-        tokio::time::sleep(POLL).await;
+
+        if failing {
+            tokio::time::sleep(config_watch::POLL).await;
+        } else {
+            changes.next().await;
+        }
     }
 }
