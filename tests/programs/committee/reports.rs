@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::time::Duration;
 
 const KEYS: &str = "brief = true\nquiet_interval = '4h'\n";
 
@@ -86,24 +87,32 @@ fn a_quiet_persona_tests_edited_settings_at_once() {
 #[test]
 fn a_logout_starts_a_tick_which_decides_and_status_says_when_the_model_last_ran() {
     let node = start_with(KEYS, Config::observing);
-    let await_login_checks = || {
-        let before = lines_in(&node.file("login-checks"));
-        node.wait_until(PATIENCE, "login checks", || lines_in(&node.file("login-checks")) > before + 1);
+    let checks = || lines_in(&node.file("login-checks"));
+    let set_login = |is_present: bool| {
+        let before = checks();
+        let marker = node.file("logged-out");
+        if is_present { fs::remove_file(marker) } else { fs::write(marker, "") }.unwrap();
+        fs::create_dir_all(node.file(".claude")).unwrap();
+        fs::write(node.file(".claude/.credentials.json"), is_present.to_string()).unwrap();
+        node.wait_until(PATIENCE, "a login check", || checks() > before);
     };
     await_quiet(&node);
     assert!(stdout(&node, &["status"]).contains("last model runs of quiet personas: otto "));
 
     fs::write(node.file("key"), "").unwrap();
-    fs::write(node.file("logged-out"), "").unwrap();
+    set_login(false);
     node.wait_until(PATIENCE, "a tick", || node.log().contains("no longer logged in"));
-    await_login_checks();
+    // A check that overlaps the write is repeated.
+    let before = checks();
+    node.holds_for(Duration::from_secs(2), "unchanged files need no check", || checks() <= before + 1);
     assert_eq!(node.log().matches("no longer logged in").count(), 1);
     assert!(!node.log().contains("tick failed"));
 
-    fs::remove_file(node.file("logged-out")).unwrap();
+    set_login(true);
     fs::remove_file(node.file("key")).unwrap();
-    await_login_checks();
-    fs::write(node.file("logged-out"), "").unwrap();
+    let before = checks();
+    node.holds_for(Duration::from_secs(1), "unchanged files need no check", || checks() <= before + 1);
+    set_login(false);
     node.wait_until(PATIENCE, "otto is blocked", || node.quorum().subject("otto")["health"] == "blocked");
 }
 
@@ -139,7 +148,11 @@ fn the_version_probe_notices_a_broken_cli_that_has_no_rollback() {
     let otto =
         format!("harness = 'claude'\nprogram = '{launcher}'\nworking_dir = '{dir}'\ntick_interval = '100ms'\n{KEYS}");
     let node = folder.up(&Config::default().observing().persona("otto", otto), &[]);
-    node.wait_until(PATIENCE, "many probes", || lines_in(&node.file("starts")) >= lines_in(&node.file("ticks")) + 10);
+    await_quiet(&node);
+    // One start may be that of a tick that has not counted itself yet.
+    let checks = || lines_in(&node.file("starts")).saturating_sub(lines_in(&node.file("ticks")));
+    let before = checks();
+    node.holds_for(Duration::from_secs(2), "an unchanged launcher is not started", || checks() <= before + 1);
 
     fs::remove_file(node.file("library")).unwrap();
     node.wait_until(PATIENCE, "otto fails", || node.quorum().subject("otto")["health"] == "failing");
@@ -154,7 +167,7 @@ fn a_guest_gets_the_brief_and_is_quiet_too() {
     let guest_ticks = || await_text(&node, "prompts", "the persona kenji").matches("the persona kenji").count();
 
     // Its first tick, and at most six for the changing problems of a starting node.
-    node.holds_for(std::time::Duration::from_secs(3), "few ticks", || guest_ticks() <= 7);
+    node.holds_for(Duration::from_secs(3), "few ticks", || guest_ticks() <= 7);
 }
 
 #[test]

@@ -205,6 +205,10 @@ pub async fn run(
     health.ready();
     notify(&[sd_notify::NotifyState::Ready]);
 
+    // As a task of its own, its wake-ups do not poll the branches below.
+    let mut pulse = tokio::task::JoinSet::new();
+    pulse.spawn(pulse::keep_writing(socket.clone(), config.ping, progress.clone()));
+
     let end = tokio::select! {
         () = shutdown => Ok(()),
         () = server.ended() => Err(WrapperError::Ended("the server")),
@@ -215,8 +219,8 @@ pub async fn run(
         }),
         never = feed_watchdog() => match never {},
         never = disk_growth::keep_publishing(&config) => match never {},
-        never = pulse::keep_writing(&socket, config.ping, &progress) => match never {},
     };
+    drop(pulse);
     tracing::info!(persona = %config.persona, "shutting down");
     health.not_ready("draining");
     if end.is_ok() {
@@ -238,6 +242,10 @@ pub async fn run(
 /// The home directory of the user that this process runs as, or an empty path.
 fn own_home() -> PathBuf {
     Login::of(rustix::process::geteuid().as_raw()).map(|login| login.home).unwrap_or_default()
+}
+
+fn path_variable(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
 /// The home directory as a CLI sees it.

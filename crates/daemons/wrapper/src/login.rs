@@ -3,11 +3,14 @@
 
 use crate::process::{Limits, Runner};
 use crate::tick::{Job, TickLoop};
-use crate::{probe, repair, until};
+use crate::{cli_home, path_variable, probe, repair, until};
+use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Reason, TickEnd};
 use zeta_bft_harness::Capture;
 use zeta_bft_harness::login::{self, Login};
+use zeta_bft_harness::settings_files::Places;
+use zeta_bft_host::files;
 
 impl TickLoop {
     /// Records the login with which a tick begins, unless it is known. `None` if the job is stopped first.
@@ -18,10 +21,12 @@ impl TickLoop {
         Some(())
     }
 
-    /// Whether the CLI was logged out since the last check. `None` if the job is stopped first.
+    /// Whether the CLI was logged out since the last check. It is asked only if its files have changed. `None` if
+    /// the job is stopped first.
     pub(super) async fn was_logged_out(&mut self, job: &Job<'_>, runner: &Runner<'_>) -> Option<bool> {
         let before = self.login;
-        if before != Some(Login::Unsupported) {
+        let is_unchanged = self.quiet.login_files == Some(stamp_files(job, runner).await);
+        if before != Some(Login::Unsupported) && !(is_unchanged && before.is_some()) {
             self.ask_for_login(job, runner).await?;
         }
 
@@ -73,8 +78,27 @@ impl TickLoop {
         let argv: Vec<_> = [program.as_str()].iter().chain(arguments).map(|word| (*word).to_owned()).collect();
 
         let limits = Limits { total: job.limit.min(probe::LIMIT), after_success: None };
+        let (logins, _) = stamp_files(job, runner).await;
         let run = runner.run(&argv, limits, Capture::default(), None).await?;
-        self.login = login::read(run.outcome()).or(self.login);
+        // claude may write its state file at any start.
+        let (_, settings) = stamp_files(job, runner).await;
+
+        let answer = login::read(run.outcome());
+        self.quiet.login_files = answer.map(|_| (logins, settings));
+        self.login = answer.or(self.login);
         Some(())
     }
+}
+
+/// The stamps of the CLI's login files and of its settings, which can hold a key.
+async fn stamp_files(job: &Job<'_>, runner: &Runner<'_>) -> (u64, u64) {
+    let Some(cli) = job.harness.filter(|cli| login::arguments(*cli).is_some()) else { return (0, 0) };
+    let working_dir = runner.working_dir.unwrap_or(Path::new(".")).to_owned();
+
+    let read = move || {
+        let places = Places { home: &cli_home(), working_dir: &working_dir, variable: path_variable };
+        let logins = places.logins(cli).into_iter().filter(|path| !path.is_dir());
+        (files::stamp(logins), files::stamp(places.settings(cli).into_iter().map(|file| file.path)))
+    };
+    tokio::task::spawn_blocking(read).await.unwrap_or_default()
 }

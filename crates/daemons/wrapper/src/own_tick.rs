@@ -68,6 +68,7 @@ impl TickLoop {
         self.last_verdict = Some(finished.verdict.clone());
         self.write_notes().await;
         self.record_for_schedule(job.persona, overview, finished);
+        self.quiet.postpone_recheck(clock::now());
         self.publish(finished);
 
         let Finished { end, report, answer, tool_calls, .. } = finished;

@@ -2,7 +2,7 @@
 
 use super::service::Progress;
 use std::convert::Infallible;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_host::clock;
@@ -10,11 +10,11 @@ use zeta_bft_net::pulse::PulseWriter;
 
 /// Writes the wrapper's pulse once per `ping` interval. Each write comes just before the agents read the pulse to
 /// decide whether they need to send a ping.
-pub(super) async fn keep_writing(socket: &Path, ping: Duration, progress: &Progress) -> Infallible {
+pub(super) async fn keep_writing(socket: PathBuf, ping: Duration, progress: Progress) -> Infallible {
     let lead = ping / 50;
     // Wait first, so that creating the file does not slow the wrapper's start.
     tokio::time::sleep(ping).await;
-    let Some(writer) = PulseWriter::create(socket) else { return std::future::pending().await };
+    let Some(writer) = PulseWriter::create(&socket) else { return std::future::pending().await };
     let mut alarm = Alarm::new();
     loop {
         alarm.until((clock::now() + lead).next_multiple_of(ping) - lead).await;

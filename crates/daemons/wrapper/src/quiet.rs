@@ -1,22 +1,27 @@
 //! Skips the model of a persona with `quiet_interval` while nothing changes (docs/vendor-clis.md).
 //!
 //! The tick loop keeps its pace, and makes every check that costs no tokens. A changed or damaged CLI therefore gets its
-//! next tick as soon as it would without `quiet_interval`.
+//! next tick as soon as it would without `quiet_interval`. A check starts the CLI only if its files have changed, or
+//! [`RECHECK`] has passed.
 
 pub(super) mod cli_files;
 mod schedule;
 
 use crate::probe;
 use crate::rollback::{Setup, version_in};
+use cli_files::Stamp;
 use schedule::{Problems, Schedule};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::Probe;
 use zeta_bft_host::clock;
 use zeta_bft_status::overview::Overview;
+
+/// How long the CLI's answers are trusted. No file shows a login in a keyring, or all that a launcher starts.
+const RECHECK: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Quiet {
@@ -30,7 +35,11 @@ pub(super) struct Quiet {
     /// The version that the probe last printed.
     version: Option<String>,
     /// The stamp of the CLI's files when the probe last succeeded.
-    probed_files: Option<u64>,
+    probed_files: Option<Stamp>,
+    /// The stamps of the login files and of the settings when the CLI last said whether it is logged in.
+    pub login_files: Option<(u64, u64)>,
+    /// When the model last ran, or the CLI's answers last expired.
+    rechecked_at: Timestamp,
 }
 
 #[derive(Debug, PartialEq)]
@@ -71,17 +80,31 @@ impl Quiet {
         self.question_has_failed.store(false, Ordering::Relaxed);
     }
 
+    /// Notes that the model has run, which shows more than the checks would.
+    pub fn postpone_recheck(&mut self, now: Timestamp) {
+        self.rechecked_at = now;
+    }
+
+    /// Once per [`RECHECK`], forgets the answers that can change while the files stay the same.
+    pub fn expire_answers(&mut self, now: Timestamp) {
+        if now.saturating_since(self.rechecked_at) >= RECHECK {
+            self.rechecked_at = now;
+            self.login_files = None;
+            self.probed_files.take_if(|files| !files.is_complete);
+        }
+    }
+
     pub fn has_tested(&self, cli: &Cli) -> bool {
         self.tested.as_ref() == Some(cli)
     }
 
     /// Whether the probe has succeeded with the files that have this stamp.
-    pub fn has_probed(&self, files: Option<u64>) -> bool {
+    pub fn has_probed(&self, files: Option<Stamp>) -> bool {
         files.is_some() && files == self.probed_files
     }
 
     /// Records the result of a version probe of `files`, and returns whether it differs from the last one.
-    pub fn probe_has_changed(&mut self, probed: &probe::Probed, files: Option<u64>) -> bool {
+    pub fn probe_has_changed(&mut self, probed: &probe::Probed, files: Option<Stamp>) -> bool {
         let fails = match probed.result {
             Probe::Starts => false,
             Probe::Fails | Probe::Late => true,
@@ -93,5 +116,27 @@ impl Quiet {
         self.version = version;
         self.probed_files = files.filter(|_| !fails);
         has_changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_login_is_checked_again_an_hour_after_the_last_run_or_check() {
+        let mut quiet = Quiet::default();
+        let mut checks = Vec::new();
+
+        for minute in 1..300 {
+            let now = Timestamp::ZERO + Duration::from_mins(minute);
+            if minute == 100 {
+                quiet.postpone_recheck(now);
+            }
+            quiet.login_files = Some((1, 2));
+            quiet.expire_answers(now);
+            checks.extend(quiet.login_files.is_none().then_some(minute));
+        }
+        assert_eq!(checks, [60, 160, 220, 280]);
     }
 }

@@ -8,6 +8,7 @@ use crate::{probe, until};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::Ordering;
 use zeta_bft_harness::pace::Need;
+use zeta_bft_host::clock;
 use zeta_bft_status::overview::Overview;
 
 impl TickLoop {
@@ -33,6 +34,7 @@ impl TickLoop {
             () = self.keeper.before_tick(false) => {}
             () = until(job.stopped.clone()) => return None,
         }
+        self.quiet.expire_answers(clock::now());
         let cli = self.cli(job).await;
         let has_changed = match job.probe {
             _ if !self.quiet.has_tested(&cli) => true,
@@ -48,10 +50,12 @@ impl TickLoop {
         Some(!has_changed)
     }
 
-    /// Runs the probe `argv`, unless it would only ask unchanged files for their version.
+    /// Runs the probe `argv`, unless it would only start the same files of the CLI again.
     async fn probe_has_changed(&mut self, job: &Job<'_>, runner: &Runner<'_>, argv: &[String]) -> Option<bool> {
         let files = match argv {
-            [program, flag] if flag == "--version" => cli_files::stamp(program, runner.working_dir).await,
+            [program, flags @ ..] if flags == ["--version"] || job.argv.first() == Some(program) => {
+                cli_files::stamp(program, runner.working_dir).await
+            }
             _ => None,
         };
         if self.quiet.has_probed(files) {

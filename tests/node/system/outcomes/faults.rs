@@ -193,8 +193,8 @@ pub static SLOW_FAULTS: &[Fault] = &[
         name: "logged out",
         applies_to: runs_claude_or_codex,
         cause: Cause::External,
-        inject: "touch logged-out; record fails logged out",
-        remove: "rm -f logged-out",
+        inject: "touch logged-out; touch_login; record fails logged out",
+        remove: "rm -f logged-out; touch_login",
     },
     Fault {
         name: "stale lock",

@@ -1,37 +1,54 @@
 //! Notices a change of a CLI's files without starting it. Even `--version` takes gemini more than a second of CPU time.
 
 use crate::program::Program;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_harness::Harness;
+use zeta_bft_host::files;
 
 /// A larger package costs more to list than to start.
 const MAX_FILES: usize = 20_000;
+/// The most words of a launcher's `exec` lines that are looked up.
+const MAX_WORDS: usize = 8;
 
-/// A value that changes with the program `name`, its npm package or its interpreter. `None` if the program may start
-/// files that are not known, as a shell script or a version manager's shim does.
-pub(crate) async fn stamp(name: &str, working_dir: Option<&Path>) -> Option<u64> {
+/// A value that changes with a program, its npm package or its interpreter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    hash: u64,
+    /// False if the program may start files that are not known, as a shell script or a version manager's shim does.
+    pub is_complete: bool,
+}
+
+/// `None` if there is no program `name`.
+pub(crate) async fn stamp(name: &str, working_dir: Option<&Path>) -> Option<Stamp> {
     let program = Program::find(name, working_dir).await?;
     let is_shell_script = program.shell_commands().next().is_some();
-    let interpreter = match program.interpreter() {
-        Some(name) => Some(Program::find(name, working_dir).await?.path),
-        None => None,
-    };
+    let started = program.shell_commands().flat_map(|words| words.into_iter().skip_while(|it| it != "exec").skip(1));
+    let names: Vec<_> = program.interpreter().map(str::to_owned).into_iter().chain(started.take(MAX_WORDS)).collect();
+
+    let mut helpers = Vec::new();
+    for name in names {
+        helpers.extend(Program::find(&name, working_dir).await.map(|found| found.path));
+    }
 
     let read = move || {
         let real = program.path.canonicalize().ok()?;
-        let package = real.ancestors().find(|dir| dir.parent().is_some_and(|it| it.ends_with("node_modules")));
+        let is_shim = package_of(&real).is_none() && is_shim(&program.path, &real);
         // Nothing that a script in the Nix store starts can change.
         let is_launcher = is_shell_script && !real.starts_with("/nix/store");
-        if is_launcher || (package.is_none() && is_shim(&program.path, &real)) {
-            return None;
-        }
 
-        let interpreter = interpreter.and_then(|path| path.canonicalize().ok());
-        hash_trees([package.unwrap_or(&real).to_owned()].into_iter().chain(interpreter).collect())
+        let helpers = helpers.into_iter().filter_map(|path| path.canonicalize().ok());
+        let roots = helpers.chain([real]).map(|path| package_of(&path).unwrap_or(&path).to_owned());
+        let listed = list_trees(roots.collect());
+        let is_complete = !is_shim && !is_launcher && listed.len() < MAX_FILES;
+        // A version manager renews its shims after each installation.
+        let shims = program.path.parent().filter(|dir| dir.ends_with("shims")).map(Path::to_owned);
+        Some(Stamp { hash: files::stamp(listed.into_iter().chain(shims)), is_complete })
     };
     tokio::task::spawn_blocking(read).await.ok()?
+}
+
+fn package_of(file: &Path) -> Option<&Path> {
+    file.ancestors().find(|dir| dir.parent().is_some_and(|it| it.ends_with("node_modules")))
 }
 
 /// Whether `link` leads to a program that serves many names. A native installer's link leads to a path with the CLI's.
@@ -40,19 +57,18 @@ fn is_shim(link: &Path, real: &Path) -> bool {
     link.is_symlink() && !Harness::ALL.iter().any(|cli| real.contains(cli.name()))
 }
 
-fn hash_trees(mut pending: Vec<PathBuf>) -> Option<u64> {
-    let mut hasher = DefaultHasher::new();
+/// The `roots` and what is below them, up to about [`MAX_FILES`].
+fn list_trees(roots: Vec<PathBuf>) -> Vec<PathBuf> {
+    let mut directories = roots.clone();
+    let mut listed = roots;
 
-    for _ in 0..MAX_FILES {
-        let Some(path) = pending.pop() else { return Some(hasher.finish()) };
-        let file = path.symlink_metadata().ok()?;
-        (&path, file.ino(), file.len(), file.ctime(), file.ctime_nsec()).hash(&mut hasher);
-
-        if file.is_dir() {
-            pending.extend(path.read_dir().ok()?.flatten().map(|entry| entry.path()));
+    while let Some(directory) = directories.pop().filter(|_| listed.len() < MAX_FILES) {
+        for entry in directory.read_dir().into_iter().flatten().flatten() {
+            directories.extend(entry.file_type().is_ok_and(|kind| kind.is_dir()).then(|| entry.path()));
+            listed.push(entry.path());
         }
     }
-    None
+    listed
 }
 
 #[cfg(test)]
@@ -62,7 +78,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     #[tokio::test]
-    async fn the_stamp_follows_the_package_and_the_interpreter_but_a_launcher_has_none() {
+    async fn the_stamp_follows_the_package_and_the_interpreter_but_is_incomplete_for_a_launcher() {
         let dir = tempfile::tempdir().unwrap();
         let file = |name: &str| dir.path().join(name);
         let stamp_of = |name| stamp(name, Some(dir.path()));
@@ -81,6 +97,12 @@ mod tests {
         fs::write(file("script"), "#!/bin/sh\nexec ./gemini\n").unwrap();
         fs::write(file("mise"), "binary").unwrap();
         symlink("mise", file("codex")).unwrap();
-        assert_eq!([stamp_of("./script").await, stamp_of("./codex").await], [None, None]);
+        for (name, is_complete) in [("./gemini", true), ("./script", false), ("./codex", false)] {
+            assert_eq!(stamp_of(name).await.unwrap().is_complete, is_complete, "{name}");
+        }
+
+        let before = stamp_of("./script").await;
+        fs::write(file("node_modules/cli/lib/chunk.js"), "updated").unwrap();
+        assert_ne!(stamp_of("./script").await, before, "the package that the launcher starts");
     }
 }

@@ -9,6 +9,13 @@ wake() {
     chmod 755 "$home/.local/bin/$(cat cli)"
 }
 
+# A login or a logout writes the CLI's login file.
+touch_login() {
+    file=$home/.codex/auth.json
+    [ "$(cat cli)" = codex ] || file=$home/.claude/.credentials.json
+    runuser -u "zeta-$NAME" -- install -D -m 600 /dev/null "$file"
+}
+
 # run_in_tick FILE SCRIPT: the persona's next tick runs a script that changes a file in its home.
 run_in_tick() {
     echo "$2" >"edit-${1##*/}"

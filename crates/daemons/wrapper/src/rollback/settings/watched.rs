@@ -4,6 +4,7 @@ use super::content::read_settings;
 use super::document::Format;
 use super::hooks::{Directories, HookScript};
 use super::state::Version;
+use crate::path_variable;
 use crate::rollback::target::Members;
 use crate::rollback::tree;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +48,7 @@ impl Files {
         let own = &members.personas[persona];
         let default_dir = env::current_dir().unwrap_or_else(|_| home.clone());
         let working_dir = own.working_dir.as_deref().unwrap_or(&default_dir);
-        let places = Places { home: &home, working_dir, variable };
+        let places = Places { home: &home, working_dir, variable: path_variable };
 
         let mut settings = settings_of(own, places);
         settings.retain(|file| {
@@ -76,7 +77,7 @@ impl Files {
             }
         }
 
-        let shell_files = SHELL_FILES.iter().map(|name| home.join(name)).chain(variable("BASH_ENV"));
+        let shell_files = SHELL_FILES.iter().map(|name| home.join(name)).chain(path_variable("BASH_ENV"));
         let of_cli = cli_of(own).into_iter().flat_map(|cli| [places.instructions(cli), places.logins(cli)]).flatten();
         let others = shell_files.chain(of_cli).collect();
         let working = Harness::of_command(&own.command).map(|_| working_dir.to_owned());
@@ -156,8 +157,4 @@ fn settings_of(persona: &PersonaSettings, places: Places<'_>) -> Vec<SettingsFil
 
 fn cli_of(persona: &PersonaSettings) -> Option<Harness> {
     persona.cli().or_else(|| preset::of_vendor(persona.vendor.as_str()))
-}
-
-fn variable(name: &str) -> Option<PathBuf> {
-    env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
