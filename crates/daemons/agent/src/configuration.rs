@@ -3,6 +3,7 @@
 use super::mailbox::{EventSender, Message};
 use std::time::Duration;
 use tracing::warn;
+use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_config as config;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::paths::Paths;
@@ -12,8 +13,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Waits until this agent must restart to reload its configuration: the loaded one matches neither the warden's nor the
 /// files on disk, so the agent cannot vote. This happens if the files are edited and only the warden is restarted.
 pub(super) async fn outdated(paths: Paths, loaded: Digest, sender: EventSender) {
+    let mut alarm = Alarm::new();
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        alarm.next(CHECK_INTERVAL).await;
         let view = sender.ask(Message::View).await;
         if !view.is_ok_and(|view| view.abstains == Some("policy_mismatch")) {
             continue;

@@ -163,11 +163,13 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
 
     let receipts = receipt::keeper(settings.paths.last_receipt(&persona));
     let event_loop = EventLoop::new(guardian, gossip, observers.challenges, metrics, health, receipts, observers.pace);
+    // As a task of its own, its wake-ups do not poll the other branches below.
+    let guardian = tasks.spawn(event_loop.run(receiver)).id();
     let ended = tokio::select! {
         () = shutdown => Ok(Exit::Requested),
-        () = event_loop.run(receiver) => Err(AgentError::Ended("guardian")),
         task = tasks.join_next_with_id() => match task {
             Some(Ok((id, _))) if end_when_outdated.contains(&id) => Ok(Exit::Outdated),
+            Some(Err(error)) if error.id() == guardian => Err(AgentError::Ended("guardian")),
             _ => Err(AgentError::Ended("observer")),
         },
     };

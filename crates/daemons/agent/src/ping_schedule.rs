@@ -18,6 +18,8 @@ use zeta_bft_net::pulse::PulseReader;
 
 /// The ping interval is multiplied by this while this agent's timers keep firing late.
 const SLOW_INTERVALS: u32 = 8;
+/// The shortest `round`, in ping intervals. A ping costs both ends far more CPU time than a pulse.
+const MIN_ROUND_INTERVALS: u32 = 16;
 
 /// The data from a wrapper's last ping response.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +81,7 @@ pub(super) struct PingSchedule {
 
 impl PingSchedule {
     pub fn new(interval: Duration, round: Duration, pace: Pace) -> Self {
-        Self { interval, round, pace, wrappers: Vec::new() }
+        Self { interval, round: round.max(interval * MIN_ROUND_INTERVALS), pace, wrappers: Vec::new() }
     }
 
     /// Adds the wrapper that serves `socket`.

@@ -14,6 +14,9 @@ use zeta_bft_status::problems::{Kind, Node, Problem, Severity, executor, journal
 use zeta_bft_status::tracker::{START_LIMIT, Tracker};
 
 const POLL: Duration = Duration::from_secs(2);
+/// Once no problem has been found for [`CALM`].
+const POLL_WHEN_CALM: Duration = Duration::from_secs(4);
+const CALM: Duration = Duration::from_mins(2);
 const POLL_AT_START: Duration = Duration::from_secs(1);
 
 /// What only the warden can tell about its journal and the executor.
@@ -33,6 +36,7 @@ pub(super) async fn run(
     let own_parts = Arc::new(own_parts);
     let mut alarm = Alarm::new();
     let quick_until = clock::now() + START_LIMIT;
+    let mut calm_from = clock::now() + CALM;
     let mut was_invalid = false;
 
     loop {
@@ -53,8 +57,14 @@ pub(super) async fn run(
         }
         was_invalid = invalid.is_some();
 
+        let now = clock::now();
+        if !problems.is_empty() {
+            calm_from = now + CALM;
+        }
         tracker.set_surveyed(problems);
-        alarm.next(if clock::now() < quick_until { POLL_AT_START } else { POLL }).await;
+
+        let usual = if now < calm_from { POLL } else { POLL_WHEN_CALM };
+        alarm.next(if now < quick_until { POLL_AT_START } else { usual }).await;
     }
 }
 

@@ -8,8 +8,8 @@ use std::convert::Infallible;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
-use tokio::sync::oneshot;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_status::problems::disk::growth::{self, Growth, RECENT};
@@ -27,21 +27,31 @@ const MAX_DEPTH: u32 = 64;
 /// An empty file weighs this many bytes, because it takes an inode.
 const FILE_WEIGHT: u64 = 4096;
 
+/// Works on a detached thread, so that a long listing or a hung mount does not delay the wrapper's exit.
 pub(super) async fn keep_publishing(config: &WrapperConfig) -> Infallible {
     let mut roots: Vec<_> = config.settings.working_dir.iter().cloned().collect();
     // Under `up`, the home and `/tmp` are the operator's.
     if Manager::of(&config.paths) == Manager::Systemd {
         roots.extend([own_home(), "/tmp".into(), "/var/tmp".into(), "/dev/shm".into()]);
     }
-    if roots.is_empty() {
-        return std::future::pending().await;
-    }
 
+    let (_running, dropped) = mpsc::channel();
+    if !roots.is_empty() {
+        let config = config.clone();
+        let started = std::thread::Builder::new().name("disk".into()).spawn(move || poll(&config, &roots, &dropped));
+        if let Err(error) = started {
+            tracing::warn!(%error, "cannot start the thread that measures the persona's files");
+        }
+    }
+    std::future::pending().await
+}
+
+/// Returns when the sender of `dropped` is gone.
+fn poll(config: &WrapperConfig, roots: &[PathBuf], dropped: &Receiver<Infallible>) {
     let mut listed: Option<(BTreeMap<u64, FileSystem>, _)> = None;
     let mut is_published = false;
     loop {
-        let paths = roots.clone();
-        let systems = on_thread(move || file_systems(&paths)).await.unwrap_or_default();
+        let systems = file_systems(roots);
         let began = clock::now();
 
         let is_low = systems.values().any(FileSystem::is_low);
@@ -51,35 +61,27 @@ pub(super) async fn keep_publishing(config: &WrapperConfig) -> Infallible {
         });
 
         if is_due {
-            is_published = publish(config, systems.clone()).await;
+            is_published = publish(config, &systems);
         }
         if is_due || listed.is_none() {
             listed = Some((systems, began));
         }
-        tokio::time::sleep(POLL.max(clock::now().saturating_since(began) * REST)).await;
+
+        let wait = POLL.max(clock::now().saturating_since(began) * REST);
+        if dropped.recv_timeout(wait) == Err(RecvTimeoutError::Disconnected) {
+            return;
+        }
     }
 }
 
 /// Returns whether there was anything to publish.
-async fn publish(config: &WrapperConfig, systems: BTreeMap<u64, FileSystem>) -> bool {
-    let paths = config.paths.clone();
-    let persona = config.persona.clone();
-    let job = move || {
-        let largest = systems.iter().filter_map(|(device, system)| system.growth(*device)).max();
-        let is_found = largest.is_some();
-        if let Err(error) = growth::publish(&paths, &persona, largest) {
-            tracing::warn!(%persona, %error, "cannot publish the growth of the persona's files");
-        }
-        is_found
-    };
-    on_thread(job).await.unwrap_or_default()
-}
-
-/// Runs `job` on a detached thread, so that a long listing or a hung mount does not delay the wrapper's exit.
-async fn on_thread<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    let (sender, receiver) = oneshot::channel();
-    std::thread::Builder::new().name("disk".into()).spawn(move || drop(sender.send(job()))).ok()?;
-    receiver.await.ok()
+fn publish(config: &WrapperConfig, systems: &BTreeMap<u64, FileSystem>) -> bool {
+    let largest = systems.iter().filter_map(|(device, system)| system.growth(*device)).max();
+    let is_found = largest.is_some();
+    if let Err(error) = growth::publish(&config.paths, &config.persona, largest) {
+        tracing::warn!(persona = %config.persona, %error, "cannot publish the growth of the persona's files");
+    }
+    is_found
 }
 
 #[derive(Clone, Debug)]

@@ -9,6 +9,7 @@ pub mod error;
 pub mod inspector;
 pub mod limits;
 pub mod older_peers;
+mod quiet_stream;
 pub mod refusals;
 mod running;
 pub mod server;

@@ -74,7 +74,10 @@ pub fn holders(net: &Path, address: SocketAddr) -> io::Result<Vec<u32>> {
     let mut found = table("tcp")?;
     // Ignore a missing or oversized `tcp6` table. A kernel without IPv6 has none, and for an IPv4 connection the kernel
     // prefers the sockets in `tcp` anyway.
-    found.extend(table("tcp6").unwrap_or_default());
+    // A socket with the exact address settles it, which saves the kernel a second scan of its whole hash table.
+    if found.iter().all(|(local, _)| *local != address.ip()) {
+        found.extend(table("tcp6").unwrap_or_default());
+    }
     Ok(reached(&found, address.ip()))
 }
 

@@ -3,6 +3,7 @@
 //! A [`Connection`] never reconnects by itself, so the remote process stays the same and a broken connection shows as a
 //! failed call. The caller reconnects, using [`Backoff`].
 
+use super::quiet_stream::QuietStream;
 use super::server::QUIET_KEEP_ALIVE;
 use super::{MAX_SOCKET_PATH, Peer};
 use std::os::unix::ffi::OsStrExt as _;
@@ -72,7 +73,7 @@ async fn dial(path: &Path, keep_alive: Duration) -> Result<Connection, ConnectEr
     };
     let stream = UnixStream::connect(path).await.map_err(refused)?;
     let peer = Peer::of(&stream).map_err(refused)?;
-    let channel = channel_over(stream, keep_alive)
+    let channel = channel_over(QuietStream::new(stream).map_err(refused)?, keep_alive)
         .await
         .map_err(|source| ConnectError::Handshake { path: path.to_owned(), source })?;
     Ok(Connection { channel, peer })

@@ -9,6 +9,7 @@
 use super::calls::Client;
 pub use super::error::ServeError;
 use super::limits::{Neighbours, leaves_files};
+use super::quiet_stream::QuietStream;
 use super::refusals::Refusals;
 use super::running::{Accepted, Phase, Running, reached};
 use super::{MAX_SOCKET_PATH, Peer};
@@ -18,7 +19,7 @@ use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::UnixListener;
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 use tonic::service::Routes;
@@ -171,7 +172,7 @@ async fn accept(
     listener: UnixListener,
     neighbours: Neighbours,
     refusals: Refusals,
-    accepted: mpsc::Sender<std::io::Result<Accepted<UnixStream, Client<u32>>>>,
+    accepted: mpsc::Sender<std::io::Result<Accepted<QuietStream, Client<u32>>>>,
     phases: watch::Receiver<Phase>,
 ) {
     let mut stopped = std::pin::pin!(reached(phases.clone(), Phase::Draining));
@@ -195,8 +196,9 @@ async fn accept(
             }
         };
 
-        let peer = match Peer::of(&stream) {
-            Ok(peer) => peer,
+        let has_files = leaves_files(&stream);
+        let (peer, stream) = match Peer::of(&stream).and_then(|peer| Ok((peer, QuietStream::new(stream)?))) {
+            Ok(identified) => identified,
             Err(error) => {
                 if let Some(unsaid) = refused.say(clock::now()) {
                     tracing::warn!(%error, unsaid, "connection rejected");
@@ -206,12 +208,12 @@ async fn accept(
         };
 
         let refusals = neighbours.knows(peer.uid).then(|| refusals.clone());
-        let Some(place) = leaves_files(&stream).then(|| neighbours.admit(peer.uid)).flatten() else {
+        let Some(place) = has_files.then(|| neighbours.admit(peer.uid)).flatten() else {
             if let Some(refusals) = refusals {
                 refusals.add(peer.pid, clock::now());
             }
             if let Some(unsaid) = crowded.say(clock::now()) {
-                let why = if leaves_files(&stream) { "too many connections" } else { "too few file descriptors left" };
+                let why = if has_files { "too many connections" } else { "too few file descriptors left" };
                 tracing::warn!(uid = peer.uid, pid = peer.pid, unsaid, "connection rejected: {why}");
             }
             continue;
