@@ -18,6 +18,7 @@ mod kills;
 mod last_ticks;
 mod limits;
 mod logs;
+mod memory;
 mod node;
 mod obstacles;
 mod operator;

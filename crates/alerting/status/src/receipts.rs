@@ -18,10 +18,26 @@ const FIELD: usize = 8;
 /// A bounded set of the newest receipts, by journal sequence number.
 #[derive(Debug, Default)]
 pub struct Receipts {
-    held: BTreeMap<u64, (Receipt, Envelope)>,
+    held: BTreeMap<u64, Held>,
     /// Caches [`RunbookRecord::as_repair`] for each runbook receipt in `held`, so that building a view need not parse
     /// the receipts again.
     runbooks: BTreeMap<u64, Option<(String, &'static str)>>,
+}
+
+/// A receipt, with the fields by which it is looked up. Its decoded form would more than double its size.
+#[derive(Debug)]
+struct Held {
+    kind: ReceiptKind,
+    subject: SubjectName,
+    episode: EpisodeId,
+    sealed: Envelope,
+}
+
+impl Held {
+    fn open(&self) -> (Receipt, Envelope) {
+        let receipt = Proto.decode(&self.sealed.payload).expect("it was decoded when it was inserted");
+        (receipt, self.sealed.clone())
+    }
 }
 
 impl Receipts {
@@ -32,7 +48,8 @@ impl Receipts {
     pub fn insert(&mut self, envelope: Envelope) {
         let Ok(receipt) = <Proto as Codec<Receipt>>::decode(&Proto, &envelope.payload) else { return };
         self.runbooks.extend(RunbookRecord::new(&envelope, None).map(|record| (receipt.seq, record.as_repair())));
-        self.held.insert(receipt.seq, (receipt, envelope));
+        let Receipt { seq, kind, subject, episode, .. } = receipt;
+        self.held.insert(seq, Held { kind, subject, episode, sealed: envelope });
         while self.held.len() > Self::CAPACITY
             && let Some((seq, _)) = self.held.pop_first()
         {
@@ -42,24 +59,23 @@ impl Receipts {
 
     /// The subject of a repair episode, if one of the episode's receipts is still stored.
     pub fn subject_of(&self, episode: EpisodeId) -> Option<&SubjectName> {
-        self.held.values().map(|(receipt, _)| receipt).find(|receipt| receipt.episode == episode).map(|r| &r.subject)
+        self.held.values().find(|held| held.episode == episode).map(|held| &held.subject)
     }
 
     /// The receipts that record the end of an action (all kinds but INTENT), with sequence numbers above `after` and up
     /// to `durable`. Numbers start at 1, so `after = 0` starts at the beginning.
-    fn ends(&self, after: u64, durable: u64) -> impl DoubleEndedIterator<Item = (&Receipt, &Envelope)> {
+    fn ends(&self, after: u64, durable: u64) -> impl DoubleEndedIterator<Item = (&u64, &Held)> {
         self.held
             .range((Bound::Excluded(after), Bound::Included(durable.max(after))))
-            .map(|(_, (receipt, sealed))| (receipt, sealed))
-            .filter(|(receipt, _)| receipt.kind != ReceiptKind::Intent)
+            .filter(|(_, held)| held.kind != ReceiptKind::Intent)
     }
 
-    fn intent_of(&self, end: &Receipt) -> Option<&(Receipt, Envelope)> {
-        self.held.get(&end.intent?).filter(|(intent, _)| intent.kind == ReceiptKind::Intent)
+    fn intent_of(&self, end: &Receipt) -> Option<&Held> {
+        self.held.get(&end.intent?).filter(|intent| intent.kind == ReceiptKind::Intent)
     }
 
-    fn entry(&self, end: &Receipt, sealed: &Envelope) -> v1::HistoryEntry {
-        history_entry(end, sealed, self.intent_of(end))
+    fn entry(&self, (end, sealed): (Receipt, Envelope)) -> v1::HistoryEntry {
+        history_entry(&end, &sealed, self.intent_of(&end).map(Held::open).as_ref())
     }
 }
 
@@ -73,8 +89,9 @@ pub fn ended(
 ) -> impl Iterator<Item = v1::HistoryEntry> {
     receipts
         .ends(after, durable)
+        .map(|(_, held)| held.open())
         .filter(move |(receipt, _)| wanted(receipt))
-        .map(|(receipt, sealed)| receipts.entry(receipt, sealed))
+        .map(|end| receipts.entry(end))
 }
 
 /// The newest entries of [`ended`] that fit into `room` bytes of a message.
@@ -88,8 +105,9 @@ pub fn newest_ended(
     let mut newest: Vec<_> = receipts
         .ends(0, durable)
         .rev()
+        .map(|(_, held)| held.open())
         .filter(|(receipt, _)| wanted(receipt))
-        .map(|(receipt, sealed)| receipts.entry(receipt, sealed))
+        .map(|end| receipts.entry(end))
         .take_while(|entry| {
             taken += entry.encoded_len() + FIELD;
             taken <= room
@@ -115,8 +133,9 @@ pub fn of_incident(steps: &[v1::HistoryEntry], incident_ms: Range<u64>) -> &[v1:
 /// once the effect is known: to `kept` if the subject recovered, or to `left` if it did not but the change was not
 /// undone.
 pub fn last_action(receipts: &Receipts, durable: u64, subject: &SubjectName) -> Option<v1::ActionView> {
-    let mut own = receipts.ends(0, durable).rev().filter(|(receipt, _)| receipt.subject == *subject);
-    let (receipt, sealed) = own.find(|(receipt, _)| receipts.runbooks.get(&receipt.seq) != Some(&None))?;
+    let mut own = receipts.ends(0, durable).rev().filter(|(_, held)| held.subject == *subject);
+    let (_, end) = own.find(|(seq, _)| receipts.runbooks.get(seq) != Some(&None))?;
+    let (receipt, _) = end.open();
     let of_ladder = || (receipt.action.to_string(), receipt.outcome.map_or("", |outcome| outcome.as_str()));
     let (action, outcome) = receipts.runbooks.get(&receipt.seq).cloned().flatten().unwrap_or_else(of_ladder);
     Some(v1::ActionView {
@@ -125,7 +144,7 @@ pub fn last_action(receipts: &Receipts, durable: u64, subject: &SubjectName) -> 
         action,
         outcome: outcome.into(),
         at: rfc3339_ms(receipt.wall_ms),
-        certificate: receipts.intent_of(receipt).map_or(sealed, |(_, intent)| intent).digest().to_string(),
+        certificate: receipts.intent_of(&receipt).unwrap_or(end).sealed.digest().to_string(),
     })
 }
 
@@ -137,8 +156,8 @@ pub fn newest_runbook_receipt(receipts: &Receipts, durable: u64) -> u64 {
 
 /// The entry of a subject's last finished action, whether or not its receipt is on disk yet.
 pub fn newest_entry(receipts: &Receipts, subject: &SubjectName) -> Option<v1::HistoryEntry> {
-    let (receipt, sealed) = receipts.ends(0, u64::MAX).rfind(|(receipt, _)| receipt.subject == *subject)?;
-    Some(receipts.entry(receipt, sealed))
+    let (_, end) = receipts.ends(0, u64::MAX).rfind(|(_, held)| held.subject == *subject)?;
+    Some(receipts.entry(end.open()))
 }
 
 /// Builds a history entry from an action's final receipt and, if known, its start receipt (INTENT).
