@@ -13,7 +13,7 @@ const SETTLE: Duration = Duration::from_secs(12);
 const WINDOW: Duration = Duration::from_secs(60);
 
 /// Three serf agents with default settings.
-fn start_serf() -> Result<Vec<Process>, Unavailable> {
+pub fn start_serf() -> Result<Vec<Process>, Unavailable> {
     let agent = |n: u16| {
         let mut serf = Command::new("serf");
         serf.args(["agent", &format!("-node=n{n}"), "-retry-join=127.0.0.1:17956", "-retry-interval=1s"]);

@@ -131,7 +131,7 @@ pub fn usage<const N: usize>(groups: [&[u32]; N], time: Duration) -> [Usage; N] 
     })
 }
 
-fn cpu_nanos(pids: &[u32]) -> f64 {
+pub fn cpu_nanos(pids: &[u32]) -> f64 {
     let threads = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).expect("it still runs"));
     let nanos = |thread: fs::DirEntry| {
         fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse::<f64>().ok()

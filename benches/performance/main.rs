@@ -9,6 +9,8 @@
 //! | Part | Measures | Needs |
 //! |---|---|---|
 //! | `systemd` | time from a kill or hang to the new process, by stage | root on Debian |
+//! | `node` | all that a quiet node costs for most of an hour, compared with serf and monit | root on Debian, serf, monit |
+//! | `memory` | the growth of each daemon during 1,000 repairs and pages | root on Debian |
 //! | `idle` | CPU and memory of 3 and 7 members under `up`, compared with serf | serf |
 //! | `previous` | idle cost and repair times, compared with the build that `ZETA_BFT_PREVIOUS` names | root on Debian |
 //! | `fault` | CPU while a wrapper stays dead in observe mode | |
@@ -17,7 +19,8 @@
 //! | `k3s` | the added idle cost of k3s probes | root on Debian |
 //! | `pods` | the cost of watching 250 and 2,500 pods, to the agents and the API server | root on Debian |
 //!
-//! `ZETA_BFT_KILLS` and `ZETA_BFT_STOPS` set the number of trials. `ZETA_BFT_BINARY` measures another build.
+//! `ZETA_BFT_KILLS`, `ZETA_BFT_STOPS` and `ZETA_BFT_REPAIRS` set the number of trials, and `ZETA_BFT_MINUTES` the length of
+//! `node`. `ZETA_BFT_BINARY` measures another build.
 
 mod driver;
 mod floor;
@@ -30,6 +33,7 @@ mod kube;
 #[allow(dead_code, reason = "shared with the system tests")]
 mod lab;
 mod local;
+mod memory;
 #[path = "../../tests/node/system/node.rs"]
 #[allow(dead_code, reason = "shared with the system tests")]
 mod node;
@@ -40,6 +44,10 @@ mod scale;
 mod stage;
 mod systemd;
 mod table;
+#[path = "../../tests/node/system/vendors/mod.rs"]
+#[allow(dead_code, reason = "shared with the system tests")]
+mod vendors;
+mod whole_node;
 
 use lab::Unavailable;
 use stage::Stage;
@@ -47,8 +55,10 @@ use table::Table;
 
 type Part = fn(&mut Table) -> Result<(), Unavailable>;
 
-const PARTS: [(&str, Part); 8] = [
+const PARTS: [(&str, Part); 10] = [
     ("systemd", |table| on_nodes(table, systemd::measure)),
+    ("node", |table| on_nodes(table, whole_node::measure)),
+    ("memory", |table| on_nodes(table, memory::measure)),
     ("idle", idle::beside_serf),
     ("previous", previous::measure),
     ("fault", idle::lasting_fault),
