@@ -56,6 +56,7 @@ let
   k3sData = unique (builtins.filter (data: data != null) (mapAttrsToList (_: s: s.data_dir) cfg.subjects));
   seesHomes = optionalAttrs (inHomes k3sData) { ProtectHome = "read-only"; };
 
+  heartbeatSecret = cfg.page.secrets.heartbeat-url or null;
   pageSecret = line:
     let
       name = builtins.head (builtins.match "page-([a-z-]+):.*" line);
@@ -76,6 +77,9 @@ let
     "zeta-bft-runbook@" = service "zeta-bft-runbook@.service" (_: { }) // { path = runbookPath; };
     "zeta-bft-user-rung@" = service "zeta-bft-user-rung@.service" (_: { });
     "zeta-bft-page@" = service "zeta-bft-page@.service" (s: { LoadCredential = map pageSecret s.LoadCredential; }) // { path = cfg.page.path or [ ]; };
+    "zeta-bft-page@warden" = service "zeta-bft-page@warden.service.d/standby.conf" (s: optionalAttrs (heartbeatSecret != null) {
+      BindReadOnlyPaths = builtins.replaceStrings [ "/etc/zeta-bft/keys/page-heartbeat-url" ] [ "${heartbeatSecret}" ] s.BindReadOnlyPaths;
+    }) // { overrideStrategy = "asDropin"; path = cfg.page.path or [ ]; };
     "zeta-bft-crash@" = service "zeta-bft-crash@.service" (_: { });
     "zeta-bft-backoff@" = service "zeta-bft-backoff@.service" (s: { ExecStart = "${pkgs.bash}${s.ExecStart}"; });
     "zeta-bft-room@" = service "zeta-bft-room@.service" (s: mapAttrs

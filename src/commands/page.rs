@@ -1,5 +1,6 @@
 //! `zeta-bft page`
 
+mod standby;
 mod warden;
 
 use crate::commands::error::Failure;

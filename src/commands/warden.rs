@@ -8,8 +8,7 @@ use super::daemon;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
-use zeta_bft_backend::alarm::Alarm;
+use zeta_bft_backend::heartbeat::HeartbeatSender;
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_config::loaded::{self, Daemon};
@@ -17,17 +16,16 @@ use zeta_bft_config::{self as config, Settings, fallback};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::wire::Proto;
+use zeta_bft_host::config_watch::Changes;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_journal::JournalError;
 use zeta_bft_net::keys::KeyFileError;
 use zeta_bft_paging::courier::Courier;
+use zeta_bft_paging::destination::Destination;
 use zeta_bft_status::problems::journal;
 use zeta_bft_status::problems::warden::{Fault, LastError};
 use zeta_bft_warden::succession::SuccessionError;
 use zeta_bft_warden::{self as warden, OpenJournal, WardenError};
-
-/// How often the configuration files are checked for a change of mode.
-const MODE_POLL: Duration = Duration::from_secs(2);
 
 /// Run the warden, which counts votes, authorises repairs and writes the journal.
 #[derive(Debug, clap::Args)]
@@ -73,7 +71,13 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             let backend = SystemdBackend::new(policy, paths.clone())
                 .with_runbook_units(zeta_bft_setup::root_policy::runbook_units(&settings))
                 .remembering_stops();
-            let courier = Courier::new(backend.clone(), |unit, notice| async move {
+            let senders = (backend.clone(), HeartbeatSender::listen(paths));
+            let courier = Courier::new(senders, |(unit, heartbeats), notice| async move {
+                if notice.destination == Destination::Heartbeat
+                    && let Some(result) = heartbeats.send().await
+                {
+                    return result;
+                }
                 unit.send_page(notice.to_json().as_bytes()).await
             });
             warden::run(warden_settings(settings, courier), roster, key, journal, backend, shutdown).await
@@ -125,9 +129,9 @@ fn follow_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
             return std::future::pending().await;
         }
 
-        let mut alarm = Alarm::new();
+        let mut changes = Changes::watch(paths.clone());
         loop {
-            alarm.next(MODE_POLL).await;
+            changes.next().await;
             let paths = paths.clone();
             if tokio::task::spawn_blocking(move || has_changed(&paths)).await.unwrap_or(false) {
                 let mode = if is_suspended { Mode::Act } else { Mode::Observe };

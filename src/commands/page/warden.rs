@@ -1,8 +1,10 @@
 //! `zeta-bft page warden`: checks the warden, and pages if it stays down. `zeta-bft-warden-check.timer` starts it.
-//! Meanwhile it reads the error lines of crashed units, because only this unit may ask the crash reader.
+//! Meanwhile it reads the error lines of crashed units, because only this unit may ask the crash reader. If all is
+//! well, it goes on to [`standby`].
 //!
 //! `OnFailure=` cannot do this. With `Restart=always`, systemd 252 never triggers it, and 257 does at every exit.
 
+use super::standby::{self, SecretVersion};
 use crate::commands::daemon;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
@@ -11,6 +13,7 @@ use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_doctor::units::UnitFacts;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::service_manager::feed_watchdog;
 use zeta_bft_host::systemd::BackendError;
 use zeta_bft_host::tools::systemctl;
 use zeta_bft_host::{clock, runtime};
@@ -35,20 +38,34 @@ pub(super) fn run(paths: &Paths) -> Result<ExitCode, Failure> {
         return Err(Failure::new("`page warden` cannot run with --dir").hint("`zeta-bft up` checks its warden itself"));
     }
 
+    let secret = SecretVersion::read(paths);
+
     // Do not report the parser's error: it could quote a line with a secret URL.
     let settings = zeta_bft_config::load(paths)
         .map_err(|_| Failure::new("cannot load the configuration").hint("run `zeta-bft check-config`"))?;
-    let settings = Arc::new(settings);
     runtime::block_on(async {
-        tokio::join!(check_for_one_period(Arc::clone(&settings)), error_watch::run(&settings, ERROR_WATCH_TIME));
+        tokio::select! {
+            () = watch_warden(Arc::new(settings), secret) => {}
+            never = feed_watchdog() => match never {},
+        }
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn check_for_one_period(settings: Arc<Settings>) {
-    let end = clock::now() + PERIOD;
+async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>) {
     let mut watch = Watch::load(&settings.paths, Arc::clone(&settings.policy), settings.page.routes());
-    let courier = Courier::new(Arc::clone(&settings), |settings, notice| async move {
+    let checks = check_for_one_period(&settings, &mut watch);
+    tokio::join!(checks, error_watch::run(&settings, ERROR_WATCH_TIME));
+
+    // Without the unit's drop-in, which sets the watchdog, systemd waits for this process to exit.
+    if watch.is_at_rest() && sd_notify::watchdog_enabled().is_some() {
+        standby::run(&settings.paths, watch.interval(), secret).await;
+    }
+}
+
+async fn check_for_one_period(settings: &Arc<Settings>, watch: &mut Watch) {
+    let end = clock::now() + PERIOD;
+    let courier = Courier::new(Arc::clone(settings), |settings, notice| async move {
         super::deliver(&settings, notice).await.map_err(|failure| BackendError::Refused(failure.to_line()))
     });
 

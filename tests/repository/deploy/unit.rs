@@ -26,7 +26,8 @@ impl Unit {
 
     /// All shipped units, sorted by name.
     pub fn all() -> Vec<Self> {
-        let names = std::fs::read_dir(deploy("systemd")).unwrap().map(|file| file.unwrap().file_name());
+        let entries = std::fs::read_dir(deploy("systemd")).unwrap().map(Result::unwrap);
+        let names = entries.filter(|entry| entry.path().is_file()).map(|file| file.file_name());
         let mut names: Vec<_> = names.map(|name| name.into_string().unwrap()).collect();
         names.sort();
         names.iter().map(|name| Self::read(name)).collect()

@@ -135,6 +135,8 @@ fn a_page_secret_comes_from_the_named_file() {
     );
     let credentials = node.service("zeta-bft-page@")["serviceConfig"]["LoadCredential"].to_string();
     assert!(credentials.contains("page-heartbeat-url:/run/secrets/beat"), "{credentials}");
+    let watched = node.service("zeta-bft-page@warden")["serviceConfig"]["BindReadOnlyPaths"].to_string();
+    assert!(watched.contains("-/run/secrets/beat:"), "{watched}");
     let page = json!({ "alertmanager": ["http://a", "http://b"], "slack": "secret", "heartbeat": "secret", "heartbeat_interval": "5m" });
     assert_eq!(node.0["settings"]["page"], page);
 }

@@ -94,6 +94,10 @@ fn every_unit_of_the_package_is_there_with_the_same_settings() {
             "timer" => ("timers", "timerConfig", "Timer"),
             "slice" => ("slices", "sliceConfig", "Slice"),
             "target" => ("targets", "unitConfig", "Target"),
+            "d" => {
+                compare_drop_in(&node, &file);
+                continue;
+            }
             _ => panic!("deploy/systemd/{file}: the module knows no such kind"),
         };
         files += 1;
@@ -131,6 +135,18 @@ fn every_unit_of_the_package_is_there_with_the_same_settings() {
     }
 
     assert!(files >= 10, "{files} units below deploy/systemd");
+}
+
+fn compare_drop_in(node: &Node, directory: &str) {
+    let ours = &node.0["services"][directory.trim_end_matches(".service.d")];
+    assert_eq!(ours["overrideStrategy"], "asDropin", "{directory}");
+
+    for entry in std::fs::read_dir(root().join("deploy/systemd").join(directory)).unwrap() {
+        let file = format!("{directory}/{}", entry.unwrap().file_name().display());
+        let theirs = read(&file);
+        compare_settings(&file, theirs.get("Service"), &table(&ours["serviceConfig"]), &table(&ours["unitConfig"]));
+        compare_unit(&file, &theirs["Unit"], ours);
+    }
 }
 
 fn compare_settings(

@@ -32,6 +32,11 @@ pub async fn run(settings: &Settings, period: Duration) {
     let _ = tokio::time::timeout(period, rounds).await;
 }
 
+/// Whether [`run`] would have a unit to read.
+pub fn is_due(view: &QuorumView) -> bool {
+    view.subjects.iter().any(|subject| may_have_crashed(view, subject))
+}
+
 /// Returns whether any error line was found.
 async fn read_all(settings: &Settings) -> bool {
     let Some(view) = client::quorum(&settings.paths).await else { return false };

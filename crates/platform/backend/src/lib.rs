@@ -6,6 +6,7 @@ pub mod alarm;
 pub mod children;
 mod compat;
 pub mod cpu;
+pub mod heartbeat;
 pub mod page;
 pub mod process;
 pub mod starvation;

@@ -202,12 +202,41 @@ fn a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets(
     let before = beats();
     node.await_until("the warden sends more", || beats() >= before + 2);
 
+    heartbeats_start_no_unit_and_follow_their_secret(&node);
+
     packages::copy_into(&node, DESTINATIONS, "/opt");
     packages::copy_into(&node, PAGING_GUIDE, "/opt/destinations");
     for script in ["broken-ipv6.sh", "apprise.sh"] {
         node.exec_within(PATIENCE * 5, &["bash", &format!("/opt/destinations/{script}")]).expect_ok();
     }
     Ok(())
+}
+
+fn heartbeats_start_no_unit_and_follow_their_secret(node: &Node) {
+    const CHECK: &str = "zeta-bft-page@warden.service";
+    let await_beats = |path: &str, more| {
+        let beats = || node.sh("cat /var/hook.log").out.matches(&format!("GET /{path} ")).count();
+        let before = beats();
+        node.await_until(&format!("heartbeats to /{path}"), || beats() >= before + more);
+    };
+    let unit_log = || node.ask(&["journalctl", "-q", "-o", "cat", "-u", "zeta-bft-page@*"]);
+    let edits = [
+        ("beat", "edited", "echo http://127.0.0.1:8998/edited >page-heartbeat-url"),
+        ("edited", "replaced", "echo http://127.0.0.1:8998/replaced >new && mv new page-heartbeat-url"),
+    ];
+
+    for (old, new, edit) in edits {
+        node.await_until("three heartbeats without a start of a unit", || {
+            // The timer would take up to a minute.
+            node.ask(&["systemctl", "start", CHECK]);
+            let logged = unit_log();
+            await_beats(old, 3);
+            unit_log() == logged
+        });
+
+        node.sh(&format!("umask 077; cd /etc/zeta-bft/keys && {edit}")).expect_ok();
+        await_beats(new, 1);
+    }
 }
 
 fn a_run_step_runs_as_root_in_its_own_unit_and_then_the_crashed_unit_starts(

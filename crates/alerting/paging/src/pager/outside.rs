@@ -88,6 +88,11 @@ impl Watch {
         self.grace() * 2 / 3
     }
 
+    /// Whether the warden is in no doubt, and no page is open or undelivered.
+    pub fn is_at_rest(&self) -> bool {
+        self.state == State::default()
+    }
+
     /// Half of a short `page_interval` is left for the checks. The minimum lets any restart finish.
     fn grace(&self) -> Duration {
         self.rule.wait.min(self.rule.repeat / 2).max(CALM)

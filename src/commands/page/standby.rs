@@ -1,0 +1,69 @@
+//! Keeps the check of the warden running on a healthy node, where it also sends the warden's heartbeats. Such a node then
+//! starts no unit.
+//!
+//! * It exits as soon as there is more to do. The timer then starts a new run, which has the current secrets.
+//! * The warden delivers a heartbeat that gets no answer in a unit of its own, as it does every page.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::time::Duration;
+use tokio::io::BufReader;
+use tokio::net::UnixStream;
+use zeta_bft_backend::heartbeat;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_host::{clock, socket};
+use zeta_bft_paging::destination::Destination;
+use zeta_bft_paging::notice::Notice;
+use zeta_bft_paging::pager::outside::ANSWER_LIMIT;
+use zeta_bft_paging::settings::Address;
+use zeta_bft_report::{client, error_watch};
+
+/// The inode and change time of the original of the heartbeat's secret.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct SecretVersion(u64, i64, i64);
+
+impl SecretVersion {
+    /// `None` if the file was missing when the unit started, or has been replaced.
+    pub(super) fn read(paths: &Paths) -> Option<Self> {
+        let file = fs::metadata(paths.run().join("page-originals/heartbeat-url")).ok()?;
+        (file.nlink() > 0).then(|| Self(file.ino(), file.ctime(), file.ctime_nsec()))
+    }
+}
+
+/// Checks the warden once per `interval`. `loaded` is the version of the secret with which the unit started.
+pub(super) async fn run(paths: &Paths, interval: Duration, loaded: Option<SecretVersion>) {
+    let checks = async {
+        while is_all_well(paths).await {
+            tokio::time::sleep(interval).await;
+        }
+    };
+
+    tokio::select! {
+        () = checks => {}
+        _ = send_heartbeats(paths, loaded) => {}
+    }
+}
+
+async fn is_all_well(paths: &Paths) -> bool {
+    let answer = tokio::time::timeout(ANSWER_LIMIT, client::quorum(paths)).await;
+    answer.ok().flatten().is_some_and(|view| !error_watch::is_due(&view))
+}
+
+/// Returns when the warden exits, or a heartbeat has failed or needs a newer secret.
+async fn send_heartbeats(paths: &Paths, loaded: Option<SecretVersion>) -> Option<()> {
+    let mut warden = BufReader::new(UnixStream::connect(heartbeat::socket_path(paths)).await.ok()?);
+    loop {
+        socket::read_line::<(), _>(&mut warden).await.ok()??;
+
+        let settings = zeta_bft_config::load(paths).ok()?;
+        let is_secret = matches!(settings.page.addresses.get(&Destination::Heartbeat), Some(Address::Secret { .. }));
+        if is_secret && (loaded.is_none() || loaded != SecretVersion::read(paths)) {
+            return None;
+        }
+
+        let notice = Notice::once(Destination::Heartbeat, "heartbeat", "", clock::unix_ms());
+        let result = super::deliver(&settings, notice).await.map_err(|failure| failure.to_line());
+        socket::write_line(&mut warden, &result).await.ok()?;
+        result.ok()?;
+    }
+}
