@@ -46,6 +46,8 @@ pub const STOP_LIMIT: Duration = Duration::from_secs(5);
 const SWEEP_LIMIT: Duration = Duration::from_secs(5);
 /// The exit status of a unit that could not be started, as in systemd.
 const EXIT_EXEC: i32 = 203;
+/// Keeps the heap from fragmenting, as in `zeta-bft-warden.service`.
+const WARDEN_ALLOCATOR: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.tcache_count=0:glibc.malloc.mxfast=0");
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum UnitName {
@@ -279,6 +281,7 @@ impl Pid1 {
         // Remove `NOTIFY_SOCKET`, so that if `up` itself runs as a systemd service, its children cannot send
         // notifications on its behalf.
         command.env_remove("NOTIFY_SOCKET");
+        command.envs((*name == UnitName::Warden).then_some(WARDEN_ALLOCATOR));
         let spawned = command.stdin(Stdio::null()).process_group(0).spawn();
 
         let restarts = if generation.is_some() { unit.state.restarts + 1 } else { 0 };
