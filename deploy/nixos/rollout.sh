@@ -14,7 +14,8 @@
 #   * A persona's unit that still runs its program from before zeta-bft, such as a shell loop, is restarted while that sleeps.
 #     It has no tick limit and is not guarded, so it is restarted in any case after LOOP_PATIENCE.
 #     Its health cannot be seen before the restart, so it counts as having worked, unless a login, a quota, the vendor,
-#     the network or the disk then blocks it. Those blocked its loop too.
+#     the network or the disk then blocks it. Those probably blocked its loop too. A second blocked one is a failure
+#     unless a former loop has worked, because the move itself may be the cause.
 #   * The first failure ends the rollout. The remaining units keep running unchanged.
 #   * Only worse health than before counts as a failure.
 #   * A wrapper is under the AI's control. None of its files is opened, its answers are limited in time and size, and one
@@ -161,12 +162,22 @@ does_as_well_as_its_loop() {
     jq -e --arg name "$1" "$BLOCKED"'any((.subjects[] | select(.health == "ok").name), blocked_in_loop_too[]; . == $name)' <<<"$view" >/dev/null
 }
 
+# Whether a former loop works, or at most one is blocked.
+is_move_cleared() {
+    local view
+    view=$(ask quorum) || return 0
+    jq -e --arg loops "${replaced_loops[*]}" '[.subjects[] | select(IN(.name; $loops | split(" ")[])).health]
+        | IN("ok"; .[]) or (map(select(. == "blocked")) | length) < 2' <<<"$view" >/dev/null
+}
+
 # Ends the rollout if the wrapper that replaced a loop fails. This waits for a good tick, because at first the warden still
 # reports on the loop. A first tick that is still running is no failure.
 check_former_loop() {
-    until_true "$PATIENCE" does_as_well_as_its_loop "$1" || is_free_of "$1" 'failing|no_good_tick|blocked|unknown|repair' ||
+    if ! { until_true "$PATIENCE" does_as_well_as_its_loop "$1" || is_free_of "$1" 'failing|no_good_tick|blocked|unknown|repair'; } ||
+        ! is_move_cleared; then
         fail "$1 does not work since its wrapper replaced its loop. Any remaining loops still run. See: zeta-bft explain $1." \
             "To go on, fix it and run: systemctl restart zeta-bft-rollout. To go back, add --rollback to your usual nixos-rebuild command"
+    fi
 }
 
 # Sets `heard` to the configured personas whose agents report to the warden, one per line.

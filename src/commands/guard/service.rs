@@ -79,6 +79,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     say!("{unit} is guarded as subject {name}. See `zeta-bft explain {name}`.");
     if !has_probe {
         say!("It has no probe, so a hang goes unnoticed. To add one, run this again with --http, --tcp or -- COMMAND.");
+    } else if args.tcp.is_some() && args.expect.is_none() {
+        say!("A hung service still accepts connections. To notice a hang, run this again with --send and --expect.");
     }
     mention_observe_mode(&settings);
     Ok(code)

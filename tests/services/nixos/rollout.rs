@@ -37,6 +37,7 @@ tests! {
     a_shell_loop_whose_tick_never_ends_is_replaced_too,
     the_first_wrapper_that_fails_in_place_of_a_loop_ends_the_rollout,
     a_loop_that_was_logged_out_does_not_hold_up_the_others,
+    a_move_that_logs_every_persona_out_ends_at_the_second,
     the_last_check_counts_a_former_loop_as_having_worked,
     the_rollout_waits_as_long_as_the_largest_tick_limit,
 }
@@ -101,6 +102,7 @@ quorum)
     otto='"health":"ok"'
     [ ! -e "$NODE/blocker" ] || otto='"health":"blocked","verdicts":[{"reason":"'$(cat "$NODE/blocker")'"}]'
     echo '"subjects":[{"name":"otto",'"$otto"'},{"name":"lior","health":"blocked"},'
+    [ ! -e "$NODE/blocks-vera" ] || echo '{"name":"vera",'"$otto"'},'
     echo '{"name":"otto/agent"},{"name":"lior/agent"}]}'
     ;;
 esac
@@ -608,6 +610,15 @@ fn a_loop_that_was_logged_out_does_not_hold_up_the_others() {
         assert_eq!(output.status.success(), goes_on, "{reason}: {output:?}");
         assert_eq!(node.restarted(), ALL[..if goes_on { 6 } else { 5 }], "{reason}");
     }
+}
+
+fn a_move_that_logs_every_persona_out_ends_at_the_second() {
+    let node = Node::new();
+    node.make_both_loops();
+    node.write(&format!("{}/on-restart", WRAPPERS[0]), "echo auth >\"$NODE/blocker\"");
+    node.write(&format!("{}/on-restart", WRAPPERS[1]), ": >\"$NODE/blocks-vera\"");
+
+    ended(&node.roll_out(), "vera does not work since its wrapper replaced its loop");
 }
 
 fn the_last_check_counts_a_former_loop_as_having_worked() {

@@ -149,7 +149,7 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
     let committee = Committee { paths, services: &services, options, say };
     if let Request::Guard(subject) = request {
         if interrupted.is_none() && !options.dry_run {
-            preflight::refuse_pending_edit(&committee)?;
+            preflight::refuse_pending_edit(&committee, &draft.settings)?;
         }
         preflight::try_probe(&draft.settings, &subject.name, say)?;
     }

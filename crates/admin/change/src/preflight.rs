@@ -3,20 +3,25 @@
 use super::committee::Committee;
 use super::services::State;
 use super::{Failure, refusal};
+use std::path::Path;
 use zeta_bft_config::loaded::{self, Daemon, Snapshot};
+use zeta_bft_config::probe::address_of;
 use zeta_bft_config::{self as config, Settings, roster};
 use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_report::listeners;
 use zeta_bft_setup::agent_sandbox::trial;
 
-/// Refuses to go on while the files have an edit that the running warden lacks. Guarding a service must not put an
-/// unrelated edit in force, such as a change of mode.
-pub(super) fn refuse_pending_edit(committee: &Committee<'_>) -> Result<(), Failure> {
+/// Refuses to go on while the files have an edit that the running agents lack. Guarding a service must not put an
+/// unrelated edit in force, such as a change of mode. Agents do not read `[page]`, which is in force at once.
+pub(super) fn refuse_pending_edit(committee: &Committee<'_>, settings: &Settings) -> Result<(), Failure> {
     let paths = committee.paths;
-    let State::Running { pid } = committee.services.state(&Daemon::Warden)? else { return Ok(()) };
     let on_disk = Snapshot::new(&config::sources(paths)?, roster::read(&paths.roster())?.digest());
+    let is_outdated = |agent: Daemon| {
+        let Ok(State::Running { pid }) = committee.services.state(&agent) else { return false };
+        loaded::read(paths, &agent).is_some_and(|loaded| loaded.pid == pid && on_disk.outdates(&loaded, &agent, paths))
+    };
 
-    let loaded = loaded::read(paths, &Daemon::Warden).filter(|loaded| loaded.pid == pid);
-    if loaded.is_some_and(|loaded| on_disk.outdates(&loaded, &Daemon::Warden, paths)) {
+    if settings.personas.keys().cloned().map(Daemon::Agent).any(is_outdated) {
         return Err(refusal(
             "the configuration has an edit that is not applied, and `guard` would apply it too. Nothing was changed",
             "run `zeta-bft apply` or take the edit back, then run this command again",
@@ -25,10 +30,24 @@ pub(super) fn refuse_pending_edit(committee: &Committee<'_>) -> Result<(), Failu
     Ok(())
 }
 
-/// Refuses a probe that does not pass in the agents' sandbox.
+/// Refuses a probe that another unit answers, or that does not pass in the agents' sandbox.
 pub(super) fn try_probe(settings: &Settings, subject: &SubjectName, say: &dyn Fn(&str)) -> Result<(), Failure> {
     let Some(probe) = settings.probes.get(subject) else { return Ok(()) };
     let target = &probe.target;
+
+    let unit = &settings.policy.subjects[subject].unit;
+    let listeners = listeners::read(Path::new("/proc")).unwrap_or_default();
+    if let Some(other) = address_of(target).and_then(|address| listeners::other_holder(&listeners, address, &[unit])) {
+        let other = zeta_bft_untrusted::line(other);
+        return Err(refusal(
+            format!(
+                "{other} answers the probe, so {unit} would be restarted whenever {other} is down. Nothing was changed"
+            ),
+            format!(
+                "probe {unit} directly. If it has no port of its own, as in a container, write its probe in node.toml"
+            ),
+        ));
+    }
 
     trial::run(settings, probe)?.map_err(|error| {
         refusal(

@@ -31,6 +31,14 @@ pub enum Target {
     Exec { argv: Vec<String> },
 }
 
+/// The address to which a probe connects.
+pub const fn address_of(target: &Target) -> Option<SocketAddr> {
+    match target {
+        Target::Http { address, .. } | Target::Tcp { address, .. } => Some(*address),
+        Target::Exec { .. } => None,
+    }
+}
+
 /// Omits URL queries and command arguments, because they can hold secrets.
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -81,3 +81,39 @@ fn text(path: &Path) -> Result<String, String> {
 fn list(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
+
+/// The unit that listens on `address`, unless one of the `own` units does.
+pub fn other_holder<'a>(listeners: &'a [Listener], address: SocketAddr, own: &[&str]) -> Option<&'a str> {
+    let accepts = |listener: &&Listener| {
+        let ip = listener.address.ip();
+        let is_wildcard = ip.is_unspecified() && (ip.is_ipv6() || address.is_ipv4());
+        listener.protocol == "tcp" && listener.address.port() == address.port() && (ip == address.ip() || is_wildcard)
+    };
+    let holders: Vec<_> =
+        listeners.iter().filter(accepts).filter_map(|it| it.holder.as_ref()?.unit.as_deref()).collect();
+    holders.first().copied().filter(|_| !holders.iter().any(|unit| own.contains(unit)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_port_that_another_service_holds_is_reported() {
+        let listeners = [
+            ("0.0.0.0:80", Some("nginx.service")),
+            ("127.0.0.2:81", Some("nginx.service")),
+            ("127.0.0.1:9000", Some("php.service")),
+            // systemd holds the port of a socket unit.
+            ("[::]:22", None),
+        ]
+        .map(|(address, unit)| Listener {
+            protocol: "tcp",
+            address: address.parse().unwrap(),
+            holder: Some(Process { pid: 1, name: String::new(), unit: unit.map(str::to_owned) }),
+        });
+
+        let holder = |port| other_holder(&listeners, ([127, 0, 0, 1], port).into(), &["php.service"]);
+        assert_eq!([80, 81, 9000, 22, 1].map(holder), [Some("nginx.service"), None, None, None, None]);
+    }
+}

@@ -5,8 +5,7 @@ use std::time::Duration;
 use zeta_bft_host::clock;
 use zeta_bft_runbooks::command::{self, Error};
 
-const SANDBOX_HINT: &str =
-    "`zeta-bft apply` allows a probe's program; any other needs ExecPaths= in zeta-bft-agent@.service";
+const SANDBOX_HINT: &str = "`zeta-bft apply --restart-all` allows a probe's program, also once it was replaced; any other needs ExecPaths= in zeta-bft-agent@.service";
 
 /// Runs the probe command. The probe passes on exit status 0. If `root_owned` is set, refuses a program that a user
 /// other than root can replace.

@@ -45,6 +45,7 @@ guard_changes_nothing_after_a_mistake_or_a_second_time() {
     refuses 'does not exist' ngnix
     refuses "guard $(unit_of postgres)" postgresql -- pg_isready
     refuses 'Connection refused' "$primary" --tcp 127.0.0.1:8009
+    refuses 'nginx.service answers the probe' "$primary" --http http://127.0.0.1/
     refuses 'not a loopback address' "$primary" --tcp 192.0.2.1:6380
     refuses 'already guards nginx.service' "$primary" --name nginx
     # Only the sandbox hides this file.
