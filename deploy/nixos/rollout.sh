@@ -167,7 +167,7 @@ is_move_cleared() {
     local view
     view=$(ask quorum) || return 0
     jq -e --arg loops "${replaced_loops[*]}" '[.subjects[] | select(IN(.name; $loops | split(" ")[])).health]
-        | IN("ok"; .[]) or (map(select(. == "blocked")) | length) < 2' <<<"$view" >/dev/null
+        | any(. == "ok") or (map(select(. == "blocked")) | length) < 2' <<<"$view" >/dev/null
 }
 
 # Ends the rollout if the wrapper that replaced a loop fails. This waits for a good tick, because at first the warden still

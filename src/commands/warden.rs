@@ -74,7 +74,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             let senders = (backend.clone(), HeartbeatSender::listen(paths));
             let courier = Courier::new(senders, |(unit, heartbeats), notice| async move {
                 if notice.destination == Destination::Heartbeat
-                    && let Some(result) = heartbeats.send().await
+                    && let Some(result) = heartbeats.send(unit.may_send_pages()).await
                 {
                     return result;
                 }

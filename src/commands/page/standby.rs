@@ -18,15 +18,24 @@ use zeta_bft_paging::pager::outside::ANSWER_LIMIT;
 use zeta_bft_paging::settings::Address;
 use zeta_bft_report::{client, error_watch};
 
-/// The inode and change time of the original of the heartbeat's secret.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct SecretVersion(u64, i64, i64);
+/// Identifies the original of the heartbeat's secret.
+#[derive(PartialEq, Eq)]
+pub(super) struct SecretVersion {
+    inode: u64,
+    changed_at: (i64, i64),
+    /// Its line of the mount table. That has the original's path, which changes if its directory is moved away.
+    mount: Option<String>,
+}
 
 impl SecretVersion {
     /// `None` if the file was missing when the unit started, or has been replaced.
     pub(super) fn read(paths: &Paths) -> Option<Self> {
-        let file = fs::metadata(paths.run().join("page-originals/heartbeat-url")).ok()?;
-        (file.nlink() > 0).then(|| Self(file.ino(), file.ctime(), file.ctime_nsec()))
+        const ORIGINAL: &str = "page-originals/heartbeat-url";
+        let file = fs::metadata(paths.run().join(ORIGINAL)).ok().filter(|file| file.nlink() > 0)?;
+        let mounts = fs::read("/proc/self/mountinfo").unwrap_or_default();
+        let mount = String::from_utf8_lossy(&mounts).lines().find(|line| line.contains(ORIGINAL)).map(str::to_owned);
+
+        Some(Self { inode: file.ino(), changed_at: (file.ctime(), file.ctime_nsec()), mount })
     }
 }
 

@@ -26,7 +26,7 @@ pub fn rule() -> String {
          \x20   if (/transient/.test(action.lookup(\"polkit.message\"))) {{\n\
          \x20       return undefined;\n\
          \x20   }}\n\
-         \x20   if (/^zeta-bft-page@[0-9]{{1,20}}\\.service$/.test(unit)) {{\n\
+         \x20   if (/^zeta-bft-page@([0-9]{{1,20}}|warden)\\.service$/.test(unit)) {{\n\
          \x20       return polkit.Result.YES;\n\
          \x20   }}\n\
          \x20   return undefined;\n\
@@ -43,7 +43,7 @@ mod tests {
         let text = rule();
         assert_eq!(text.matches("polkit.Result.YES").count(), 1);
         assert_eq!(text.matches(".service").count(), 1);
-        assert!(text.contains(r"/^zeta-bft-page@[0-9]{1,20}\.service$/.test(unit)"), "{text}");
+        assert!(text.contains(r"/^zeta-bft-page@([0-9]{1,20}|warden)\.service$/.test(unit)"), "{text}");
         assert!(text.is_ascii());
     }
 }

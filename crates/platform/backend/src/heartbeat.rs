@@ -3,6 +3,7 @@
 //! The warden writes one line for each heartbeat, and gets one with the result. Only the page units' user may connect.
 
 use crate::BackendError;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,9 +51,16 @@ impl HeartbeatSender {
     }
 
     /// Has one heartbeat sent. `None` if that gives no result, so that the caller must start a page unit for it.
-    pub async fn send(&self) -> Option<Result<(), BackendError>> {
+    ///
+    /// A heartbeat must stop if pages could not be sent, so `may_page` tests that first.
+    pub async fn send(&self, may_page: impl Future<Output = bool>) -> Option<Result<(), BackendError>> {
         let mut slot = self.0.lock().await;
-        let mut stream = slot.take()?;
+        let mut stream = slot.take().filter(is_open)?;
+        if !may_page.await {
+            *slot = Some(stream);
+            return None;
+        }
+
         let exchange = async {
             socket::write_line(&mut stream, &()).await?;
             socket::read_line(&mut stream).await
@@ -63,4 +71,9 @@ impl HeartbeatSender {
         // A page command runs as the same user, and so could have written the text.
         Some(result.map_err(|why| BackendError::Refused(untrusted::line(&why))))
     }
+}
+
+/// The other end writes only when it is asked.
+fn is_open(stream: &BufReader<UnixStream>) -> bool {
+    stream.get_ref().try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }

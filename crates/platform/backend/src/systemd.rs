@@ -54,6 +54,12 @@ impl SystemdBackend {
     pub async fn send_page(&self, content: &[u8]) -> Result<(), BackendError> {
         pages::send(&self.client.live()?, &self.paths, content).await
     }
+
+    /// Whether systemd would start a page unit. Call this only while the check of the warden runs.
+    pub async fn may_send_pages(&self) -> bool {
+        let Ok(live) = self.client.live() else { return false };
+        pages::is_allowed(&live).await
+    }
 }
 
 /// Builds the request that asks the executor to perform a permitted action. `policy` is the warden's policy digest.

@@ -51,6 +51,7 @@ mod sample;
 pub mod sampler;
 pub mod schedule;
 pub mod service;
+mod service_outage;
 mod settings;
 mod stamp;
 pub mod table;

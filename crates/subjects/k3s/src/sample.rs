@@ -7,6 +7,7 @@ use crate::flannel::LostLink;
 use crate::log::RunLog;
 use crate::node::Condition;
 use crate::pressure::Level;
+use crate::service_outage::ServiceOutage;
 use crate::words::Port;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -122,30 +123,10 @@ pub struct CutOff {
     pub lasted: Duration,
 }
 
-/// Evidence that the `kubernetes` Service has stopped answering.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServiceOutage {
-    pub(crate) address: SocketAddr,
-    /// How the probe fails, such as `times out`.
-    pub(crate) failure: String,
-    pub(crate) has_cilium: bool,
-    /// Whether every endpoint answered in the latest round too.
-    #[serde(skip)]
-    pub(crate) is_confirmed: bool,
-}
-
 impl ServiceOutage {
     /// Whether k3s's own kube-proxy has the job. Cilium can answer on its health port, but has no `/livez` there.
     pub(crate) fn is_kube_proxys(&self, sample: &Sample) -> bool {
         if self.has_cilium { sample.kube_proxy.is_ok() } else { sample.kube_proxy.answers() }
-    }
-}
-
-impl std::fmt::Display for ServiceOutage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the kubernetes Service at {} {}", self.address, self.failure)?;
-        f.write_str(if self.is_confirmed { ", but its endpoints answer directly" } else { "" })?;
-        f.write_str(if self.has_cilium { "; Cilium runs on this node" } else { "" })
     }
 }
 

@@ -12,7 +12,7 @@ mod tests;
 pub use prober::addresses_for_root;
 
 use crate::changes::record::Experience;
-use crate::sample::ServiceOutage;
+use crate::service_outage::ServiceOutage;
 use crate::when::shown;
 use crate::{Probe, Sample};
 use std::collections::BTreeSet;

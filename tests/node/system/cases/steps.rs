@@ -223,20 +223,36 @@ fn heartbeats_start_no_unit_and_follow_their_secret(node: &Node) {
     let edits = [
         ("beat", "edited", "echo http://127.0.0.1:8998/edited >page-heartbeat-url"),
         ("edited", "replaced", "echo http://127.0.0.1:8998/replaced >new && mv new page-heartbeat-url"),
+        (
+            "replaced",
+            "moved",
+            "cd .. && cp -a keys new && sed -i s/replaced/moved/ new/page-heartbeat-url && mv keys old && mv new keys",
+        ),
     ];
 
-    for (old, new, edit) in edits {
+    let await_standby = |path: &str| {
         node.await_until("three heartbeats without a start of a unit", || {
             // The timer would take up to a minute.
             node.ask(&["systemctl", "start", CHECK]);
             let logged = unit_log();
-            await_beats(old, 3);
+            await_beats(path, 3);
             unit_log() == logged
         });
+    };
 
+    for (old, new, edit) in edits {
+        await_standby(old);
         node.sh(&format!("umask 077; cd /etc/zeta-bft/keys && {edit}")).expect_ok();
         await_beats(new, 1);
     }
+
+    await_standby("moved");
+    node.ask(&["systemctl", "mask", "--now", "polkit"]);
+    node.await_until("heartbeats stop, because no page could be sent", || {
+        node.exec(&["zeta-bft", "status"]).out.contains("heartbeat cannot be delivered")
+    });
+    node.sh("systemctl unmask polkit && systemctl start polkit").expect_ok();
+    await_beats("moved", 1);
 }
 
 fn a_run_step_runs_as_root_in_its_own_unit_and_then_the_crashed_unit_starts(

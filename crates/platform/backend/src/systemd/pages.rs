@@ -50,6 +50,13 @@ pub(super) async fn send(live: &Live, paths: &Paths, page: &[u8]) -> Result<(), 
     }
 }
 
+/// Asks systemd to start the check of the warden, which already runs. That takes a page's way through D-Bus and polkit,
+/// but starts and logs nothing.
+pub(super) async fn is_allowed(live: &Live) -> bool {
+    let Ok(manager) = manager(&live.connection).await else { return false };
+    manager.start_unit("zeta-bft-page@warden.service", FAIL).await.is_ok()
+}
+
 /// Starts the unit and returns its job's result, or `None` if the connection was lost first.
 async fn run(live: &Live, unit: &str) -> Result<Option<String>, BackendError> {
     let manager = manager(&live.connection).await.map_err(refused)?;

@@ -9,7 +9,7 @@
 //! * An unreadable record is treated as missing, and a failed write is only logged.
 
 use super::{Change, Changes, Fingerprint, Kind, STABLE, differences};
-use crate::sample::ServiceOutage;
+use crate::service_outage::ServiceOutage;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -237,7 +237,7 @@ fn a_change_of_the_host_is_named_when_the_next_start_fails_however_long_the_old_
         (|host| host.iptables = Some("nft".into()), "the iptables back end changed from bundled to nft"),
         (
             |host| host.volumes = [(DATA.into(), volume("/", 1))].into(),
-            "from the file system at /var/lib/rancher to the one at /",
+            "is now on the file system at /, and was on the one at /var/lib/rancher",
         ),
     ];
     for (change, said) in changes {
