@@ -195,7 +195,8 @@ fn the_units_meet_their_documented_exposure_scores(stage: &'static Stage) -> Res
         println!("systemd-analyze security {unit}: {level}");
         assert!(level * 10.0 <= f64::from(most), "{unit}: {level}");
     }
-    let verify = machine.exec(&["sh", "-c", "systemd-analyze verify --man=no /lib/systemd/system/zeta*"]);
+    // The pattern leaves out drop-in directories.
+    let verify = machine.exec(&["sh", "-c", "systemd-analyze verify --man=no /lib/systemd/system/zeta*[!d]"]);
     assert_eq!((verify.code, &*verify.err), (0, ""), "{verify}");
     Ok(())
 }
