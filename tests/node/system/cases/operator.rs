@@ -18,6 +18,7 @@ super::tests! {
     a_stop_during_an_episode_ends_it,
     a_stop_that_races_a_repair_leaves_the_unit_stopped,
     a_hold_survives_a_crash_of_the_warden,
+    a_restart_does_not_start_a_held_unit_through_a_dependant_that_was_loaded_later,
 }
 
 const SLEEPER: &str = "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/sleep infinity\n";
@@ -311,5 +312,24 @@ fn a_hold_survives_a_crash_of_the_warden(stage: &'static Stage) -> Result<(), Un
     node.ask(&["zeta-bft", "release", "worker", "--reason", "done"]);
     node.await_until("it runs again", || node.unit("worker.service").runs());
     assert_eq!(node.intents("worker"), 1);
+    Ok(())
+}
+
+/// systemd sends no signal for the subject when it loads a unit that depends on it.
+fn a_restart_does_not_start_a_held_unit_through_a_dependant_that_was_loaded_later(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let slow_to_restart = format!("{SLEEPER}Restart=always\nRestartSec=1h\n");
+    let config = Config::acting().service("db", &slow_to_restart, "").service("backup", SLEEPER, "");
+    let node = Node::healthy_with(stage, &config)?;
+    node.sh("set -e; systemd-run --unit app -p PartOf=db.service -p Wants=backup.service sleep infinity
+        zeta-bft hold backup --reason test; systemctl stop backup.service")
+        .expect_ok();
+
+    node.signal("db.service", "KILL");
+    let is_refused = || node.receipts_of("db").iter().any(|receipt| receipt.detail.contains("backup.service"));
+    let is_held_back = || node.exec(&["zeta-bft", "status"]).out.contains("backup.service");
+    node.await_until("the repair names the held unit", || is_refused() || is_held_back());
+    node.holds_for(WATCH, "the held unit stays down", || !node.unit("backup.service").runs());
     Ok(())
 }

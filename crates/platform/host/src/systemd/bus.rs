@@ -2,6 +2,7 @@
 
 use super::facts::{BUSY, Facts, Glance};
 use super::filter::{BUS, Filter};
+use super::links::Links;
 use super::proxy::{ManagerProxy, SERVICE, SYSTEMD, UNIT};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -110,6 +111,19 @@ pub(super) async fn glance(connection: Connection, path: String, unit: String) -
     let (_, _, _, active_state, sub_state, _, _, job, ..) = listed.into_iter().next().ok_or(Lost::NoUnit(unit))?;
     let freezer_state = freezer.and_then(|state| String::try_from(state).ok()).unwrap_or_default();
     Ok(Glance { invocation, active_state, sub_state, job, freezer_state })
+}
+
+/// Reads only the links in [`Links::dependants`]. All [`properties`] would delay a repair by milliseconds.
+pub(super) async fn dependants(connection: Connection, path: String) -> Result<Links, Lost> {
+    let unit = of_unit(&connection, path).await?;
+    let get = async |name| Ok::<_, Lost>((name, unit.get(UNIT.try_into()?, name).await?));
+    let lists = tokio::try_join!(get("RequiredBy"), get("RequisiteOf"), get("BoundBy"), get("ConsistsOf"))?;
+
+    let mut links = Links::default();
+    for (name, value) in <[_; 4]>::from(lists) {
+        links.set(name, &value);
+    }
+    Ok(links)
 }
 
 /// Reads the ID of a unit's current or last invocation. All zeros if it has not run.

@@ -187,7 +187,11 @@ impl Observer {
 
     /// systemd sends no D-Bus signal when it loads a unit that depends on this one.
     async fn look_for_new_dependants(&mut self, path: &str) -> Result<(), Lost> {
-        self.read(path).await?;
+        let current = self.attend(bus::dependants(self.connection.clone(), path.to_owned())).await??;
+        if self.units.get(path).is_some_and(|watched| watched.facts.links.dependants().ne(current.dependants())) {
+            self.read(path).await?;
+        }
+
         if self.graph.has_unread_units() { self.fetch_all().await } else { Ok(()) }
     }
 
