@@ -85,12 +85,12 @@ impl Quiet {
         self.rechecked_at = now;
     }
 
-    /// Once per [`RECHECK`], forgets the answers that can change while the files stay the same.
+    /// Once per [`RECHECK`], forgets the CLI's answers, because they can change while its files stay the same.
     pub fn expire_answers(&mut self, now: Timestamp) {
         if now.saturating_since(self.rechecked_at) >= RECHECK {
             self.rechecked_at = now;
             self.login_files = None;
-            self.probed_files.take_if(|files| !files.is_complete);
+            self.probed_files = None;
         }
     }
 
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_login_is_checked_again_an_hour_after_the_last_run_or_check() {
+    fn the_cli_is_asked_again_an_hour_after_the_last_run_or_check() {
         let mut quiet = Quiet::default();
         let mut checks = Vec::new();
 

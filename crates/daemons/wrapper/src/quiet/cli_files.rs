@@ -2,7 +2,6 @@
 
 use crate::program::Program;
 use std::path::{Path, PathBuf};
-use zeta_bft_harness::Harness;
 use zeta_bft_host::files;
 
 /// A larger package costs more to list than to start.
@@ -12,16 +11,11 @@ const MAX_WORDS: usize = 8;
 
 /// A value that changes with a program, its npm package or its interpreter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp {
-    hash: u64,
-    /// False if the program may start files that are not known, as a shell script or a version manager's shim does.
-    pub is_complete: bool,
-}
+pub(crate) struct Stamp(u64);
 
 /// `None` if there is no program `name`.
 pub(crate) async fn stamp(name: &str, working_dir: Option<&Path>) -> Option<Stamp> {
     let program = Program::find(name, working_dir).await?;
-    let is_shell_script = program.shell_commands().next().is_some();
     let started = program.shell_commands().flat_map(|words| words.into_iter().skip_while(|it| it != "exec").skip(1));
     let names: Vec<_> = program.interpreter().map(str::to_owned).into_iter().chain(started.take(MAX_WORDS)).collect();
 
@@ -32,29 +26,19 @@ pub(crate) async fn stamp(name: &str, working_dir: Option<&Path>) -> Option<Stam
 
     let read = move || {
         let real = program.path.canonicalize().ok()?;
-        let is_shim = package_of(&real).is_none() && is_shim(&program.path, &real);
-        // Nothing that a script in the Nix store starts can change.
-        let is_launcher = is_shell_script && !real.starts_with("/nix/store");
-
         let helpers = helpers.into_iter().filter_map(|path| path.canonicalize().ok());
         let roots = helpers.chain([real]).map(|path| package_of(&path).unwrap_or(&path).to_owned());
         let listed = list_trees(roots.collect());
-        let is_complete = !is_shim && !is_launcher && listed.len() < MAX_FILES;
+
         // A version manager renews its shims after each installation.
         let shims = program.path.parent().filter(|dir| dir.ends_with("shims")).map(Path::to_owned);
-        Some(Stamp { hash: files::stamp(listed.into_iter().chain(shims)), is_complete })
+        Some(Stamp(files::stamp(listed.into_iter().chain(shims))))
     };
     tokio::task::spawn_blocking(read).await.ok()?
 }
 
 fn package_of(file: &Path) -> Option<&Path> {
     file.ancestors().find(|dir| dir.parent().is_some_and(|it| it.ends_with("node_modules")))
-}
-
-/// Whether `link` leads to a program that serves many names. A native installer's link leads to a path with the CLI's.
-fn is_shim(link: &Path, real: &Path) -> bool {
-    let real = real.to_string_lossy();
-    link.is_symlink() && !Harness::ALL.iter().any(|cli| real.contains(cli.name()))
 }
 
 /// The `roots` and what is below them, up to about [`MAX_FILES`].
@@ -78,7 +62,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     #[tokio::test]
-    async fn the_stamp_follows_the_package_and_the_interpreter_but_is_incomplete_for_a_launcher() {
+    async fn the_stamp_follows_the_package_and_the_interpreter_also_through_a_launcher() {
         let dir = tempfile::tempdir().unwrap();
         let file = |name: &str| dir.path().join(name);
         let stamp_of = |name| stamp(name, Some(dir.path()));
@@ -95,12 +79,6 @@ mod tests {
         }
 
         fs::write(file("script"), "#!/bin/sh\nexec ./gemini\n").unwrap();
-        fs::write(file("mise"), "binary").unwrap();
-        symlink("mise", file("codex")).unwrap();
-        for (name, is_complete) in [("./gemini", true), ("./script", false), ("./codex", false)] {
-            assert_eq!(stamp_of(name).await.unwrap().is_complete, is_complete, "{name}");
-        }
-
         let before = stamp_of("./script").await;
         fs::write(file("node_modules/cli/lib/chunk.js"), "updated").unwrap();
         assert_ne!(stamp_of("./script").await, before, "the package that the launcher starts");
