@@ -11,6 +11,9 @@ use crate::schedule;
 use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::types::SubjectName;
 
+/// As in the agent's `PingSchedule`.
+const MIN_ROUND_INTERVALS: u32 = 16;
+
 impl World {
     /// If the agent's timer is due, reads its peers' liveness files (pulses) and writes its own.
     pub(super) fn exchange_pulses(&mut self, index: usize) {
@@ -56,15 +59,16 @@ impl World {
         self.guardian_effects(index, fetches);
     }
 
-    /// Whether the agent skips this ping. An idle agent pings an unchanged wrapper only once per `idle_round` interval.
-    /// Also records the ping, for comparison in the next call.
+    /// Whether the agent skips this ping. An idle agent pings an unchanged wrapper only once per round, as
+    /// `PingSchedule` does. Also records the ping, for comparison in the next call.
     pub(super) fn skips_ping(&mut self, index: usize, subject: &SubjectName) -> bool {
         let now = self.boottime();
         let Some(wrapper) = self.wrappers.get(subject).filter(|_| self.plan.pulses) else { return false };
         let Some(AgentProcess { role: Role::Correct(guardian), pinged, .. }) = &mut self.agents[index] else {
             return false;
         };
-        let ping = (now.next_multiple_of(guardian.idle_round()), wrapper.pid, wrapper.ticks.clone());
+        let round = guardian.idle_round().max(self.policy.timing.ping * MIN_ROUND_INTERVALS);
+        let ping = (now.next_multiple_of(round), wrapper.pid, wrapper.ticks.clone());
         pinged.insert(subject.clone(), ping.clone()) == Some(ping) && guardian.is_idle(now)
     }
 }
