@@ -5,7 +5,7 @@ use crate::node::PATIENCE;
 use crate::stage::Stage;
 use std::time::Duration;
 
-const FETCH: &str = include_str!("packages/fetch.sh");
+pub const FETCH: &str = include_str!("packages/fetch.sh");
 const INSTALL: &str = "DEBIAN_FRONTEND=noninteractive apt-get -qy install --no-install-recommends /opt/packages/*.deb";
 const INSTALL_LIMIT: Duration = Duration::from_mins(15);
 
@@ -15,12 +15,7 @@ pub fn layer(stage: &Stage, name: &str, packages: &str) -> Result<Layer, Unavail
 
     stage.lab.cached(name, &[FETCH, INSTALL, packages, &base], |layer| {
         let directory = format!("{}/{name}-downloads/packages", stage.lab.place());
-        let mut fetch = vec!["sh", "-c", FETCH, "fetch.sh", &directory, &base];
-        fetch.extend(packages.split(' '));
-        let fetched = run(INSTALL_LIMIT, &fetch);
-        if !fetched.ok() {
-            return Err(Unavailable::FetchFailed(format!("cannot fetch {packages}: {}", fetched.err)));
-        }
+        fetch(stage, &directory, packages)?;
 
         let machine = stage.lab.machine(name, &[&stage.debian])?;
         machine.boot()?;
@@ -28,6 +23,19 @@ pub fn layer(stage: &Stage, name: &str, packages: &str) -> Result<Layer, Unavail
         machine.exec_within(INSTALL_LIMIT, &["sh", "-c", INSTALL]).expect_ok();
         Ok(std::fs::rename(machine.into_layer()?.path(), layer)?)
     })
+}
+
+/// Downloads these space-separated packages, with those that they need and the stage's image lacks.
+pub fn fetch(stage: &Stage, directory: &str, packages: &str) -> Result<(), Unavailable> {
+    let base = stage.debian.path().to_string_lossy();
+    let mut command = vec!["sh", "-c", FETCH, "fetch.sh", directory, &base];
+    command.extend(packages.split(' '));
+
+    let fetched = run(INSTALL_LIMIT, &command);
+    if !fetched.ok() {
+        return Err(Unavailable::FetchFailed(format!("cannot fetch {packages}: {}", fetched.err)));
+    }
+    Ok(())
 }
 
 pub fn copy_into(machine: &Machine<'_>, source: &str, directory: &str) {

@@ -3,16 +3,18 @@
 //! The node is not NixOS: `nixos/imitation` makes it from Debian 13, and stands in for the boot and for
 //! `nixos-rebuild`. The assertions are in `nixos/scenarios.sh` and `nixos/migration.sh`.
 
-use crate::kube;
 use crate::lab::{Layer, Machine, Unavailable, run};
 use crate::stage::{self, Stage};
+use crate::{kube, packages};
 use std::time::Duration;
 
 super::tests! {
     the_nixos_module_survives_switches_a_rollback_and_a_reboot,
 }
 
-const FETCH: &str = include_str!("nixos/imitation/fetch.sh");
+const PACKAGES: &str = "nix-bin jq";
+/// The packages are not installed, because the imitation copies their files into its Nix store.
+const UNPACK: &str = r#"umask 022; for package in "$1"/*.deb; do dpkg-deb --extract "$package" "$2"; done"#;
 const COPY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/system/cases/nixos/imitation/copy.sh");
 /// The scripts' directory on the node.
 const SCRIPTS: &str = "/etc/nixos/zeta-bft/tests/node/system/cases/nixos";
@@ -44,8 +46,10 @@ fn boot_and_run(machine: &Machine<'_>, scenarios: &str) -> Result<(), Unavailabl
 fn nix_layer(stage: &Stage) -> Result<Layer, Unavailable> {
     let base = stage.debian.path().to_string_lossy();
 
-    stage.lab.cached("nix", &[FETCH, &base], |layer| {
-        let fetched = run(LIMIT, &["sh", "-c", FETCH, "fetch.sh", &layer.to_string_lossy(), &base]);
-        if fetched.ok() { Ok(()) } else { Err(Unavailable::FetchFailed(format!("cannot fetch Nix: {}", fetched.err))) }
+    stage.lab.cached("nix", &[packages::FETCH, PACKAGES, UNPACK, &base], |layer| {
+        let downloads = format!("{}/nix-downloads", stage.lab.place());
+        packages::fetch(stage, &downloads, PACKAGES)?;
+        run(LIMIT, &["sh", "-ec", UNPACK, "sh", &downloads, &layer.to_string_lossy()]).expect_ok();
+        Ok(())
     })
 }
