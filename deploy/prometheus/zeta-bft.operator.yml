@@ -164,7 +164,7 @@ spec:
             namespace: "monitoring"
             severity: warning
           annotations:
-            summary: "{{ $labels.node }}: {{ $labels.subject }} is blocked by its quota, login, vendor, network or disk"
+            summary: "{{ $labels.node }}: {{ $labels.subject }} is blocked by its quota, login, vendor, network or disk, or by a missing CLI"
             runbook_url: docs/operations.md#zetabftsubjectblocked
 
         # Without a quorum every subject is unknown, and ZetaBftQuorumLost says so once.

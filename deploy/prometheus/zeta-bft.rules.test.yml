@@ -45,7 +45,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, subject: otto, health: blocked, severity: warning}
             exp_annotations:
-              summary: "a: otto is blocked by its quota, login, vendor, network or disk"
+              summary: "a: otto is blocked by its quota, login, vendor, network or disk, or by a missing CLI"
               runbook_url: docs/operations.md#zetabftsubjectblocked
 
   - name: unknown health fires only while there is a quorum

@@ -5,7 +5,7 @@ use super::services::State;
 use super::{Failure, refusal};
 use std::path::Path;
 use zeta_bft_config::loaded::{self, Daemon, Snapshot};
-use zeta_bft_config::probe::address_of;
+use zeta_bft_config::probe::{Target, address_of};
 use zeta_bft_config::{self as config, Settings, roster};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_report::listeners;
@@ -49,12 +49,17 @@ pub(super) fn try_probe(settings: &Settings, subject: &SubjectName, say: &dyn Fn
         ));
     }
 
-    trial::run(settings, probe)?.map_err(|error| {
-        refusal(
-            format!("the probe fails in the agents' sandbox, so nothing was changed: {target}: {error}"),
+    let hint = match target {
+        Target::Http { .. } | Target::Tcp { .. } => {
+            "check the service and the probe's address, which must be on loopback"
+        }
+        Target::Exec { .. } => {
             "check the service and the probe. An agent is not root, reaches only loopback, and cannot see /home, /root \
-             or the node's /tmp",
-        )
+             or the node's /tmp"
+        }
+    };
+    trial::run(settings, probe)?.map_err(|error| {
+        refusal(format!("the probe fails in the agents' sandbox, so nothing was changed: {target}: {error}"), hint)
     })?;
     say(&format!("the probe passes in the agents' sandbox: {target}"));
     Ok(())

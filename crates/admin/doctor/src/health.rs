@@ -8,6 +8,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_report::Report;
 use zeta_bft_status::attention::Attention;
+use zeta_bft_status::health;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
 /// The kinds of problem that mean that a subject tries to work and cannot.
@@ -105,10 +106,11 @@ fn pause(subject: &SubjectView, section: &mut Section) {
     }
 }
 
-/// Points to a shared cause if every persona is listed as not working.
+/// Points to a shared cause if every persona is listed as not working. A missing CLI is a persona's own cause.
 fn shared_cause(view: &QuorumView, problems: &[Problem], section: &mut Section) {
-    let is_down =
+    let is_listed =
         |persona| problems.iter().any(|problem| is_health_of(problem, persona) && NOT_WORKING.contains(&problem.kind));
+    let is_down = |persona| is_listed(persona) && !health::assess(view, persona).awaits_cli();
     let mut personas = view.subjects.iter().filter(|subject| subject.kind == KindName::Persona).peekable();
 
     if personas.peek().is_some() && personas.all(is_down) {

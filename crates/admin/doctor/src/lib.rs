@@ -106,7 +106,10 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
     }
 
     let mut sections = vec![configuration];
-    sections.extend(settings.and_then(permissions::check));
+    if let Some(settings) = settings {
+        let stopped = units.as_ref().map(|units| units::stopped_personas(settings, units)).unwrap_or_default();
+        sections.extend(permissions::check(settings, &stopped));
+    }
     if on_node {
         match &accounts {
             Ok(accounts) => sections.extend(check_installed_node(&node, settings, (&cast, accounts), &units).await),

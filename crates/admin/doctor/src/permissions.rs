@@ -3,16 +3,17 @@
 use super::finding::{Group, Section};
 use crate::clis;
 use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::brief::REPORT_PROMPT;
 use zeta_bft_settings::platform::platform;
 
 /// Adds a note for each persona whose CLI runs read-only or that may write without `progress`, and a warning if
-/// personas share a model family. `None` if there is nothing to report.
+/// personas share a model family. The `stopped` personas get no note. `None` if there is nothing to report.
 ///
 /// Read-only is the default and can be intended, so it is only a note. A warning would change `doctor`'s exit code.
-pub(super) fn check(settings: &Settings) -> Option<Section> {
+pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Section> {
     let mut section = Section::new(Group::Configuration);
-    for (name, persona) in &settings.personas {
+    for (name, persona) in settings.personas.iter().filter(|(name, _)| !stopped.contains(name)) {
         let Some(harness) = persona.cli() else { continue };
         if !harness.is_read_only(&persona.command) {
             if persona.work.progress.is_none() {

@@ -9,6 +9,7 @@ use zeta_bft_backend::systemd::wrapper::Definition;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{Action, SubjectKind};
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_settings::platform::platform;
@@ -150,6 +151,15 @@ pub(super) fn without_wrapper(settings: &Settings, said: &BTreeMap<String, UnitF
         said.get(unit).is_some_and(|facts| tests.iter().any(|test| test(part, facts)))
     };
     wanted(settings).into_iter().filter(is_listed).map(|(unit, _)| unit).collect()
+}
+
+/// The personas that the configuration keeps stopped.
+pub(super) fn stopped_personas(settings: &Settings, said: &BTreeMap<String, UnitFacts>) -> Vec<PersonaId> {
+    let stopped = |(unit, part): (String, Part)| match &part {
+        Part::Of(Role::Wrapper(persona)) if is_declared_stopped(&part, said.get(&unit)?) => Some(persona.clone()),
+        _ => None,
+    };
+    wanted(settings).into_iter().filter_map(stopped).collect()
 }
 
 fn is_unadopted(part: &Part, facts: &UnitFacts) -> bool {

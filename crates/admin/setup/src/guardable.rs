@@ -7,7 +7,8 @@ use zeta_bft_config::full_unit_name;
 use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_settings::platform::platform;
 
-const PROPERTIES: &str = "Id,LoadState,ActiveState,UnitFileState,Type,MainPID,ConsistsOf,TriggeredBy,Triggers";
+const PROPERTIES: &str =
+    "Id,LoadState,ActiveState,UnitFileState,Type,RemainAfterExit,MainPID,ConsistsOf,TriggeredBy,Triggers";
 
 /// The real name of the service that `typed` names, which may be an alias or lack `.service`.
 pub fn find(typed: &str) -> Result<String, Failure> {
@@ -53,6 +54,8 @@ fn objection(unit: &str, shown: &Properties) -> Option<(&'static str, String)> {
         ("only groups other units, and has no process to watch", hint)
     } else if !is_service {
         ("is not a service", guard_each("Triggers").unwrap_or_else(|| "name a .service unit".to_owned()))
+    } else if has_no_process && get("RemainAfterExit") == "no" && !is_triggered {
+        ("runs once and exits, so it has no process to watch", "if it is a regular job, start its timer".to_owned())
     } else if get("UnitFileState") == "disabled" && !is_triggered {
         ("is disabled, so it would not be repaired", platform().enable(unit, &format!("systemctl enable --now {unit}")))
     } else if !is_started && !is_triggered {
@@ -89,6 +92,7 @@ mod tests {
             ("a.service", "UnitFileState=disabled", "is disabled"),
             ("a.service", "ActiveState=failed", "systemctl start a.service"),
             ("a.service", "Type=oneshot\nMainPID=0\nConsistsOf=a@1.service", "`zeta-bft guard a@1.service`"),
+            ("a.service", "Type=oneshot\nRemainAfterExit=no\nActiveState=inactive\nMainPID=0", "runs once"),
             ("a.target", "ConsistsOf=b.service c.timer", "runs: `zeta-bft guard b.service`"),
             ("a.timer", "Triggers=a.service", "`zeta-bft guard a.service`"),
             ("k3s-agent.service", "", "its own checks"),

@@ -116,17 +116,17 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
         ),
         (_, Some(Reason::Disabled)) => match site.unit(name) {
             Some(unit) => {
-                format!("To guard it again, {}.", platform().enable(unit, &format!("systemctl enable --now {unit}")))
+                format!("To guard it, {}.", platform().enable(unit, &format!("systemctl enable --now {unit}")))
             }
-            None => "To guard it again, enable its unit and start it.".to_owned(),
+            None => "To guard it, enable its unit and start it.".to_owned(),
         },
         (_, Some(Reason::Masked)) => match site.unit(name) {
             Some(unit) => {
                 let persona = (subject.kind == KindName::Persona).then_some(name.as_str());
                 let command = format!("{} && systemctl start {unit}", unmask_command(unit));
-                format!("To guard it again, {}.", platform().unmask(unit, persona, &command))
+                format!("To guard it, {}.", platform().unmask(unit, persona, &command))
             }
-            None => "To guard it again, unmask its unit and start it.".to_owned(),
+            None => "To guard it, unmask its unit and start it.".to_owned(),
         },
         (_, Some(Reason::FrozenUnit)) => format!("To resume it, {}.", systemctl("thaw")),
         (_, Some(Reason::Dependency)) => "Find the failed unit with `systemctl --failed`.".to_owned(),

@@ -22,6 +22,8 @@ fn installing_the_package_and_running_init_starts_a_committee(stage: &'static St
         let status = node.exec(&["zeta-bft", "status"]);
         status.code == 1 && status.out.contains("3 of 6 subjects ok") && status.out.contains("otto: waits for its CLI")
     });
+    let doctor = node.exec(&["zeta-bft", "doctor", "--json"]);
+    assert!(doctor.code == 2 && !doctor.out.contains("no-persona-works"), "{doctor}");
     for unit in ["zeta-bft.target", "zeta-bft-warden.service"] {
         node.await_until(unit, || node.exec(&["systemctl", "is-active", unit]).ok());
     }

@@ -63,7 +63,7 @@ guard_changes_nothing_after_a_mistake_or_a_second_time() {
 the_node_is_healthy_without_personas() {
     within 30 zeta-bft status || violation "\`status\` fails: $(zeta-bft status | xargs -d '\n')"
     local errors
-    errors=$({ zeta-bft doctor --json || true; } | tr -d '\n' | grep -o '{[^{}]*}' | grep -E '"(error|warning)"' | grep -E 'otto|lior|vera|persona') || true
+    errors=$({ zeta-bft doctor --json || true; } | tr -d '\n' | grep -o '{[^{}]*}' | grep -E '"(error|warning|persona-read-only)"' | grep -E 'otto|lior|vera|persona') || true
     [[ -z $errors ]] || violation "\`doctor\` reports the stopped personas: ${errors//$'\n'/ }"
 }
 
