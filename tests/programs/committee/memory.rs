@@ -1,21 +1,41 @@
 //! The daemons stop growing once their bounded histories are full.
 
-use super::node::{Config, Node, PATIENCE, TestDir};
+use super::node::{Config, Node, PATIENCE, TestDir, lines_in};
 use super::process::kill;
+use super::rollback::{GOOD, publish};
 use rustix::process::Signal;
 use std::fs;
 
 /// The warden's receipts, which take the longest to fill, hold this many repairs.
 const WARM_UP: usize = 256;
-const WINDOW: usize = 64;
+const REPAIRS: usize = 64;
+const CHECKS: usize = 256;
 /// The allocator may take a step in one window, but a leak shows in all.
 const MAX_WINDOWS: usize = 6;
 const MAX_BYTES_PER_REPAIR: usize = 512;
+const MAX_BYTES_PER_CHECK: usize = 16;
 
 fn anonymous_bytes(pid: u32) -> usize {
     let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).expect("the daemon still runs");
     let kib = rollup.lines().find_map(|line| line.strip_prefix("Anonymous:")?.trim().strip_suffix(" kB"));
     kib.unwrap().parse::<usize>().unwrap() * 1024
+}
+
+/// Each daemon must have one `window` of repetitions in which it grows by at most `max_bytes` for each.
+fn assert_flat(daemons: &[u32], max_bytes: usize, window: usize, repeat: impl Fn(usize)) {
+    let mut least_growth = vec![usize::MAX; daemons.len()];
+    for _ in 0..MAX_WINDOWS {
+        let before: Vec<_> = daemons.iter().copied().map(anonymous_bytes).collect();
+        repeat(window);
+        for ((least, before), pid) in least_growth.iter_mut().zip(before).zip(daemons) {
+            *least = (anonymous_bytes(*pid).saturating_sub(before) / window).min(*least);
+        }
+
+        if least_growth.iter().all(|bytes| *bytes <= max_bytes) {
+            return;
+        }
+    }
+    panic!("the daemons grow by at least {least_growth:?} bytes each time");
 }
 
 fn repair(node: &Node, times: usize) {
@@ -34,17 +54,25 @@ fn the_warden_and_an_agent_do_not_grow_with_further_repairs() {
     let daemons = [node.warden().unwrap(), node.pid("otto/agent")];
     repair(&node, WARM_UP);
 
-    let mut least_growth = [usize::MAX; 2];
-    for _ in 0..MAX_WINDOWS {
-        let before = daemons.map(anonymous_bytes);
-        repair(&node, WINDOW);
-        for ((least, before), pid) in least_growth.iter_mut().zip(before).zip(daemons) {
-            *least = (anonymous_bytes(pid).saturating_sub(before) / WINDOW).min(*least);
-        }
+    assert_flat(&daemons, MAX_BYTES_PER_REPAIR, REPAIRS, |times| repair(&node, times));
+}
 
-        if least_growth.iter().all(|bytes| *bytes <= MAX_BYTES_PER_REPAIR) {
-            return;
-        }
-    }
-    panic!("the warden and the agent grow by at least {least_growth:?} bytes for each repair");
+#[test]
+fn a_quiet_wrapper_does_not_grow_with_further_checks() {
+    let dir = TestDir::new();
+    let checks = dir.file("checks");
+    publish(dir.path(), "claude", "1.0.0", GOOD);
+    let options = format!(
+        "harness = 'claude'\nprogram = '{}'\nworking_dir = '{}'\nbrief = true\nquiet_interval = '4h'\n\
+         tick_interval = '10ms'\nprobe = ['/bin/sh', '-c', 'echo >>checks']\n",
+        dir.file("claude"),
+        dir.path().display()
+    );
+    let node = dir.up(&Config::default().persona("lior", options), &[]);
+
+    let check = |times| {
+        let wanted = lines_in(&checks) + times;
+        node.wait_until(PATIENCE, "the wrapper has checked its CLI", || lines_in(&checks) >= wanted);
+    };
+    assert_flat(&[node.pid("lior")], MAX_BYTES_PER_CHECK, CHECKS, check);
 }
