@@ -43,6 +43,17 @@ fn with_guard_posts_damaged_settings_are_restored_and_a_good_update_stays() {
 }
 
 #[test]
+fn a_good_update_that_was_rolled_back_for_a_fault_of_the_settings_is_put_back() {
+    let node = start(|config| config);
+    publish(node.path(), "update", "1.1.0", GOOD);
+    run_in_next_tick(&node, r#"echo '{"env":{"PATH":"/missing"}}' >cli.json; mv update claude"#);
+
+    await_page(&node, &[FILE, "was restored"]);
+    await_good_tick(&node);
+    assert_eq!((installed(&node).as_str(), steps(&node)), ("1.1.0", vec![2, 2]));
+}
+
+#[test]
 fn damaged_settings_and_a_bad_release_are_both_rolled_back_once_a_hold_ends() {
     let node = start(|config| config);
     node.ask(&["hold", "otto", "--reason", "test"]);

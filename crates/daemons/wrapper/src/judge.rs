@@ -166,26 +166,28 @@ impl Case<'_> {
         let failure = failure.map(|text| Digest::of(text.as_bytes()).to_string());
 
         let is_on_trial = cli.is_on_trial();
-        let calls_have_run = self.before.persona.calls_have_run_with(self.run.program, Some(cli));
-        let is_excused = symptom == Symptom::IsBlocked
-            || self.tick.settings.excuses_update
-            || (is_on_trial && symptom == Symptom::CallsCannotRun && calls_have_run)
-            || (is_on_trial && failure.is_some() && failure == cli.earlier_failure);
-        cli.is_failing = is_on_trial && !is_excused;
-        if is_excused {
+        let has_passed =
+            symptom == Symptom::CallsCannotRun && self.before.persona.calls_have_run_with(self.run.program, Some(cli));
+        let is_like = |other: &Option<String>| failure.is_some() && failure == *other;
+        let has_other_cause = symptom == Symptom::IsBlocked || self.tick.settings.excuses_update;
+        cli.is_failing = is_on_trial && !has_other_cause && !has_passed && !is_like(&cli.earlier_failure);
+        if has_other_cause {
             return None;
         }
 
         if let Some(rollback) = &mut cli.rollback {
-            rollback.failures = rollback.failures.saturating_add(1);
+            // After a restore of the settings, a good tick would no longer show that the rollback has helped.
+            let is_last_test = self.tick.settings.suspect.is_some();
+            rollback.count_failure(is_last_test && is_like(&cli.update_failure));
         }
-        if is_on_trial {
+        if cli.is_failing {
             cli.good_ticks = 0;
+            cli.update_failure = failure;
         } else if !self.tick.cli_changed_meanwhile {
             // An update during the tick may have caused its failure, and so must not be excused by it.
             cli.earlier_failure = failure;
         }
-        (is_on_trial && !cli.is_cleared).then_some(reason)
+        (cli.is_failing && !cli.is_cleared).then_some(reason)
     }
 
     fn verdict(&self, symptom: Symptom, cause: Cause, persona: &PersonaHistory) -> Verdict {

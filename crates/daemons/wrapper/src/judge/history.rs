@@ -46,6 +46,11 @@ impl Attempt {
         self.keeps_failing() && !self.helped
     }
 
+    /// A conclusive failure needs no second one.
+    pub(super) fn count_failure(&mut self, is_conclusive: bool) {
+        self.failures = self.failures.saturating_add(1).max(if is_conclusive { FAILS_TOO } else { 0 });
+    }
+
     pub(super) const fn is_unproven(self) -> bool {
         !self.keeps_failing() && !self.helped
     }
@@ -64,6 +69,8 @@ pub(crate) struct CliHistory {
     pub is_failing: bool,
     /// A digest of how the last tick before the update failed. The error line itself may hold a secret.
     pub earlier_failure: Option<String>,
+    /// The same for the last tick that counted against an update.
+    pub update_failure: Option<String>,
     /// The rollback that installed this version.
     pub rollback: Option<Attempt>,
 }
@@ -77,6 +84,7 @@ impl CliHistory {
         self.good_ticks = self.good_ticks.saturating_add(1);
         self.is_failing = false;
         self.earlier_failure = None;
+        self.update_failure = None;
         self.rollback = self.rollback.map(|_| Attempt { failures: 0, helped: true });
     }
 }

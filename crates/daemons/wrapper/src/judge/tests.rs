@@ -79,8 +79,9 @@ impl Wrapper {
 
     fn install(&mut self, installed: String, rollback: Option<Attempt>) {
         let is_update = installed != self.saved;
-        let earlier_failure = self.cli().earlier_failure.take();
-        *self.cli() = CliHistory { installed, is_update, rollback, earlier_failure, ..CliHistory::default() };
+        let CliHistory { earlier_failure, update_failure, .. } = self.cli().clone();
+        *self.cli() =
+            CliHistory { installed, is_update, rollback, earlier_failure, update_failure, ..CliHistory::default() };
     }
 
     /// `None` if the event is no tick.
@@ -271,6 +272,8 @@ fn an_update_is_blamed_only_for_a_new_failure_that_a_release_can_cause() {
         (&[Update, NoCall, NoCall, NoCall, Crash], &[Good, Good, Good, Broken]),
         (&[Http400, Update, Restart, Http400, Crash], &[Unconfirmed, Blocked, Rollback]),
         (&[NotFound, Update, NotFound, NotFound], &[Good, Good, Blocked]),
+        (&[Update, CallWorks, NotFound, Update, NotFound, NotFound], &[Good, Good, Good, Blocked]),
+        (&[Update, NotFound, Update, NotFound], &[Rollback, Rollback]),
         (
             &[Update, NotFound, NoCall, NoCall, NoCall, Restart, NoCall, NotFound],
             &[Rollback, Good, Good, Good, Good, Rollback],
@@ -304,6 +307,19 @@ fn only_a_call_that_runs_shows_that_a_repair_has_brought_calls_back() {
             let attempt = wrapper.cli().rollback.or(wrapper.history.restore);
             assert_eq!(attempt, Some(expected), "{repair:?} {after:?}");
         }
+    }
+}
+
+#[test]
+fn a_rollback_has_failed_if_the_settings_are_then_suspected_of_the_same_failure() {
+    for (update_fails, old_fails, has_failed) in
+        [(NotFound, NotFound, true), (Http400, Http400, true), (Crash, Http400, false)]
+    {
+        let mut wrapper = Wrapper::working();
+        wrapper.play(&[OwnEdit, Update, update_fails, update_fails, update_fails, RollBack]);
+
+        assert!(wrapper.tick(old_fails).suspects_settings);
+        assert_eq!(wrapper.cli().rollback.unwrap().has_failed(), has_failed, "{update_fails:?}, then {old_fails:?}");
     }
 }
 

@@ -28,6 +28,9 @@ pub(super) struct Record {
     pub tools_worked: Worked,
     /// A checksum of how the last tick before the update failed. The error line itself may hold a secret.
     pub earlier_failure: Option<String>,
+    /// The same for the last tick that counted against an update.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub update_failure: Option<String>,
     /// False until a tick has worked with the saved copy. Release 0.4.0 knew an update by its contents, and may have
     /// left one on trial.
     pub has_metadata_ids: bool,

@@ -28,6 +28,7 @@ impl Trial {
             good_ticks: self.good_ticks,
             is_failing: self.record.failing.as_ref() == Some(&self.installed),
             earlier_failure: self.record.earlier_failure.clone(),
+            update_failure: self.record.update_failure.clone(),
             rollback: self.record.rollback.as_ref().filter(|_| self.is_saved()).map(|rollback| rollback.attempt()),
         }
     }
@@ -36,6 +37,7 @@ impl Trial {
         self.good_ticks = history.good_ticks;
         self.record.failing = history.is_failing.then_some(history.installed);
         self.record.earlier_failure = history.earlier_failure;
+        self.record.update_failure = history.update_failure;
         if let Some((rollback, attempt)) = self.record.rollback.as_mut().zip(history.rollback) {
             rollback.failures = attempt.failures;
             rollback.helped = attempt.helped;

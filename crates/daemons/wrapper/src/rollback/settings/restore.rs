@@ -87,8 +87,9 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
         tracked.was_put_back = false;
         tracked.has_answered = false;
 
-        // A CLI that ignores a damaged file ignores its deny rules too, so such a file is never put back.
-        let may_return = finding.fails_ticks && !finding.lacks_restriction && !restore.was_approved;
+        // A file that is damaged in itself would keep the persona down after any other fault has ended.
+        let may_be_sound = finding.fails_ticks && !finding.needs_no_tick();
+        let may_return = may_be_sound && !finding.lacks_restriction && !restore.was_approved;
         let replaceable = may_return.then(|| tracked.seen.clone());
         let damage = finding.damage;
         restore.files.push(Restored { path: path.clone(), rejected, damage, replaceable, was_undone: false });

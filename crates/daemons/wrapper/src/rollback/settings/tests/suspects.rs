@@ -78,6 +78,19 @@ async fn a_copy_that_does_not_help_is_tried_only_once() {
 }
 
 #[tokio::test]
+async fn a_file_that_does_not_parse_is_not_put_back_when_ticks_fail_for_another_reason() {
+    let home = Home::with(STATE, "{}").await;
+    home.work(|| home.write("{")).await;
+    home.fail(TickResult::Failed(format!("cannot load {}", home.file.display()))).await;
+    assert_eq!(home.restore(Step), "{}");
+
+    for _ in 0..3 {
+        home.fail(TickResult::Failed("another fault".into())).await;
+    }
+    assert_eq!(fs::read_to_string(&home.file).unwrap(), "{}");
+}
+
+#[tokio::test]
 async fn a_restore_that_was_undone_is_never_reported_again() {
     for is_edited in [false, true] {
         let home = Home::with(JSON, &with_url("good")).await;
