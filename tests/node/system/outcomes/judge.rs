@@ -258,7 +258,7 @@ impl Judge {
             Event::GetsGoodRelease { version } => state.upgrade = Some((version.clone(), now)),
             Event::GetsBadRelease => state.upgrade = None,
             Event::Runbook { .. } => {}
-            Event::Paged(page) | Event::Resolved(page) if page.reports_a_repair() => {}
+            Event::Paged(page) | Event::Resolved(page) if page.reports_no_outage() => {}
             Event::Paged(page) => {
                 state.open_pages.retain(|open| !open.is_same_alert(page));
                 state.open_pages.push(page.clone());

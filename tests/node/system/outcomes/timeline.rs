@@ -92,9 +92,10 @@ impl Page {
         says_so || CAUSES_FOR_A_PERSON.contains(&self.cause.as_str())
     }
 
-    /// Whether the page tells of a finished repair, not of an outage.
-    pub fn reports_a_repair(&self) -> bool {
-        (self.cause == "settings" && self.reason.starts_with("restored")) || self.cause == "k3s_config_rolled_back"
+    /// Whether the page tells of a finished repair or a lost restriction. It then stands for no outage, and may outlast one.
+    pub fn reports_no_outage(&self) -> bool {
+        let is_about_an_edit = self.reason.starts_with("restored") || self.reason.starts_with("loosened");
+        (self.cause == "settings" && is_about_an_edit) || self.cause == "k3s_config_rolled_back"
     }
 
     pub fn is_same_alert(&self, other: &Self) -> bool {
