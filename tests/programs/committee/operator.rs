@@ -50,6 +50,7 @@ fn observe_mode_records_a_repair_without_running_it() {
     assert_eq!(would, [(ReceiptKind::WouldAct, "lior".to_owned())], "once per run and class");
     let history = node.history();
     assert_eq!((&history[0]["outcome"], &history[0]["kind"]), (&"would_act".into(), &"WOULD_ACT".into()));
+    assert!(node.ask(&["history"]).contains("restart of lior after CRASH: not run (observe mode)"));
     assert_eq!(node.quorum().view["mode"], "observe");
     node.verify();
 }

@@ -67,6 +67,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::node_brief::Sources;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::PersonaSettings;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::service_manager::{feed_watchdog, notify, set_status};
 use zeta_bft_host::users::Login;
@@ -137,6 +138,10 @@ pub async fn run(
     let exposition = metrics.exposition();
     let health = Health::starting();
     let progress = Progress::new(config.settings.tick_interval, metrics);
+    if config.posts.is_none() {
+        // The agents take a wrapper that has begun no tick for an idle host of guard posts, which is healthy.
+        progress.begin(clock::now());
+    }
 
     let socket = config.paths.wrapper_socket(&config.persona);
     let service =

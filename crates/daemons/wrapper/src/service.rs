@@ -52,11 +52,11 @@ impl Progress {
         change(&mut reported.state)
     }
 
-    /// Records the start of a tick and returns its number.
+    /// Records the start of a tick and returns its number. A tick that is running keeps its number.
     pub(crate) fn begin(&self, at: Timestamp) -> u64 {
         self.metrics.tick_began();
         self.change(|state| {
-            state.begun += 1;
+            state.begun += u64::from(state.running_since.is_none());
             state.running_since = Some(at);
             state.begun
         })
@@ -87,6 +87,7 @@ impl Progress {
     /// Records a placeholder success, so that a wrapper whose ticks have all been skipped is reported as healthy.
     /// Metrics and `explain` do not count it as a good tick.
     pub(super) fn end_idle(&self, at: Timestamp) {
+        self.end_without_result();
         self.change(|state| {
             state.last = Some(TickEnd {
                 number: state.begun,
@@ -155,6 +156,15 @@ mod tests {
             reason: Reason::TickOk,
             resume_at: None,
         }
+    }
+
+    #[test]
+    fn the_wait_before_the_first_tick_is_part_of_that_tick() {
+        let progress = Progress::new(Duration::from_secs(1), WrapperMetrics::new(&PersonaId::new("otto").unwrap()));
+        assert_eq!([1, 2].map(|at| progress.begin(Timestamp::from_nanos(at))), [1, 1]);
+
+        progress.end_idle(Timestamp::from_nanos(3));
+        assert_eq!(progress.reported().state.running_since, None);
     }
 
     #[test]

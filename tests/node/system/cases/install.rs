@@ -16,7 +16,8 @@ fn installing_the_package_and_running_init_starts_a_committee(stage: &'static St
     stage::install(&machine)?;
     let node = Node::on(machine);
     assert!(!node.exec(&["systemctl", "is-active", "zeta-bft.target"]).ok(), "it runs before `init`");
-    node.ask(&["zeta-bft", "init"]);
+    let printed = node.ask(&["zeta-bft", "init"]);
+    assert!(!printed.contains("6 of 6 subjects ok"), "no persona has a CLI: {printed}");
     assert_eq!(node.quorum().view["vendors_live"], 3, "init waits for the agents");
     node.await_until("the missing CLIs are reported", || {
         let status = node.exec(&["zeta-bft", "status"]);
