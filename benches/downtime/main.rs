@@ -42,7 +42,7 @@ use std::time::Duration;
 const MEASURED: [&str; 3] = ["api", "worker", "otto"];
 /// The slow faults that are measured too. Each costs a round.
 const MEASURED_SLOW_FAULTS: [&str; 5] =
-    ["truncated state", "bad PATH", "wrong base URL", "exit in .bashrc", "logged out"];
+    ["truncated state", "bad PATH", "wrong base URL", "exit in .profile", "logged out"];
 /// The persona runs its model every minute, as the shell loop does. A quiet one would not meet most faults.
 const ZETA_BFT: Supervisor<'_> = Supervisor::ZetaBft { config: "mode = 'act'\npersonas.otto.quiet_interval = '0s'" };
 /// Outlasts a probe's grace, and ends half-way between two ticks.
@@ -107,7 +107,8 @@ fn is_wanted(fault: &str) -> bool {
 }
 
 fn faults() -> impl Iterator<Item = &'static Fault> {
-    let all = FAULTS.iter().chain(SLOW_FAULTS.iter().filter(|fault| MEASURED_SLOW_FAULTS.contains(&fault.name)));
+    let slow = |name| SLOW_FAULTS.iter().find(|fault| fault.name == name).expect("the outcome test has this fault");
+    let all = FAULTS.iter().chain(MEASURED_SLOW_FAULTS.map(slow));
     all.filter(|fault| is_wanted(fault.name))
 }
 
