@@ -26,7 +26,6 @@ use zeta_bft_net::v1::{HistoryEntry, QuorumRequest};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::results::{Followed, Results};
 use zeta_bft_status::runbooks::record::{JsonEntry, LineParts, RunbookRecord, is_checkpoint};
-use zeta_bft_status::wording;
 
 /// The indent of an entry's continuation lines on a terminal.
 const CONTINUED: usize = 4;
@@ -270,7 +269,7 @@ fn coloured_line(entry: &HistoryEntry, terminal: Terminal) -> String {
 }
 
 fn step_line(entry: &HistoryEntry) -> LineParts {
-    let outcome = entry.outcome.as_deref().map_or("in progress", wording::outcome);
+    let outcome = entry.outcome.as_deref().unwrap_or("in progress");
     let votes = if entry.voters.is_empty() { String::new() } else { format!(", votes of {}", entry.voters.join(", ")) };
     let detail = detail(entry);
     let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };

@@ -1,7 +1,7 @@
 //! Tracks whether each repair step helped. A step's receipt cannot say so, because it is signed as soon as the step has
 //! run. The warden saves the results in `repair-results.json`, which no repair rule reads.
 
-use crate::runbooks;
+use crate::{history_fields, runbooks};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zeta_bft_core::protocol::statement::{Outcome, StateName};
@@ -128,7 +128,7 @@ impl Results {
 
 fn words(outcome: &OpenEnum<Outcome>, finding: Option<Finding>) -> &str {
     match finding {
-        _ if *outcome != Outcome::Ok => outcome,
+        _ if *outcome != Outcome::Ok => history_fields::outcome(outcome),
         Some(Finding::Helped) => "ran and helped",
         Some(Finding::DidNotHelp) => "ran but did not help",
         Some(Finding::Pending) => "ran, result pending",
