@@ -52,11 +52,16 @@ impl Progress {
         change(&mut reported.state)
     }
 
-    /// Records the start of a tick and returns its number. A tick that is running keeps its number.
+    /// Records the start of a tick, unless one is running, and returns its number.
     pub(crate) fn begin(&self, at: Timestamp) -> u64 {
+        let TickState { begun, running_since, .. } = self.reported().state;
+        if running_since.is_some() {
+            return begun;
+        }
+
         self.metrics.tick_began();
         self.change(|state| {
-            state.begun += u64::from(state.running_since.is_none());
+            state.begun += 1;
             state.running_since = Some(at);
             state.begun
         })
