@@ -10,6 +10,7 @@
 //!      that matches on the fatal line also needs such a sample.
 //!    * BROKEN needs a running or starting unit, results of all probes and disk checks, and no other pending job.
 //!    * Probe rules and BROKEN wait for the start-up grace and for enough consecutive samples.
+//!    * A page about the key files of a healthy k3s waits until they were read after its start.
 //!
 //!    A withheld finding is UNKNOWN and does not page.
 //! 5. The fatal line of an earlier run counts only within its crash loop, and never causes a vote, because its cause may
@@ -33,6 +34,7 @@ use super::table::{Act, Row, Table};
 use super::when::{Facts, Port, UnitWord};
 use super::words::Detected;
 use super::{Probe, Sample};
+use crate::collected::FRESH;
 use crate::options::K3sConfig;
 use crate::schedule::{Turn, Window};
 use choice::{Match, Matches};
@@ -362,6 +364,10 @@ impl Judge {
                 self.incomplete(sample, unit.state, reading).or_else(|| self.too_soon(sample, samples))
             }
             _ if counts.is_some() => sample.age.and_then(|age| self.grace(age)),
+            // k3s rewrites these files as it starts, and the collector may have read them before that.
+            None if row.class.is_none() && row.page && row.when.asks_key_files() => {
+                sample.age.filter(|age| *age < FRESH).map(|age| Withheld::Grace { age, grace: FRESH })
+            }
             _ => None,
         };
         if let Some(withheld) = withheld {

@@ -4,8 +4,8 @@
 //! capabilities, and publishes a world-readable report ([`crate::collected`]).
 //!
 //! * It classifies nothing, takes no requests, and writes only its report.
-//! * k3s's files are checked every [`LOOK_EVERY`], and when k3s exits. If a disk hangs, their state is reported as
-//!   unknown and the collector continues.
+//! * k3s's files are checked every [`LOOK_EVERY`], and when k3s starts or exits. If a disk hangs, their state is
+//!   reported as unknown and the collector continues.
 //! * systemd's journal is searched for a fatal line whenever k3s starts or exits. The first search runs at once,
 //!   because agents are about to classify the exit. Two more follow, because journald can lag. A failed query is
 //!   retried with backoff.

@@ -213,6 +213,11 @@ impl When {
         self.fatal.is_some() || self.fatal_line == Some(true) || self.same_fatal.is_some()
     }
 
+    /// Whether any condition depends on k3s's keys or certificates.
+    pub(crate) fn asks_key_files(&self) -> bool {
+        self.empty_files == Some(true) || self.certificate_within.is_some() || self.ca_within.is_some()
+    }
+
     /// If all conditions hold, returns a description of the evidence for each, and the log line that matched.
     pub(super) fn matches<'a>(&self, facts: &Facts<'a>) -> Option<(Vec<String>, Option<Quote<'a>>)> {
         let mut why = Vec::new();

@@ -54,8 +54,8 @@ impl Schedule {
             };
         }
 
-        // An exit is classified from its fatal line and the files together, so they must be equally new.
-        let files = passed(self.checked, LOOK_EVERY) || (journal && present.is_none());
+        // The report names the run that the query found, so its files must be equally new.
+        let files = journal || passed(self.checked, LOOK_EVERY);
         if files {
             self.checked = Some(now);
         }
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn a_stable_unit_gets_file_checks_every_5_seconds_but_no_more_journal_queries() {
         let [files, journal] = times(&mut Schedule::default(), 0, 60_000, |_| ONE);
-        assert_eq!(files, (0..60_000).step_by(5000).collect::<Vec<_>>());
+        assert_eq!(files, [0, 1000].into_iter().chain((5000..60_000).step_by(5000)).collect::<Vec<_>>());
         assert_eq!(journal, [0, 1000, 5000]);
     }
 
@@ -148,6 +148,13 @@ mod tests {
         let mut schedule = Schedule::default();
         times(&mut schedule, 0, 21_000, |_| ONE);
         assert_eq!(times(&mut schedule, 21_000, 32_000, |_| None)[0], [21_000, 22_000, 26_000, 31_000]);
+    }
+
+    #[test]
+    fn a_new_run_is_never_reported_with_the_files_of_the_last_one() {
+        let mut schedule = Schedule::default();
+        times(&mut schedule, 0, 21_000, |_| ONE);
+        assert_eq!(times(&mut schedule, 21_000, 32_000, |_| TWO)[0], [21_000, 22_000, 26_000, 31_000]);
     }
 
     #[test]

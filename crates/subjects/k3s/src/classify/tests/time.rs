@@ -271,6 +271,24 @@ fn an_empty_key_file_that_reappears_is_not_moved_aside_twice() {
 }
 
 #[test]
+fn a_healthy_k3s_is_not_paged_for_files_that_may_have_been_read_before_it_was_ready() {
+    let (Sample { empty_files, .. }, _) = empty(1, "client-kubelet.key");
+    let old_ca = Certificate { place: "server-ca.crt".into(), is_ca: true, not_after: UNIX + DAY };
+    let samples = [
+        ("empty-key-unused", Sample { empty_files, ..well() }),
+        ("ca-ends-soon", Sample { certificates: vec![old_ca], ..well() }),
+    ];
+
+    for (rule, sample) in samples {
+        let aged = |seconds| found(&Sample { age: Some(Duration::from_secs(seconds)), ..sample.clone() });
+        // Unknown, not healthy, so that a page which is already open does not resolve at each start.
+        assert_eq!((aged(1).verdict, aged(1).page), (Verdict::Unknown, false), "{}", aged(1));
+        assert_eq!((aged(20).row.as_str(), aged(20).verdict, aged(20).page), (rule, Verdict::Up, true));
+    }
+    assert_eq!(found(&Sample { age: Some(Duration::from_secs(1)), ..well() }).verdict, Verdict::Up);
+}
+
+#[test]
 fn an_empty_key_is_moved_despite_a_repeated_fatal_line() {
     let mut driver = Driver::new(judge());
     for number in 1..=6 {
