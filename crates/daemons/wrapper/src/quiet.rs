@@ -139,4 +139,16 @@ mod tests {
         }
         assert_eq!(checks, [60, 160, 220, 280]);
     }
+
+    #[tokio::test]
+    async fn a_cli_whose_files_stay_the_same_is_probed_again_after_an_hour() {
+        let files = cli_files::stamp("/bin/sh", None).await;
+        let mut quiet = Quiet { probed_files: files, ..Quiet::default() };
+
+        let is_probed = [59, 60].map(|minute| {
+            quiet.expire_answers(Timestamp::ZERO + Duration::from_mins(minute));
+            quiet.has_probed(files)
+        });
+        assert_eq!(is_probed, [true, false]);
+    }
 }
