@@ -2,6 +2,7 @@
 
 use super::bench::*;
 use super::*;
+use crate::protocol::kernel::{Denial, StepKind};
 
 /// Gives each subject a budget of two repairs and no cool-down. A minute of healthy running earns one repair back.
 fn earning() -> Bench {
@@ -27,6 +28,24 @@ fn a_spent_budget_pauses_repairs_until_healthy_running_time_refills_it() {
     assert_eq!(bench.state("otto"), StateName::Healthy);
     bench.crash_and_certify("otto");
     assert_eq!(bench.acts.len(), 3);
+}
+
+#[test]
+fn the_kernel_refuses_a_step_during_the_cool_down_and_a_retry_in_the_first_minute() {
+    let mut bench = Bench::new();
+    for _ in 0..4 {
+        bench.crash_and_certify("otto");
+        bench.pass(6 * S);
+    }
+    bench.crash_and_certify("otto");
+
+    let otto = subject("otto");
+    assert_eq!(bench.warden.kernel.authorise_step(&otto, StepKind::Ladder), Err(Denial::CoolDown));
+
+    bench.warden.step_with(bench.now + 2 * S, 0, WardenInput::Timer, |warden| {
+        assert_eq!(warden.kernel.authorise_step(&otto, StepKind::Retry), Err(Denial::CoolDown));
+        assert_eq!(warden.kernel.authorise_step(&otto, StepKind::Ladder), Ok(()));
+    });
 }
 
 #[test]

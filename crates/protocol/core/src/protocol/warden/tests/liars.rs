@@ -99,6 +99,7 @@ fn repairs_pause_when_a_quorum_reports_most_subjects_down() {
     bench.tick(200 * MS);
     assert!(bench.acts.is_empty() && bench.challenges.is_empty());
     assert_eq!((bench.state("otto"), bench.pages.as_slice()), (StateName::Frozen, ["mass_accusation"].as_slice()));
+    assert_eq!(bench.facts("otto").next, Next::NoRepair(Obstacle::Freeze));
     bench.pass(S);
     assert_eq!(bench.state("otto"), StateName::Healthy, "it ends by itself");
 }
