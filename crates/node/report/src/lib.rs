@@ -144,7 +144,14 @@ impl Report {
 
         let has_exited = subject.pid.is_none() && !found.is_from_probe(subject);
         let is_down = has_exited && matches!(found.health, Health::Failing | Health::Blocked);
-        let exit = async { sources::last_exit(paths, policy.as_ref().filter(|_| is_down)?, subject, limit).await };
+        let exit = async {
+            match found.reason {
+                _ if !is_down => None,
+                // The unit's own properties do not show that another unit took it down.
+                Some(Reason::Dependency) => Some(LastExit::Dependency),
+                _ => sources::last_exit(paths, policy.as_ref()?, subject, limit).await,
+            }
+        };
         // A unit in a crash loop runs between its crashes.
         let is_looping = found.reason == Some(Reason::AutoRestart);
         let may_be_looping =

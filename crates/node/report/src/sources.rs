@@ -3,18 +3,17 @@
 use crate::Reader;
 use crate::client::{self, within};
 use crate::crash::{self, Crash, Run};
-use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_backend::Backend as _;
 use zeta_bft_backend::process::ProcessBackend;
-use zeta_bft_backend::systemd::SystemdBackend;
-use zeta_bft_backend::{Backend as _, BackendEvent};
 use zeta_bft_config::Settings;
-use zeta_bft_core::protocol::evidence::{LastExit, TickState, UnitState};
+use zeta_bft_core::protocol::evidence::{LastExit, TickState};
 use zeta_bft_core::protocol::policy::{KindName, Policy};
-use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_diagnosis::fingerprint;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::systemd::sample_unit;
 use zeta_bft_host::tools::systemctl;
 use zeta_bft_k3s::observation::Observation;
 use zeta_bft_net::grpc::inspector::inspector;
@@ -74,7 +73,7 @@ pub(super) async fn observations(paths: &Paths, subject: &SubjectView, limit: Du
 /// How a subject that is down has ended, according to its service manager.
 pub(super) async fn last_exit(
     paths: &Paths,
-    policy: &Arc<Policy>,
+    policy: &Policy,
     subject: &SubjectView,
     limit: Duration,
 ) -> Option<LastExit> {
@@ -83,7 +82,7 @@ pub(super) async fn last_exit(
         let pid1 = ProcessBackend::new(paths.pid1_socket(), [name.clone()]);
         return within(limit, async { Some(pid1.read(&name).await.ok()?.last_exit) }).await;
     }
-    Some(within(limit, unit(paths, policy, &name)).await?.last_exit)
+    Some(within(limit, sample_unit(&policy.subject(&name)?.unit)).await?.last_exit)
 }
 
 /// How the subject's run ended. If it runs again, that is its last run that failed. The page unit also leaves a digest
@@ -132,19 +131,8 @@ pub async fn unit_down_since(paths: &Paths, unit: &str, limit: Duration) -> Opti
     shown.unix_ms("ActiveExitTimestamp").filter(|_| shown.get("ActiveState") != Some("active"))
 }
 
-pub(super) async fn is_frozen(paths: &Paths, policy: &Arc<Policy>, subject: &SubjectView, limit: Duration) -> bool {
+pub(super) async fn is_frozen(paths: &Paths, policy: &Policy, subject: &SubjectView, limit: Duration) -> bool {
     let name =
         policy.named(&subject.name).ok().filter(|_| Manager::of(paths) == Manager::Systemd && subject.pid.is_some());
-    within(limit, async { unit(paths, policy, &name?).await }).await.is_some_and(|unit| unit.frozen)
-}
-
-async fn unit(paths: &Paths, policy: &Arc<Policy>, name: &SubjectName) -> Option<UnitState> {
-    let systemd = SystemdBackend::new(Arc::clone(policy), paths.clone());
-    let mut events = systemd.watch();
-    loop {
-        match events.recv().await? {
-            BackendEvent::Unit(of, Some(state)) if of == *name => return Some(state),
-            _ => {}
-        }
-    }
+    within(limit, async { sample_unit(&policy.subject(&name?)?.unit).await }).await.is_some_and(|unit| unit.frozen)
 }

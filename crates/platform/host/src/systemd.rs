@@ -20,7 +20,7 @@ pub mod wrapper;
 
 pub use graph::{Ending, Expectations};
 pub use observer::{Ask, Job, Live, Order};
-pub use sample::ServiceSample;
+pub use sample::{ServiceSample, sample_unit};
 pub use watched::{Details, Wanted};
 
 use crate::backoff::Backoff;

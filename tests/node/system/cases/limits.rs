@@ -34,6 +34,7 @@ fn sixty_four_subjects_with_sixteen_steps_each_are_watched_and_repaired(
         |subject| node.receipts_of(subject).iter().filter(|receipt| receipt.kind == ReceiptKind::Abort).count();
     assert_eq!(["u57", "u0"].map(|subject| node.intents(subject) - aborts(subject)), [1, 16]);
     node.verify();
+    a_report_reads_only_its_own_unit(&node);
 
     for (more, error) in [
         (
@@ -47,4 +48,31 @@ fn sixty_four_subjects_with_sixteen_steps_each_are_watched_and_repaired(
         assert!(!checked.ok() && checked.err.contains(error), "{checked}");
     }
     Ok(())
+}
+
+/// `status` and the pages make a report for each subject that is down. If each one read all units, a wide outage would
+/// keep systemd so busy that its pages came late.
+fn a_report_reads_only_its_own_unit(node: &Node) {
+    let calls = || std::fs::read_to_string(node.file("/run/calls")).unwrap_or_default();
+    node.sh("systemd-run --unit=calls -p StandardOutput=file:/run/calls busctl monitor --match member=GetAll")
+        .expect_ok();
+    let await_marker = |unit: &str| {
+        node.await_until("the monitor sees a call", || {
+            node.sh(&format!(
+                "busctl call org.freedesktop.systemd1 /org/freedesktop/systemd1/unit/{unit} \
+                 org.freedesktop.DBus.Properties GetAll s org.freedesktop.systemd1.Unit"
+            ));
+            calls().contains(unit)
+        });
+    };
+
+    await_marker("before_2eservice");
+    let explained = node.exec(&["zeta-bft", "explain", "u0"]);
+    await_marker("after_2eservice");
+    node.ask(&["systemctl", "stop", "calls"]);
+
+    let calls = calls();
+    let read: Vec<_> = (0..UNITS).filter(|n| calls.contains(&format!("/u{n}_2eservice"))).collect();
+    assert_eq!(read, [0]);
+    assert!(explained.out.contains("status 1"), "{explained}");
 }

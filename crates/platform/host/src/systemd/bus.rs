@@ -35,6 +35,15 @@ pub(super) async fn connect(systemd: Arc<OnceLock<String>>) -> Result<Connection
     Ok(tokio::time::timeout(CALL_TIMEOUT, building).await.map_err(|_| Lost::Late)??)
 }
 
+/// Opens a connection that subscribes to no D-Bus signal.
+pub(super) async fn connect_for_reads() -> Result<Connection, Lost> {
+    let systemd = Arc::new(OnceLock::new());
+    let connection = connect(Arc::clone(&systemd)).await?;
+    let owner = bus(&connection).await?.get_name_owner(SYSTEMD.try_into()?).await?;
+    systemd.get_or_init(|| owner.to_string());
+    Ok(connection)
+}
+
 /// A proxy for the bus daemon.
 pub async fn bus(connection: &Connection) -> zbus::Result<DBusProxy<'static>> {
     DBusProxy::builder(connection).cache_properties(CacheProperties::No).build().await
@@ -139,11 +148,7 @@ async fn of_unit(connection: &Connection, path: String) -> zbus::Result<Properti
 
 /// Reads the `PATH` in a service's `Environment=`, over a connection of its own.
 pub async fn search_path(unit: &str) -> Result<Option<String>, Lost> {
-    let systemd = Arc::new(OnceLock::new());
-    let connection = connect(Arc::clone(&systemd)).await?;
-    let owner = bus(&connection).await?.get_name_owner(SYSTEMD.try_into()?).await?;
-    systemd.get_or_init(|| owner.to_string());
-
+    let connection = connect_for_reads().await?;
     let variables = of_unit(&connection, object_of(unit)).await?.get(SERVICE.try_into()?, "Environment").await?;
     let variables = Vec::<String>::try_from(variables).map_err(|_| Lost::NoUnit(unit.to_owned()))?;
     Ok(variables.iter().rev().find_map(|variable| variable.strip_prefix("PATH=")).map(str::to_owned))

@@ -328,7 +328,7 @@ impl Observer {
     }
 }
 
-fn clocks() -> Clocks {
+pub(super) fn clocks() -> Clocks {
     Clocks { boot: clock::now(), monotonic: clock::monotonic() }
 }
 

@@ -1,8 +1,19 @@
-//! A cheap look at a service that is no subject.
+//! Reads one unit once, without watching it or the units that it depends on.
 
-use super::observer::Live;
+use super::facts::Memory;
+use super::observer::{Live, clocks};
 use super::{BackendError, bus, refused};
+use crate::clock;
+use zeta_bft_policy::evidence::UnitState;
 use zeta_bft_policy::types::InvocationId;
+
+/// The state that a unit's own properties show, or `None` if they cannot be read. They do not show who stopped the unit,
+/// so no repair may rest on this.
+pub async fn sample_unit(unit: &str) -> Option<UnitState> {
+    let connection = bus::connect_for_reads().await.ok()?;
+    let facts = bus::properties(connection, bus::object_of(unit)).await.ok()?;
+    facts.state(Memory::default(), clock::boot_id().ok()?, clocks())
+}
 
 /// The state of a socket-activated service at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
