@@ -156,12 +156,15 @@ impl<C: StatementCodec> Warden<C> {
         Some(unit.active_since? + self.start_allowance(subject))
     }
 
-    /// Whether a unit that was left alone has turned out to need a repair. It has if it only exited cleanly before its
-    /// automatic restart, or if the unit whose failure took it down is back. After a stop, it must first run again.
+    /// Whether a unit that was left alone has turned out to have crashed. It has if it only exited cleanly before its
+    /// automatic restart, or if its cause shows a failure. After a stop, it must first run again.
     pub(super) fn has_become_a_crash(&self, subject: &Subject) -> bool {
         let known = &subject.plan.circumstances;
-        let was_taken_down = matches!(known.context.cause, Some(DownCause::FailureOf(_)));
-        self.kernel.has_crashed(subject) && (was_taken_down || known.stopped_run != Some(subject.episode.incarnation))
+        let shows_failure = matches!(
+            known.context.cause,
+            Some(DownCause::FailureOf(_) | DownCause::AnnouncedStop | DownCause::PreventsRestart)
+        );
+        self.kernel.has_crashed(subject) && (shows_failure || known.stopped_run != Some(subject.episode.incarnation))
     }
 
     /// Notes the invocations that were stopped, and those that have passed their probe.

@@ -108,6 +108,26 @@ fn a_crash_whose_repair_would_do_harm_is_paged_and_is_repaired_once_the_harm_is_
     }
 }
 
+/// After a reload, systemd's timestamps are read before the D-Bus signals which show that there was no stop job.
+#[test]
+fn a_unit_that_only_looked_stopped_is_shown_as_crashed_once_its_cause_is_known() {
+    for (cause, state) in [
+        (Some(DownCause::AnnouncedStop), StateName::Healthy),
+        (Some(DownCause::PreventsRestart), StateName::Healthy),
+        (None, StateName::Operator),
+    ] {
+        let mut bench = with_units(|_| {});
+        bench.kill("web");
+        bench.set("web", |unit| unit.stop_requested = true);
+        assert_eq!(bench.state("web"), StateName::Operator);
+
+        set_context(&mut bench, UnitContext { cause: cause.clone(), ..UnitContext::default() });
+        bench.set("web", |unit| unit.stop_requested = false);
+        report(&mut bench, FaultClass::Crash, 70 * S);
+        assert_eq!((bench.state("web"), bench.acts.len()), (state, 0), "{cause:?}");
+    }
+}
+
 #[test]
 fn a_failed_job_is_run_again_by_a_written_ladder() {
     let mut bench = with_units(|written| written.ladder = true);
