@@ -75,6 +75,12 @@ impl Installation {
         self.parts.iter().map(|(root, tree)| (root.clone(), tree.fingerprint())).collect()
     }
 
+    /// A digest of the installation's paths and metadata. Reads no file.
+    pub fn metadata_id(&self) -> String {
+        let identities: Vec<_> = self.parts.iter().map(|(root, tree)| (root.clone(), tree.identity())).collect();
+        id_of(&identities)
+    }
+
     /// A digest of the installation's paths and contents. Reads every file.
     pub fn content_id(&self) -> String {
         let checksums = self.parts.iter().map(|(root, tree)| Ok((root.clone(), tree.checksum()?)));

@@ -3,7 +3,7 @@
 
 use super::error::{AtPath as _, RollbackError};
 use super::installation::Installation;
-use super::release::{Release, UNREADABLE, id_of};
+use super::release::{Release, UNREADABLE};
 use super::store::Store;
 use crate::judge::Attempt;
 use serde::{Deserialize, Serialize};
@@ -88,7 +88,7 @@ impl Record {
 
     /// The id of an installation that differs from the saved copy.
     pub fn id_of(&self, update: &Installation) -> String {
-        if self.has_metadata_ids { id_of(&update.fingerprint()) } else { update.content_id() }
+        if self.has_metadata_ids { update.metadata_id() } else { update.content_id() }
     }
 
     /// Whether two installations are of one release. Each reinstallation gives it another id.

@@ -64,6 +64,15 @@ impl Home {
         fs::set_permissions(self.path(name), fs::Permissions::from_mode(0o755)).unwrap();
     }
 
+    /// Returns once the file's change time has moved.
+    fn chmod(&self, name: &str, mode: u32) {
+        let changed_at = || self.path(name).metadata().map(|meta| (meta.ctime(), meta.ctime_nsec())).unwrap();
+        let before = changed_at();
+        while changed_at() == before {
+            fs::set_permissions(self.path(name), fs::Permissions::from_mode(mode)).unwrap();
+        }
+    }
+
     fn link(&self, name: &str, to: &str) {
         fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
         self.remove(name);
@@ -270,6 +279,48 @@ async fn a_cli_update_replaces_the_saved_copy_after_three_good_ticks_unless_it_m
         home.remove("lib");
         restore(&home.target).unwrap();
         assert_eq!(home.read("bin/cli"), expected, "{ticks:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_chmod_that_changes_nothing_neither_restarts_a_trial_nor_prevents_a_rollback() {
+    let home = Home::npm();
+    if home.path("bin/cli").metadata().unwrap().created().is_err() {
+        return println!("not tested: this file system keeps no birth times");
+    }
+
+    let mut wrapper = Wrapper::updated(&home, "2.0").await;
+    for _ in 0..3 {
+        wrapper.tick(GOOD).await;
+        home.chmod("bin/cli", 0o755);
+    }
+    assert!(!wrapper.tick(REFUSED).await, "2.0 has passed its trial");
+
+    home.write("bin/cli", "3.0");
+    assert!(wrapper.tick(REFUSED).await);
+    home.chmod("bin/cli", 0o755);
+    assert!(wrapper.roll_back().ends_with("2.0 replaces 3.0"));
+}
+
+#[tokio::test]
+async fn a_failing_update_gets_a_new_trial_after_a_new_mode_or_a_new_file_with_the_same_size_and_date() {
+    let home = Home::npm();
+    let file = format!("{PACKAGE}/node_modules/b/index.js");
+    let unpack = |text| {
+        home.remove(&file);
+        home.write(&file, text);
+        fs::File::open(home.path(&file)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    };
+    let mut wrapper = Wrapper::updated(&home, "2.0").await;
+    unpack("b3");
+
+    let fixes: [&dyn Fn(); 2] = [&|| unpack("b4"), &|| home.chmod(&file, 0o644)];
+    for fix in fixes {
+        assert!(wrapper.tick(REFUSED).await);
+        // File times are coarse, and this waits until they have moved on.
+        home.chmod(&file, 0o755);
+        fix();
+        assert!(wrapper.roll_back().ends_with("nothing was changed"));
     }
 }
 

@@ -7,6 +7,7 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 use zeta_bft_host::files;
 
 pub(super) const BYTES_MAX: u64 = 2 << 30;
@@ -40,9 +41,47 @@ enum Entry {
         size: u64,
         device: u64,
         inode: u64,
-        /// The change time. The modification time is useless here, because installers set it to a fixed date.
+        /// The change time. The modification time alone would not do, because installers set it to a fixed date.
         ctime: (i64, i64),
+        /// `None` if the file system keeps no birth time.
+        origin: Option<Origin>,
     },
+}
+
+impl Entry {
+    fn fingerprint(&self) -> String {
+        match self {
+            Self::Directory => "\0d".to_owned(),
+            Self::Link(to) => format!("\0l{}\0", to.display()),
+            Self::File { mode, size, inode, ctime, .. } => format!("\0f{mode} {size} {inode} {ctime:?}\0"),
+        }
+    }
+
+    fn identity(&self) -> String {
+        match self {
+            Self::File { mode, size, inode, origin: Some(Origin { created, modified, uid, gid }), .. } => {
+                format!("\0f{mode} {size} {inode} {created} {modified} {uid} {gid}\0")
+            }
+            _ => self.fingerprint(),
+        }
+    }
+}
+
+/// When a file was made and last written, in nanoseconds since 1970, and who owns it.
+#[derive(Debug)]
+struct Origin {
+    created: u128,
+    modified: u128,
+    uid: u32,
+    gid: u32,
+}
+
+impl Origin {
+    fn of(meta: &fs::Metadata) -> Option<Self> {
+        let created = meta.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos();
+        let modified = meta.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos();
+        (created != 0).then(|| Self { created, modified, uid: meta.uid(), gid: meta.gid() })
+    }
 }
 
 /// A listing of a file tree, keyed by relative path, parents first. The root has the empty path, and may be a single
@@ -96,6 +135,7 @@ impl Tree {
                     device: meta.dev(),
                     inode: meta.ino(),
                     ctime,
+                    origin: Origin::of(&meta),
                 }
             } else {
                 continue;
@@ -126,14 +166,19 @@ impl Tree {
 
     /// A hash of the metadata, which changes with every write. Reads no file contents.
     pub fn fingerprint(&self) -> String {
+        self.hash_metadata(Entry::fingerprint)
+    }
+
+    /// Like [`Self::fingerprint`], but it outlasts a new hard link, and a `chmod` or `chown` that changes nothing.
+    pub fn identity(&self) -> String {
+        self.hash_metadata(Entry::identity)
+    }
+
+    fn hash_metadata(&self, describe: fn(&Entry) -> String) -> String {
         let mut hash = Sha256::new();
         for (name, entry) in &self.entries {
             hash.update(name.as_os_str().as_encoded_bytes());
-            hash.update(match entry {
-                Entry::Directory => "\0d".to_owned(),
-                Entry::Link(to) => format!("\0l{}\0", to.display()),
-                Entry::File { mode, size, inode, ctime, .. } => format!("\0f{mode} {size} {inode} {ctime:?}\0"),
-            });
+            hash.update(describe(entry));
         }
         data_encoding::HEXLOWER.encode(&hash.finalize())
     }
