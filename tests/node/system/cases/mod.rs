@@ -109,7 +109,8 @@ pub fn optional() -> impl Iterator<Item = Test> {
 }
 
 /// The tests in which real CLIs run without a pause, or that have several nodes or dozens of subjects.
-const BUSY: [&[Test]; 8] = [
+const BUSY: [&[Test]; 9] = [
+    shapes::TESTS,
     fleet::TESTS,
     vendor_clis::TESTS,
     vendor_presets::TESTS,
