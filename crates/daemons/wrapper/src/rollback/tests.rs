@@ -291,10 +291,12 @@ async fn a_chmod_that_changes_nothing_neither_restarts_a_trial_nor_prevents_a_ro
 
     let mut wrapper = Wrapper::updated(&home, "2.0").await;
     for _ in 0..3 {
-        wrapper.tick(GOOD).await;
+        wrapper.begin().await;
         home.chmod("bin/cli", 0o755);
+        wrapper.end(GOOD, None).await;
     }
     assert!(!wrapper.tick(REFUSED).await, "2.0 has passed its trial");
+    wrapper.tick(GOOD).await;
 
     home.write("bin/cli", "3.0");
     assert!(wrapper.tick(REFUSED).await);

@@ -161,7 +161,12 @@ impl Worker {
         let saved = store::save(&self.target, ticked);
         let copy = Manifest::read(&self.target.store).ok().filter(|_| saved.is_ok());
         self.handled = copy.map_or(id, |manifest| id_of(&manifest.parts));
-        self.due = clock::now() + if saved.is_ok() { VERIFY } else { RETRY };
+        let wait = match saved {
+            Ok(_) => VERIFY,
+            Err(RollbackError::Changed) => Duration::ZERO,
+            Err(_) => RETRY,
+        };
+        self.due = clock::now() + wait;
         let Some(bytes) = saved? else { return Ok(false) };
         tracing::info!(store = %self.target.store.display(), bytes, "saved a last-known-good copy of the CLI");
         Ok(true)
