@@ -124,7 +124,8 @@ impl Worker {
         if is_new && matches!(saved, Ok(true)) {
             record.rollback = None;
             // From now on, the release has the id of its copy.
-            record.remember(Release { id: self.handled.clone(), ..scan.installed }, None);
+            let release = record.release(&scan.installed.id).cloned().unwrap_or(scan.installed);
+            record.remember(Release { id: self.handled.clone(), ..release }, None);
         }
         let recorded = self.write(&scan.record, record);
         if save || recorded.is_err() {
