@@ -59,7 +59,8 @@ fn the_warden_and_an_agent_do_not_grow_with_further_repairs() {
 
 #[test]
 fn a_quiet_wrapper_does_not_grow_with_further_checks() {
-    let dir = TestDir::new();
+    // glibc's caches of freed blocks take thousands of checks to fill, and look like a leak until then.
+    let dir = TestDir::new().with_variable("GLIBC_TUNABLES", "glibc.malloc.tcache_count=0:glibc.malloc.mxfast=0");
     let checks = dir.file("checks");
     publish(dir.path(), "claude", "1.0.0", GOOD);
     let options = format!(

@@ -100,7 +100,7 @@ impl Config {
 /// A temporary directory for one committee. Creating one waits until fewer than four test committees exist.
 pub struct TestDir {
     dir: tempfile::TempDir,
-    log_filter: Option<&'static str>,
+    variables: Vec<(&'static str, &'static str)>,
     _permit: Permit,
 }
 
@@ -115,12 +115,22 @@ impl TestDir {
     }
 
     fn on(permit: Permit) -> Self {
-        Self { dir: tempfile::Builder::new().prefix("zeta-bft-").tempdir().unwrap(), log_filter: None, _permit: permit }
+        Self {
+            dir: tempfile::Builder::new().prefix("zeta-bft-").tempdir().unwrap(),
+            variables: Vec::new(),
+            _permit: permit,
+        }
     }
 
     /// Sets `RUST_LOG` for the committee.
     pub fn logging(self, filter: &'static str) -> Self {
-        Self { log_filter: Some(filter), ..self }
+        self.with_variable("RUST_LOG", filter)
+    }
+
+    /// Sets an environment variable for the committee.
+    pub fn with_variable(mut self, name: &'static str, value: &'static str) -> Self {
+        self.variables.push((name, value));
+        self
     }
 
     /// The path of a file in the directory, for communication between ticks and the test.
@@ -154,7 +164,7 @@ impl TestDir {
         let mut all = vec!["--config", given];
         all.extend(args);
         Node {
-            up: Up::start(self.dir.path(), &all, self.log_filter),
+            up: Up::start(self.dir.path(), &all, &self.variables),
             paths: Paths::below(self.dir.path()),
             folder: self,
         }
@@ -385,13 +395,13 @@ struct Up {
 }
 
 impl Up {
-    fn start(dir: &Path, args: &[&str], log_filter: Option<&str>) -> Self {
+    fn start(dir: &Path, args: &[&str], variables: &[(&str, &str)]) -> Self {
         let log = dir.join("stderr");
         let stderr = File::options().create(true).append(true).open(&log).unwrap();
         let mut up = command(dir);
         // A wrapper copies and restores the CLI settings in its home, which must not be the developer's.
         up.env("HOME", dir).env_remove("CLAUDE_CONFIG_DIR").env_remove("CODEX_HOME");
-        up.envs(log_filter.map(|filter| ("RUST_LOG", filter)));
+        up.envs(variables.iter().copied());
         up.arg("up").args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
         let mut child = up.spawn().unwrap();
         let mut out = BufReader::new(child.stdout.take().unwrap());
