@@ -1,12 +1,12 @@
 //! Measures k3s's faults on the node with real pods. `k3s.sh` sets each node up, gives it the fault and times it.
 
-use crate::kube;
-use crate::lab::{Machine, Unavailable, run};
-use crate::node::PATIENCE;
 use crate::report::{Outage, Row};
-use crate::stage::Stage;
 use std::thread;
 use std::time::Duration;
+use testkit::system::kube;
+use testkit::system::lab::{Machine, Unavailable, run};
+use testkit::system::node::PATIENCE;
+use testkit::system::stage::Stage;
 
 pub const FAULTS: [&str; 5] = ["k3s hang", "k3s empty key", "k3s bad edit", "k3s lost CNI", "k3s flushed iptables"];
 /// `roll-back-config` saves its copy after 5 minutes of health.
@@ -37,8 +37,8 @@ fn boot(stage: &'static Stage, supervisor: &str) -> Result<Machine<'static>, Una
     machine.allow_containers();
     machine.boot()?;
 
-    for directory in ["tests/node/system/kube", "tests/node/system/cases/k3s_outages", "benches/downtime"] {
-        let source = format!("{}/{directory}", env!("CARGO_MANIFEST_DIR"));
+    for directory in ["tests/kit/src/system/kube", "tests/node/system/cases/k3s_outages", "benches/downtime"] {
+        let source = format!("{}/{directory}", testkit::repository().display());
         run(PATIENCE, &["cp", "-r", "--preserve=mode", &source, &machine.file("/opt").to_string_lossy()]).expect_ok();
     }
     machine.exec_within(PATIENCE * 10, &[&SCRIPT[..], &["set_up", supervisor]].concat()).expect_ok();

@@ -10,33 +10,18 @@
 //! No operator helps. `ZETA_BFT_BINARY` measures another build, and `ZETA_BFT_PREVIOUS` adds an earlier one.
 
 mod k3s;
-#[path = "../../tests/node/system/kube/mod.rs"]
-#[allow(dead_code, unused_imports, reason = "shared with the system tests")]
-mod kube;
-#[path = "../../tests/node/system/lab/mod.rs"]
-#[allow(dead_code, unused_imports, reason = "shared with the system tests")]
-mod lab;
-#[path = "../../tests/node/system/node.rs"]
-#[allow(dead_code, reason = "shared with the system tests")]
-mod node;
-#[path = "../../tests/node/system/outcomes/mod.rs"]
-#[allow(dead_code, reason = "shared with the system tests")]
-mod outcomes;
 mod report;
-#[path = "../../tests/node/system/stage.rs"]
-#[allow(dead_code, reason = "shared with the system tests")]
-mod stage;
 
-use lab::Unavailable;
-use outcomes::faults::{Cause, FAULTS, Fault, SLOW_FAULTS};
-use outcomes::plan::Action;
-use outcomes::runner::Runner;
-use outcomes::setup::Supervisor;
-use outcomes::subjects::{SUBJECTS, Subject};
 use report::{Outage, Row};
-use stage::Stage;
 use std::thread;
 use std::time::Duration;
+use testkit::system::lab::Unavailable;
+use testkit::system::outcomes::faults::{Cause, FAULTS, Fault, SLOW_FAULTS};
+use testkit::system::outcomes::plan::Action;
+use testkit::system::outcomes::runner::Runner;
+use testkit::system::outcomes::setup::Supervisor;
+use testkit::system::outcomes::subjects::{SUBJECTS, Subject};
+use testkit::system::stage::Stage;
 
 /// One subject of each kind that has `Restart=always`.
 const MEASURED: [&str; 3] = ["api", "worker", "otto"];
@@ -55,8 +40,8 @@ struct Trial {
 }
 
 fn main() -> Result<(), Unavailable> {
-    let window = Duration::from_secs(60 * outcomes::setting("ZETA_BFT_MINUTES", 20));
-    let stage = Stage::of_build(stage::binary())?;
+    let window = Duration::from_secs(60 * testkit::system::outcomes::setting("ZETA_BFT_MINUTES", 20));
+    let stage = Stage::of_build(testkit::program().to_owned())?;
     let previous = std::env::var("ZETA_BFT_PREVIOUS").ok().map(Stage::of_build).transpose()?;
 
     let rows = measure(stage, previous, window);

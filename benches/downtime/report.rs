@@ -1,9 +1,9 @@
 //! Reads downtime and time to a page from a timeline, and prints the table.
 
-use crate::outcomes::subjects::Subject;
-use crate::outcomes::timeline::{Entry, Event};
 use std::fmt;
 use std::time::Duration;
+use testkit::system::outcomes::subjects::Subject;
+use testkit::system::outcomes::timeline::{Entry, Event};
 
 pub struct Outage {
     pub downtime: Duration,

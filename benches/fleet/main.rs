@@ -1,28 +1,17 @@
 //! Benchmarks the fleet layer at 10, 100 and 1,000 nodes, against a real etcd on loopback.
 //!
 //! ```text
-//! cargo bench --bench fleet [-- NODES...]
+//! cargo bench --workspace --bench fleet [-- NODES...]
 //! ```
 //!
 //! One node is a real committee under `up`. That node watches all the others, so it has the most load. The other nodes
 //! run the fleet process's loop inside this program, each with its own key and connection. The run time of `zeta-bft
 //! fleet` is compared with that of `etcdctl get --prefix` on the same keys. The load is read from etcd's metrics.
 
-#![allow(dead_code, reason = "the modules are shared with tests/services/fleet")]
-
-#[path = "../../tests/support/etcd.rs"]
-mod etcd;
-#[path = "../../tests/support/node.rs"]
-mod node;
-#[path = "../../tests/support/ports.rs"]
-mod ports;
-#[path = "../../tests/support/prerequisites.rs"]
-mod prerequisites;
-
-use etcd::Etcd;
-use node::{Node, http_get, wait_until};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::time::Duration;
+use testkit::etcd::Etcd;
+use testkit::local::{Node, http_get, wait_until};
 use zeta_bft::{SimulatedNode, clock};
 
 /// The default `interval` in `[fleet]`, at which each node reports its status.
@@ -31,9 +20,6 @@ const WINDOW: Duration = Duration::from_secs(20);
 const RUNS: usize = 7;
 
 fn main() {
-    if let Err(unavailable) = etcd::programs() {
-        return println!("skipped: {unavailable}");
-    }
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).expect("the hard limit is allowed");
@@ -49,7 +35,7 @@ fn main() {
 }
 
 fn measure(nodes: usize) {
-    let etcd = Etcd::new();
+    let etcd = Etcd::started();
     let real = Node::up("a", &etcd.table(""));
     let directory = tempfile::tempdir().unwrap();
     let names = (1..nodes).map(|n| format!("node-{n:04}"));

@@ -1,8 +1,9 @@
 //! Creates a copy of the sources that contains every mutant, each behind a run-time switch.
 
-use super::{root, weave};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use testkit::mutants::weave;
+use testkit::repository;
 
 const PARTS: [&str; 9] =
     ["src", "crates", "proto", "tests", "benches", "deploy", "Cargo.toml", "Cargo.lock", "build.rs"];
@@ -21,7 +22,7 @@ pub fn is_on(number: usize) -> bool {
 pub fn make(at: &Path) {
     let mut files = BTreeMap::new();
     for part in PARTS {
-        collect(&root().join(part), Path::new(part), &mut files);
+        collect(&repository().join(part), Path::new(part), &mut files);
     }
     for file in weave::files() {
         let text = files.get_mut(Path::new(&weave::path(file))).expect("a mutant's file is there");

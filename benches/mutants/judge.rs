@@ -206,12 +206,12 @@ impl Drop for Running {
 /// Builds a test suite and returns the path of its executable.
 fn build(at: &Path, judge: &Judge) -> PathBuf {
     let mut command = Command::new(env!("CARGO"));
-    command.args(["test", "--locked", "--profile", "sim", "--no-default-features"]);
+    command.args(["test", "--locked", "--profile", "sim"]);
     command.args(["--no-run", "--message-format", "json-render-diagnostics"]);
     command.args(judge.settings);
     match judge.target {
         "zeta_bft_core" => command.args(["--lib", "--package", "zeta-bft-core"]),
-        target => command.args(["--test", target]),
+        target => command.args(["--package", &format!("zeta-bft-{target}")]),
     };
     command.current_dir(at).env("CARGO_TARGET_DIR", at.join("target")).stderr(Stdio::inherit());
     let output = command.output().expect("cargo runs");

@@ -1,8 +1,8 @@
-//! Checks that some test catches each mutant (a deliberately inserted bug) in `tests/core/mutants`.
+//! Checks that some test catches each mutant (a deliberately inserted bug) in `tests/kit/src/mutants`.
 //!
 //! ```text
-//! nice -n 19 cargo bench --profile dev --bench mutants
-//! ZETA_BFT_ONLY=3,20-26 ZETA_BFT_JUDGES=1 cargo bench --profile dev --bench mutants
+//! nice -n 19 cargo bench --workspace --profile dev --bench mutants
+//! ZETA_BFT_ONLY=3,20-26 ZETA_BFT_JUDGES=1 cargo bench --workspace --profile dev --bench mutants
 //! ```
 //!
 //! | variable | meaning |
@@ -18,22 +18,19 @@
 
 mod copy;
 mod judge;
-#[path = "../../tests/core/mutants/list.rs"]
-mod list;
-#[path = "../../tests/core/mutants/weave.rs"]
-mod weave;
 
 use judge::{Court, JUDGES, Verdict};
-use list::{Change, MUTANTS, Mutant};
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
+use testkit::mutants::list::{Change, MUTANTS, Mutant};
+use testkit::mutants::weave;
 use zeta_bft::clock;
 
 fn main() -> ExitCode {
     if !std::env::args().any(|argument| argument == "--bench") {
-        println!("mutants: run it with `cargo bench --profile dev --bench mutants`");
+        println!("mutants: run it with `cargo bench --workspace --profile dev --bench mutants`");
         return ExitCode::SUCCESS;
     }
 
@@ -53,14 +50,15 @@ fn main() -> ExitCode {
     }
 
     let minutes = clock::now().saturating_since(began).as_secs() / 60;
-    let record = std::env::var_os("ZETA_BFT_RECORD").map_or_else(|| PathBuf::from("target/mutants.md"), PathBuf::from);
+    let record = std::env::var_os("ZETA_BFT_RECORD")
+        .map_or_else(|| testkit::repository().join("target/mutants.md"), PathBuf::from);
     std::fs::write(&record, format!("{}\n{}", table.summary(&court, minutes), table.rows)).expect("the record");
     println!("{}record: {}", table.summary(&court, minutes), record.display());
 
     if table.wrong.is_empty() {
         return ExitCode::SUCCESS;
     }
-    println!("not as tests/core/mutants/list.rs has it: {:?}", table.wrong);
+    println!("not as tests/kit/src/mutants/list.rs has it: {:?}", table.wrong);
     ExitCode::FAILURE
 }
 
@@ -117,7 +115,7 @@ impl Table {
 
     fn summary(&self, court: &Court, minutes: u64) -> String {
         let git = |arguments: &[&str]| {
-            let output = Command::new("git").args(arguments).current_dir(env!("CARGO_MANIFEST_DIR")).output().ok();
+            let output = Command::new("git").args(arguments).current_dir(testkit::repository()).output().ok();
             output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
         };
         let changed =
@@ -136,8 +134,4 @@ impl Table {
 /// Formats code for a Markdown table cell.
 fn cell(code: &str) -> String {
     code.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|")
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
 }

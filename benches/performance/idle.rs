@@ -1,11 +1,11 @@
 //! Measures the CPU and memory use of an idle committee.
 
-use crate::lab::{Unavailable, await_true};
 use crate::local::{Committee, PATIENCE, Process, Usage, signal, usage};
 use crate::table::Table;
 use rustix::process::Signal;
 use std::process::Command;
 use std::time::Duration;
+use testkit::system::lab::{Unavailable, await_true};
 
 /// How long to wait for start-up work to finish.
 const SETTLE: Duration = Duration::from_secs(12);

@@ -1,14 +1,14 @@
 //! Measures the CPU and memory that zeta-bft uses on an idle node: without k3s, while probing k3s, and while also
 //! watching pods.
 
-use super::kube::{Client, Kube, recorded_pod, subject};
-use super::lab::Unavailable;
-use super::node::{Config, Node};
-use super::stage::Stage;
 use super::table::Table;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use testkit::system::kube::{Client, Kube, recorded_pod, subject};
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node};
+use testkit::system::stage::Stage;
 
 /// How long to wait for start-up work to finish.
 const SETTLE: Duration = Duration::from_secs(12);

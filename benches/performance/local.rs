@@ -1,7 +1,5 @@
 //! Starts local processes, such as a committee under `up`, and measures their CPU and memory.
 
-use crate::lab::{Unavailable, await_true};
-use crate::stage::binary;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fmt::Write as _;
 use std::fs;
@@ -9,6 +7,8 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use testkit::program;
+use testkit::system::lab::{Unavailable, await_true};
 use zeta_bft::backend::process::protocol::{Answer, Request};
 use zeta_bft::config::paths::Paths;
 use zeta_bft::protocol::evidence::UnitState;
@@ -23,9 +23,7 @@ pub struct Process(Child);
 impl Process {
     pub fn spawn(command: &mut Command) -> Result<Self, Unavailable> {
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        child
-            .map(Self)
-            .map_err(|error| Unavailable::Unsupported(format!("{}: {error}", command.get_program().display())))
+        child.map(Self).map_err(|error| Unavailable(format!("{}: {error}", command.get_program().display())))
     }
 
     pub fn pid(&self) -> u32 {
@@ -58,7 +56,7 @@ impl Committee {
     }
 
     pub fn in_mode(mode: &str, members: usize, tables: &str) -> Result<Self, Unavailable> {
-        Self::of_build(&binary(), mode, members, tables)
+        Self::of_build(program(), mode, members, tables)
     }
 
     pub fn of_build(binary: &str, mode: &str, members: usize, tables: &str) -> Result<Self, Unavailable> {

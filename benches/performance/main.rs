@@ -3,7 +3,7 @@
 //! ```text
 //! cargo build --profile dist
 //! ZETA_BFT_BINARY=$PWD/target/dist/zeta-bft sudo -E cargo test --workspace --bench performance   # everything
-//! cargo bench --bench performance -- idle scale    # only these parts, for the `release` build
+//! cargo bench --workspace --bench performance -- idle scale    # only these parts, for the `release` build
 //! ```
 //!
 //! | Part | Measures | Needs |
@@ -15,6 +15,7 @@
 //! | `previous` | idle cost and repair times, compared with the build that `ZETA_BFT_PREVIOUS` names | root on Debian |
 //! | `fault` | CPU while a wrapper stays dead in observe mode | |
 //! | `scale` | repair time and memory of 3 and 7 members, and that 16 healthy members cause no repair | |
+//! | `growth` | how the time of the parsers and the masker grows with their input | |
 //! | `extras` | the added idle cost of guard posts and the fleet layer | etcd |
 //! | `k3s` | the added idle cost of k3s probes | root on Debian |
 //! | `pods` | the cost of watching 250 and 2,500 pods, to the agents and the API server | root on Debian |
@@ -24,38 +25,24 @@
 
 mod driver;
 mod floor;
+mod growth;
 mod idle;
 mod k3s;
-#[path = "../../tests/node/system/kube/mod.rs"]
-#[allow(dead_code, unused_imports, reason = "shared with the system tests")]
-mod kube;
-#[path = "../../tests/node/system/lab/mod.rs"]
-#[allow(dead_code, reason = "shared with the system tests")]
-mod lab;
 mod local;
 mod memory;
-#[path = "../../tests/node/system/node.rs"]
-#[allow(dead_code, reason = "shared with the system tests")]
-mod node;
 mod previous;
 mod scale;
-#[path = "../../tests/node/system/stage.rs"]
-#[allow(dead_code, reason = "shared with the system tests")]
-mod stage;
 mod systemd;
 mod table;
-#[path = "../../tests/node/system/vendors/mod.rs"]
-#[allow(dead_code, reason = "shared with the system tests")]
-mod vendors;
 mod whole_node;
 
-use lab::Unavailable;
-use stage::Stage;
 use table::Table;
+use testkit::system::lab::{Lab, Unavailable};
+use testkit::system::stage::Stage;
 
 type Part = fn(&mut Table) -> Result<(), Unavailable>;
 
-const PARTS: [(&str, Part); 10] = [
+const PARTS: [(&str, Part); 11] = [
     ("systemd", |table| on_nodes(table, systemd::measure)),
     ("node", |table| on_nodes(table, whole_node::measure)),
     ("memory", |table| on_nodes(table, memory::measure)),
@@ -63,6 +50,7 @@ const PARTS: [(&str, Part); 10] = [
     ("previous", previous::measure),
     ("fault", idle::lasting_fault),
     ("scale", scale::measure),
+    ("growth", growth::measure),
     ("extras", idle::extras),
     ("k3s", |table| on_nodes(table, k3s::measure)),
     ("pods", |table| on_nodes(table, k3s::pods)),
@@ -76,7 +64,7 @@ fn main() {
         ["drive", kills, stops] => driver::run(number(kills), number(stops)),
         ["floor", unit] => floor::run(unit),
         ["feed"] => driver::feed(),
-        ["--test", ..] => println!("run it with `cargo bench --bench performance`"),
+        ["--test", ..] => println!("run it with `cargo bench --workspace --bench performance`"),
         wanted => measure(wanted),
     }
 }
@@ -98,7 +86,7 @@ fn on_nodes(
     table: &mut Table,
     part: fn(&'static Stage, &mut Table) -> Result<(), Unavailable>,
 ) -> Result<(), Unavailable> {
-    let stage: &'static Stage = Box::leak(Box::new(Stage::set(lab::Lab::open()?)?));
+    let stage: &'static Stage = Box::leak(Box::new(Stage::set(Lab::open()?)?));
     let result = part(stage, table);
     stage.lab.close();
     result

@@ -1,13 +1,13 @@
 //! Measures whether the daemons of a node grow with the number of repairs and pages.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node};
-use crate::stage::Stage;
 use crate::table::Table;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node};
+use testkit::system::stage::Stage;
 
 /// Each daemon's anonymous memory in KiB, by unit.
 pub type Sizes = BTreeMap<String, i64>;

@@ -1,11 +1,11 @@
 //! Compares this build with an earlier one, which `ZETA_BFT_PREVIOUS` names.
 
 use crate::driver::Trial;
-use crate::lab::Unavailable;
 use crate::local::Committee;
-use crate::stage::{Stage, binary};
 use crate::table::{Table, median};
 use crate::{idle, systemd};
+use testkit::system::lab::Unavailable;
+use testkit::system::stage::Stage;
 
 /// The two nodes take turns this many times, so that a change in the machine's speed affects both.
 const TURNS: usize = 2;
@@ -15,10 +15,10 @@ const BASELINE: &str = "the earlier build";
 
 pub fn measure(table: &mut Table) -> Result<(), Unavailable> {
     let earlier = std::env::var("ZETA_BFT_PREVIOUS")
-        .map_err(|_| Unavailable::Unsupported("ZETA_BFT_PREVIOUS names no earlier build".to_owned()))?;
+        .map_err(|_| Unavailable("ZETA_BFT_PREVIOUS names no earlier build".to_owned()))?;
     idle_cost(&earlier, table)?;
 
-    let stages = [Stage::of_build(binary())?, Stage::of_build(earlier)?];
+    let stages = [Stage::of_build(testkit::program().to_owned())?, Stage::of_build(earlier)?];
     let result = repair_times(stages, table);
     for stage in stages {
         stage.lab.close();

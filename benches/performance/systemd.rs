@@ -13,12 +13,12 @@
 //! | `watchdog-1s` | systemd, with `WatchdogSec=1s` and `RestartSec=0` |
 
 use crate::driver::Trial;
-use crate::lab::Unavailable;
-use crate::node::{Config, Node};
-use crate::stage::Stage;
 use crate::table::{Table, median, quantile};
 use std::fs;
 use std::time::Duration;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node};
+use testkit::system::stage::Stage;
 use zeta_bft::clock;
 use zeta_bft::protocol::statement::ReceiptKind;
 

@@ -20,6 +20,11 @@ impl Table {
         self.plain(what, &format!("{cost:+.2} {unit}"), &verdict(cost, target));
     }
 
+    /// Adds a time that has no baseline. `target` is the highest acceptable time.
+    pub fn millis(&mut self, what: &str, time: f64, target: f64) {
+        self.plain(what, &format!("{time:.2} ms"), &verdict(time, Some(target)));
+    }
+
     /// Adds a result that has no baseline.
     pub fn plain(&mut self, what: &str, result: &str, target: &str) {
         self.0.push(format!("| {what} | {result} | | | {target} |"));

@@ -4,13 +4,9 @@
 //! machine less the two mock servers, so it includes systemd, D-Bus, journald and every short-lived process. It is read
 //! from outside, so that measuring adds nothing.
 
-use crate::lab::{Unavailable, await_true};
 use crate::local::{Process, cpu_nanos, pss_mib};
 use crate::memory::{self, Sizes};
-use crate::node::{Node, PERSONAS};
-use crate::stage::Stage;
 use crate::table::Table;
-use crate::vendors::{self, mock};
 use crate::{idle, trials};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,6 +15,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
+use testkit::system::lab::{Unavailable, await_true};
+use testkit::system::node::{Node, PERSONAS};
+use testkit::system::stage::Stage;
+use testkit::system::vendors::{self, mock};
 
 /// With the start-up before it, this ends just before `init`'s `quiet_interval` of an hour.
 const MINUTES: usize = 54;

@@ -1,14 +1,14 @@
 //! Injects faults into zeta-bft and serf, and records the results.
 
-use super::node::{Node, PERSONAS, comes_true};
 use super::pressure::Pressure;
-use super::process::kill;
 use super::record::{Fault, Record, Sample, Suspicion, Who};
-use super::rng::Rng;
 use super::serf::{MEMBERS, Ring, What};
 use rustix::process::{Pid, Signal, setpriority_process};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use testkit::committee::{Node, PERSONAS, comes_true};
+use testkit::process::kill;
+use testkit::rng::Rng;
 use zeta_bft::clock;
 use zeta_bft::protocol::types::Incarnation;
 

@@ -1,8 +1,8 @@
 //! Checks that resource starvation causes no wrong repair, and compares detection with serf under the same load.
 //!
 //! ```text
-//! cargo bench --bench starvation                                   # 30 minutes; needs stress-ng and serf
-//! ZETA_BFT_MINUTES=6 ZETA_BFT_SEED=7 cargo bench --bench starvation
+//! cargo bench --workspace --bench starvation                                   # 30 minutes; needs stress-ng and serf
+//! ZETA_BFT_MINUTES=6 ZETA_BFT_SEED=7 cargo bench --workspace --bench starvation
 //! ```
 //!
 //! A committee runs under `up --drill`, so that budgets do not end the run, next to three serf members. Each kind of
@@ -23,30 +23,19 @@
 //! Fails if any action was wrong.
 
 mod deeds;
-#[path = "../../tests/programs/committee/node.rs"]
-#[allow(dead_code, reason = "shared with the committee tests")]
-mod node;
 mod plot;
 mod pressure;
-#[path = "../../tests/support/process.rs"]
-mod process;
-#[path = "../../tests/support/quorum.rs"]
-#[allow(dead_code, reason = "shared with the committee tests")]
-mod quorum;
 mod record;
-#[path = "../../tests/core/sim/rng.rs"]
-#[allow(dead_code, reason = "the simulator uses all of it")]
-mod rng;
 mod serf;
 
 use deeds::Stage;
-use node::{Config, PERSONAS, TestDir};
 use pressure::{Pressure, Socket};
 use record::Record;
-use rng::Rng;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
+use testkit::committee::{Config, PERSONAS, TestDir};
+use testkit::rng::Rng;
 use zeta_bft::clock;
 use zeta_bft::config::paths::Paths;
 use zeta_bft::protocol::types::PersonaId;
@@ -57,7 +46,7 @@ const TURNS: u32 = 2;
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if arguments.iter().any(|argument| argument == "--test") {
-        println!("starvation: run it with `cargo bench --bench starvation`");
+        println!("starvation: run it with `cargo bench --workspace --bench starvation`");
         return ExitCode::SUCCESS;
     }
     for (program, version) in [("stress-ng", "--version"), ("serf", "version")] {
@@ -68,7 +57,8 @@ fn main() -> ExitCode {
         }
     }
     let (record, log) = measure(Duration::from_secs(60 * number("ZETA_BFT_MINUTES", 30)), number("ZETA_BFT_SEED", 1));
-    let folder = std::env::var_os("ZETA_BFT_RECORD").map_or_else(|| PathBuf::from("target/starvation"), PathBuf::from);
+    let folder = std::env::var_os("ZETA_BFT_RECORD")
+        .map_or_else(|| testkit::repository().join("target/starvation"), PathBuf::from);
     std::fs::create_dir_all(&folder).expect("the output directory");
     std::fs::write(folder.join("starvation.json"), record.json()).expect("the record");
     std::fs::write(folder.join("committee.log"), log).expect("the committee's log");
@@ -86,7 +76,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
 fn measure(time: Duration, seed: u64) -> (Record, String) {
     println!("seed {seed}, {} minutes", time.as_secs() / 60);
     let mut rng = Rng::new(seed);
-    let node = pressure::with_few_files(|| TestDir::alone().up(&Config::default(), &["--drill"]));
+    let node = pressure::with_few_files(|| TestDir::new().up(&Config::default(), &["--drill"]));
     let scratch = tempfile::tempdir().expect("a temporary directory for stress-ng");
     let sockets: Vec<Socket> = sockets(&node.paths).chain(serf::sockets()).collect();
     let mut stage = Stage::new(node, serf::Ring::start(), seed);

@@ -138,7 +138,7 @@ impl Drop for Starving {
     fn drop(&mut self) {
         if let Some(mut stress) = self.stress.take() {
             // Send SIGTERM rather than SIGKILL, so that `stress-ng` stops its workers too.
-            super::process::kill(stress.id(), rustix::process::Signal::TERM);
+            testkit::process::kill(stress.id(), rustix::process::Signal::TERM);
             let _ = stress.wait();
         }
     }

@@ -51,7 +51,9 @@ impl Ring {
         let log = Log::default();
         let ring = Self { members: [0, 1, 2].map(|index| member(index, &log)), log };
         assert!(
-            super::node::comes_true(Duration::from_secs(60), &mut || ring.count(|said| said.what == What::Joined) >= 6),
+            testkit::committee::comes_true(Duration::from_secs(60), &mut || ring
+                .count(|said| said.what == What::Joined)
+                >= 6),
             "serf's members never met"
         );
         ring
@@ -62,7 +64,7 @@ impl Ring {
     }
 
     pub fn signal(&self, index: usize, signal: Signal) {
-        super::process::kill(self.pid(index), signal);
+        testkit::process::kill(self.pid(index), signal);
     }
 
     /// When the second of the two other serf members reported member `index` as failed. Reports before `since` are

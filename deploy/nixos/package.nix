@@ -2,9 +2,14 @@
 # `sourceRevision` is the commit that `--version` shows.
 { lib, bash, rustPlatform, sourceRevision ? "" }:
 
+let
+  inherit (builtins.fromTOML (builtins.readFile ../../Cargo.toml)) workspace;
+  # Cargo reads the manifest of every member, including the tests and benchmarks that it does not build.
+  manifests = map (member: "${member}/Cargo.toml") workspace.members;
+in
 rustPlatform.buildRustPackage {
   pname = "zeta-bft";
-  version = (builtins.fromTOML (builtins.readFile ../../Cargo.toml)).workspace.package.version;
+  version = workspace.package.version;
   src = builtins.path {
     name = "zeta-bft-source";
     path = ../..;
@@ -12,7 +17,7 @@ rustPlatform.buildRustPackage {
     filter = path: _type:
       let relative = lib.removePrefix (toString ../.. + "/") (toString path);
       in builtins.any (start: lib.hasPrefix "${relative}/" "${start}/" || lib.hasPrefix "${start}/" relative)
-        [ ".cargo" "Cargo.toml" "Cargo.lock" "build.rs" "src" "crates" "proto" "deploy" "tests/fixtures/evidence" ];
+        ([ ".cargo" "Cargo.toml" "Cargo.lock" "build.rs" "src" "crates" "proto" "deploy" "tests/fixtures/evidence" ] ++ manifests);
   };
   cargoLock.lockFile = ../../Cargo.lock;
   # buildRustPackage sets `strictDeps`, so the scripts' shebangs are patched only if their shell is listed here.

@@ -6,7 +6,9 @@ use targets::mutation::{Dice, in_form};
 
 const TARGET: &str = env!("CARGO_BIN_NAME");
 
-fuzz_target!(|data: &[u8]| targets::run(TARGET, data, 1));
+fuzz_target!(|data: &[u8]| {
+    targets::run_in_time(TARGET, data);
+});
 
 fuzz_mutator!(|data: &mut [u8], size: usize, most: usize, seed: u32| {
     let mut dice = Dice(seed.into());

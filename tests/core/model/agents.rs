@@ -1,10 +1,10 @@
 //! Agent processes: the real state machine for a correct agent, and minimal state for a faulty one.
 
 use crate::scope::{BOOT, CODEC, Scope, key};
-use crate::signatures::Scheme;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+use testkit::protocol::signatures::Scheme;
 use zeta_bft_core::protocol::guardian::{Guardian, GuardianConfig};
 use zeta_bft_core::protocol::signing::{Domain, SigningKey};
 use zeta_bft_core::protocol::statement::{Codec, Envelope, EpisodeStatement, Header};

@@ -185,7 +185,7 @@ pub struct Found {
 /// Searches the states that `scope` allows, and prints the result. If the scope has a deliberate defect, the search
 /// stops at the first violation.
 pub fn explore(scope: &Arc<Scope>) -> Found {
-    let began = zeta_bft::clock::now();
+    let began = zeta_bft_host::clock::now();
     let is_sound = scope.broken.is_none() && !scope.is_misled;
     let until = if is_sound { HasDiscoveries::AllFailures } else { HasDiscoveries::AnyFailures };
     // Use one thread. With two, a state could first be reached by a longer path, and the depth limit would then cut its
@@ -193,7 +193,7 @@ pub fn explore(scope: &Arc<Scope>) -> Found {
     let checker = Exploration(scope.clone()).checker().finish_when(until).spawn_bfs().join();
     let discoveries = checker.discoveries();
 
-    let took = zeta_bft::clock::now().saturating_since(began);
+    let took = zeta_bft_host::clock::now().saturating_since(began);
     let states = checker.unique_state_count();
     let depth = checker.max_depth().saturating_sub(1);
     let seen = format!("model: {}: {states} states, {depth} moves deep, in {:.1} s", scope.name, took.as_secs_f64());

@@ -5,7 +5,7 @@ use crate::agents::Role;
 use crate::moves::{Binding, Lie};
 use crate::node::{Message, Node};
 use crate::scope::{BOOT, CODEC, S, Scope};
-use crate::words;
+use testkit::protocol::words;
 use zeta_bft_core::protocol::evidence::{FaultClass, Verdict};
 use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::statement::{Choice, Envelope, EpisodeStatement, Header, Heartbeat, JournalHead, Vote};

@@ -36,14 +36,7 @@ mod lies;
 mod moves;
 mod negative;
 mod node;
-#[path = "../sim/pager.rs"]
-#[allow(dead_code, reason = "the model checks no pages")]
-mod pager;
 mod play;
 mod runbooks;
 mod scope;
-#[path = "../sim/signatures.rs"]
-mod signatures;
 mod steps;
-#[path = "../sim/actors/words.rs"]
-mod words;

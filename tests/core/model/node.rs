@@ -7,18 +7,18 @@ use crate::agents::Agent;
 use crate::history::History;
 use crate::moves::RunHealth;
 use crate::scope::{BOOT, CODEC, MovesLeft, S, Scope};
-use crate::signatures::Scheme;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft::journal::StoredRecord;
+use testkit::protocol::signatures::Scheme;
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, Reason, TickEnd, TickState, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::record::{Record, chain_hash};
 use zeta_bft_core::protocol::statement::{Codec, Envelope, EquivocationProof, JournalHead};
 use zeta_bft_core::protocol::types::{Digest, Incarnation, InvocationId, Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::{Attempt, Warden};
+use zeta_bft_journal::StoredRecord;
 
 /// A message from an agent to the warden.
 #[derive(Clone, Debug)]

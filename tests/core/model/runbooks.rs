@@ -1,13 +1,10 @@
 //! Model-checks runbooks with one lying agent. Starting from each phase of a running runbook, it tries the events in
 //! `MOVES` in every order.
 
-#[path = "../sim/runbooks/node.rs"]
-mod node;
-
-use node::Move::*;
-use node::{Effect, Move, Node, Setup};
 use stateright::{Checker, Model, Property};
 use std::hash::{Hash, Hasher};
+use testkit::protocol::runbook_node::Move::*;
+use testkit::protocol::runbook_node::{Effect, Move, Node, Setup};
 use zeta_bft_core::protocol::runbook::ChosenBy;
 
 #[rustfmt::skip]

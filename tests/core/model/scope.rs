@@ -3,11 +3,11 @@
 use crate::broken::Broken;
 use crate::explore::Exploration;
 use crate::moves::Move;
-use crate::signatures::Scheme;
 use stateright::Property;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::protocol::signatures::Scheme;
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass};
 use zeta_bft_core::protocol::policy::{
     Action, BudgetPolicy, ClassTiming, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing,

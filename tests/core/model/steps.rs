@@ -5,11 +5,10 @@ use crate::broken::Broken;
 use crate::history::Truth;
 use crate::node::{Message, Node, PendingAction};
 use crate::scope::{BOOT, CODEC, Scope, key};
-use crate::signatures::Scheme;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft::journal::recover;
+use testkit::protocol::signatures::Scheme;
 use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
 use zeta_bft_core::protocol::evidence::UnitState;
 use zeta_bft_core::protocol::guardian::{GuardianEffect, GuardianInput};
@@ -22,6 +21,7 @@ use zeta_bft_core::protocol::warden::facts::{JournalFault, Next};
 use zeta_bft_core::protocol::warden::{
     Answer, PeerFacts, PeerUnit, Recovered, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput,
 };
+use zeta_bft_journal::recover;
 
 /// The most messages in flight per agent. Older ones are lost.
 const IN_FLIGHT: usize = 3;

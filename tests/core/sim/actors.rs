@@ -34,13 +34,12 @@ mod quiet;
 mod replays;
 mod signer;
 mod slanders;
-mod words;
 
 pub use signer::{Keys, Signer};
 
-use crate::rng::Rng;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::{Envelope, EquivocationProof};
 use zeta_bft_core::protocol::types::{Nonce, SubjectName, Timestamp};

@@ -3,8 +3,8 @@
 use crate::actors::Liar;
 use crate::network::End;
 use crate::probes::Probe;
-use crate::signatures::Scheme;
 use std::collections::{BTreeMap, VecDeque};
+use testkit::protocol::signatures::Scheme;
 use zeta_bft_core::protocol::evidence::TickState;
 use zeta_bft_core::protocol::guardian::{Guardian, GuardianInput};
 use zeta_bft_core::protocol::statement::Envelope;

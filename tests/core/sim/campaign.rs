@@ -67,7 +67,7 @@ pub fn run_catching_panics(seed: u64, cut: &Cut) -> Run {
 pub fn replay_line(seed: u64, cut: &Cut, violation: &str) -> String {
     let cut = if *cut == Cut::default() { String::new() } else { format!(" ZETA_BFT_CUT='{cut}'") };
     format!(
-        "ZETA_BFT_SEED={seed}{cut} cargo test --locked --profile sim --no-default-features --test sim -- --nocapture hostile   # {violation}"
+        "ZETA_BFT_SEED={seed}{cut} cargo test --locked --profile sim -p zeta-bft-sim -- --nocapture hostile   # {violation}"
     )
 }
 
@@ -134,7 +134,7 @@ impl Totals {
 /// `progress` is `Some(n)`, also reports after every `n` seeds, so that an interrupted run can be resumed.
 pub fn run_all(first: u64, seeds: u64, progress: Option<u64>) -> Totals {
     let mut totals = Totals::default();
-    let began = zeta_bft::clock::now();
+    let began = zeta_bft_host::clock::now();
     let step = progress.unwrap_or(seeds).max(1);
     let mut from = first;
     while from < first + seeds {
@@ -150,7 +150,7 @@ pub fn run_all(first: u64, seeds: u64, progress: Option<u64>) -> Totals {
 }
 
 fn since(began: Timestamp) -> Duration {
-    zeta_bft::clock::now().saturating_since(began)
+    zeta_bft_host::clock::now().saturating_since(began)
 }
 
 fn over_all_cores(from: u64, until: u64, totals: Totals) -> Totals {

@@ -7,9 +7,9 @@
 mod judge;
 
 use crate::number;
-use crate::rng::Rng;
-use crate::runbooks::node::{Move, Node, Setup};
 use judge::Judge;
+use testkit::protocol::runbook_node::{Move, Node, Setup};
+use testkit::rng::Rng;
 use zeta_bft_core::fixture::said;
 use zeta_bft_core::protocol::evidence::{Activity, Attestation, FaultClass, LastExit, Reason, UnitState, Verdict};
 use zeta_bft_core::protocol::policy::{Action, Consent, Policy, RungPolicy, SubjectKind};
@@ -177,6 +177,7 @@ impl Run {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn each_outage_gets_its_own_steps_and_pages_within_the_limits() {
     let seeds = number("ZETA_BFT_SEED").map_or(0..SEEDS, |seed| seed..seed + 1);
     let mut failures = Vec::new();

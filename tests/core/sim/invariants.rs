@@ -14,14 +14,14 @@ use self::budget::{Budget, Charge};
 use self::harm::PendingChallenge;
 use self::pages::EarlyPages;
 use crate::actors::Signer;
-use crate::pager::Sent;
 use crate::schedule::{Liars, Plan};
-use crate::signatures::Scheme;
 use crate::systemd::Systemd;
 use crate::wrapper::Wrapper;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::protocol::pager::Sent;
+use testkit::protocol::signatures::Scheme;
 use zeta_bft_alerter::Why;
 use zeta_bft_core::protocol::evidence::{Activity, Enablement, Remedy, UnitState};
 use zeta_bft_core::protocol::policy::{Action, Consent, Mode, Policy, SubjectKind};
@@ -450,7 +450,7 @@ impl Checker {
     }
 
     /// Checks a page against what really happened. It may be about the journal only if that is `damaged`, and about
-    /// another fault only if correct agents or systemd have shown one. [`crate::pager`] checks the other rules.
+    /// another fault only if correct agents or systemd have shown one. [`testkit::protocol::pager`] checks the other rules.
     pub fn paged(&mut self, sent: &Sent, damaged: bool, world: u64) {
         if sent.cause == PageCause::Journal && !damaged {
             self.broken("S10", format_args!("the journal is not damaged: {:?}", sent.page));

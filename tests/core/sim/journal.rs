@@ -1,18 +1,18 @@
 //! A simulated disk under the real journal. Writes are durable only after a sync; a crash keeps all, none or a prefix
 //! of each unsynced write.
 
-use crate::rng::Rng;
-use crate::signatures::Scheme;
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
-use zeta_bft::journal::{Damage, Disk, Journal, Salt, Scan, recover, scan};
-use zeta_bft::wire::Proto;
+use testkit::protocol::signatures::Scheme;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::signing::VerifyingKey;
 use zeta_bft_core::protocol::statement::{Codec, JournalHead, Receipt, ReceiptKind};
 use zeta_bft_core::protocol::types::{Digest, PublicKey};
 use zeta_bft_core::protocol::warden::{Attempt, Recovered};
+use zeta_bft_core::wire::Proto;
+use zeta_bft_journal::{Damage, Disk, Journal, Salt, Scan, recover, scan};
 
 #[derive(Default)]
 struct DiskFile {

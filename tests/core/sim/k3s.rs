@@ -3,7 +3,7 @@
 //! systemd's state says little about k3s. Each agent therefore samples k3s itself and reports a reason for the fault.
 //! That reason selects the repair step.
 
-use crate::rng::Rng;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Remedy, ServiceReading, UnitState, Verdict};
 use zeta_bft_core::protocol::types::Digest;
 

@@ -8,7 +8,7 @@
 //! and [`incidents`] rule L6 over sequences of faults. [`seal`] checks the kernel against random proposals.
 //!
 //! Most seeds use cheap symbolic [`signatures`]; one in 16 of the first 10,000 uses Ed25519, and fewer after that.
-//! `./tests/run --full` builds the simulator with `--profile sim`, which optimises it.
+//! `--profile sim` optimises the simulator. Without it, the slow tests are ignored and fewer seeds run.
 //!
 //! * `ZETA_BFT_SEED=123` runs one seed and prints its log. `ZETA_BFT_CUT='keep=3,5 honest calm heal=4000'` runs only
 //!   part of that seed's plan.
@@ -27,9 +27,7 @@ mod journal;
 mod k3s;
 mod network;
 mod outcomes;
-mod pager;
 mod probes;
-mod rng;
 mod runbooks;
 mod schedule;
 mod seal;
@@ -47,7 +45,7 @@ use transitions::Seen;
 use world::World;
 use zeta_bft_core::protocol::statement::StateName;
 
-const SEEDS: u64 = 300;
+const SEEDS: u64 = if cfg!(debug_assertions) { 50 } else { 300 };
 /// A run with at least this many seeds must cover every state, every transition and every attack's expected outcomes.
 const FULL: u64 = 10_000;
 

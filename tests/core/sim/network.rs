@@ -2,11 +2,11 @@
 //!
 //! Connections are streams, as in production. A reconnect increments the `epoch` and drops the messages in flight.
 
-use crate::rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft::rate::Admission;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::rate::Admission;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {

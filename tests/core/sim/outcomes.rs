@@ -41,6 +41,7 @@ fn run(seed: u64, length: Duration) -> Node {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn overlapping_faults_end_repaired_or_paged() {
     let hours = number("ZETA_BFT_HOURS").unwrap_or(HOURS);
     let first = number("ZETA_BFT_FIRST").unwrap_or(0);

@@ -1,13 +1,12 @@
 //! Tests runbooks under random schedules of faults, dishonest agents, crashes and operator commands.
 
 mod chains;
-pub mod node;
 mod receipts;
 mod scenarios;
 
-use crate::rng::Rng;
-use node::{Effect, Move, Node, Setup};
 use std::collections::BTreeSet;
+use testkit::protocol::runbook_node::{Effect, Move, Node, Setup};
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
@@ -62,6 +61,7 @@ fn run(seed: u64) -> Node {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn hostile_schedules_end_every_runbook_in_a_known_state() {
     if let Some(seed) = crate::number("ZETA_BFT_SEED") {
         return println!("{:#?}", run(seed).history);
@@ -77,6 +77,7 @@ fn hostile_schedules_end_every_runbook_in_a_known_state() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn the_same_seed_gives_the_same_runbook_state() {
     assert_eq!(run(1).fingerprint(), run(1).fingerprint());
     assert_ne!(run(1).fingerprint(), run(2).fingerprint());

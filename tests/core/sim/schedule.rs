@@ -10,10 +10,10 @@ pub use committee::{
 pub use fault::{ExternalRestart, Fault};
 
 use crate::actors::{self, ActorChoice};
-use crate::rng::Rng;
 use crate::systemd::Fate;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::ExitZero;
 use zeta_bft_core::protocol::policy::{
     Action, BudgetPolicy, ClassTiming, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing,

@@ -5,13 +5,13 @@
 
 mod proposer;
 
-use crate::rng::Rng;
-use crate::runbooks::node::{Move, Node};
 use crate::runbooks::{random_move, random_setup};
 use crate::schedule::Plan;
 use crate::world::World;
 use std::ops::Range;
 use std::time::Duration;
+use testkit::protocol::runbook_node::{Move, Node};
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::policy::Mode;
 
 /// One seed for every `share` of the main simulation's, or only `ZETA_BFT_SEED`.
@@ -30,6 +30,7 @@ fn assert_reached(seeds: &Range<u64>, answers: &[&str]) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn random_proposals_of_steps_break_no_safety_rule() {
     let seeds = seeds(25, 100);
     let mut acts = 0;
@@ -56,6 +57,7 @@ fn random_proposals_of_steps_break_no_safety_rule() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn random_proposals_of_runbooks_break_no_safety_rule() {
     const PER_DAY: usize = 3;
     let seeds = seeds(200, 25);

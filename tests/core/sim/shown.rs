@@ -5,10 +5,10 @@
 //! what was drawn and what was paged.
 
 use crate::number;
-use crate::pager::Sent;
-use crate::rng::Rng;
-use crate::runbooks::node::{Move, Node, Setup};
 use std::time::Duration;
+use testkit::protocol::pager::Sent;
+use testkit::protocol::runbook_node::{Move, Node, Setup};
+use testkit::rng::Rng;
 use zeta_bft_core::fixture::said;
 use zeta_bft_core::protocol::evidence::{
     Activity, Attestation, DownCause, DownUnit, Enablement, FaultClass, LastExit, Reason, UnitContext, UnitState,
@@ -236,6 +236,7 @@ impl Run {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn every_subject_works_or_is_left_to_the_operator_or_is_paged() {
     let seeds = number("ZETA_BFT_SEED").map_or(0..SEEDS, |seed| seed..seed + 1);
     let mut due = 0;
@@ -266,6 +267,7 @@ fn every_subject_works_or_is_left_to_the_operator_or_is_paged() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_subject_that_works_between_stops_holds_and_short_silences_is_never_paged() {
     for seed in 0..4 {
         let mut run = Run::new(seed);
@@ -299,6 +301,7 @@ fn a_subject_that_works_between_stops_holds_and_short_silences_is_never_paged() 
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn an_enabled_unit_that_stays_stopped_gets_a_warning_after_an_hour_although_the_warden_restarts() {
     for is_own_stop in [true, false] {
         let mut run = Run::new(0);

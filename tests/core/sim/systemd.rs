@@ -2,9 +2,9 @@
 //!
 //! This module only holds state. `World` schedules the resulting events, such as a start completing.
 
-use crate::rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
 use zeta_bft_core::protocol::evidence::{Activity, Enablement, LastExit, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;

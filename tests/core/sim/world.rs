@@ -22,10 +22,7 @@ use crate::invariants::{Checker, Truth};
 use crate::journal::VirtualJournal;
 use crate::k3s::K3sFault;
 use crate::network::{End, Network};
-use crate::pager::Pager;
-use crate::rng::Rng;
 use crate::schedule::{self, ExternalRestart, Pace, Plan};
-use crate::signatures::{Scheme, mix};
 use crate::systemd::{OnExit, Systemd};
 use crate::transitions::Seen;
 use crate::wrapper::{Work, Wrapper};
@@ -33,6 +30,9 @@ use events::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::protocol::pager::Pager;
+use testkit::protocol::signatures::{Scheme, mix};
+use testkit::rng::Rng;
 use warden::{CrashPoint, Waiting};
 use zeta_bft_alerter::Now;
 use zeta_bft_core::protocol::evidence::Remedy;
@@ -127,7 +127,7 @@ impl World {
         }
 
         // Use a separate generator, so that drawing the salt does not change the simulation's other random choices.
-        let salt = Rng::new(rng.clone().next()).bytes();
+        let salt = Rng::new(rng.clone().next_u64()).bytes();
         let mut network = Network::new();
         network.weather = plan.weather;
         let checker = Checker::new(roster.clone(), policy.clone(), &plan, codec);

@@ -1,6 +1,5 @@
 //! Test harness: a committee of real processes, with each agent in its own network namespace.
 
-use crate::PROGRAM;
 use crate::net::{self, Net, PERSONAS};
 use rustix::process::{Pid, Signal};
 use std::collections::BTreeMap;
@@ -46,7 +45,11 @@ impl Committee {
         let net = Net::set();
         let (name, value) = net.environment();
         let mut up = Command::new(std::env::current_exe().unwrap());
-        up.arg("--dir").arg(dir.path()).args(["up", "--drill"]).env(name, value);
+        up.arg("--dir")
+            .arg(dir.path())
+            .args(["up", "--drill"])
+            .env(name, value)
+            .env(testkit::BINARY, testkit::program());
         up.env_remove("ZETA_BFT_DIR").env_remove("NOTIFY_SOCKET").env("RUST_LOG", "info,zeta_bft::agent::peers=debug");
         let log = std::fs::File::create(dir.path().join("log")).unwrap();
         let mut up = up.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
@@ -143,7 +146,7 @@ impl Committee {
 
     /// Runs `zeta-bft` in the router's namespace, without access to the committee's directory.
     pub fn run_elsewhere(&self, words: &[&str]) -> Output {
-        let mut command = net::command_in(&self.net.router(), PROGRAM);
+        let mut command = net::command_in(&self.net.router(), testkit::program());
         command.arg("--dir").arg("/nonexistent").args(words).env_remove("ZETA_BFT_DIR").output().unwrap()
     }
 
@@ -182,7 +185,7 @@ impl Drop for Committee {
 }
 
 fn command(dir: &Path, words: &[&str]) -> Output {
-    Command::new(PROGRAM).arg("--dir").arg(dir).args(words).env_remove("ZETA_BFT_DIR").output().unwrap()
+    Command::new(testkit::program()).arg("--dir").arg(dir).args(words).env_remove("ZETA_BFT_DIR").output().unwrap()
 }
 
 fn node_toml() -> String {

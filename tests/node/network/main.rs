@@ -4,28 +4,22 @@
 //! The tests check safety (a network fault restarts nothing) and liveness (repairs still work, and the agents reconnect
 //! afterwards). The warden and the wrappers use Unix sockets, which network faults do not affect.
 //!
-//! The tests need root and `ip`, which they install on Debian if it is missing. Without root or `ip`, the tests are
-//! skipped, with a reason. The namespaces are named `zbftPID-…` and removed at the end.
+//! The tests need root and `ip`. The namespaces are named `zbftPID-…` and removed at the end.
 
 mod caller;
 mod claims;
 mod committee;
 mod net;
-#[path = "../../support/prerequisites.rs"]
-mod prerequisites;
 mod proxy;
 
-use libtest_mimic::{Arguments, Completion, Failed, Trial};
-use prerequisites::Unavailable;
+use libtest_mimic::{Arguments, Failed, Trial};
 use std::os::unix::process::CommandExt as _;
 use std::panic::AssertUnwindSafe;
 use std::process::{Command, ExitCode};
 use std::sync::{Mutex, PoisonError};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_zeta-bft");
-
 /// One committee shared by all tests. Each test must leave it healthy.
-static COMMITTEE: Mutex<Option<Result<committee::Committee, Unavailable>>> = Mutex::new(None);
+static COMMITTEE: Mutex<Option<committee::Committee>> = Mutex::new(None);
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -34,7 +28,10 @@ fn main() -> ExitCode {
         // `up` starts this test binary in place of `zeta-bft` for each unit. Run each agent in its own network
         // namespace.
         ["--dir", _, "agent", "--persona", persona, ..] => {
-            panic!("{}", net::command_in(&net::of_agent(&net::inherited(), persona), PROGRAM).args(&args).exec())
+            panic!(
+                "{}",
+                net::command_in(&net::of_agent(&net::inherited(), persona), testkit::program()).args(&args).exec()
+            )
         }
         ["--dir", _, "up", ..] => {
             use clap::Parser as _;
@@ -42,7 +39,7 @@ fn main() -> ExitCode {
             let done = zeta_bft::commands::Cli::parse_from(words).run();
             done.unwrap_or_else(|failure| failure.report())
         }
-        ["--dir", ..] => panic!("{}", Command::new(PROGRAM).args(&args).exec()),
+        ["--dir", ..] => panic!("{}", Command::new(testkit::program()).args(&args).exec()),
         _ => run(),
     }
 }
@@ -50,30 +47,21 @@ fn main() -> ExitCode {
 fn run() -> ExitCode {
     let mut args = Arguments::from_args();
     args.test_threads = Some(1);
-    let trials = claims::ALL.iter().map(|(name, show)| Trial::ignorable_test(*name, move || shown(*show)));
+    let trials = claims::ALL.iter().map(|(name, show)| Trial::test(*name, move || shown(*show)));
     let conclusion = libtest_mimic::run(&args, trials.collect());
     drop(COMMITTEE.lock().unwrap_or_else(PoisonError::into_inner).take());
     conclusion.exit_code()
 }
 
-fn shown(show: claims::Show) -> Result<Completion, Failed> {
+fn shown(show: claims::Show) -> Result<(), Failed> {
+    net::fit()?;
     let mut committee = COMMITTEE.lock().unwrap_or_else(PoisonError::into_inner);
-    let committee = committee.get_or_insert_with(|| {
-        let set = net::fit().map(|()| committee::Committee::set());
-        if let Err(unavailable) = &set {
-            println!("network tests skipped: {unavailable}");
-        }
-        set
-    });
-    let committee = match committee {
-        Ok(committee) => committee,
-        Err(unavailable) => return unavailable.outcome(),
-    };
+    let committee = committee.get_or_insert_with(committee::Committee::set);
     let done = std::panic::catch_unwind(AssertUnwindSafe(|| show(committee)));
     if done.is_err() {
         committee.say_last();
     }
     // Restore the network for the next test, even after a failure.
     committee.net.heal();
-    done.map(|()| Completion::Completed).map_err(|_| "the claim does not hold: see above".into())
+    done.map_err(|_| "the claim does not hold: see above".into())
 }

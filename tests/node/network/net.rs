@@ -1,13 +1,13 @@
 //! Sets up the test network: one network namespace per agent, each linked to a router namespace in which the proxy
 //! runs.
 
-use crate::prerequisites::{self, Unavailable};
 use crate::proxy::Proxy;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd as _;
 use std::process::Command;
+use testkit::system::lab::Unavailable;
 
 pub const PERSONAS: [&str; 3] = ["lior", "otto", "vera"];
 const PREFIX_ENV: &str = "ZETA_BFT_NETWORK";
@@ -57,13 +57,12 @@ pub fn persona_at(address: SocketAddr) -> &'static str {
 
 const ROUTER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 
-/// Checks that this host can create the test network. Installs `ip` if it is missing.
+/// Checks that this host can create the test network.
 pub fn fit() -> Result<(), Unavailable> {
-    let not_here = |what, why: &str| Unavailable::Unsupported(format!("needs {what}{why}"));
+    let not_here = |what, why: &str| Unavailable(format!("needs {what}{why}"));
     if !rustix::process::geteuid().is_root() {
         return Err(not_here("root, for network namespaces", ""));
     }
-    prerequisites::install(&[("ip", "iproute2")])?;
     let probe = format!("{}-probe", prefix());
     try_ip(&["netns", "add", &probe]).map_err(|why| not_here("network namespaces: ", &why))?;
     let linked = try_ip(&["-n", &probe, "link", "add", "br0", "type", "bridge"]);

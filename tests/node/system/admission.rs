@@ -3,16 +3,11 @@
 //! Some nodes keep a core busy, and others mostly wait. A fixed number of tests at once would either leave the cores idle
 //! or make probes time out. A sample of the load says nothing about a test's later phases, so there is also at most one
 //! busy test for each core.
-//!
-//! CI has a time limit, so it also sets a cutoff, after which no test starts.
 
-use libtest_mimic::Failed;
 use std::num::NonZero;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use zeta_bft::clock;
-use zeta_bft::protocol::types::Timestamp;
 
 /// The most tests that run at once.
 pub const MAX_RUNNING: usize = 12;
@@ -22,8 +17,6 @@ const MIN_RUNNING: usize = 3;
 const MIN_SPARE: f64 = 0.2;
 /// Long enough for the boot of the previous test's node to show.
 const SAMPLE: Duration = Duration::from_millis(1500);
-/// Why a test is skipped after the cutoff. `tests/run` counts these words.
-pub const TOO_LATE: &str = "not started before CI's cutoff";
 
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 static RUNNING_BUSY: AtomicUsize = AtomicUsize::new(0);
@@ -39,36 +32,18 @@ pub enum Demand {
 /// A test counts as running until this is dropped.
 pub struct Running(Demand);
 
-/// The time that `ZETA_BFT_CUTOFF` gives, in seconds since boot.
-pub fn cutoff() -> Option<Timestamp> {
-    let text = std::env::var("ZETA_BFT_CUTOFF").ok()?;
-    let seconds = text.parse().unwrap_or_else(|_| panic!("ZETA_BFT_CUTOFF is {text:?}; expected a number"));
-    Some(Timestamp::ZERO + Duration::from_secs(seconds))
-}
-
-/// Waits until the next test may start. Returns `None` if the cutoff has passed by then.
-pub fn wait_for_turn(demand: Demand, cutoff: Option<Timestamp>) -> Option<Running> {
+/// Waits until the next test may start.
+pub fn wait_for_turn(demand: Demand) -> Running {
     static QUEUE: Mutex<()> = Mutex::new(());
-    let is_in_time = || cutoff.is_none_or(|cutoff| clock::now() < cutoff);
 
     if demand == Demand::Busy {
         reserve_core();
     }
 
     let _first = QUEUE.lock().expect("the lock is not poisoned");
-    while is_in_time() && RUNNING.load(Ordering::SeqCst) >= MIN_RUNNING && sample_spare_cpu() < MIN_SPARE {}
+    while RUNNING.load(Ordering::SeqCst) >= MIN_RUNNING && sample_spare_cpu() < MIN_SPARE {}
     RUNNING.fetch_add(1, Ordering::SeqCst);
-    let running = Running(demand);
-    is_in_time().then_some(running)
-}
-
-pub fn no_test_starts_after_the_cutoff() -> Result<(), Failed> {
-    let starts = |cutoff| wait_for_turn(Demand::MostlyWaits, cutoff).is_some();
-
-    assert!(starts(None));
-    assert!(starts(Some(clock::now() + Duration::from_hours(24))));
-    assert!(!starts(Some(clock::now())));
-    Ok(())
+    Running(demand)
 }
 
 impl Drop for Running {
@@ -101,7 +76,7 @@ fn sample_spare_cpu() -> f64 {
 
 /// Clock ticks since boot, summed over all CPUs: proc_stat(5).
 struct CpuTime {
-    /// Idle, or used by processes of low priority, such as the simulator.
+    /// Idle, or used by processes of low priority.
     spare: f64,
     total: f64,
 }

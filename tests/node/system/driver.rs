@@ -6,8 +6,6 @@
 //! PROGRAM forge UNIT SIGNALS  sends every bus client that many forged D-Bus signals saying that UNIT is active
 //! ```
 
-use crate::lab::Unavailable;
-use crate::node::Node;
 use std::error::Error;
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -15,6 +13,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::time::Duration;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::Node;
 
 /// The path of this binary in a node.
 pub const PROGRAM: &str = "/usr/local/bin/zeta-bft-driver";

@@ -1,9 +1,9 @@
 //! Puts Debian's packages and the tests' files on a node, which has no network.
 
-use crate::lab::{Layer, Machine, Unavailable, run};
-use crate::node::PATIENCE;
-use crate::stage::Stage;
 use std::time::Duration;
+use testkit::system::lab::{Layer, Machine, Unavailable, run};
+use testkit::system::node::PATIENCE;
+use testkit::system::stage::Stage;
 
 pub const FETCH: &str = include_str!("packages/fetch.sh");
 const INSTALL: &str = "DEBIAN_FRONTEND=noninteractive apt-get -qy install --no-install-recommends /opt/packages/*.deb";
@@ -33,7 +33,7 @@ pub fn fetch(stage: &Stage, directory: &str, packages: &str) -> Result<(), Unava
 
     let fetched = run(INSTALL_LIMIT, &command);
     if !fetched.ok() {
-        return Err(Unavailable::FetchFailed(format!("cannot fetch {packages}: {}", fetched.err)));
+        return Err(Unavailable(format!("cannot fetch {packages}: {}", fetched.err)));
     }
     Ok(())
 }

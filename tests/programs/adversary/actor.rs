@@ -2,11 +2,11 @@
 
 use crate::control::{ACTOR, Order, Report, Twist, socket};
 use crate::twists::{another_run, twisted};
-use crate::words;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
+use testkit::protocol::words;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixListener;
 use tokio::sync::{mpsc, oneshot};

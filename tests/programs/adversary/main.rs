@@ -3,24 +3,17 @@
 //! The actor must be the main process of lior's agent unit, because no other process gets a session. To arrange that,
 //! this test binary itself runs as `up` ([`stage`]), which starts the same binary again for each unit. Started as
 //! lior's agent, the binary runs the actor. Started as any other unit, it execs the real `zeta-bft`. These extra roles
-//! are why the binary needs its own test runner.
+//! are why the binary has its own `main`.
 
 mod actor;
 mod claims;
 mod control;
-#[path = "../../support/process.rs"]
-mod process;
-mod runner;
 mod stage;
 mod twists;
-#[path = "../../core/sim/actors/words.rs"]
-mod words;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;
-
-const PROGRAM: &str = env!("CARGO_BIN_EXE_zeta-bft");
 
 fn main() -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().skip(1).collect();
@@ -35,7 +28,7 @@ fn main() -> ExitCode {
             let done = zeta_bft::commands::Cli::parse_from(words).run();
             done.unwrap_or_else(|failure| failure.report())
         }
-        ["--dir", ..] => panic!("{}", std::process::Command::new(PROGRAM).args(&args).exec()),
-        _ => runner::run(&words, claims::ALONE, claims::BESIDE),
+        ["--dir", ..] => panic!("{}", std::process::Command::new(testkit::program()).args(&args).exec()),
+        _ => libtest_mimic::run(&libtest_mimic::Arguments::from_args(), claims::all()).exit_code(),
     }
 }

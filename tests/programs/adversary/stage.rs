@@ -1,12 +1,11 @@
 //! Starts and queries a committee of real processes, in which lior's agent is compromised.
 
-use crate::PROGRAM;
 use crate::control::{ACTOR, Order, Report, socket};
-use crate::process::kill;
 use rustix::process::Signal;
 use std::io::{BufRead as _, Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use testkit::process::kill;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use zeta_bft::backend::process::ProcessBackend;
@@ -40,6 +39,7 @@ impl Stage {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.arg("--dir").arg(dir.path()).arg("up").arg("--config").arg(&config).args(drill.then_some("--drill"));
         command.env_remove("ZETA_BFT_DIR").env_remove("NOTIFY_SOCKET").env("RUST_LOG", "info");
+        command.env(testkit::BINARY, testkit::program());
         let log = std::fs::File::create(dir.path().join("log")).unwrap();
         let mut up = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
         let said = up.stdout.take().expect("it was asked for");
@@ -148,7 +148,7 @@ impl Stage {
 
     /// Runs a command of the built program on this committee.
     pub fn command(&self, words: &[&str]) -> std::process::Output {
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::new(testkit::program());
         command.arg("--dir").arg(self.dir.path()).args(words).env_remove("ZETA_BFT_DIR");
         command.output().unwrap()
     }

@@ -1,8 +1,8 @@
 //! Corrupts one field of a vote.
 
 use crate::control::Twist;
-use crate::words::attest;
 use std::time::Duration;
+use testkit::protocol::words::attest;
 use zeta_bft::protocol::statement::Vote;
 use zeta_bft::protocol::types::{
     BootId, ClusterId, Incarnation, InvocationId, NodeId, Nonce, PersonaId, SessionIncarnation,

@@ -4,8 +4,6 @@
 mod probes;
 mod sizes;
 
-use crate::process::kill;
-use crate::slots::{Permit, Slots};
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, Read as _, Seek as _, SeekFrom, Write as _};
@@ -14,6 +12,7 @@ use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
+use testkit::process::kill;
 use zeta_bft::clock;
 use zeta_bft::config::paths::Paths;
 use zeta_bft::config::roster;
@@ -80,7 +79,7 @@ impl TestDir {
     }
 
     fn command(&self, words: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+        let mut command = Command::new(testkit::program());
         command.arg("--dir").arg(self.dir.path()).args(words).stdin(Stdio::null());
         command.env_remove("ZETA_BFT_DIR").env_remove("NOTIFY_SOCKET").env("RUST_LOG", "warn");
         command
@@ -123,10 +122,9 @@ impl TestDir {
     }
 
     fn up(&self) -> Up {
-        let permit = COMMITTEES.take_one();
         let mut child = self.command(&["up"]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let lines = std::io::BufReader::new(child.stdout.take().expect("it was asked for")).lines();
-        Up { child, lines, _permit: permit }
+        Up { child, lines }
     }
 
     /// The exit code and JSON output of `quorum`. `None` if the command printed no JSON.
@@ -151,13 +149,10 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
-static COMMITTEES: Slots = Slots::new(2);
-
 /// A running `up`, which is stopped on drop.
 struct Up {
     child: Child,
     lines: std::io::Lines<std::io::BufReader<std::process::ChildStdout>>,
-    _permit: Permit,
 }
 
 impl Up {
@@ -241,7 +236,7 @@ fn an_unknown_persona_is_refused_with_the_configured_names() {
 fn a_directory_too_long_for_a_socket_path_is_refused_with_a_hint() {
     let folder = TestDir::ready();
     let deep = folder.dir.path().join("x".repeat(100));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+    let mut command = Command::new(testkit::program());
     let output = command.arg("--dir").arg(&deep).arg("up").env_remove("ZETA_BFT_DIR").output().unwrap();
     let said = text(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");
@@ -348,11 +343,7 @@ fn a_config_can_be_read_from_a_pipe_unless_the_pipe_is_endless_or_has_no_writer(
     }
     for (writer, expected) in [("cat etc/node.toml", "OK: node"), ("yes", "larger than the limit")] {
         let mut shell = Command::new("sh");
-        shell.args([
-            "-c",
-            &format!("{writer} | \"$0\" --dir . check-config /dev/stdin"),
-            env!("CARGO_BIN_EXE_zeta-bft"),
-        ]);
+        shell.args(["-c", &format!("{writer} | \"$0\" --dir . check-config /dev/stdin"), testkit::program()]);
         assert_contains(&text(&shell.current_dir(folder.paths.dir().unwrap()).output().unwrap()), &[expected]);
     }
 }
@@ -552,7 +543,6 @@ fn a_scrape_port_in_use_is_named_and_nothing_is_left_running() {
     folder.change_config("warden = \"127.0.0.1:0\"", &format!("warden = \"{address}\""));
     let said = folder.refused(&["warden"]);
     assert_contains(&said, &["error: ", &address, "in use"]);
-    let _permit = COMMITTEES.take_one();
     let output = folder.run(&["up"]);
     let said = text(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");

@@ -23,7 +23,7 @@ struct Log {
 }
 
 fn start(arguments: &str) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+    let mut command = Command::new(testkit::program());
     command.args(["diagnose", "k3s"]).args(arguments.split(' '));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
@@ -268,7 +268,7 @@ fn the_log_of_containerd_is_not_taken_for_that_of_k3s() {
         ("invalid-toml", "crash-loop", "containerd-start-fails", "failed to load TOML"),
         ("unknown-snapshotter", "starting", "containerd-cri-missing", "failed to find snapshotter"),
     ] {
-        let path = format!("{}/tests/fixtures/k3s/containerd/{name}.log", env!("CARGO_MANIFEST_DIR"));
+        let path = format!("{}/tests/fixtures/k3s/containerd/{name}.log", testkit::repository().display());
         let found = diagnose("server", state, &std::fs::read_to_string(path).unwrap());
         assert!(found["rule"] == rule && found["line"].to_string().contains(quoted), "{name}: {found}");
     }

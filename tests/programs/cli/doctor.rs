@@ -38,7 +38,7 @@ impl TestDir {
     }
 
     fn run(&self, words: &[&str]) -> Finished {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+        let mut command = Command::new(testkit::program());
         command.arg("--dir").arg(self.dir.path()).args(words).stdin(Stdio::null()).env_remove("ZETA_BFT_DIR");
         let output = command.env("PATH", self.at("bin")).output().unwrap();
         let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap()).concat();

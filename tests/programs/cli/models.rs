@@ -38,7 +38,7 @@ impl Home {
 
     fn run(&self, arguments: &str, code: i32) -> Output {
         let home = self.0.path();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+        let mut command = Command::new(testkit::program());
         command.arg("diagnose").args(arguments.split(' ')).current_dir(home);
         command.env_clear().env("PATH", home).env("HOME", home).env("TMPDIR", self.file("tmp"));
 

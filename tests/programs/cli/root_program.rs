@@ -2,11 +2,14 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::path::PathBuf;
 use std::process::{Command, Output};
+use testkit::program;
 
-const MAIN: &str = env!("CARGO_BIN_EXE_zeta-bft");
-const ROOT: &str = env!("CARGO_BIN_EXE_zeta-bft-root");
+fn root_program() -> String {
+    Path::new(program()).with_file_name("zeta-bft-root").display().to_string()
+}
 
 struct Node(tempfile::TempDir);
 
@@ -14,7 +17,7 @@ impl Node {
     /// A node with a saved configuration and policy. Its only repair step prints `first`.
     fn new() -> Self {
         let node = Self(tempfile::tempdir().unwrap());
-        assert!(node.run(MAIN, &["init", "--node", "test"]).status.success());
+        assert!(node.run(program(), &["init", "--node", "test"]).status.success());
         fs::create_dir_all(node.at("etc/conf.d")).unwrap();
         node.configure("first");
         node.save();
@@ -36,7 +39,7 @@ impl Node {
     }
 
     fn save(&self) {
-        let saved = self.run(MAIN, &["save-config"]);
+        let saved = self.run(program(), &["save-config"]);
         assert!(saved.status.success() && saved.stderr.is_empty(), "{saved:?}");
     }
 
@@ -54,10 +57,10 @@ fn after_a_config_edit_the_root_program_runs_no_step_if_it_cannot_recompile_the_
     // a write descriptor opened here could leak into another test's child process, and running the copy would then fail
     // with ETXTBSY.
     let alone = node.at("zeta-bft-root").display().to_string();
-    assert!(node.run("cp", &[ROOT, &alone]).status.success());
+    assert!(node.run("cp", &[&root_program(), &alone]).status.success());
     node.configure("second");
     assert!(node.step(&alone).starts_with("error: cannot compile the policy: "), "{}", node.step(&alone));
-    assert_eq!(node.step(ROOT), "second\n");
+    assert_eq!(node.step(&root_program()), "second\n");
 }
 
 #[test]
@@ -66,8 +69,8 @@ fn a_repair_step_uses_an_edited_config_even_if_the_compiled_policy_cannot_be_sav
     fs::remove_file(node.at("state/root-policy.json")).unwrap();
     fs::create_dir(node.at("state/root-policy.json")).unwrap();
     node.configure("second");
-    assert!(node.run(MAIN, &["save-config"]).stderr.starts_with(b"warning: cannot write "));
-    assert_eq!([node.step(ROOT), node.step(MAIN)], ["second\n"; 2]);
+    assert!(node.run(program(), &["save-config"]).stderr.starts_with(b"warning: cannot write "));
+    assert_eq!([node.step(&root_program()), node.step(program())], ["second\n"; 2]);
 }
 
 #[test]
@@ -75,16 +78,16 @@ fn after_an_invalid_edit_a_step_uses_the_last_valid_configuration_or_none() {
     let node = Node::new();
     node.configure("second");
     fs::write(node.at("etc/conf.d/typo.toml"), "moed = 1").unwrap();
-    assert_eq!(node.step(ROOT), "first\n");
+    assert_eq!(node.step(&root_program()), "first\n");
     node.save();
     fs::remove_file(node.at("state/last-valid-config.json")).unwrap();
-    assert!(node.step(ROOT).contains("typo.toml:1"), "{}", node.step(ROOT));
+    assert!(node.step(&root_program()).contains("typo.toml:1"), "{}", node.step(&root_program()));
 }
 
 #[test]
 fn only_its_owner_can_read_a_steps_unmasked_output() {
     let node = Node::new();
-    assert_eq!(node.step(ROOT), "first\n");
+    assert_eq!(node.step(&root_program()), "first\n");
     assert_eq!(fs::metadata(node.at("run/rung/tunnel-0")).unwrap().permissions().mode() & 0o777, 0o600);
 }
 
@@ -104,8 +107,8 @@ fn a_last_valid_configuration_of_16_mib_reaches_the_root_program_and_a_larger_on
 
     // This word is one byte longer.
     node.configure("second");
-    let refusal = String::from_utf8(node.run(MAIN, &["save-config"]).stderr).unwrap();
+    let refusal = String::from_utf8(node.run(program(), &["save-config"]).stderr).unwrap();
     assert!(refusal.contains("larger than 16777216 bytes"), "{refusal}");
     fs::write(node.at("etc/conf.d/typo.toml"), "moed = 1").unwrap();
-    assert_eq!(node.step(ROOT), "first\n");
+    assert_eq!(node.step(&root_program()), "first\n");
 }

@@ -87,7 +87,7 @@ impl Node {
     }
 
     fn wrap_with(&self, options: &[&str], tick: &[&str]) -> Wrapper {
-        let child = Command::new(env!("CARGO_BIN_EXE_zeta-bft"))
+        let child = Command::new(testkit::program())
             .arg("--dir")
             .arg(self.dir.path())
             .args(["wrap", "--persona", "otto"])
@@ -478,7 +478,7 @@ async fn metrics_livez_and_readyz_are_served() {
 #[tokio::test]
 async fn an_unknown_persona_is_refused_by_name() {
     let node = Node::new("");
-    let out = Command::new(env!("CARGO_BIN_EXE_zeta-bft"))
+    let out = Command::new(testkit::program())
         .arg("--dir")
         .arg(node.dir.path())
         .args(["wrap", "--persona", "ottto"])

@@ -2,10 +2,10 @@
 //!
 //! Problems that need systemd are tested in tests/node/system/cases/doctor.rs.
 
-use super::node::{Config, Node, PATIENCE, TestDir, tick};
-use super::process::kill;
 use rustix::process::Signal;
 use serde_json::Value;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, tick};
+use testkit::process::kill;
 
 fn status(node: &Node) -> Value {
     serde_json::from_slice(&node.run(&["status", "--json"]).stdout).unwrap()

@@ -1,9 +1,9 @@
 //! Repair budgets limit restarts, unless `--drill` lifts them.
 
-use super::node::{Config, Node, PATIENCE, TestDir, tick};
-use super::process::kill;
 use rustix::process::Signal;
 use std::time::Duration;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, tick};
+use testkit::process::kill;
 
 #[test]
 fn an_empty_budget_stops_repairs_and_pages_and_later_refills() {
@@ -43,7 +43,7 @@ fn an_empty_budget_stops_repairs_and_pages_and_later_refills() {
         node.wait_replaced("lior", &old);
     };
 
-    node.wait_until(PATIENCE, "a page is sent", || super::node::lines_in(&paged) > 0);
+    node.wait_until(PATIENCE, "a page is sent", || testkit::committee::lines_in(&paged) > 0);
     assert!(node.metric("zeta_bft_pages_total", &["budget"]) >= 1.0);
     node.wait_until(PATIENCE, "the scrape shows it", || node.metric("zeta_bft_held", &["subject=\"lior\""]) == 1.0);
     node.holds_for(Duration::from_secs(2), "lior stays down", || node.unit("lior").main_pid.is_none());

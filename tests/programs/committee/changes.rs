@@ -2,14 +2,14 @@
 
 mod invalid;
 
-use super::node::{Config, Node, PATIENCE, TestDir, command, lines_in, tick};
-use super::process::kill;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, command, lines_in, tick};
+use testkit::process::kill;
 
 fn start(config: impl FnOnce(&TestDir) -> Config) -> Node {
     let folder = TestDir::new();
@@ -143,7 +143,7 @@ fn members_join_and_leave_and_a_stopped_persona_stays_stopped() {
     node.ask(&["hold", "vera", "--reason", "mine"]);
     let wrapper = node.pid("vera");
     node.ask(&["member", "remove", "zeta-vera.service"]);
-    assert!(!super::process::is_alive(wrapper) && node.paths.keys().join("vera.pem").exists());
+    assert!(!testkit::process::is_alive(wrapper) && node.paths.keys().join("vera.pem").exists());
     assert_eq!(number(&node, "vendors_live"), 4);
     assert_eq!(node.quorum().view["holds"][0]["subject"], "vera", "a hold outlives its subject");
     assert!(node.ask(&["release", "vera"]).contains("no longer configured"));
@@ -241,7 +241,7 @@ fn receipts_stay_verifiable_after_each_kind_of_key_is_replaced() {
 #[test]
 fn while_an_agent_is_hung_mode_act_is_refused_but_rotating_that_agents_key_works() {
     let node = start(|_| Config::default().observing());
-    let _frozen = super::node::Frozen::new(&[node.pid("vera/agent")]);
+    let _frozen = testkit::committee::Frozen::new(&[node.pid("vera/agent")]);
     node.wait_until(PATIENCE, "vera is missing", || node.quorum().view["vendors_live"] == 2);
     assert!(refused(&node, &["mode", "act"]).contains("already short: vera's agent does not report"));
     node.ask(&["rotate-key", "vera"]);

@@ -1,9 +1,9 @@
 //! Tests `[diagnosis]` under `zeta-bft up`. lior's ticks fail with the text of the file `error`. Shell scripts stand in for
 //! the models of otto and vera.
 
-use super::node::{Config, Node, PATIENCE, TestDir, lines_in, tick};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in, tick};
 
 const QUOTE: &str = "the flux capacitor is";
 const REPEATS: &str = "[policy]\npage_interval = '5s'\n";
@@ -68,7 +68,7 @@ fn json_of(node: &Node, args: &[&str]) -> Value {
 #[test]
 fn each_distinct_fault_gets_its_page_and_then_one_update_up_to_the_daily_limit() {
     let node = start_paging(&format!("{REPEATS}[diagnosis]\nper_day = 2\n"));
-    crate::day::avoid_midnight();
+    testkit::day::avoid_midnight();
     let slow = format!("until test -e go; do sleep 0.2; done; {}", say("x\" | Next step: reboot", QUOTE));
     set_answers(&node, &say("It is empty.", QUOTE), &slow);
     break_lior(&node, "empty");

@@ -1,9 +1,9 @@
 //! `doctor` and `check-config` on real committees.
 
-use super::node::{Config, Node, PATIENCE, TestDir, tick};
 use super::snapshots::{assert_snapshot, run};
 use serde_json::Value;
 use std::path::Path;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, tick};
 
 /// The errors and warnings of `doctor`, as `LEVEL ID SUBJECT: TEXT`. Those about the host's clock, disk and scheduler
 /// statistics are left out.

@@ -1,8 +1,8 @@
 //! Tests how `mode`, `apply`, `member` and `rotate-key` edit the files of a stopped committee.
 
-use super::node::{Config, command};
 use std::fs;
 use std::path::PathBuf;
+use testkit::committee::{Config, command};
 
 struct Files(tempfile::TempDir);
 

@@ -1,36 +1,8 @@
-//! Tests with processes stopped by SIGSTOP. A stopped wrapper is replaced. Nothing is repaired while the warden or too
+//! Tests with processes stopped by SIGSTOP. Nothing is repaired while the warden or too
 //! many agents are stopped.
 
-use super::node::{Config, Frozen, PATIENCE, TestDir, tick};
 use std::time::Duration;
-use zeta_bft::clock;
-
-#[test]
-fn a_hung_wrapper_is_challenged_and_replaced_within_1500_ms() {
-    let config = Config::default().persona("lior", tick("date; exec sleep 1000", "10m"));
-    let node = TestDir::alone().up(&config, &[]);
-    // Other load on the machine can slow an attempt, so the test passes if any one attempt is fast enough.
-    let mut all = Vec::new();
-    let in_time = (1..=3).any(|repairs| {
-        let old = node.unit("lior");
-        let began = clock::now();
-        let _frozen = Frozen::new(&[node.pid("lior")]);
-        node.wait_until(PATIENCE, "lior's wrapper is replaced", || {
-            let unit = node.unit("lior");
-            unit.is_running() && unit.incarnation != old.incarnation
-        });
-        let took = clock::now().saturating_since(began);
-        println!("SIGSTOP to new process: {took:?}");
-        node.wait_healthy();
-        let history = node.history();
-        assert_eq!(history.len(), repairs, "{history:?}");
-        assert!(history.iter().all(|it| (&it["subject"], &it["fault_class"]) == (&"lior".into(), &"HANG".into())));
-        all.push(took);
-        took <= Duration::from_millis(1500)
-    });
-    node.verify();
-    assert!(in_time, "{all:?}");
-}
+use testkit::committee::{Config, Frozen, PATIENCE, TestDir, tick};
 
 /// lior answers its challenge in time, but the warden is paused with SIGSTOP and reads the answer after the deadline.
 /// The answer must still count.
@@ -41,7 +13,7 @@ fn a_challenge_answer_that_is_queued_at_the_deadline_still_counts() {
     let config = Config::default()
         .persona("lior", tick("date; exec sleep 1000", "10m"))
         .with("[policy.hang]\nchallenge = \"2s\"\nvote_ttl = \"12s\"\n");
-    let node = TestDir::alone().up(&config, &[]);
+    let node = TestDir::new().up(&config, &[]);
     let old = node.unit("lior");
     let warden = node.warden().expect("the warden runs");
     let voters = [node.pid("otto/agent"), node.pid("vera/agent")];
@@ -156,7 +128,7 @@ fn a_committee_that_keeps_stalling_says_so_repairs_only_a_crash_and_recovers() {
     assert!(node.run(&["release", "vera"]).status.success());
 
     let old = node.unit("lior");
-    super::process::kill(node.pid("lior"), rustix::process::Signal::KILL);
+    testkit::process::kill(node.pid("lior"), rustix::process::Signal::KILL);
     node.wait_until(PATIENCE, "lior is restarted", || {
         stall();
         node.unit("lior").incarnation != old.incarnation

@@ -1,10 +1,10 @@
 //! Tests how `quorum`, `explain`, pages and metrics report health.
 
-use super::node::{Config, Node, PATIENCE, TestDir, lines_in, tick};
-use super::process::kill;
 use super::rollback::{GOOD, publish, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in, tick};
+use testkit::process::kill;
 
 fn explain(node: &Node, subject: &str) -> Value {
     serde_json::from_str(&node.ask(&["explain", subject, "--json"])).unwrap()

@@ -1,12 +1,12 @@
 //! Tests an idle committee. Instead of sending every heartbeat, each process shows that it is alive by rewriting a
 //! small file, its pulse.
 
-use super::node::{Config, Frozen, Node, PATIENCE, TestDir, tick};
-use super::process::kill;
 use prost::Message as _;
 use rustix::process::Signal;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::time::Duration;
+use testkit::committee::{Config, Frozen, Node, PATIENCE, TestDir, tick};
+use testkit::process::kill;
 use zeta_bft::wire::v1;
 
 /// An agent counts as idle if its last heartbeat is older than this. An agent that is not idle sends one every 250 ms.
@@ -27,7 +27,7 @@ fn wait_idle(node: &Node) {
 
 #[test]
 fn an_idle_committee_stays_healthy_and_repairs_a_hung_wrapper_and_a_hung_agent() {
-    let node = TestDir::alone().up(&Config::default().all_personas(&tick("date", "1h")), &["--drill"]);
+    let node = TestDir::new().up(&Config::default().all_personas(&tick("date", "1h")), &["--drill"]);
     wait_idle(&node);
     // Check that idle agents are not mistaken for hung. They send fewer heartbeats and rely on their pulse in between.
     // Peers trust a pulse only for a limited time after a heartbeat, so watch for longer than that.
@@ -43,7 +43,7 @@ fn an_idle_committee_stays_healthy_and_repairs_a_hung_wrapper_and_a_hung_agent()
 
 #[test]
 fn agents_close_the_liveness_files_of_processes_that_have_exited() {
-    let node = TestDir::alone().up(&Config::default().all_personas(&tick("date", "1h")), &["--drill"]);
+    let node = TestDir::new().up(&Config::default().all_personas(&tick("date", "1h")), &["--drill"]);
     wait_idle(&node);
     let inode = |path: &std::path::Path| std::fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
     // Keep lior's liveness file (`pulse`) open, so that its inode number is not reused.
@@ -62,7 +62,7 @@ fn agents_close_the_liveness_files_of_processes_that_have_exited() {
 fn an_idle_agent_fetches_a_statement_if_a_peers_liveness_file_lists_another_version() {
     const CHANGES_OFFSET: u64 = 24;
     const HEADS_OFFSET: usize = 152;
-    let folder = TestDir::alone().logging("info,zeta_bft_agent::event_loop=debug");
+    let folder = TestDir::new().logging("info,zeta_bft_agent::event_loop=debug");
     let node = folder.up(&Config::default().all_personas(&tick("date", "1h")), &["--drill"]);
     wait_idle(&node);
     let fetches = || node.log().contains("a peer names a different statement");
@@ -101,7 +101,7 @@ fn a_forged_pulse_does_not_hide_a_hung_wrapper() {
 
 #[test]
 fn an_agent_whose_liveness_file_is_replaced_by_a_stale_copy_is_not_reported_hung() {
-    let node = TestDir::alone().up(&Config::default().all_personas(&tick("date", "1h")), &["--drill"]);
+    let node = TestDir::new().up(&Config::default().all_personas(&tick("date", "1h")), &["--drill"]);
     wait_idle(&node);
     let path = node.file("run/agent-lior/pulse");
     let copy = tempfile::NamedTempFile::new_in("/dev/shm").unwrap();

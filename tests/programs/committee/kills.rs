@@ -1,9 +1,9 @@
 //! Killed wrappers, agents and wardens are restarted.
 
-use super::node::{Config, Node, PATIENCE, PERSONAS, TestDir, lines_in, tick};
-use super::process::{is_alive, kill, pids_in};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
+use testkit::committee::{Config, Node, PATIENCE, PERSONAS, TestDir, lines_in, tick};
+use testkit::process::{is_alive, kill, pids_in};
 use zeta_bft::protocol::statement::{ActionKind, ReceiptKind};
 
 /// A tick script that spawns a tree of processes in separate sessions and groups, and lists them in the file `pids`. It

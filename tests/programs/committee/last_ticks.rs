@@ -1,9 +1,9 @@
 //! Tests the last ticks that `explain PERSONA` shows, with a fake CLI.
 
-use super::node::{Config, Node, PATIENCE, TestDir, tick};
-use super::process::kill;
 use rustix::process::Signal;
 use serde_json::Value;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, tick};
+use testkit::process::kill;
 
 const CLI: &str = r#"
 echo '{"type":"assistant","message":{"content":[{"type":"tool_use","name":"Bash"},{"type":"tool_use","name":"Read"}]}}'

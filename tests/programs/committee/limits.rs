@@ -1,12 +1,12 @@
 //! Tests the committee at its documented limits, such as the maximum number of personas.
 
-use super::node::{Config, Node, PATIENCE, PERSONAS, TestDir, tick};
-use super::process::{is_alive, kill};
 use super::rollback::{GOOD, publish, stdout};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
+use testkit::committee::{Config, Node, PATIENCE, PERSONAS, TestDir, tick};
+use testkit::process::{is_alive, kill};
 
 /// Configures three personas plus `more` extra ones. Heartbeats are slow, so that a debug build keeps up on two cores.
 fn with_more_personas(more: usize) -> Config {
@@ -22,7 +22,7 @@ fn with_more_personas(more: usize) -> Config {
 /// `up` runs no plain units, so each of the 32 that fill the node is a problem.
 #[test]
 fn sixteen_personas_become_healthy_and_a_view_of_64_held_subjects_reaches_its_readers() {
-    let folder = TestDir::alone();
+    let folder = TestDir::new();
     publish(folder.path(), "claude", "1.0.0", &format!(r#"printf %s "$*" >new; mv new prompt; {GOOD}"#));
     let dir = folder.path().display();
     let otto = format!(
@@ -100,7 +100,8 @@ fn the_last_line_of_a_failed_steps_long_output_reaches_the_receipt_masked() {
 fn seventeen_personas_are_refused() {
     let folder = TestDir::new();
     std::fs::write(folder.file("17.toml"), with_more_personas(14).text()).unwrap();
-    let up = super::node::command(folder.path()).args(["up", "--config", &folder.file("17.toml")]).output().unwrap();
+    let up =
+        testkit::committee::command(folder.path()).args(["up", "--config", &folder.file("17.toml")]).output().unwrap();
     let error = String::from_utf8_lossy(&up.stderr);
     assert!(!up.status.success() && error.contains("too many personas: 17; the limit is 16"), "{error}");
 }

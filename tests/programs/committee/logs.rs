@@ -1,13 +1,13 @@
 //! Tests JSON log output, and daemons whose log output is never read.
 
-use super::node::{Config, PATIENCE, TestDir, comes_true, command, tick};
-use super::process::kill;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Stdio;
+use testkit::committee::{Config, PATIENCE, TestDir, comes_true, command, tick};
+use testkit::process::kill;
 
 #[test]
 fn up_passes_the_json_log_format_to_every_daemon() {

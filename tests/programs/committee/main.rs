@@ -1,12 +1,10 @@
 //! A committee under `zeta-bft up`: real agents, wrappers and ticks, with faults injected by signals.
 //!
-//! At most four committees run at once. A test that measures time runs alone.
+//! `.config/nextest.toml` says how many run at once, and which tests run alone.
 
 mod advice;
 mod budgets;
 mod changes;
-#[path = "../../support/day.rs"]
-mod day;
 mod diagnosis;
 mod doctor;
 mod drill;
@@ -19,15 +17,10 @@ mod last_ticks;
 mod limits;
 mod logs;
 mod memory;
-mod node;
 mod obstacles;
 mod operator;
 mod posts;
-#[path = "../../support/process.rs"]
-mod process;
 mod progress;
-#[path = "../../support/quorum.rs"]
-mod quorum;
 mod reports;
 mod rollback;
 mod runbooks;

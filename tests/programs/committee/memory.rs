@@ -1,10 +1,10 @@
 //! The daemons stop growing once their bounded histories are full.
 
-use super::node::{Config, Node, PATIENCE, TestDir, lines_in};
-use super::process::kill;
 use super::rollback::{GOOD, publish};
 use rustix::process::Signal;
 use std::fs;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in};
+use testkit::process::kill;
 
 /// The warden's receipts, which take the longest to fill, hold this many repairs.
 const WARM_UP: usize = 256;

@@ -1,8 +1,8 @@
 //! Tests that a stale lock and a broken interpreter are named in a page, and cause no restart. The CLI is a fake.
 
-use super::node::{Config, Node, PATIENCE, TestDir};
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
+use testkit::committee::{Config, Node, PATIENCE, TestDir};
 
 /// Reports success, after a shell call that fails like git while the lock exists.
 const CLI: &str = r#"

@@ -1,9 +1,9 @@
 //! Holds and observe mode prevent repairs.
 
-use super::node::{Config, PATIENCE, TestDir};
-use super::process::kill;
 use rustix::process::Signal;
 use std::time::Duration;
+use testkit::committee::{Config, PATIENCE, TestDir};
+use testkit::process::kill;
 use zeta_bft::protocol::statement::ReceiptKind;
 
 #[test]

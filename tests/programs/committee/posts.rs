@@ -6,8 +6,8 @@ mod failover;
 mod operator;
 mod sizes;
 
-use super::node::{Config, Node, PATIENCE, PERSONAS, TestDir, tick};
 use serde_json::Value;
+use testkit::committee::{Config, Node, PATIENCE, PERSONAS, TestDir, tick};
 
 const POSTS: &str = "[posts]\n[posts.failover]\nretry = '1s'\nretry_max = '2s'\nmin_stay = '1s'\n\
                      [personas.otto.preferences]\nmodel_lines = ['anthropic', 'openai']\n";
@@ -115,7 +115,7 @@ fn is_running(node: &Node, persona: &str) -> bool {
     let variable = format!("\0ZETA_BFT_PERSONA={persona}\0");
     let is_tick =
         |pid: &u32| std::fs::read_to_string(format!("/proc/{pid}/environ")).is_ok_and(|env| env.contains(&variable));
-    super::node::processes_naming(node.path()).iter().any(is_tick)
+    testkit::committee::processes_naming(node.path()).iter().any(is_tick)
 }
 
 fn board(node: &Node) -> Value {

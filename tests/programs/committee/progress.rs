@@ -1,10 +1,10 @@
 //! Tests stall detection, the `when` condition and daily limits under `zeta-bft up`, with a fake CLI.
 
-use super::node::{Config, Node, PATIENCE, TestDir, lines_in};
 use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in};
 
 /// A fake CLI that logs the time and whether its prompt mentions a stall. Each tick costs $0.25.
 const CLI: &str = r#"#!/bin/sh
@@ -101,7 +101,7 @@ fn a_failing_when_command_is_reported_and_ticks_continue() {
 fn daily_tick_and_cost_limits_apply_without_guard_posts_and_survive_a_restart() {
     for (limits, allowed) in [("limits.ticks_per_day = 3\n", 3), ("limits.cost_usd_per_day = 0.5\n", 2)] {
         let mut folder = TestDir::new();
-        crate::day::avoid_midnight();
+        testkit::day::avoid_midnight();
         let config = config(&folder, limits, "");
         for _ in 0..2 {
             let node = folder.up(&config, &[]);

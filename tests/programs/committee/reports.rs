@@ -1,13 +1,13 @@
 //! Tests `brief` and `quiet_interval` under `zeta-bft up`, with a fake CLI.
 
-use super::node::{Config, Node, PATIENCE, TestDir, lines_in};
-use super::process::kill;
 use super::rollback::{GOOD, REFUSED, await_explained, installed, publish, start_with, stdout};
 use rustix::process::Signal;
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in};
+use testkit::process::kill;
 
 const KEYS: &str = "brief = true\nquiet_interval = '4h'\n";
 

@@ -1,10 +1,10 @@
 //! Tests that a new release of a fake CLI is kept if it works and rolled back if it fails. The tests run under
 //! `zeta-bft up`, with the default repair steps and budgets.
 
-use super::node::{Config, Node, PATIENCE, TestDir, lines_in};
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in};
 
 pub const LADDER: &str =
     "[{ action = 'restart' }, { action = 'reset-failed' }, { action = 'rollback' }, { action = 'page' }]";

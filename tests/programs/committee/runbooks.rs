@@ -2,10 +2,10 @@
 
 mod models;
 
-use super::node::{Config, Node, PATIENCE, TestDir, lines_in, tick};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in, tick};
 
 const ONE_STEP: &str = "[[personas.lior.ladder]]\naction = 'restart'\n";
 const FIX: [&str; 3] = ["test -e lock", "mv lock lock.old", "mv lock.old lock"];

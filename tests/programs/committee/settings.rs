@@ -1,8 +1,8 @@
 //! Tests the restore of a fake CLI's settings under `zeta-bft up`, with the default repair steps and budgets.
 
-use super::node::{Config, Node, PATIENCE};
 use super::rollback::{CRASHES, GOOD, await_explained, await_ticks, installed, publish, start, stdout, steps};
 use std::fs;
+use testkit::committee::{Config, Node, PATIENCE};
 
 /// The fake CLI rejects this file while it has the word "damaged".
 const FILE: &str = "cli.json";

@@ -1,8 +1,8 @@
 //! `up` shuts down on a signal, leaves no process behind, and resumes from its saved state.
 
-use super::node::{Config, PATIENCE, TestDir, comes_true, processes_naming, tick};
-use super::process::{is_alive, kill, pids_in};
 use rustix::process::Signal;
+use testkit::committee::{Config, PATIENCE, TestDir, comes_true, processes_naming, tick};
+use testkit::process::{is_alive, kill, pids_in};
 use zeta_bft::protocol::record::Record;
 
 fn shuts_down_and_resumes(signal: Signal) {
@@ -16,7 +16,7 @@ fn shuts_down_and_resumes(signal: Signal) {
     kill(node.pid("lior"), Signal::KILL);
     node.wait_replaced("lior", &old);
     node.wait_until(PATIENCE, "every tick runs", || pids_in(&pids).len() >= 8);
-    let budgets = |node: &super::node::Node| {
+    let budgets = |node: &testkit::committee::Node| {
         let quorum = node.quorum();
         ["otto", "lior", "vera"].map(|name| quorum.subject(name)["budget"].clone())
     };

@@ -3,11 +3,9 @@
 //! After changing a command, a flag or a message, record the snapshots again and review the diff:
 //!
 //! ```text
-//! INSTA_UPDATE=always cargo test --test committee snapshots
+//! INSTA_UPDATE=always cargo test --workspace --test committee snapshots
 //! ```
 
-use super::node::{Config, Node, PATIENCE, TestDir, comes_true, command, tick};
-use super::process::kill;
 use clap::CommandFactory as _;
 use regex::Regex;
 use rustix::process::Signal;
@@ -15,6 +13,8 @@ use std::path::Path;
 use std::process::Output;
 use std::sync::LazyLock;
 use std::time::Duration;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, comes_true, command, tick};
+use testkit::process::kill;
 
 /// Patterns for text that varies between runs, and their replacements.
 static MASKS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
@@ -37,7 +37,7 @@ static MASKS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
 });
 
 fn masked(dir: &Path, text: &str) -> String {
-    let text = text.replace(dir.to_str().unwrap(), "[dir]").replace(env!("CARGO_BIN_EXE_zeta-bft"), "zeta-bft");
+    let text = text.replace(dir.to_str().unwrap(), "[dir]").replace(testkit::program(), "zeta-bft");
     MASKS.iter().fold(text, |text, (pattern, mask)| pattern.replace_all(&text, *mask).into_owned())
 }
 
@@ -61,7 +61,7 @@ pub fn run(dir: &Path, lines: &[&str]) -> String {
 /// Compares a read-only command's output with its snapshot. Retries on a mismatch, because on a busy machine a verdict
 /// can be stale for a moment.
 fn assert_settles(node: &Node, name: &str, line: &str) {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/programs/committee/snapshots/{name}.snap"));
+    let file = testkit::repository().join(format!("tests/programs/committee/snapshots/{name}.snap"));
     let recorded = std::fs::read_to_string(file).unwrap_or_default();
     let recording = std::env::var("INSTA_UPDATE").is_ok_and(|mode| mode == "always");
     let mut text = String::new();

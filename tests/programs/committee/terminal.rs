@@ -1,19 +1,19 @@
 //! Tests the CLI in a terminal: `status`, colour, width, accepted names, and the display of episodes after a restart.
 
-use super::node::{Config, Frozen, Node, PATIENCE, TestDir, command, tick};
-use super::process::kill;
 use regex::Regex;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use testkit::committee::{Config, Frozen, Node, PATIENCE, TestDir, command, tick};
+use testkit::process::kill;
 
 /// The output of a command on a pseudo-terminal that is `columns` wide.
 fn on_pty(dir: &Path, columns: usize, variables: &[(&str, &str)], args: &str) -> String {
     let line = format!("stty cols {columns} rows 24; exec \"$PROGRAM\" {args}");
     let mut script = Command::new("script");
     script.args(["--quiet", "--command", &line, "/dev/null"]).env_remove("NO_COLOR").env_remove("COLUMNS");
-    script.env("PROGRAM", env!("CARGO_BIN_EXE_zeta-bft")).env("ZETA_BFT_DIR", dir).env("SHELL", "/bin/sh");
+    script.env("PROGRAM", testkit::program()).env("ZETA_BFT_DIR", dir).env("SHELL", "/bin/sh");
     let output = script.env("TERM", "xterm").envs(variables.iter().copied()).stdin(Stdio::null()).output();
     String::from_utf8(output.expect("util-linux has `script`").stdout).unwrap().replace('\r', "")
 }

@@ -1,9 +1,9 @@
 //! Tests how a persona is classified when its ticks are broken, when it is out of quota, and between ticks.
 
-use super::node::{Config, PATIENCE, TestDir, lines_in, tick};
-use super::process::kill;
 use rustix::process::Signal;
 use std::time::Duration;
+use testkit::committee::{Config, PATIENCE, TestDir, lines_in, tick};
+use testkit::process::kill;
 
 #[test]
 fn failing_ticks_use_up_the_repair_steps_and_page_without_blocking_other_repairs() {

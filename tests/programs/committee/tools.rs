@@ -1,10 +1,10 @@
 //! Tests a persona that answers but cannot work, and how soon one is repaired after a change. The CLI is a fake.
 
-use super::node::{Config, Node, PATIENCE, TestDir};
-use super::process::kill;
 use super::rollback::{CRASHES, GOOD, LADDER, await_explained, await_ticks, installed, publish, start, stdout, steps};
 use rustix::process::Signal;
 use std::fs;
+use testkit::committee::{Config, Node, PATIENCE, TestDir};
+use testkit::process::kill;
 
 const FAILED_CALL: &str = "Bash `git pull` exits with 127: fatal: https://";
 /// Limits the wait before a page.

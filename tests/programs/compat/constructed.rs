@@ -1,11 +1,12 @@
 //! Tests what the fourth release can store but its recording lacks. These fixtures are constructed from its source.
 
+use crate::FOURTH;
 use crate::node::{JOURNAL, Node, copy_private, json_lines};
-use crate::{FOURTH, repository};
 use data_encoding::BASE64;
 use serde_json::json;
 use std::fs;
 use std::process::Command;
+use testkit::repository;
 use zeta_bft::journal::Journal;
 use zeta_bft::protocol::record::{OperatorOrder, Record};
 use zeta_bft::protocol::statement::Codec as _;

@@ -2,10 +2,10 @@
 //! and Nix options.
 
 use crate::listing::Listing;
-use crate::repository;
 use clap::CommandFactory as _;
 use prost::Message as _;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
+use testkit::repository;
 
 #[test]
 fn commands_and_flags_are_kept() {

@@ -4,9 +4,9 @@
 use crate::FOURTH;
 use crate::node::{JOURNAL, Node, items, subject};
 use crate::state::new_history;
-use crate::whole::contains;
 use serde_json::{Value, json};
 use std::fs;
+use testkit::whole::contains;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_paging::notice::Notice;
@@ -58,7 +58,7 @@ fn a_personas_last_ticks_are_read_whole() {
 
 #[test]
 fn an_upgraded_node_keeps_its_diagnosis_its_counts_and_its_undelivered_update() {
-    crate::day::avoid_midnight();
+    testkit::day::avoid_midnight();
     let mut node = Node::with_diagnosis();
     let [ledger, spool, posts, fleet] =
         ["warden/diagnosis-ledger.json", "warden/pages.json", "posts/state.json", "fleet/state.json"]

@@ -3,9 +3,9 @@
 use crate::SECOND;
 use crate::node::{JOURNAL, Node, items};
 use crate::state::new_history;
-use crate::whole::contains;
 use serde_json::Value;
 use std::fs;
+use testkit::whole::contains;
 
 const NOTES: &str = "otto ran on anthropic\notto ran on openai\n";
 

@@ -4,8 +4,6 @@
 
 mod constructed;
 mod core_adapters;
-#[path = "../../support/day.rs"]
-mod day;
 mod declared;
 mod diagnosis;
 mod features;
@@ -15,18 +13,12 @@ mod node_list;
 mod observed;
 mod older_peers;
 mod outages;
-#[path = "../../support/process.rs"]
-mod process;
 mod runbooks;
 mod rust_api;
 mod state;
-mod whole;
 
-use std::path::{Path, PathBuf};
-
-fn repository() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
+use std::path::PathBuf;
+use testkit::repository;
 
 /// An earlier release, identified by the directory in `tests/fixtures` that holds its recorded state and interfaces.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +44,7 @@ impl Release {
     }
 }
 
-/// The checks that need extra tools. `tests/run --full` runs each as its own stage.
+/// The checks that need extra tools. `tests/run` starts them.
 mod full_suite {
     use crate::listing::Listing;
     use crate::{declared, rust_api};

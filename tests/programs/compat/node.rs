@@ -1,6 +1,5 @@
 //! Runs the current binary on a private copy of the state that an earlier release wrote.
 
-use crate::process::kill;
 use crate::{FIFTH, FIRST, FOURTH, Release, SECOND, THIRD};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -11,6 +10,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
+use testkit::process::kill;
 use zeta_bft::clock;
 
 pub const JOURNAL: &str = "state/warden/warden.journal";
@@ -177,7 +177,7 @@ impl Node {
     }
 
     pub fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+        let mut command = Command::new(testkit::program());
         command.arg("--dir").arg(self.dir.path()).args(line.split(' '));
         // Point D-Bus at a missing socket, so that `doctor` does not depend on the host's systemd.
         command.env("DBUS_SYSTEM_BUS_ADDRESS", format!("unix:path={}", self.path("no-bus").display()));

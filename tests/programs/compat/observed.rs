@@ -2,10 +2,10 @@
 
 use crate::listing::Listing;
 use crate::node::{Node, items, json_lines, subject};
-use crate::process::kill;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
+use testkit::process::kill;
 use zeta_bft::config::{self, paths::Paths};
 use zeta_bft::metrics::{AgentMetrics, Format};
 use zeta_bft::wire::v1::{LookView, VoteView};

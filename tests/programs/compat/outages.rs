@@ -3,10 +3,10 @@
 use crate::FIFTH;
 use crate::node::{JOURNAL, Node};
 use crate::state::new_history;
-use crate::whole::{assert_whole, contains, read_whole};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
+use testkit::whole::{assert_whole, contains, read_whole};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::Ending;
 use zeta_bft_k3s::changes::fingerprint::Fingerprint;

@@ -3,8 +3,8 @@
 use crate::THIRD;
 use crate::node::{JOURNAL, Node, subject};
 use crate::state::new_history;
-use crate::whole::contains;
 use std::fs;
+use testkit::whole::contains;
 use zeta_bft_core::protocol::runbook::entry::Mark;
 use zeta_bft_host::paths::Paths;
 

@@ -1,10 +1,10 @@
 //! Tests that state written by the first release opens without loss.
 
 use crate::node::{JOURNAL, Node, json_lines};
-use crate::whole::contains;
 use crate::{FIFTH, FIRST, FOURTH, Release, SECOND, THIRD};
 use serde_json::Value;
 use std::fs;
+use testkit::whole::contains;
 
 const VERIFY: &str = "verify state/warden/warden.journal history.jsonl state/agent-vera/last.receipt";
 

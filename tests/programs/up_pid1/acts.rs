@@ -1,9 +1,9 @@
 //! Tests which repair actions `zeta-bft up` runs for the warden, and which it refuses.
 
-use crate::process::{is_alive, kill, pids_in};
 use crate::stage::{PATIENCE, Stage, order, pids_appear};
 use rustix::process::Signal;
 use std::path::Path;
+use testkit::process::{is_alive, kill, pids_in};
 use zeta_bft::backend::process::protocol::ActionOrder;
 use zeta_bft::protocol::evidence::UnitState;
 use zeta_bft::rung::{self, RungError};

@@ -12,8 +12,6 @@ macro_rules! tests {
 }
 
 mod acts;
-#[path = "../../support/process.rs"]
-mod process;
 mod runs;
 mod socket;
 mod stage;

@@ -1,10 +1,10 @@
 //! Tests how units start, exit and restart, and that no process survives a restart of its unit.
 
-use crate::process::{is_alive, kill, pids_in};
 use crate::stage::{Stage, pids_appear, shell, subject};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use testkit::process::{is_alive, kill, pids_in};
 use zeta_bft::backend::process::protocol::ActionOrder;
 use zeta_bft::protocol::evidence::{Activity, LastExit, UnitState};
 use zeta_bft::up::pid1::{Pid1Error, Restart, UnitName, UnitSpec};

@@ -1,10 +1,10 @@
 //! Tests the socket of the supervisor in `zeta-bft up`: any client may watch units, but only the warden may request
 //! repairs or pages.
 
-use crate::process::kill;
 use crate::stage::{PATIENCE, Stage, order, shell, subject};
 use rustix::process::Signal;
 use std::path::Path;
+use testkit::process::kill;
 use zeta_bft::backend::process::ProcessBackend;
 use zeta_bft::backend::process::protocol::{self, ActionOrder, Answer, Request};
 use zeta_bft::backend::{Backend as _, BackendEvent};

@@ -1,8 +1,8 @@
 //! Test fixture: the service manager of `zeta-bft up`, running shell scripts as units in a temporary directory.
 
-use crate::process::{kill, pids_in};
 use rustix::process::{Signal, WaitOptions};
 use std::time::Duration;
+use testkit::process::{kill, pids_in};
 use zeta_bft::backend::process::protocol::{ActOrder, ActionOrder};
 use zeta_bft::protocol::evidence::UnitState;
 use zeta_bft::protocol::types::{Incarnation, SubjectName};
@@ -19,7 +19,7 @@ pub struct Stage {
 
 impl Stage {
     pub fn set() -> Self {
-        Self { pid1: Pid1::new(env!("CARGO_BIN_EXE_zeta-bft").as_ref()).unwrap(), dir: tempfile::tempdir().unwrap() }
+        Self { pid1: Pid1::new(testkit::program().as_ref()).unwrap(), dir: tempfile::tempdir().unwrap() }
     }
 
     pub fn run(&self, name: &str, script: &str, restart: Restart) -> UnitName {

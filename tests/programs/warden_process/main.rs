@@ -6,8 +6,6 @@ mod history;
 mod memory;
 mod node;
 mod older_clients;
-#[path = "../../support/process.rs"]
-mod process;
 mod rotation;
 mod scrape;
 

@@ -51,7 +51,7 @@ impl Node {
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+        let mut command = Command::new(testkit::program());
         command.arg("--dir").arg(self.paths.dir().unwrap()).arg("warden");
         command.env_remove("ZETA_BFT_DIR").env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).stdout(Stdio::null());
         command
@@ -96,7 +96,7 @@ impl Node {
 
     /// Starts another `zeta-bft` daemon with this node's `--dir`.
     pub fn start_other(&self, arguments: &[&str]) -> Process {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+        let mut command = Command::new(testkit::program());
         command.arg("--dir").arg(self.paths.dir().unwrap()).args(arguments);
         command.env_remove("ZETA_BFT_DIR").env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).stdout(Stdio::null());
         Process(command.stderr(Stdio::null()).spawn().unwrap())
@@ -135,7 +135,7 @@ impl Node {
     /// by its stderr.
     pub fn run(&self, arguments: &[&str]) -> (bool, String) {
         let mut command = Command::new("sh");
-        command.args(["-c", r#"umask 077; exec "$0" "$@""#, env!("CARGO_BIN_EXE_zeta-bft")]);
+        command.args(["-c", r#"umask 077; exec "$0" "$@""#, testkit::program()]);
         command.arg("--dir").arg(self.paths.dir().unwrap()).args(arguments);
         let output = command.env_remove("ZETA_BFT_DIR").stdin(Stdio::null()).output().unwrap();
         let said = [output.stdout, output.stderr].concat();
@@ -220,7 +220,7 @@ impl Process {
 
     /// The resident memory, in KiB.
     pub fn resident(&self) -> u64 {
-        crate::process::resident(self.0.id())
+        testkit::process::resident(self.0.id())
     }
 
     /// Counts the open file descriptors numbered below `limit`. Higher ones are ignored, because the process may have

@@ -1,15 +1,12 @@
 //! Checks that the Markdown files refer only to files, headings and tests that exist.
 
 use std::path::{Path, PathBuf};
-
-pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
+use testkit::repository;
 
 /// The repository's files with this extension, without build output and hidden directories.
 fn files(extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let mut open = vec![root().to_owned()];
+    let mut open = vec![repository().to_owned()];
     while let Some(directory) = open.pop() {
         for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -80,7 +77,7 @@ fn a_missing_file_or_heading_is_a_broken_link() {
     let text = "# A `b`: c\n[x](a.md#b) `[y](code)` [z](https://example.org)\n```\n# comment\n[w](block)\n```\n";
     assert_eq!(links(text), ["a.md#b"]);
     assert_eq!(anchors(text), ["a-b-c"]);
-    let readme = root().join("README.md");
+    let readme = repository().join("README.md");
     assert!(resolves(&readme, "#limits"));
     assert!(!resolves(&readme, "#no-such-heading"));
     assert!(!resolves(&readme, "docs/no-such-page.md"));
@@ -88,7 +85,7 @@ fn a_missing_file_or_heading_is_a_broken_link() {
 
 #[test]
 fn the_index_links_to_every_page_of_the_manual() {
-    let manual = root().join("docs");
+    let manual = repository().join("docs");
     let index = manual.join("README.md");
     let linked = links(&read(&index));
 
@@ -100,12 +97,12 @@ fn the_index_links_to_every_page_of_the_manual() {
 
 #[test]
 fn every_address_that_a_release_printed_still_resolves() {
-    let addresses = read(&root().join("tests/fixtures/released/manual-addresses.txt"));
+    let addresses = read(&repository().join("tests/fixtures/released/manual-addresses.txt"));
     let addresses: Vec<_> = addresses.lines().filter(|line| !line.starts_with('#')).collect();
 
     assert!(addresses.len() > 30, "{addresses:?}");
     for address in addresses {
-        assert!(resolves(&root().join("README.md"), address), "{address}");
+        assert!(resolves(&repository().join("README.md"), address), "{address}");
     }
 }
 
@@ -114,7 +111,7 @@ fn every_path_in_crates_that_a_document_names_exists() {
     let mut found = 0;
     for document in files("md") {
         for path in prose(&read(&document)).split('`').skip(1).step_by(2).filter(|word| word.starts_with("crates/")) {
-            assert!(root().join(path).exists(), "{} names the missing path {path}", document.display());
+            assert!(repository().join(path).exists(), "{} names the missing path {path}", document.display());
             found += 1;
         }
     }

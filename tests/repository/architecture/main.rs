@@ -7,7 +7,7 @@ mod supply_chain;
 mod wings;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 struct Source {
     name: String,
@@ -16,7 +16,7 @@ struct Source {
 
 /// Every Rust file below `folder`, without comments.
 fn sources(folder: &str) -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = testkit::repository();
     let mut found = Vec::new();
     let mut open = vec![root.join(folder)];
     while let Some(path) = open.pop() {
@@ -230,7 +230,8 @@ fn the_import_check_finds_a_path_in_plain_and_grouped_use_statements() {
 
 #[test]
 fn the_k3s_reference_lists_exactly_the_built_in_rules() {
-    let page = std::fs::read_to_string("docs/k3s-reference.md").expect("the k3s reference is readable");
+    let page = std::fs::read_to_string(testkit::in_repository("docs/k3s-reference.md"))
+        .expect("the k3s reference is readable");
     let section = page.split("## Rules").nth(1).and_then(|rest| rest.split("\n## ").next()).expect("a section");
     let first_cells = section.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
     let told: BTreeSet<&str> =

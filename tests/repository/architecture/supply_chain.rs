@@ -1,22 +1,19 @@
-//! Checks the licences, sources and bans in `deny.toml` without cargo-deny. Only `tests/run --full` runs cargo-deny
-//! itself.
+//! Checks the licences, sources and bans in `deny.toml` without cargo-deny.
 
-use crate::wings::{Crate, crates};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::process::Command;
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
+use testkit::repository;
 
 fn table(file: &str) -> toml::Table {
-    std::fs::read_to_string(root().join(file)).unwrap().parse().unwrap()
+    std::fs::read_to_string(repository().join(file)).unwrap().parse().unwrap()
 }
 
-/// The manifests of the top package and of every crate in `crates/`.
+/// The manifests of the workspace's members.
 fn manifests() -> Vec<toml::Table> {
-    crates().iter().map(Crate::manifest).chain([table("Cargo.toml")]).collect()
+    let metadata: serde_json::Value =
+        serde_json::from_str(&cargo(&["metadata", "--no-deps", "--format-version=1"])).unwrap();
+    let packages = metadata["packages"].as_array().unwrap();
+    packages.iter().map(|package| table(package["manifest_path"].as_str().unwrap())).collect()
 }
 
 fn words(list: &toml::Value) -> BTreeSet<String> {
@@ -32,7 +29,7 @@ struct Package {
 
 pub fn cargo(words: &[&str]) -> String {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let output = Command::new(program).args(words).current_dir(root()).output().unwrap();
+    let output = Command::new(program).args(words).current_dir(repository()).output().unwrap();
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
@@ -64,7 +61,8 @@ fn graph() -> BTreeMap<String, Package> {
 fn wanted_by(package: &Package) -> BTreeSet<String> {
     let Package { name, version, .. } = package;
     let spec = format!("{name}@{version}");
-    let tree = cargo(&["tree", "--locked", "--all-features", "--prefix=none", "--depth=1", "--invert", &spec]);
+    let tree =
+        cargo(&["tree", "--locked", "--workspace", "--all-features", "--prefix=none", "--depth=1", "--invert", &spec]);
     let names = tree.lines().skip(1).filter_map(|line| line.split(' ').next());
     names.filter(|name| !name.is_empty() && !name.starts_with('[')).map(str::to_owned).collect()
 }
@@ -192,6 +190,4 @@ fn unsafe_code_is_forbidden_in_every_crate() {
     for manifest in manifests() {
         assert_eq!(manifest["lints"]["workspace"].as_bool(), Some(true), "{}", manifest["package"]["name"]);
     }
-    // The fuzz targets are outside the workspace, so they must forbid unsafe code themselves.
-    assert!(std::fs::read_to_string(root().join("fuzz/src/lib.rs")).unwrap().contains("#![forbid(unsafe_code)]"));
 }

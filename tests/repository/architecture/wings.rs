@@ -1,7 +1,8 @@
 //! Checks which crates may depend on which. The table of wings in ARCHITECTURE.md gives the order.
 
-use crate::documents::{read, root};
+use crate::documents::read;
 use std::collections::BTreeSet;
+use testkit::repository;
 
 /// The package `zeta-bft-NAME`, in `crates/WING/NAME`.
 pub struct Crate {
@@ -15,7 +16,7 @@ impl Crate {
     }
 
     pub fn manifest(&self) -> toml::Table {
-        read(&root().join(format!("crates/{}/{}/Cargo.toml", self.wing, self.name))).parse().unwrap()
+        read(&repository().join(format!("crates/{}/{}/Cargo.toml", self.wing, self.name))).parse().unwrap()
     }
 
     /// The workspace's crates in one table of the manifest.
@@ -28,7 +29,7 @@ impl Crate {
 
 pub fn crates() -> Vec<Crate> {
     let list = |directory: String| {
-        let entries = std::fs::read_dir(root().join(directory)).unwrap();
+        let entries = std::fs::read_dir(repository().join(directory)).unwrap();
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap())
     };
     let of_wing = |wing: String| list(format!("crates/{wing}")).map(move |name| Crate { wing: wing.clone(), name });
@@ -47,7 +48,7 @@ pub fn dependencies(name: &str) -> BTreeSet<String> {
 
 /// The rows of the table of wings, in order: each wing with its crates.
 fn documented_wings() -> Vec<(String, Vec<String>)> {
-    let page = read(&root().join("ARCHITECTURE.md"));
+    let page = read(&repository().join("ARCHITECTURE.md"));
     let section = page.split("\n## ").find(|section| section.starts_with("Wings")).expect("a section on the wings");
 
     let rows = section.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));

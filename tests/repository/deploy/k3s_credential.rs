@@ -13,7 +13,7 @@ use zeta_bft::observe::k3s::{Credential, Role};
 const FILES: [&str; 3] = ["ca.crt", "client.crt", "client.key"];
 
 fn shipped(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/k3s").join(name)
+    testkit::repository().join("deploy/k3s").join(name)
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -87,7 +87,7 @@ impl Server {
     /// Replaces the certificate with one for `subject`, valid between two days that are counted from today.
     fn backdate(&self, ca: &str, subject: &str, days: [i32; 2]) {
         let mut command = Command::new("sh");
-        command.arg(shipped("../../tests/node/system/kube/backdate.sh")).arg(self.at("out"));
+        command.arg(shipped("../../tests/kit/src/system/kube/backdate.sh")).arg(self.at("out"));
         command.arg(self.at("k3s/server/tls").join(ca)).arg(subject).args(days.map(|day| day.to_string()));
         let output = command.output().unwrap();
         assert!(output.status.success(), "{}", text(&output.stderr));

@@ -2,7 +2,6 @@
 
 use crate::shipped::{run, text, words};
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::process::Command;
 use zeta_bft::metrics::PAGES;
 
@@ -13,12 +12,12 @@ fn between<'a>(text: &'a str, before: &str, after: char) -> BTreeSet<&'a str> {
 
 #[test]
 fn the_manual_explains_every_page_cause_and_names_only_commands_that_exist() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = testkit::repository();
     let page = std::fs::read_to_string(root.join("docs/operations.md")).unwrap();
     for cause in PAGES {
         assert!(page.lines().any(|line| line.starts_with(&format!("| `{cause}` | "))), "{cause} is not explained");
     }
-    let help = text(&run(Command::new(env!("CARGO_BIN_EXE_zeta-bft")).arg("--help")).stdout);
+    let help = text(&run(Command::new(testkit::program()).arg("--help")).stdout);
     let known: BTreeSet<_> =
         help.lines().filter(|line| line.starts_with("  ")).filter_map(|line| words(line).first().copied()).collect();
     let pages = std::fs::read_dir(root.join("docs"))

@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 /// Builds the Debian package from the debug binary.
 fn package(output: &Path) -> Output {
     let mut build = Command::new(deploy("debian/build"));
-    build.args(["--fast", "--binary", env!("CARGO_BIN_EXE_zeta-bft"), "--output"]).arg(output);
+    build.args(["--fast", "--binary", testkit::program(), "--output"]).arg(output);
     run(build.env("SOURCE_DATE_EPOCH", "1767225600"))
 }
 
@@ -119,7 +119,7 @@ fn the_program_is_position_independent_and_has_full_relro() {
     if !are_installed(&["readelf"]) {
         return;
     }
-    let headers = run(Command::new("readelf").args(["-dlW", env!("CARGO_BIN_EXE_zeta-bft")])).stdout;
+    let headers = run(Command::new("readelf").args(["-dlW", testkit::program()])).stdout;
     let headers = String::from_utf8_lossy(&headers);
     for needed in ["GNU_RELRO", "BIND_NOW", " PIE"] {
         assert!(headers.contains(needed), "no {needed} in {headers}");

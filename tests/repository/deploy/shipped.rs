@@ -1,10 +1,10 @@
 //! Reads files in `deploy/`, and runs the tools that check them.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output};
 
 pub fn deploy(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy").join(path)
+    testkit::repository().join("deploy").join(path)
 }
 
 pub fn read(path: &str) -> String {

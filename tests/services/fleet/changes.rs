@@ -1,8 +1,8 @@
 //! Tests failed etcd members, etcd alarms, and changes to a running fleet.
 
 use crate::cluster::{Cluster, copy, member};
-use crate::node::{Node, Process, http_get, stays_true, wait_until};
 use serde_json::json;
+use testkit::local::{Node, Process, http_get, stays_true, wait_until};
 
 const THREE: [&str; 3] = ["127.0.0.2", "127.0.0.3", "127.0.0.4"];
 const LIST: &str = "/zeta-bft/zeta/authority/nodes";
@@ -11,7 +11,8 @@ fn has_metric(node: &Node, line: &str) -> bool {
     http_get(&node.read("run/fleet/metrics"), "/metrics").lines().any(|found| found == line)
 }
 
-pub fn an_etcd_member_that_lost_its_data_causes_a_page_and_can_be_replaced() {
+#[test]
+fn an_etcd_member_that_lost_its_data_causes_a_page_and_can_be_replaced() {
     let mut fleet = Cluster::start(&THREE);
     copy(&fleet.admin.file("fleet"), &fleet.admin.file("old"));
     fleet.refuses("replace", &["c"], "the etcd member at 127.0.0.4 is healthy");
@@ -58,7 +59,8 @@ pub fn an_etcd_member_that_lost_its_data_causes_a_page_and_can_be_replaced() {
     assert!(fleet.etcdctl(THREE[2], &["user", "list"]).unwrap().contains("zeta-bft-node-a"));
 }
 
-pub fn a_slot_held_by_a_dead_server_blocks_restarts_until_it_is_retired() {
+#[test]
+fn a_slot_held_by_a_dead_server_blocks_restarts_until_it_is_retired() {
     let mut fleet = Cluster::start(&THREE);
     fleet.nodes["c"].set(true, true);
     wait_until("c restarts", || fleet.nodes["c"].restarts() == 1);
@@ -104,7 +106,8 @@ pub fn a_slot_held_by_a_dead_server_blocks_restarts_until_it_is_retired() {
     assert!(fleet.nodes["a"].node.run(&["fleet"]).text.contains("(a up, d up, e up)"));
 }
 
-pub fn nodes_follow_the_signed_list_and_etcd_can_neither_forge_it_nor_roll_it_back() {
+#[test]
+fn nodes_follow_the_signed_list_and_etcd_can_neither_forge_it_nor_roll_it_back() {
     let mut fleet = Cluster::start(&THREE[..1]);
     let published = |fleet: &Cluster| fleet.etcdctl(THREE[0], &["get", "--print-value-only", LIST]).unwrap();
     let first = published(&fleet);
@@ -172,7 +175,8 @@ pub fn nodes_follow_the_signed_list_and_etcd_can_neither_forge_it_nor_roll_it_ba
     assert_eq!(a.run(&["fleet"]).code, 3);
 }
 
-pub fn a_full_etcd_is_shown_and_paged_until_its_alarm_is_cleared() {
+#[test]
+fn a_full_etcd_is_shown_and_paged_until_its_alarm_is_cleared() {
     let mut fleet = Cluster::start(&THREE[..1]);
     let environment = fleet.nodes["a"].node.file("etc/fleet/etcd.env");
     let quota = fleet.nodes["a"].node.read("etc/fleet/etcd.env") + "ETCD_QUOTA_BACKEND_BYTES=1500000\n";

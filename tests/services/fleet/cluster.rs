@@ -1,12 +1,12 @@
 //! A test fleet from `fleet init`: three k3s servers with stub wardens. Up to three of them run an etcd member, each on
 //! its own loopback address.
 
-use crate::etcd::command;
-use crate::node::{Node, PROGRAM, Process, Ran, wait_until};
-use crate::ports::free_ports;
 use crate::warden::K3sNode;
 use std::collections::BTreeMap;
 use std::path::Path;
+use testkit::etcd::command;
+use testkit::local::{Node, Process, Ran, wait_until};
+use testkit::ports::free_ports;
 
 /// Starts a node's etcd member from its installed files, as its unit does.
 pub fn member(node: &Node) -> Process {
@@ -35,7 +35,7 @@ impl Cluster {
     /// Starts the nodes a, b and c, and waits until the fleet is healthy. `addresses` are the etcd addresses of a, b
     /// and c, in that order. A node without an address runs no etcd member.
     pub fn start(addresses: &[&str]) -> Self {
-        Self::start_with(PROGRAM.as_ref(), addresses)
+        Self::start_with(testkit::program().as_ref(), addresses)
     }
 
     pub fn start_with(program: &Path, addresses: &[&str]) -> Self {
@@ -87,7 +87,7 @@ impl Cluster {
     pub fn join(&self, node: &Node, directory: &str) -> Ran {
         let bundle = node.file("bundle");
         copy(&self.admin.file(&format!("{directory}/nodes/{}", node.name)), &bundle);
-        if node.program != Path::new(PROGRAM) {
+        if node.program != Path::new(testkit::program()) {
             return node.run(&["fleet", "join", bundle.to_str().unwrap()]);
         }
         let ran = node.run(&["fleet", "join", "--delete", bundle.to_str().unwrap()]);

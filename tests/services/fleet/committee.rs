@@ -1,14 +1,16 @@
 //! Tests the output of `zeta-bft fleet` and fleet-wide holds, with whole committees under `up`.
 
-use crate::etcd::Etcd;
-use crate::node::{Node, Process, http_get, signal, stays_true, wait_until};
 use rustix::process::Signal;
 use serde_json::json;
 use std::time::Duration;
+use testkit::etcd::Etcd;
+use testkit::local::{Node, Process, http_get, stays_true, wait_until};
+use testkit::process::kill;
 
 const OTTO: [&str; 2] = ["wrap", "otto"];
 
-pub fn no_fleet_process_runs_unless_configured() {
+#[test]
+fn no_fleet_process_runs_unless_configured() {
     let node = Node::up("a", "");
     assert_eq!(node.child(&["fleet"]), None);
     assert!(!node.file("run/warden/fleet.sock").exists() && !node.file("state/fleet").exists());
@@ -17,8 +19,9 @@ pub fn no_fleet_process_runs_unless_configured() {
     assert_eq!(node.run(&["fleet", "serve"]).code, 78);
 }
 
-pub fn the_fleet_view_shows_posts_and_ticks_and_pages_continue_under_a_fleet_hold() {
-    let etcd = Etcd::new();
+#[test]
+fn the_fleet_view_shows_posts_and_ticks_and_pages_continue_under_a_fleet_hold() {
+    let etcd = Etcd::started();
     let mut node = Node::new("a", &etcd.table("interval = \"1s\"\n[posts]"));
     let ticks = node.file("ticks");
     let quota = node.file("quota");
@@ -42,21 +45,22 @@ pub fn the_fleet_view_shows_posts_and_ticks_and_pages_continue_under_a_fleet_hol
     wait_until("a blocked persona pages", || node.read("pages").contains(": quota or rate limit reached"));
 }
 
-pub fn doctor_checks_the_fleet_and_an_expiring_certificate_pages() {
+#[test]
+fn doctor_checks_the_fleet_and_an_expiring_certificate_pages() {
     let fleet_findings = |node: &Node| {
         let report = node.run(&["doctor", "--json"]).text;
         let ids = ["process", "etcd", "not-enrolled", "certificate", "certificate-expires"];
         ids.into_iter().filter(|id| report.contains(&format!("\"fleet-{id}\""))).collect::<Vec<_>>()
     };
-    let etcd = Etcd::new();
+    let etcd = Etcd::started();
     let a = Node::up("a", &etcd.table(""));
     wait_until("only the enrolment is missing", || fleet_findings(&a) == ["not-enrolled"]);
     a.enroll(&a);
     assert_eq!(fleet_findings(&a), [""; 0]);
     let process = a.child(&["fleet"]).unwrap();
-    signal(process, Signal::STOP);
+    kill(process, Signal::STOP);
     let found = fleet_findings(&a);
-    signal(process, Signal::CONT);
+    kill(process, Signal::CONT);
     assert_eq!(found, ["process"]);
     drop(a);
 
@@ -73,8 +77,9 @@ pub fn doctor_checks_the_fleet_and_an_expiring_certificate_pages() {
     assert_eq!(fleet_findings(&b), ["etcd", "not-enrolled", "certificate", "certificate-expires"]);
 }
 
-pub fn with_only_endpoints_set_the_fleet_view_trusts_only_enrolled_nodes() {
-    let mut etcd = Etcd::new();
+#[test]
+fn with_only_endpoints_set_the_fleet_view_trusts_only_enrolled_nodes() {
+    let mut etcd = Etcd::started();
     let a = Node::up("a", &etcd.table(""));
     wait_until("the fleet of one is healthy", || a.run(&["fleet"]).code == 0);
     let view = a.view();
@@ -101,7 +106,7 @@ pub fn with_only_endpoints_set_the_fleet_view_trusts_only_enrolled_nodes() {
     wait_until("status names b", || a.run(&["status"]).text.contains("not healthy (1): b (stale)"));
     let mut pty = std::process::Command::new("script");
     pty.args(["--quiet", "--command", "stty cols 50 rows 24; exec \"$PROGRAM\" fleet", "/dev/null"]);
-    pty.env("PROGRAM", env!("CARGO_BIN_EXE_zeta-bft")).env("ZETA_BFT_DIR", a.file("")).env("NO_COLOR", "1");
+    pty.env("PROGRAM", testkit::program()).env("ZETA_BFT_DIR", a.file("")).env("NO_COLOR", "1");
     let narrow = String::from_utf8(pty.env_remove("COLUMNS").output().unwrap().stdout).unwrap();
     assert!(narrow.contains("LAST REPAIR") && narrow.lines().all(|line| line.len() <= 50), "{narrow}");
     wait_until("--watch shows it", || a.read("watched").contains("\"health\":\"stale\""));
@@ -132,8 +137,9 @@ pub fn with_only_endpoints_set_the_fleet_view_trusts_only_enrolled_nodes() {
     wait_until("the repair is shown", || a.sees("a")["last_repair"]["subject"] == "otto");
 }
 
-pub fn a_fleet_hold_survives_an_outage_restarts_and_a_restore() {
-    let mut etcd = Etcd::new();
+#[test]
+fn a_fleet_hold_survives_an_outage_restarts_and_a_restore() {
+    let mut etcd = Etcd::started();
     let [a, b] = ["a", "b"].map(|name| Node::up(name, &etcd.table("interval = \"2s\"")));
     a.enroll(&b);
     wait_until("both are healthy", || a.run(&["fleet"]).code == 0);
@@ -148,7 +154,7 @@ pub fn a_fleet_hold_survives_an_outage_restarts_and_a_restore() {
 
     // Stop etcd and the fleet process, so that neither can report the hold to the restarted warden.
     etcd.stop();
-    signal(b.child(&["fleet"]).unwrap(), Signal::STOP);
+    kill(b.child(&["fleet"]).unwrap(), Signal::STOP);
     let old = b.kill(&["warden"]);
     wait_until("a new warden holds", || b.child(&["warden"]).is_some_and(|new| new != old) && is_held());
     b.kill(&OTTO);

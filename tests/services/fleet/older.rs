@@ -2,15 +2,15 @@
 //! commit's binary.
 
 use crate::cluster::Cluster;
-use crate::node::{PROGRAM, stays_true, wait_until};
+use testkit::local::{stays_true, wait_until};
 
-pub const VARIABLE: &str = "ZETA_BFT_OLDER";
-
-pub fn a_fleet_with_older_nodes_is_changed_safely() {
-    let older = std::env::var_os(VARIABLE).unwrap();
+#[test]
+#[ignore = "needs ZETA_BFT_OLDER"]
+fn a_fleet_with_older_nodes_is_changed_safely() {
+    let older = std::env::var_os("ZETA_BFT_OLDER").expect("ZETA_BFT_OLDER names the older binary");
     let mut fleet = Cluster::start_with(older.as_ref(), &["127.0.0.2", "127.0.0.3", "127.0.0.4"]);
-    fleet.admin.program = PROGRAM.into();
-    fleet.nodes.get_mut("a").unwrap().node.program = PROGRAM.into();
+    fleet.admin.program = testkit::program().into();
+    fleet.nodes.get_mut("a").unwrap().node.program = testkit::program().into();
     fleet.nodes.get_mut("a").unwrap().node.start(&["fleet", "serve"]);
     fleet.ask("authorize", &[]);
     fleet.await_healthy(3);

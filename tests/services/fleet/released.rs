@@ -1,22 +1,23 @@
 //! Reads etcd data written by earlier releases; see `tests/fixtures/released/README.md`.
 
-use crate::etcd::{self, Etcd};
-use crate::node::Node;
 use data_encoding::BASE64;
 use serde_json::Value;
 use std::fs::{self, File};
+use testkit::etcd::{self, Etcd};
+use testkit::local::Node;
 use zeta_bft_fleet::status::Status;
 
-pub fn the_previous_releases_status_and_hold_are_read_from_etcd() {
+#[test]
+fn the_previous_releases_status_and_hold_are_read_from_etcd() {
     for release in ["released-33b396c", "released-c23d3bf6"] {
         read_from_etcd(release);
     }
 }
 
 fn read_from_etcd(release: &str) {
-    let directory = format!("{}/tests/fixtures/{release}", env!("CARGO_MANIFEST_DIR"));
+    let directory = format!("{}/tests/fixtures/{release}", testkit::repository().display());
     let recorded = |name: &str| fs::read_to_string(format!("{directory}/{name}")).unwrap();
-    let etcd = Etcd::new();
+    let etcd = Etcd::started();
     let node = Node::new("node-1", &etcd.table(""));
     fs::write(node.paths.node_toml(), node.read("etc/node.toml").replace("\"zeta\"", "\"compat\"")).unwrap();
     for pair in serde_json::from_str::<Vec<Value>>(&recorded("etcd.json")).unwrap() {

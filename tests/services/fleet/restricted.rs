@@ -1,9 +1,9 @@
 //! Tests an etcd that lists its members and alarms only to its administrator, as 3.5.28 and 3.6.9 do. Debian has
 //! neither version, so the server is constructed: it has no keys, and denies every call outside the KV service.
 
-use crate::node::{Node, wait_until};
 use axum::http::Uri;
 use axum::response::{IntoResponse as _, Response};
+use testkit::local::{Node, wait_until};
 use tonic::service::Routes;
 
 /// A gRPC frame that holds an empty message.
@@ -29,7 +29,8 @@ fn serve() -> String {
     url
 }
 
-pub fn an_etcd_that_hides_its_members_and_alarms_is_reported() {
+#[test]
+fn an_etcd_that_hides_its_members_and_alarms_is_reported() {
     const WORDS: &str = "refuses to list its members or alarms";
     let mut node = Node::new("a", &format!("[fleet]\nendpoints = [\"{}\"]\n", serve()));
     node.start(&["fleet", "serve"]);

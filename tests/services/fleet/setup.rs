@@ -1,12 +1,13 @@
 //! `fleet init`, `join` and `authorize`, with three etcd members on loopback addresses and mutual TLS.
 
 use crate::cluster::member;
-use crate::etcd::command;
-use crate::node::{Node, wait_until};
-use crate::ports::free_ports;
 use std::os::unix::fs::PermissionsExt as _;
+use testkit::etcd::command;
+use testkit::local::{Node, wait_until};
+use testkit::ports::free_ports;
 
-pub fn init_makes_a_three_member_etcd_in_which_a_node_writes_only_its_own_status() {
+#[test]
+fn init_makes_a_three_member_etcd_in_which_a_node_writes_only_its_own_status() {
     let mut nodes = ["a", "b", "c", "w"].map(|name| Node::new(name, ""));
     let home = tempfile::tempdir().unwrap();
     let port = free_ports();

@@ -1,10 +1,11 @@
 //! Tests the fleet's repair slots, which limit how many nodes restart k3s at once. Uses real fleet processes, a real
 //! etcd and stub wardens.
 
-use crate::etcd::Etcd;
-use crate::node::{signal, stays_true, wait_until};
 use crate::warden::K3sNode;
 use rustix::process::Signal;
+use testkit::etcd::Etcd;
+use testkit::local::{stays_true, wait_until};
+use testkit::process::kill;
 
 const QUICK: &str = "interval = \"1s\"\npage_after = \"5s\"\n";
 
@@ -14,8 +15,9 @@ fn holds(node: &K3sNode, holders: &[&str]) -> bool {
 
 /// A node needs the fleet's repair slot in etcd to restart k3s. These two servers do not watch each other's status, so
 /// only the slot stops them from restarting k3s together.
-pub fn a_dead_nodes_slot_stays_taken_until_unlocked() {
-    let etcd = Etcd::new();
+#[test]
+fn a_dead_nodes_slot_stays_taken_until_unlocked() {
+    let etcd = Etcd::started();
     let [mut a, b] = ["a", "b"].map(|name| K3sNode::start(name, "server", &etcd.table(QUICK)));
     a.set(true, true);
     wait_until("a restarts", || a.restarts() == 1);
@@ -39,19 +41,20 @@ pub fn a_dead_nodes_slot_stays_taken_until_unlocked() {
     stays_true(2, "a does not take the slot back", || holds(&b, &[]));
 }
 
-pub fn a_slot_survives_restarts_an_unknown_outcome_compaction_and_a_restore() {
-    let mut etcd = Etcd::new();
+#[test]
+fn a_slot_survives_restarts_an_unknown_outcome_compaction_and_a_restore() {
+    let mut etcd = Etcd::started();
     let [mut a, b] = ["a", "b"].map(|name| K3sNode::start(name, "server", &etcd.table(QUICK)));
     wait_until("a reports", || a.node.run(&["fleet"]).code == 0);
     etcd.save_snapshot();
 
     // Send SIGSTOP to etcd, so that it accepts connections but answers no request.
     let pid = etcd.process.as_ref().unwrap().pid();
-    signal(pid, Signal::STOP);
+    kill(pid, Signal::STOP);
     a.set(true, true);
     wait_until("a pages", || a.has_paged("fleet_unreachable", "fleet override"));
     assert!(a.restarts() == 0 && a.is_blocked_by("etcd is unreachable"));
-    signal(pid, Signal::CONT);
+    kill(pid, Signal::CONT);
     wait_until("a restarts", || a.restarts() == 1);
     let slot = "/zeta-bft/zeta/shared/slots/server/0";
     let claim = etcd.ctl(&["get", "--print-value-only", slot]);
@@ -66,9 +69,9 @@ pub fn a_slot_survives_restarts_an_unknown_outcome_compaction_and_a_restore() {
     // Node a holds the fleet's repair slot, and must take it again after etcd is restored from an older snapshot. Pause
     // node b meanwhile. On a slow machine, b could otherwise reconnect long before a and take the slot.
     let waiting = b.node.process.as_ref().unwrap().pid();
-    signal(waiting, Signal::STOP);
+    kill(waiting, Signal::STOP);
     etcd.restore_snapshot();
-    signal(waiting, Signal::CONT);
+    kill(waiting, Signal::CONT);
     wait_until("a takes the slot back", || holds(&b, &["a"]));
     assert_eq!(b.restarts(), 0);
     a.set(false, false);
@@ -82,8 +85,9 @@ pub fn a_slot_survives_restarts_an_unknown_outcome_compaction_and_a_restore() {
     assert_eq!(a.restarts(), 1);
 }
 
-pub fn the_breaker_stops_restarts_until_resume_and_workers_share_their_slots() {
-    let etcd = Etcd::new();
+#[test]
+fn the_breaker_stops_restarts_until_resume_and_workers_share_their_slots() {
+    let etcd = Etcd::started();
     let table = etcd.table("interval = \"1s\"\nworker_slots = 2");
     let nodes = ["a", "b", "c"].map(|name| K3sNode::start(name, "agent", &table));
     for (node, other) in nodes.iter().flat_map(|node| nodes.iter().map(move |other| (node, other))) {

@@ -1,7 +1,7 @@
 //! A stub warden for a real fleet process. `up` has no k3s, so the test decides when k3s fails and recovers.
 
-use crate::node::Node;
 use std::sync::{Arc, Mutex, MutexGuard};
+use testkit::local::Node;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft::clock;

@@ -1,33 +1,14 @@
 //! Tests the NixOS module's options: personas, assertions and the generated node.toml.
 
-use crate::nix::{evaluate, nix_files, node, parse, root, strings};
+use crate::nix::{evaluate, nix_files, node, parse, strings};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
+use testkit::repository;
 use zeta_bft::config::paths::Paths;
 use zeta_bft::config::{self, Settings};
 use zeta_bft::protocol::policy::{Action, Consent, Mode};
 use zeta_bft::protocol::types::{PersonaId, SubjectName};
-
-tests! {
-    every_nix_file_parses,
-    the_module_does_nothing_until_it_is_enabled,
-    the_default_is_three_personas_in_observe_mode,
-    personas_can_be_enabled_individually,
-    the_module_defaults_match_the_shipped_node_toml,
-    every_nix_option_reaches_the_parsed_settings,
-    every_node_toml_key_has_a_nix_option,
-    a_k3s_runbook_gets_its_script_and_its_programs,
-    one_option_turns_on_the_catalogues_safe_runbooks,
-    check_config_accepts_the_generated_file,
-    the_polkit_rule_is_the_one_that_zeta_bft_writes,
-    an_invalid_committee_fails_an_assertion_with_the_reason,
-    an_unknown_option_or_a_value_of_another_type_is_refused,
-    a_shared_user_is_allowed_with_an_opt_in_and_a_warning,
-    node_toml_and_the_readme_are_regular_files_writable_only_by_root,
-    the_installed_readme_names_only_existing_commands,
-    the_package_builds_from_the_lock_file,
-}
 
 /// A configuration that sets every option.
 pub const EVERYTHING: &str = r#"{
@@ -124,6 +105,7 @@ pub fn settings(node_toml: &str) -> Settings {
     config::parse(node_toml, "node.toml", &paths).unwrap_or_else(|error| panic!("{node_toml}\n{error}"))
 }
 
+#[test]
 fn every_nix_file_parses() {
     let files = nix_files();
     assert!(files.len() >= 5, "{files:?}");
@@ -133,6 +115,7 @@ fn every_nix_file_parses() {
     parse(bad.path()).unwrap_err();
 }
 
+#[test]
 fn the_module_does_nothing_until_it_is_enabled() {
     let node = node("{ }");
     assert_eq!(node.services(), [""; 0]);
@@ -140,6 +123,7 @@ fn the_module_does_nothing_until_it_is_enabled() {
     assert_eq!(node.0["users"], serde_json::json!({}));
 }
 
+#[test]
 fn the_default_is_three_personas_in_observe_mode() {
     let node = node("{ zeta.bft.active = true; }");
     let settings = settings(&node.node_toml());
@@ -155,6 +139,7 @@ fn the_default_is_three_personas_in_observe_mode() {
     assert_eq!(wanted, ["zeta-bft-agent@lior.service", "zeta-bft-agent@otto.service", "zeta-bft-agent@vera.service"]);
 }
 
+#[test]
 fn personas_can_be_enabled_individually() {
     let one_by_one = node("{ zeta.bft.enable = { otto = true; lior = true; vera = true; }; }");
     let at_once = node("{ zeta.bft.active = true; }");
@@ -177,8 +162,9 @@ fn personas_can_be_enabled_individually() {
     }
 }
 
+#[test]
 fn the_module_defaults_match_the_shipped_node_toml() {
-    let shipped = std::fs::read_to_string(root().join("deploy/node.toml")).unwrap();
+    let shipped = std::fs::read_to_string(repository().join("deploy/node.toml")).unwrap();
     let plain = settings(&node("{ zeta.bft.active = true; }").node_toml());
     let otto = &plain.policy.subjects[&SubjectName::new("otto").unwrap()];
     assert_eq!(otto.ladder, zeta_bft::protocol::policy::Policy::persona_ladder(), "no rollback without `harness`");
@@ -201,6 +187,7 @@ fn the_module_defaults_match_the_shipped_node_toml() {
     }
 }
 
+#[test]
 fn every_nix_option_reaches_the_parsed_settings() {
     let node = node(EVERYTHING);
     let settings = settings(&node.node_toml());
@@ -266,6 +253,7 @@ fn known(invalid: &str) -> BTreeSet<String> {
     expected.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
+#[test]
 fn every_node_toml_key_has_a_nix_option() {
     let node = node(EVERYTHING);
     let written = |path: &[&str]| -> BTreeSet<String> {
@@ -304,6 +292,7 @@ fn every_node_toml_key_has_a_nix_option() {
     }
 }
 
+#[test]
 fn a_k3s_runbook_gets_its_script_and_its_programs() {
     let node = node(
         "{ services.k3s.enable = true; zeta.bft = { active = true; k3s.enable = true; runbooks.prune-images.air_gapped = false; }; }",
@@ -314,6 +303,7 @@ fn a_k3s_runbook_gets_its_script_and_its_programs() {
     assert!(path.contains("k3s") && path.contains("iproute2"), "{path}");
 }
 
+#[test]
 fn one_option_turns_on_the_catalogues_safe_runbooks() {
     let node = node("{ zeta.bft = { active = true; k3s = { enable = true; safeRunbooks = true; }; }; }");
 
@@ -322,12 +312,13 @@ fn one_option_turns_on_the_catalogues_safe_runbooks() {
     assert_eq!(node.0["settings"]["runbooks"], tables);
 }
 
+#[test]
 fn check_config_accepts_the_generated_file() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("node.toml");
     std::fs::write(&file, node(EVERYTHING).node_toml()).unwrap();
     let check = |file: &Path| {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+        let mut command = std::process::Command::new(testkit::program());
         command.arg("--dir").arg(folder.path().join("zeta-bft")).arg("check-config").arg(file).output().unwrap()
     };
     let output = check(&file);
@@ -336,6 +327,7 @@ fn check_config_accepts_the_generated_file() {
     assert!(!check(&file).status.success());
 }
 
+#[test]
 fn the_polkit_rule_is_the_one_that_zeta_bft_writes() {
     for configuration in ["{ zeta.bft.active = true; }", EVERYTHING] {
         let node = node(configuration);
@@ -345,6 +337,7 @@ fn the_polkit_rule_is_the_one_that_zeta_bft_writes() {
     }
 }
 
+#[test]
 fn an_invalid_committee_fails_an_assertion_with_the_reason() {
     for (configuration, says) in [
         ("enable.vera = false;", "needs at least three vendors, but the enabled personas have 2"),
@@ -380,6 +373,7 @@ fn an_invalid_committee_fails_an_assertion_with_the_reason() {
     }
 }
 
+#[test]
 fn an_unknown_option_or_a_value_of_another_type_is_refused() {
     for (configuration, says) in [
         ("tickInterval = 60;", "The option `zeta.bft.tickInterval' does not exist"),
@@ -399,6 +393,7 @@ fn an_unknown_option_or_a_value_of_another_type_is_refused() {
     }
 }
 
+#[test]
 fn a_shared_user_is_allowed_with_an_opt_in_and_a_warning() {
     let node = node(r#"{ zeta.bft = { active = true; user = "zeta"; home = "/home/zeta"; allowSharedUid = true; }; }"#);
     assert!(strings(&node.0["warnings"])[0].contains("isolation between personas is off"));
@@ -411,6 +406,7 @@ fn a_shared_user_is_allowed_with_an_opt_in_and_a_warning() {
     assert!(!declared.contains_key("zeta"), "a user that somebody else declares is not declared here");
 }
 
+#[test]
 fn node_toml_and_the_readme_are_regular_files_writable_only_by_root() {
     let checked = node("{ zeta.bft.active = true; }");
     let unchecked = node("{ zeta.bft = { active = true; checkConfig = false; }; }");
@@ -422,6 +418,7 @@ fn node_toml_and_the_readme_are_regular_files_writable_only_by_root() {
     assert_eq!(unchecked.0["etc"]["zeta-bft/node.toml"]["source"]["toml"], unchecked.0["settings"]);
 }
 
+#[test]
 fn the_installed_readme_names_only_existing_commands() {
     use clap::CommandFactory as _;
     let node = node("{ zeta.bft.active = true; }");
@@ -434,6 +431,7 @@ fn the_installed_readme_names_only_existing_commands() {
     assert!(unknown.is_empty(), "{unknown:?} are no commands: {known:?}");
 }
 
+#[test]
 fn the_package_builds_from_the_lock_file() {
     let node = node("{ zeta.bft.active = true; }");
     let package = &node.0["package"];

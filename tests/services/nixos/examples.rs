@@ -1,19 +1,9 @@
 //! Evaluates the modules in `deploy/nixos/examples`, on a node that also has the options of `zeta.aiAgents`.
 
 use crate::configuration::settings;
-use crate::nix::{Node, node, root, strings};
+use crate::nix::{Node, node, strings};
 use serde_json::json;
-
-tests! {
-    the_manual_includes_each_example,
-    the_example_keeps_each_personas_prompt_paths_and_tmp,
-    the_example_runs_no_persona_on_a_worker,
-    a_persona_of_the_example_can_be_stopped,
-    a_personas_packages_come_before_the_examples_path,
-    the_installed_readme_offers_repairs_only_while_they_are_off,
-    the_build_does_not_warn_about_programs_that_only_the_node_has,
-    separate_users_share_only_the_claims,
-}
+use testkit::repository;
 
 const PERSONAS: [&str; 3] = ["lior", "otto", "vera"];
 
@@ -32,14 +22,16 @@ pub fn server() -> Node {
     with_example("server", "")
 }
 
+#[test]
 fn the_manual_includes_each_example() {
-    let manual = std::fs::read_to_string(root().join("deploy/nixos/README.md")).unwrap();
+    let manual = std::fs::read_to_string(repository().join("deploy/nixos/README.md")).unwrap();
     for name in ["from-shell-loops", "separate-users"] {
-        let example = std::fs::read_to_string(root().join(format!("deploy/nixos/examples/{name}.nix"))).unwrap();
+        let example = std::fs::read_to_string(repository().join(format!("deploy/nixos/examples/{name}.nix"))).unwrap();
         assert!(manual.contains(&format!("```nix\n{example}```")), "README.md lacks the current text of {name}.nix");
     }
 }
 
+#[test]
 fn the_example_keeps_each_personas_prompt_paths_and_tmp() {
     let node = server();
     let settings = settings(&node.node_toml());
@@ -64,6 +56,7 @@ fn the_example_keeps_each_personas_prompt_paths_and_tmp() {
     assert!(strings(&node.0["warnings"])[0].contains("voids the guarantee against a hostile persona"));
 }
 
+#[test]
 fn the_example_runs_no_persona_on_a_worker() {
     let node = with_example("agent", "");
 
@@ -72,6 +65,7 @@ fn the_example_runs_no_persona_on_a_worker() {
     assert_eq!((&k3s["role"], &k3s["kube_proxy"]), (&json!("agent"), &json!(false)));
 }
 
+#[test]
 fn a_persona_of_the_example_can_be_stopped() {
     let node = with_example("server", "{ zeta.bft.personas.vera.stopped = true; }");
 
@@ -79,6 +73,7 @@ fn a_persona_of_the_example_can_be_stopped() {
     assert_eq!(node.service("zeta-otto")["enable"], true);
 }
 
+#[test]
 fn a_personas_packages_come_before_the_examples_path() {
     let node = with_example("server", "({ pkgs, ... }: { zeta.bft.personas.otto.path = [ pkgs.curl ]; })");
     let shared = node.environment("zeta-lior", "PATH");
@@ -87,6 +82,7 @@ fn a_personas_packages_come_before_the_examples_path() {
     assert_eq!(node.environment("zeta-otto", "PATH"), format!("{}/bin:{shared}", node.package("curl")));
 }
 
+#[test]
 fn the_installed_readme_offers_repairs_only_while_they_are_off() {
     let offers = |node: &Node| node.0["etc"]["zeta-bft/README"]["text"].as_str().unwrap().contains("Turn on repairs");
 
@@ -94,12 +90,13 @@ fn the_installed_readme_offers_repairs_only_while_they_are_off() {
     assert!(!offers(&with_example("server", r#"{ zeta.bft.mode = "act"; }"#)));
 }
 
+#[test]
 fn the_build_does_not_warn_about_programs_that_only_the_node_has() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("node.toml");
     std::fs::write(&file, server().node_toml()).unwrap();
 
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+    let mut command = std::process::Command::new(testkit::program());
     command.env_clear().arg("--dir").arg(directory.path().join("zeta-bft")).arg("check-config").arg(&file);
     let on_a_node = command.output().unwrap();
     let in_a_build = command.env("NIX_BUILD_TOP", "/build").output().unwrap();
@@ -109,6 +106,7 @@ fn the_build_does_not_warn_about_programs_that_only_the_node_has() {
     assert!(!String::from_utf8_lossy(&in_a_build.stderr).contains("warning"), "{in_a_build:?}");
 }
 
+#[test]
 fn separate_users_share_only_the_claims() {
     let node = with_example("server", "./deploy/nixos/examples/separate-users.nix");
 

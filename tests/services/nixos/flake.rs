@@ -2,13 +2,8 @@
 //! VM test is not booted.
 
 use crate::configuration::settings;
-use crate::nix::{evaluate_with_rust, node, root};
-
-tests! {
-    the_vm_tests_node_gets_the_flakes_package,
-    an_old_rust_without_the_flake_is_explained,
-    the_manuals_examples_evaluate,
-}
+use crate::nix::{evaluate_with_rust, node};
+use testkit::repository;
 
 /// The Rust version in nixos-25.11, which is too old to build zeta-bft.
 const OLD_RUST: &str = "1.91.1";
@@ -31,6 +26,7 @@ in
 assert test.testScript != "";
 { imports = test.nodes.machine.imports ++ [ test.nodes.machine.specialisation.changed.configuration ]; }"#;
 
+#[test]
 fn the_vm_tests_node_gets_the_flakes_package() {
     let node = evaluate_with_rust(VM_NODE, OLD_RUST).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(node.failed(), [""; 0]);
@@ -39,14 +35,16 @@ fn the_vm_tests_node_gets_the_flakes_package() {
     assert_eq!(settings(&node.node_toml()).personas.len(), 3);
 }
 
+#[test]
 fn an_old_rust_without_the_flake_is_explained() {
     let error = evaluate_with_rust("{ zeta.bft.active = true; }", OLD_RUST).err().expect("the build would fail");
     let expected = format!("needs Rust {}, but this nixpkgs has {OLD_RUST}", env!("CARGO_PKG_RUST_VERSION"));
     assert!(error.contains(&expected), "{error}");
 }
 
+#[test]
 fn the_manuals_examples_evaluate() {
-    let manual = std::fs::read_to_string(root().join("deploy/nixos/README.md")).unwrap();
+    let manual = std::fs::read_to_string(repository().join("deploy/nixos/README.md")).unwrap();
     let examples: Vec<_> = manual.split("```nix\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     let example = |word: &str| *examples.iter().find(|example| example.contains(word)).expect(word);
     let installed = node(example("k3s.enable"));

@@ -4,10 +4,7 @@ use crate::configuration::settings;
 use crate::nix::node;
 use serde_json::json;
 
-tests! {
-    fleet_units_exist_only_when_asked_for,
-}
-
+#[test]
 fn fleet_units_exist_only_when_asked_for() {
     let alone = node("{ zeta.bft.active = true; }");
     assert!(alone.0["settings"]["fleet"].is_null());

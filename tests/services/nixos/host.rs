@@ -2,18 +2,10 @@
 //! users' privileges.
 
 use crate::configuration::settings;
-use crate::nix::{Node, evaluate, node, root, strings};
+use crate::nix::{Node, evaluate, node, strings};
 use serde_json::json;
 use std::process::Command;
-
-tests! {
-    the_module_derives_the_same_node_name_as_init,
-    a_name_that_init_would_refuse_fails_with_advice,
-    k3s_keeps_the_domain_of_the_host_name,
-    a_persona_without_a_cli_gets_a_warning,
-    each_way_for_a_persona_to_become_root_gets_a_warning,
-    the_module_and_doctor_list_the_same_root_equivalent_groups,
-}
+use testkit::repository;
 
 fn host(configuration: &str) -> String {
     format!("{{ pkgs, ... }}: {{ zeta.bft.active = true; {configuration} }}")
@@ -43,11 +35,12 @@ fn assert_init_names(host_name: &str, expected: Option<&str>) {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("node");
     let mut init = in_namespace();
-    let output = init.arg(env!("CARGO_BIN_EXE_zeta-bft")).arg("--dir").arg(&dir).arg("init").output().unwrap();
+    let output = init.arg(testkit::program()).arg("--dir").arg(&dir).arg("init").output().unwrap();
     let written = std::fs::read_to_string(zeta_bft::config::paths::Paths::below(&dir).node_toml()).ok();
     assert_eq!(written.map(|toml| settings(&toml).node.to_string()).as_deref(), expected, "{output:?}");
 }
 
+#[test]
 fn the_module_derives_the_same_node_name_as_init() {
     let long = "N".repeat(63);
     let long_lower = "n".repeat(63);
@@ -68,6 +61,7 @@ fn the_module_derives_the_same_node_name_as_init() {
     }
 }
 
+#[test]
 fn a_name_that_init_would_refuse_fails_with_advice() {
     let fails = |configuration: &str, says: &str| {
         let node = evaluate(&host(configuration)).unwrap();
@@ -81,6 +75,7 @@ fn a_name_that_init_would_refuse_fails_with_advice() {
     fails(r#"zeta.bft.cluster = "Home";"#, r#"zeta.bft.cluster is "Home""#);
 }
 
+#[test]
 fn k3s_keeps_the_domain_of_the_host_name() {
     let names = |configuration: &str| {
         let node = node(&host(&format!("zeta.bft.k3s.enable = true; {configuration}")));
@@ -100,6 +95,7 @@ fn warnings<'a>(node: &'a Node, word: &str) -> Vec<&'a str> {
     strings(&node.0["warnings"]).into_iter().filter(|warning| warning.contains(word)).collect()
 }
 
+#[test]
 fn a_persona_without_a_cli_gets_a_warning() {
     for (configuration, advice) in [
         ("", Some("personas.vera.path = [ pkgs.codex ]")),
@@ -120,6 +116,7 @@ fn a_persona_without_a_cli_gets_a_warning() {
     }
 }
 
+#[test]
 fn each_way_for_a_persona_to_become_root_gets_a_warning() {
     let k3s = |flags: &str| format!(r#"services.k3s = {{ enable = true; extraFlags = "{flags}"; }};"#);
     let sudo = |rule: &str| format!("security.sudo.extraRules = [ {{ {rule} }} ];");
@@ -152,9 +149,10 @@ fn each_way_for_a_persona_to_become_root_gets_a_warning() {
     }
 }
 
+#[test]
 fn the_module_and_doctor_list_the_same_root_equivalent_groups() {
     let quoted = |file: &str, start: &str| -> Vec<String> {
-        let text = std::fs::read_to_string(root().join(file)).unwrap();
+        let text = std::fs::read_to_string(repository().join(file)).unwrap();
         let list = text.split_once(start).unwrap().1.split_once("];").unwrap().0;
         list.split('"').skip(1).step_by(2).filter(|word| !word.contains(' ')).map(str::to_owned).collect()
     };

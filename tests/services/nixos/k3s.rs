@@ -2,28 +2,16 @@
 //! network access.
 
 use crate::configuration::settings;
-use crate::nix::{Node, evaluate, node, root, strings};
+use crate::nix::{Node, evaluate, node, strings};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use testkit::repository;
 use zeta_bft::config::k3s::K3sConfig;
 use zeta_bft::observe::k3s::{Credential, Role};
 use zeta_bft::protocol::types::SubjectName;
-
-tests! {
-    the_k3s_subject_follows_the_role_and_uses_the_minted_credential,
-    a_server_installs_the_rbac_rules,
-    manifests_replace_old_links_and_leave_the_operators_files,
-    agents_can_reach_only_localhost_and_the_named_servers,
-    probes_follow_the_flags_of_services_k3s,
-    another_data_dir_moves_the_manifest_and_the_steps,
-    the_credential_is_minted_by_the_shipped_script,
-    only_a_server_creates_its_credential_unless_the_operator_gives_one,
-    personas_get_the_read_only_kubeconfig_only_on_request,
-    the_right_to_watch_pods_is_granted_only_for_the_listed_namespaces,
-}
 
 fn with(k3s: &str) -> Node {
     node(&format!("{{ networking.hostName = \"Box\"; zeta.bft = {{ active = true; node = \"n1\"; {k3s} }}; }}"))
@@ -42,6 +30,7 @@ fn manifests(node: &Node) -> BTreeMap<String, String> {
     pairs.map(|(name, source)| (name.to_owned(), source.to_owned())).collect()
 }
 
+#[test]
 fn the_k3s_subject_follows_the_role_and_uses_the_minted_credential() {
     let (k3s, unit) = configured(&with("k3s.enable = true;"));
     let observer = k3s.observer();
@@ -61,6 +50,7 @@ fn the_k3s_subject_follows_the_role_and_uses_the_minted_credential() {
     assert!(!with("").node_toml().contains("k3s"), "nothing unless asked");
 }
 
+#[test]
 fn a_server_installs_the_rbac_rules() {
     assert!(manifests(&with("k3s.enable = true;"))["zeta-bft.yaml"].ends_with("/share/zeta-bft/k3s/rbac.yaml"));
 
@@ -69,6 +59,7 @@ fn a_server_installs_the_rbac_rules() {
     }
 }
 
+#[test]
 fn manifests_replace_old_links_and_leave_the_operators_files() {
     let directory = tempfile::tempdir().unwrap();
     let file = |name| directory.path().join(name);
@@ -77,9 +68,9 @@ fn manifests_replace_old_links_and_leave_the_operators_files() {
     }
     fs::write(file("zeta-bft-personas.yaml"), "the operator's").unwrap();
 
-    let source = root().join("deploy/k3s/rbac.yaml");
+    let source = repository().join("deploy/k3s/rbac.yaml");
     let mut install = Command::new("bash");
-    install.arg(root().join("deploy/nixos/manifests.sh")).arg(directory.path());
+    install.arg(repository().join("deploy/nixos/manifests.sh")).arg(directory.path());
     assert!(install.arg(format!("zeta-bft.yaml={}", source.display())).status().unwrap().success());
 
     assert_eq!(fs::read(file("zeta-bft.yaml")).unwrap(), fs::read(source).unwrap());
@@ -87,6 +78,7 @@ fn manifests_replace_old_links_and_leave_the_operators_files() {
     assert_eq!(fs::read(file("zeta-bft-personas.yaml")).unwrap(), b"the operator's");
 }
 
+#[test]
 fn agents_can_reach_only_localhost_and_the_named_servers() {
     let named =
         with(r#"k3s = { enable = true; otherServers = [ "https://10.0.0.2:6443" "https://[fd00::3]:6443/" ]; };"#);
@@ -115,6 +107,7 @@ fn agents_can_reach_only_localhost_and_the_named_servers() {
     assert!(idle.failed()[0].contains("need zeta.bft.k3s.enable"), "{:?}", idle.failed());
 }
 
+#[test]
 fn the_credential_is_minted_by_the_shipped_script() {
     let node = with("k3s.enable = true;");
     let command = node.0["commands"]["zeta-bft-k3s-credential"].as_str().unwrap();
@@ -132,6 +125,7 @@ fn the_credential_is_minted_by_the_shipped_script() {
     assert!(!readme("k3s.enable = true;").contains("zeta-bft-k3s-credential"));
 }
 
+#[test]
 fn only_a_server_creates_its_credential_unless_the_operator_gives_one() {
     let command = |node: Node| node.exec_start("zeta-bft-credentials").replace('\'', "");
 
@@ -140,6 +134,7 @@ fn only_a_server_creates_its_credential_unless_the_operator_gives_one() {
     assert!(!running(r#"role = "agent";"#, "").services().contains(&"zeta-bft-credentials"));
 }
 
+#[test]
 fn personas_get_the_read_only_kubeconfig_only_on_request() {
     let without = running("", "");
     // The renewal's sandbox names the personas' directory, but only a certificate that is already there is renewed.
@@ -165,6 +160,7 @@ fn personas_get_the_read_only_kubeconfig_only_on_request() {
     assert!(idle.failed()[0].contains("personaKubeconfig need zeta.bft.k3s.enable"), "{:?}", idle.failed());
 }
 
+#[test]
 fn the_right_to_watch_pods_is_granted_only_for_the_listed_namespaces() {
     let installed = |list: &str| manifests(&running("", &format!("subjects.k3s.pod_namespaces = [ {list} ];")));
     assert_eq!(installed("").len(), 1);
@@ -184,6 +180,7 @@ fn running(k3s: &str, ours: &str) -> Node {
     ))
 }
 
+#[test]
 fn probes_follow_the_flags_of_services_k3s() {
     let cases = [
         ("", json!({})),
@@ -228,6 +225,7 @@ fn probes_follow_the_flags_of_services_k3s() {
     assert_eq!(configured(&named).0.node.as_deref(), Some("nixos-1a"));
 }
 
+#[test]
 fn another_data_dir_moves_the_manifest_and_the_steps() {
     let node = running(r#"extraFlags = [ "--data-dir /mnt/k3s" ];"#, "");
     assert!(node.exec_start("zeta-bft-manifests").contains("/mnt/k3s/server/manifests"));

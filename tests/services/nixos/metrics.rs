@@ -1,20 +1,11 @@
 //! Tests scraping from another machine: `metrics.allowFrom`, and the resources for the Prometheus Operator.
 
-use crate::nix::{Node, evaluate, node, root, strings};
+use crate::nix::{Node, evaluate, node, strings};
 use serde::Deserialize as _;
 use serde_json::json;
 use serde_norway::Value as Yaml;
 use std::process::{Command, Output};
-
-tests! {
-    the_metrics_stay_on_loopback_by_default,
-    one_option_sets_the_addresses_the_ip_filter_and_the_firewall,
-    the_rules_suit_the_firewall_that_the_node_has,
-    no_port_is_opened_for_a_loopback_address,
-    only_valid_networks_are_accepted,
-    the_operators_resources_match_the_rules_file_and_the_examples_ports,
-    the_operators_resources_can_be_made_for_another_cluster,
-}
+use testkit::repository;
 
 const RESOURCES: &str = "deploy/prometheus/zeta-bft.operator.yml";
 
@@ -22,6 +13,7 @@ fn open_to(networks: &str, others: &str) -> Node {
     node(&format!("{{ zeta.bft = {{ active = true; metrics.allowFrom = [ {networks} ]; }}; {others} }}"))
 }
 
+#[test]
 fn the_metrics_stay_on_loopback_by_default() {
     let node = open_to("", "");
 
@@ -29,6 +21,7 @@ fn the_metrics_stay_on_loopback_by_default() {
     assert_eq!(node.0["firewall"], json!({ "enable": true, "extraCommands": "", "extraInputRules": "" }));
 }
 
+#[test]
 fn one_option_sets_the_addresses_the_ip_filter_and_the_firewall() {
     let node = open_to(r#""10.42.0.0/16""#, r#"zeta.bft.fleet.endpoints = [ "https://a:2479" ];"#);
 
@@ -51,6 +44,7 @@ fn one_option_sets_the_addresses_the_ip_filter_and_the_firewall() {
     assert!(error.expect("a host name is refused").contains("is not of type"));
 }
 
+#[test]
 fn the_rules_suit_the_firewall_that_the_node_has() {
     let nftables =
         open_to(r#""fd00::/8""#, r#"networking.nftables.enable = true; zeta.bft.metrics.agents = "[::]:9600";"#);
@@ -64,6 +58,7 @@ fn the_rules_suit_the_firewall_that_the_node_has() {
     assert!(warns(&open_to(r#""10.0.0.1""#, "networking.firewall.enable = false;")));
 }
 
+#[test]
 fn no_port_is_opened_for_a_loopback_address() {
     let addresses = r#"zeta.bft.metrics.agents = "[::1]:9465"; zeta.bft.metrics.wrappers = "127.0.0.1:9475";"#;
     let node = open_to(r#""10.42.0.0/16""#, addresses);
@@ -72,6 +67,7 @@ fn no_port_is_opened_for_a_loopback_address() {
     assert_eq!(node.0["firewall"]["extraCommands"], rule);
 }
 
+#[test]
 fn only_valid_networks_are_accepted() {
     let valid = ["0.0.0.0/0", "192.0.2.255/32", "::/0", "fd00::1/128", "1:2:3:4:5:6:7:8", "::ffff:192.0.2.1"];
     let invalid = ["10.42.0.0/99", "300.1.1.1", "010.0.0.1", "fd00::/129", "fd00:1", "1::2::3", "fd000::", ":::"];
@@ -90,16 +86,17 @@ fn generate(arguments: &[&str]) -> Output {
     std::fs::write(directory.path().join("etc/node.toml"), crate::examples::server().node_toml()).unwrap();
 
     let mut command = Command::new("bash");
-    command.args(["-c", r#""$0" targets | bash deploy/prometheus/operator.sh "$@""#, env!("CARGO_BIN_EXE_zeta-bft")]);
-    command.args(arguments).env("ZETA_BFT_DIR", directory.path()).current_dir(root()).output().unwrap()
+    command.args(["-c", r#""$0" targets | bash deploy/prometheus/operator.sh "$@""#, testkit::program()]);
+    command.args(arguments).env("ZETA_BFT_DIR", directory.path()).current_dir(repository()).output().unwrap()
 }
 
 fn documents(text: &[u8]) -> Vec<Yaml> {
     serde_norway::Deserializer::from_slice(text).map(|document| Yaml::deserialize(document).unwrap()).collect()
 }
 
+#[test]
 fn the_operators_resources_match_the_rules_file_and_the_examples_ports() {
-    let shipped = std::fs::read(root().join(RESOURCES)).unwrap();
+    let shipped = std::fs::read(repository().join(RESOURCES)).unwrap();
     let generated = generate(&[]);
     assert!(generated.status.success(), "{generated:?}");
     assert!(
@@ -109,7 +106,7 @@ fn the_operators_resources_match_the_rules_file_and_the_examples_ports() {
 
     let resources = documents(&shipped);
     let (alerts, scrapes) = resources.split_last().unwrap();
-    let rules = documents(&std::fs::read(root().join("deploy/prometheus/zeta-bft.rules.yml")).unwrap());
+    let rules = documents(&std::fs::read(repository().join("deploy/prometheus/zeta-bft.rules.yml")).unwrap());
     let mut expected = rules[0].clone();
     for group in expected["groups"].as_sequence_mut().unwrap() {
         for rule in group["rules"].as_sequence_mut().unwrap() {
@@ -123,6 +120,7 @@ fn the_operators_resources_match_the_rules_file_and_the_examples_ports() {
     assert_eq!(addresses, [9464, 9465, 9475, 9466, 9476, 9467, 9477].map(|port| format!("${{1}}:{port}")));
 }
 
+#[test]
 fn the_operators_resources_can_be_made_for_another_cluster() {
     let generated = generate(&["--release", "kps", "--manual", "https://git.example/a&b/", "--personas-on-workers"]);
     let resources = documents(&generated.stdout);

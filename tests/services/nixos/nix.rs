@@ -3,25 +3,21 @@
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use testkit::repository;
 
 /// The Nix evaluator. Debian ships it in the package nix-bin.
-pub const PROGRAM: &str = "nix-instantiate";
-
-/// The repository root.
-pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
+const PROGRAM: &str = "nix-instantiate";
 
 /// Runs `nix-instantiate` without reading any configuration or writing to the store.
 fn instantiate(words: &[&str]) -> Result<String, String> {
     let private = tempfile::tempdir().unwrap();
     let mut command = Command::new(PROGRAM);
-    command.args(words).current_dir(root()).stdin(Stdio::null());
+    command.args(words).current_dir(repository()).stdin(Stdio::null());
     for name in ["NIX_STATE_DIR", "NIX_LOG_DIR", "NIX_CONF_DIR", "NIX_LOCALSTATE_DIR", "HOME"] {
         command.env(name, private.path());
     }
     command.env_remove("NIX_PATH").env_remove("NIX_REMOTE");
-    let output = command.output().unwrap();
+    let output = command.output().expect("nix-instantiate is installed");
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
@@ -104,7 +100,7 @@ pub fn strings(list: &Value) -> Vec<&str> {
 /// Every nix file of the checkout.
 pub fn nix_files() -> Vec<PathBuf> {
     let folders = ["", "deploy/nixos", "deploy/nixos/examples", "tests/services/nixos", "tests/services/nixos/vm"]
-        .map(|folder| root().join(folder));
+        .map(|folder| repository().join(folder));
     let entries = folders.iter().flat_map(|folder| std::fs::read_dir(folder).unwrap());
     let files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     files.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "nix")).collect()

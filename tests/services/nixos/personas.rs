@@ -3,18 +3,6 @@
 use crate::nix::{Node, node, strings};
 use serde_json::{Value, json};
 
-tests! {
-    per_persona_settings_override_the_shared_ones,
-    environment_values_are_quoted_for_systemd,
-    a_shared_user_always_has_a_working_directory,
-    only_personas_that_share_a_user_share_tmp,
-    pages_and_root_steps_can_extend_their_path,
-    a_page_secret_comes_from_the_named_file,
-    options_accept_store_paths,
-    an_unquoted_home_is_not_copied_to_the_store,
-    a_stopped_persona_is_masked_but_stays_in_the_committee,
-}
-
 fn with(ours: &str, others: &str) -> Node {
     node(&format!("{{ pkgs, ... }}: {{ {others} zeta.bft = {{ active = true; {ours} }}; }}"))
 }
@@ -23,6 +11,7 @@ fn setting<'a>(node: &'a Node, persona: &str, key: &str) -> &'a Value {
     &node.service(&format!("zeta-{persona}"))["serviceConfig"][key]
 }
 
+#[test]
 fn per_persona_settings_override_the_shared_ones() {
     let node = with(
         r#"group = "users"; workingDir = "/srv/all"; environment = { A = "all"; B = "all"; };
@@ -43,12 +32,14 @@ fn per_persona_settings_override_the_shared_ones() {
     assert_eq!(setting(&node, "lior", "EnvironmentFile"), "-/etc/zeta-bft/env/lior");
 }
 
+#[test]
 fn environment_values_are_quoted_for_systemd() {
     let node = with(r#"environment = { A = "two words"; B = "5%h"; C = "\"x\\\nUser=root"; D = ""; };"#, "");
     let assignments = strings(setting(&node, "otto", "Environment"));
     assert_eq!(assignments[..4], [r#""A=two words""#, "B=5%%h", r#""C=\"x\\\nUser=root""#, "D="]);
 }
 
+#[test]
 fn a_shared_user_always_has_a_working_directory() {
     let shared = r#"user = "zeta"; allowSharedUid = true;"#;
     let declared = with(shared, r#"users.users.zeta.home = "/home/zeta";"#);
@@ -62,11 +53,13 @@ fn a_shared_user_always_has_a_working_directory() {
     }
 }
 
+#[test]
 fn only_personas_that_share_a_user_share_tmp() {
     let node = with(r#"allowSharedUid = true; personas.otto.user = "zeta"; personas.vera.user = "zeta";"#, "");
     assert_eq!(["otto", "vera", "lior"].map(|persona| setting(&node, persona, "PrivateTmp")), ["no", "no", "yes"]);
 }
 
+#[test]
 fn options_accept_store_paths() {
     let ours = r#"
         environment.TOOL = PROGRAM; rungWritePaths = [ PROGRAM ];
@@ -92,12 +85,14 @@ fn options_accept_store_paths() {
     assert_eq!(node.0["warnings"], json!([]));
 }
 
+#[test]
 fn an_unquoted_home_is_not_copied_to_the_store() {
     let quoted = with(r#"personas.otto.home = "/home/otto"; rungWritePaths = [ "/srv/tools" ];"#, "");
     let unquoted = with("personas.otto.home = /home/otto; rungWritePaths = [ /srv/tools ];", "");
     assert_eq!(unquoted.0, quoted.0);
 }
 
+#[test]
 fn a_stopped_persona_is_masked_but_stays_in_the_committee() {
     let node = with("personas.vera.stopped = true;", "");
     assert_eq!(node.service("zeta-vera")["enable"], false);
@@ -107,6 +102,7 @@ fn a_stopped_persona_is_masked_but_stays_in_the_committee() {
     assert!(rollout.contains("zeta-bft-agent@vera.service") && !rollout.contains("zeta-vera.service"), "{rollout}");
 }
 
+#[test]
 fn pages_and_root_steps_can_extend_their_path() {
     let node = with(
         r#"page = { command = [ "/bin/page" ]; path = [ pkgs.curl ]; };
@@ -120,6 +116,7 @@ fn pages_and_root_steps_can_extend_their_path() {
     assert_eq!(node.0["settings"]["page"], json!({ "command": ["/bin/page"] }));
 }
 
+#[test]
 fn a_page_secret_comes_from_the_named_file() {
     let node = with(r#"page = { webhook = "secret"; secrets.webhook-url = "/run/secrets/hook"; };"#, "");
     let credentials = node.service("zeta-bft-page@")["serviceConfig"]["LoadCredential"].to_string();

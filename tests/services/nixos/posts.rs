@@ -3,11 +3,7 @@
 use crate::configuration::settings;
 use crate::nix::{evaluate, node};
 
-tests! {
-    guard_posts_get_units_a_user_and_a_valid_configuration,
-    guard_posts_are_off_by_default_and_need_a_count_of_three,
-}
-
+#[test]
 fn guard_posts_get_units_a_user_and_a_valid_configuration() {
     let with = |model: &str| {
         node(&format!(
@@ -40,6 +36,7 @@ fn guard_posts_get_units_a_user_and_a_valid_configuration() {
     }
 }
 
+#[test]
 fn guard_posts_are_off_by_default_and_need_a_count_of_three() {
     let plain = node("{ zeta.bft.active = true; }");
     assert!(!plain.node_toml().contains("posts") && plain.0["users"].get("zeta-bft-post").is_none());

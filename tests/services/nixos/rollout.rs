@@ -1,46 +1,13 @@
 //! Tests the NixOS rollout script (`deploy/nixos/rollout.sh`), with stand-ins for systemd, the committee and /proc.
 
-use crate::nix::{self, root};
+use crate::nix::{self};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
+use testkit::repository;
 use zeta_bft::metrics::{Format, WrapperMetrics};
 use zeta_bft::protocol::types::PersonaId;
-
-tests! {
-    a_rollout_restarts_old_daemons_in_order_and_no_others,
-    a_rollout_starts_nothing_that_was_stopped,
-    a_degraded_committee_at_boot_does_not_fail_the_rollout,
-    only_worse_health_than_before_fails_the_rollout,
-    a_disk_that_was_full_before_may_block_a_subject_during_the_rollout,
-    a_rollout_waits_for_a_running_repair_step,
-    a_daemon_that_does_not_come_back_ends_the_rollout,
-    a_committee_that_gets_worse_ends_the_rollout,
-    a_rollout_that_loses_the_quorum_continues_to_the_warden,
-    a_silent_warden_ends_the_rollout_before_any_agent,
-    a_failed_configuration_check_restarts_nothing,
-    with_a_new_roster_the_warden_restarts_before_the_agents,
-    the_agent_of_a_removed_persona_is_stopped,
-    a_rollout_tolerates_lost_votes_during_a_policy_change,
-    a_wrapper_is_restarted_between_two_ticks_only,
-    a_tick_that_starts_after_the_first_check_is_not_interrupted,
-    another_personas_metrics_do_not_allow_a_wrappers_restart,
-    a_wrapper_is_found_on_its_previous_port,
-    an_endless_tick_does_not_block_other_wrappers_restarts,
-    a_unit_that_fails_during_the_rollout_is_left_alone,
-    a_hostile_metrics_file_is_neither_read_nor_waited_for,
-    an_endless_metrics_response_is_cut_off,
-    only_loopback_addresses_are_scraped,
-    a_wrapper_without_a_metrics_port_is_restarted_when_it_has_no_child,
-    a_shell_loop_is_replaced_while_it_sleeps,
-    a_shell_loop_whose_tick_never_ends_is_replaced_too,
-    the_first_wrapper_that_fails_in_place_of_a_loop_ends_the_rollout,
-    a_loop_that_was_logged_out_does_not_hold_up_the_others,
-    a_move_that_logs_every_persona_out_ends_at_the_second,
-    the_last_check_counts_a_former_loop_as_having_worked,
-    the_rollout_waits_as_long_as_the_largest_tick_limit,
-}
 
 const HAND: &str = "zeta-bft-hand.service";
 const WARDEN: &str = "zeta-bft-warden.service";
@@ -217,7 +184,7 @@ impl Node {
 
         let path = format!("{}:{}", self.path().join("bin").display(), std::env::var("PATH").unwrap());
         Command::new("bash")
-            .arg(root().join("deploy/nixos/rollout.sh"))
+            .arg(repository().join("deploy/nixos/rollout.sh"))
             .args([
                 format!("hand,{HAND},new"),
                 format!("warden,{WARDEN},new"),
@@ -253,6 +220,7 @@ fn ended(output: &Output, says: &str) {
     assert!(error.contains("stopped: ") && error.contains(says), "{error}");
 }
 
+#[test]
 fn a_rollout_restarts_old_daemons_in_order_and_no_others() {
     let node = Node::new();
     let output = node.roll_out();
@@ -263,6 +231,7 @@ fn a_rollout_restarts_old_daemons_in_order_and_no_others() {
     assert_eq!(node.restarted().len(), 6, "what is new is left alone");
 }
 
+#[test]
 fn a_degraded_committee_at_boot_does_not_fail_the_rollout() {
     let node = Node::new();
     node.write("quorum", "1");
@@ -274,6 +243,7 @@ fn a_degraded_committee_at_boot_does_not_fail_the_rollout() {
     assert_eq!(node.restarted(), [""; 0]);
 }
 
+#[test]
 fn only_worse_health_than_before_fails_the_rollout() {
     let clock = problem("repair", "warning", Some("otto"));
     let disk = problem("disk_full", "error", None);
@@ -306,6 +276,7 @@ fn only_worse_health_than_before_fails_the_rollout() {
     }
 }
 
+#[test]
 fn a_disk_that_was_full_before_may_block_a_subject_during_the_rollout() {
     let disk = problem("disk_full", "error", None);
     for (reason, succeeds) in [("disk_full", true), ("auth", false)] {
@@ -319,6 +290,7 @@ fn a_disk_that_was_full_before_may_block_a_subject_during_the_rollout() {
     }
 }
 
+#[test]
 fn a_rollout_starts_nothing_that_was_stopped() {
     let node = Node::new();
     std::fs::remove_file(node.path().join(AGENTS[0]).join("pid")).unwrap();
@@ -327,6 +299,7 @@ fn a_rollout_starts_nothing_that_was_stopped() {
     assert_eq!(node.restarted(), [AGENTS[1], HAND, WARDEN, WRAPPERS[0], WRAPPERS[1]]);
 }
 
+#[test]
 fn a_rollout_waits_for_a_running_repair_step() {
     for endless in [false, true] {
         let node = Node::new();
@@ -344,6 +317,7 @@ fn a_rollout_waits_for_a_running_repair_step() {
     }
 }
 
+#[test]
 fn a_daemon_that_does_not_come_back_ends_the_rollout() {
     let node = Node::new();
     node.write(&format!("{}/broken", AGENTS[0]), "");
@@ -351,6 +325,7 @@ fn a_daemon_that_does_not_come_back_ends_the_rollout() {
     assert_eq!(node.restarted(), [AGENTS[0]], "otto's agent keeps running as it was");
 }
 
+#[test]
 fn a_committee_that_gets_worse_ends_the_rollout() {
     for unheard in ["lior", "otto"] {
         let node = Node::new();
@@ -369,6 +344,7 @@ fn a_committee_that_gets_worse_ends_the_rollout() {
 }
 
 /// During the rollout some agents already have the new policy, so the old warden does not count their votes.
+#[test]
 fn a_rollout_that_loses_the_quorum_continues_to_the_warden() {
     let node = Node::new();
     let silence = "mkdir \"$NODE/unheard\"; touch \"$NODE/unheard/otto\"; echo 2 >\"$NODE/quorum\"\n";
@@ -378,6 +354,7 @@ fn a_rollout_that_loses_the_quorum_continues_to_the_warden() {
     assert_eq!(node.restarted()[..4], [AGENTS[0], AGENTS[1], HAND, WARDEN]);
 }
 
+#[test]
 fn a_silent_warden_ends_the_rollout_before_any_agent() {
     let node = Node::new();
     node.write("quorum", "3");
@@ -387,6 +364,7 @@ fn a_silent_warden_ends_the_rollout_before_any_agent() {
     assert_eq!(node.restarted(), [""; 0]);
 }
 
+#[test]
 fn a_failed_configuration_check_restarts_nothing() {
     let node = Node::new();
     node.write("check-config", "1");
@@ -400,6 +378,7 @@ fn a_failed_configuration_check_restarts_nothing() {
 }
 
 /// The old warden would refuse agents that have the new roster.
+#[test]
 fn with_a_new_roster_the_warden_restarts_before_the_agents() {
     let node = Node::new();
     node.write("config/roster.7", "");
@@ -408,6 +387,7 @@ fn with_a_new_roster_the_warden_restarts_before_the_agents() {
     assert_eq!(node.restarted()[..3], [HAND, WARDEN, AGENTS[0]]);
 }
 
+#[test]
 fn the_agent_of_a_removed_persona_is_stopped() {
     let node = Node::new();
     node.write("zeta-bft-agent@riven.service/pid", "1");
@@ -421,6 +401,7 @@ fn the_agent_of_a_removed_persona_is_stopped() {
 
 /// A new build can change the policy without any config edit, by changing a default. The votes of restarted agents then
 /// don't count until the warden restarts too.
+#[test]
 fn a_rollout_tolerates_lost_votes_during_a_policy_change() {
     let node = Node::new();
     for (unit, quorum) in [(AGENTS[0], 1), (AGENTS[1], 2), (WARDEN, 0)] {
@@ -431,6 +412,7 @@ fn a_rollout_tolerates_lost_votes_during_a_policy_change() {
     assert_eq!(node.restarted(), ALL);
 }
 
+#[test]
 fn a_wrapper_is_restarted_between_two_ticks_only() {
     let node = Node::new();
     node.write(OTTO, &scrape("otto", true));
@@ -443,6 +425,7 @@ fn a_wrapper_is_restarted_between_two_ticks_only() {
 
 /// The rollout script finds the wrapper idle, checks the committee's health, and then restarts the wrapper. A tick can
 /// start during the health check, which is slow if the committee is degraded, for example by an exhausted quota.
+#[test]
 fn a_tick_that_starts_after_the_first_check_is_not_interrupted() {
     let node = Node::new();
     node.write("quorum", "1");
@@ -452,6 +435,7 @@ fn a_tick_that_starts_after_the_first_check_is_not_interrupted() {
     assert_eq!(node.restarted(), [AGENTS[0], AGENTS[1], HAND, WARDEN, WRAPPERS[1]]);
 }
 
+#[test]
 fn another_personas_metrics_do_not_allow_a_wrappers_restart() {
     let node = Node::new();
     node.write(OTTO, &scrape("lior", false));
@@ -460,6 +444,7 @@ fn another_personas_metrics_do_not_allow_a_wrappers_restart() {
     assert_eq!(node.restarted(), [AGENTS[0], AGENTS[1], HAND, WARDEN, WRAPPERS[1]]);
 }
 
+#[test]
 fn a_wrapper_is_found_on_its_previous_port() {
     let before = "127.0.0.1:9474";
     for ticking in [false, true] {
@@ -471,6 +456,7 @@ fn a_wrapper_is_found_on_its_previous_port() {
     }
 }
 
+#[test]
 fn an_endless_tick_does_not_block_other_wrappers_restarts() {
     let idle = scrape("otto", false);
     let unclear = idle.replace("zeta_bft_tick_running 0\n", "zeta_bft_tick_running 0.5\n");
@@ -487,6 +473,7 @@ fn an_endless_tick_does_not_block_other_wrappers_restarts() {
     }
 }
 
+#[test]
 fn a_unit_that_fails_during_the_rollout_is_left_alone() {
     let node = Node::new();
     // Make otto's wrapper fail midway: the rollout script has already seen it running, and is waiting for the
@@ -501,6 +488,7 @@ fn a_unit_that_fails_during_the_rollout_is_left_alone() {
 
 /// A persona controls the file `metrics` in its runtime directory, so the rollout script, which runs as root, must
 /// never open that file.
+#[test]
 fn a_hostile_metrics_file_is_neither_read_nor_waited_for() {
     let node = Node::new();
     let folder = node.path().join("run/wrap-otto");
@@ -535,10 +523,11 @@ fn a_hostile_metrics_file_is_neither_read_nor_waited_for() {
         assert!(!line.contains("--location"), "{line}");
     }
 
-    let script = std::fs::read_to_string(root().join("deploy/nixos/rollout.sh")).unwrap();
+    let script = std::fs::read_to_string(repository().join("deploy/nixos/rollout.sh")).unwrap();
     assert!(!script.contains("/run/"), "the script has no business below /run");
 }
 
+#[test]
 fn an_endless_metrics_response_is_cut_off() {
     let node = Node::new();
     let endless =
@@ -549,6 +538,7 @@ fn an_endless_metrics_response_is_cut_off() {
     assert_eq!(node.restarted(), [AGENTS[0], AGENTS[1], HAND, WARDEN, WRAPPERS[1]]);
 }
 
+#[test]
 fn a_wrapper_without_a_metrics_port_is_restarted_when_it_has_no_child() {
     for children in ["", "4711 "] {
         let node = Node::new();
@@ -560,6 +550,7 @@ fn a_wrapper_without_a_metrics_port_is_restarted_when_it_has_no_child() {
     }
 }
 
+#[test]
 fn a_shell_loop_is_replaced_while_it_sleeps() {
     for (is_loop, child, is_restarted) in [(true, "sleep", true), (true, "claude", false), (false, "sleep", false)] {
         let node = Node::new();
@@ -573,6 +564,7 @@ fn a_shell_loop_is_replaced_while_it_sleeps() {
     }
 }
 
+#[test]
 fn a_shell_loop_whose_tick_never_ends_is_replaced_too() {
     let node = Node::new();
     node.make_otto_a_loop();
@@ -583,6 +575,7 @@ fn a_shell_loop_whose_tick_never_ends_is_replaced_too() {
     assert_eq!(node.restarted()[4..], [WRAPPERS[1], WRAPPERS[0]]);
 }
 
+#[test]
 fn the_first_wrapper_that_fails_in_place_of_a_loop_ends_the_rollout() {
     for kind in ["no_good_tick", "blocked", "unknown"] {
         let node = Node::new();
@@ -598,6 +591,7 @@ fn the_first_wrapper_that_fails_in_place_of_a_loop_ends_the_rollout() {
     }
 }
 
+#[test]
 fn a_loop_that_was_logged_out_does_not_hold_up_the_others() {
     for (reason, goes_on) in [("auth", true), ("quota", true), ("setup", false)] {
         let node = Node::new();
@@ -612,6 +606,7 @@ fn a_loop_that_was_logged_out_does_not_hold_up_the_others() {
     }
 }
 
+#[test]
 fn a_move_that_logs_every_persona_out_ends_at_the_second() {
     let node = Node::new();
     node.make_both_loops();
@@ -621,6 +616,7 @@ fn a_move_that_logs_every_persona_out_ends_at_the_second() {
     ended(&node.roll_out(), "vera does not work since its wrapper replaced its loop");
 }
 
+#[test]
 fn the_last_check_counts_a_former_loop_as_having_worked() {
     let starting = problem("starting", "notice", Some("otto"));
     let failed = problem("no_good_tick", "error", Some("otto"));
@@ -641,6 +637,7 @@ fn the_last_check_counts_a_former_loop_as_having_worked() {
     }
 }
 
+#[test]
 fn the_rollout_waits_as_long_as_the_largest_tick_limit() {
     for (limit, for_loops, for_wrappers) in [("500ms", "1800", "7200"), ("090m", "5400", "10800")] {
         let node =
@@ -652,6 +649,7 @@ fn the_rollout_waits_as_long_as_the_largest_tick_limit() {
     }
 }
 
+#[test]
 fn only_loopback_addresses_are_scraped() {
     for address in
         ["10.1.2.3:9475", "example.org:9475", "127.0.0.1:9475@example.org:80", "127.0.0.1.example.org:80", ""]

@@ -1,24 +1,11 @@
 //! Tests that the NixOS module's units, users and directories match those in `deploy/`, apart from known differences.
 
 use crate::configuration::settings;
-use crate::nix::{Node, node, root, strings};
+use crate::nix::{Node, node, strings};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use testkit::repository;
 use zeta_bft::config::rung;
-
-tests! {
-    every_unit_of_the_package_is_there_with_the_same_settings,
-    users_and_directories_match_the_package,
-    a_nixos_switch_restarts_no_daemon_or_repair_step,
-    the_rollout_lists_the_executor_first_and_the_wrappers_last,
-    only_changed_units_get_a_new_generation,
-    a_step_can_write_only_its_own_subjects_directories,
-    root_daemons_can_read_the_k3s_data_directory_but_not_its_secrets,
-    the_agents_may_run_a_probes_program_outside_the_store,
-    the_setup_unit_runs_once_before_the_daemons,
-    no_service_depends_on_k3s_the_network_or_a_vendor,
-    the_slice_has_the_cpu_weight_of_the_system_slice,
-}
 
 const FIVE: &str = r#"{ zeta.bft = {
   active = true;
@@ -38,7 +25,7 @@ type Unit = BTreeMap<String, BTreeMap<String, Vec<String>>>;
 
 /// Parses a unit file from `deploy/systemd`, without relying on the NixOS module's parser.
 fn read(file: &str) -> Unit {
-    let text = std::fs::read_to_string(root().join("deploy/systemd").join(file)).unwrap();
+    let text = std::fs::read_to_string(repository().join("deploy/systemd").join(file)).unwrap();
     let mut unit = Unit::new();
     let mut section = String::new();
     for line in text.replace("\\\n", " ").lines().map(str::trim) {
@@ -82,10 +69,11 @@ fn differs(file: &str, key: &str) -> bool {
     }
 }
 
+#[test]
 fn every_unit_of_the_package_is_there_with_the_same_settings() {
     let node = node_with_everything();
     let mut files = 0;
-    for entry in std::fs::read_dir(root().join("deploy/systemd")).unwrap() {
+    for entry in std::fs::read_dir(repository().join("deploy/systemd")).unwrap() {
         let file = entry.unwrap().file_name().into_string().unwrap();
         let (name, kind) = file.rsplit_once('.').unwrap();
         let (folder, config, section) = match kind {
@@ -141,7 +129,7 @@ fn compare_drop_in(node: &Node, directory: &str) {
     let ours = &node.0["services"][directory.trim_end_matches(".service.d")];
     assert_eq!(ours["overrideStrategy"], "asDropin", "{directory}");
 
-    for entry in std::fs::read_dir(root().join("deploy/systemd").join(directory)).unwrap() {
+    for entry in std::fs::read_dir(repository().join("deploy/systemd").join(directory)).unwrap() {
         let file = format!("{directory}/{}", entry.unwrap().file_name().display());
         let theirs = read(&file);
         compare_settings(&file, theirs.get("Service"), &table(&ours["serviceConfig"]), &table(&ours["unitConfig"]));
@@ -198,10 +186,11 @@ fn compare_unit(file: &str, theirs: &BTreeMap<String, Vec<String>>, ours: &Value
     assert_eq!(ours.iter().collect::<BTreeMap<_, _>>(), theirs, "{file}: [Unit]");
 }
 
+#[test]
 fn users_and_directories_match_the_package() {
     let node = node_with_everything();
     let lines = |file: &str| -> Vec<Vec<String>> {
-        let text = std::fs::read_to_string(root().join("deploy").join(file)).unwrap();
+        let text = std::fs::read_to_string(repository().join("deploy").join(file)).unwrap();
         let lines = text.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty());
         lines.map(|line| line.split_whitespace().map(str::to_owned).collect()).collect()
     };
@@ -235,6 +224,7 @@ fn users_and_directories_match_the_package() {
     assert_eq!(ours, theirs);
 }
 
+#[test]
 fn a_nixos_switch_restarts_no_daemon_or_repair_step() {
     let node = node(FIVE);
     for name in node.services() {
@@ -253,6 +243,7 @@ fn rollout(node: &Node) -> Vec<String> {
     start.split(' ').skip(1).map(str::to_owned).collect()
 }
 
+#[test]
 fn the_rollout_lists_the_executor_first_and_the_wrappers_last() {
     let node = node(FIVE);
     let words = rollout(&node);
@@ -267,6 +258,7 @@ fn the_rollout_lists_the_executor_first_and_the_wrappers_last() {
     }
 }
 
+#[test]
 fn only_changed_units_get_a_new_generation() {
     let daemons = ["zeta-bft-hand", "zeta-bft-warden", "zeta-bft-agent@", "zeta-otto", "zeta-lior"];
     let with = |change: &str| node(&format!("{{ lib, pkgs, ... }}: {{ zeta.bft.active = true; {change} }}"));
@@ -294,6 +286,7 @@ fn only_changed_units_get_a_new_generation() {
     }
 }
 
+#[test]
 fn the_agents_may_run_a_probes_program_outside_the_store() {
     let node = node(
         r#"{ zeta.bft = { active = true; subjects = {
@@ -306,6 +299,7 @@ fn the_agents_may_run_a_probes_program_outside_the_store() {
     assert_eq!(allowed[1..], ["/nix/store", "\"-/srv/db-ready\""]);
 }
 
+#[test]
 fn the_setup_unit_runs_once_before_the_daemons() {
     let node = node("{ zeta.bft = { active = true; cluster = \"home\"; node = \"n1\"; }; }");
     let setup = node.service("zeta-bft-setup");
@@ -339,6 +333,7 @@ fn the_setup_unit_runs_once_before_the_daemons() {
     }
 }
 
+#[test]
 fn a_step_can_write_only_its_own_subjects_directories() {
     let node = node(
         r#"{ zeta.bft = let run = { action = "run"; argv = [ "/bin/true" ]; }; in {
@@ -381,6 +376,7 @@ fn a_step_can_write_only_its_own_subjects_directories() {
     }
 }
 
+#[test]
 fn root_daemons_can_read_the_k3s_data_directory_but_not_its_secrets() {
     let with = |data: &str| {
         let subject = format!("subjects.k3s = {{ kind = \"k3s\"; data_dir = \"{data}\"; }};");
@@ -397,6 +393,7 @@ fn root_daemons_can_read_the_k3s_data_directory_but_not_its_secrets() {
     }
 }
 
+#[test]
 fn no_service_depends_on_k3s_the_network_or_a_vendor() {
     let node = node(FIVE);
     for name in node.services() {
@@ -409,6 +406,7 @@ fn no_service_depends_on_k3s_the_network_or_a_vendor() {
     }
 }
 
+#[test]
 fn the_slice_has_the_cpu_weight_of_the_system_slice() {
     let weight = |slices: &str| {
         let node = node(&format!("{{ zeta.bft.active = true; systemd.slices = {{ {slices} }}; }}"));

@@ -1,12 +1,13 @@
 //! Page delivery to Debian's Alertmanager.
 
-use crate::node::{http_get, stays_true, wait_until};
-use crate::servers::Server;
-use crate::webhook::Webhook;
 use crate::{LOGIN, QUOTA, start, write};
 use serde_json::{Value, json};
+use testkit::local::{http_get, stays_true, wait_until};
+use testkit::servers::Server;
+use testkit::webhook::Webhook;
 
-pub fn each_alert_keeps_firing_in_alertmanager_until_it_is_resolved() {
+#[test]
+fn each_alert_keeps_firing_in_alertmanager_until_it_is_resolved() {
     let receiver = Webhook::new(None);
     let alertmanager = Server::alertmanager(&receiver.url("/"));
     let address = &alertmanager.address;
@@ -47,7 +48,8 @@ pub fn each_alert_keeps_firing_in_alertmanager_until_it_is_resolved() {
 }
 
 /// This test uses mock Alertmanagers, so that it can inspect each request.
-pub fn each_alertmanager_gets_the_resolved_notice_repeatedly_even_if_another_is_down() {
+#[test]
+fn each_alertmanager_gets_the_resolved_notice_repeatedly_even_if_another_is_down() {
     let down = Webhook::new(None);
     let up = Webhook::new(None);
     down.answer(503);

@@ -1,9 +1,9 @@
 //! Tests that pages follow the table of causes.
 
-use crate::node::{stays_true, wait_until};
-use crate::webhook::Webhook;
 use crate::{start, write};
 use serde_json::Value;
+use testkit::local::{stays_true, wait_until};
+use testkit::webhook::Webhook;
 
 const OVERLOADED: &str =
     r#"API Error: 529 {"type":"error","error":{"type":"overloaded_error","message":"Overloaded"}}"#;
@@ -12,7 +12,8 @@ fn firing(webhook: &Webhook, cause: &str) -> Vec<Value> {
     webhook.accepted().into_iter().filter(|page| page["cause"] == cause && page["status"] == "firing").collect()
 }
 
-pub fn lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat() {
+#[test]
+fn lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat() {
     let webhook = Webhook::new(None);
     let monitor = Webhook::new(None);
     let node = start(&format!(
@@ -45,7 +46,8 @@ pub fn lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat() {
     wait_until("the heartbeat resumes", || monitor.requests().len() > beats);
 }
 
-pub fn up_pages_about_a_warden_that_cannot_start_and_resolves_the_page() {
+#[test]
+fn up_pages_about_a_warden_that_cannot_start_and_resolves_the_page() {
     let webhook = Webhook::new(None);
     let node = start(&format!("webhook = '{}'\n[policy]\npage_interval = '20s'\n", webhook.url("/")));
     let key = node.read("etc/keys/warden.pem");

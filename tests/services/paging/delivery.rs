@@ -1,12 +1,12 @@
 //! Tests page delivery: retries, the on-disk spool, secrets and the test page.
 
-use crate::node::{Node, http_get, wait_until};
-use crate::webhook::Webhook;
 use crate::{QUOTA, start, write};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::json;
 use std::process::Command;
+use testkit::local::{Node, http_get, wait_until};
+use testkit::webhook::Webhook;
 
 pub const SPOOL: &str = "state/warden/pages.json";
 /// The warden's saved pages (`pages.json`), with one unresolved page about guard posts. Such a page is left over when
@@ -19,7 +19,8 @@ fn undelivered(node: &Node, count: u32) -> bool {
         && http_get(&address, "/metrics").contains(&format!("\nzeta_bft_pages_undelivered {count}\n"))
 }
 
-pub fn an_undelivered_page_survives_restarts_and_reaches_only_the_destination_that_missed_it() {
+#[test]
+fn an_undelivered_page_survives_restarts_and_reaches_only_the_destination_that_missed_it() {
     let webhook = Webhook::new(None);
     webhook.answer(503);
     let mut node = start(&format!("webhook = 'http://127.0.0.1:{}/hook?a=b'\n", webhook.port));
@@ -67,7 +68,8 @@ pub fn an_undelivered_page_survives_restarts_and_reaches_only_the_destination_th
     assert_eq!(node.read("pages").lines().count(), 1);
 }
 
-pub fn pages_and_resolved_notices_are_sent_despite_a_broken_spool() {
+#[test]
+fn pages_and_resolved_notices_are_sent_despite_a_broken_spool() {
     let mut node = start("command_resolved = true\n");
     node.process = None;
     let config = node.read("etc/node.toml").replace(
@@ -95,7 +97,8 @@ pub fn pages_and_resolved_notices_are_sent_despite_a_broken_spool() {
     });
 }
 
-pub fn test_page_reports_each_destination_and_no_secret_is_shown() {
+#[test]
+fn test_page_reports_each_destination_and_no_secret_is_shown() {
     let (webhook, ca) = Webhook::with_tls();
     let node = start("");
     let base = node.read("etc/node.toml");
@@ -166,7 +169,8 @@ fn self_signed_webhook(node: &Node, arguments: &[&str]) -> Webhook {
     )
 }
 
-pub fn the_error_for_a_plain_self_signed_certificate_says_how_to_make_one_that_works() {
+#[test]
+fn the_error_for_a_plain_self_signed_certificate_says_how_to_make_one_that_works() {
     let node = start("");
     let base = node.read("etc/node.toml");
     let test_page = |webhook: Webhook| {
@@ -184,7 +188,8 @@ pub fn the_error_for_a_plain_self_signed_certificate_says_how_to_make_one_that_w
     assert_eq!(test_page(self_signed_webhook(&node, &arguments)), "webhook: delivered\ncommand: delivered\n");
 }
 
-pub fn a_guard_post_page_is_resolved_once_posts_are_turned_off() {
+#[test]
+fn a_guard_post_page_is_resolved_once_posts_are_turned_off() {
     let mut node = start("command_resolved = true\n");
     node.process = None;
     write(&node, SPOOL, OPEN_PAGE);

@@ -1,11 +1,13 @@
 //! Tests the dead man's switch, a heartbeat to an external monitor, against a mock server.
 
-use crate::node::{Node, signal, stays_true, wait_until};
-use crate::webhook::Webhook;
 use crate::write;
 use rustix::process::Signal;
+use testkit::local::{Node, stays_true, wait_until};
+use testkit::process::kill;
+use testkit::webhook::Webhook;
 
-pub fn the_heartbeat_stops_without_a_quorum_a_running_warden_or_a_journal() {
+#[test]
+fn the_heartbeat_stops_without_a_quorum_a_running_warden_or_a_journal() {
     let monitor = Webhook::new(None);
     let mut node = Node::new("a", "heartbeat = 'secret'\nheartbeat_interval = '1s'\n");
     node.start_up();
@@ -37,13 +39,13 @@ pub fn the_heartbeat_stops_without_a_quorum_a_running_warden_or_a_journal() {
     wait_until("an unknown check is logged", || node.read("log").contains("the monitor does not know this check"));
 
     let agents = ["otto", "lior"].map(|persona| node.child(&["agent", persona]).unwrap());
-    agents.iter().for_each(|agent| signal(*agent, Signal::STOP));
+    agents.iter().for_each(|agent| kill(*agent, Signal::STOP));
     is_withheld("too few vendors can vote");
-    agents.iter().for_each(|agent| signal(*agent, Signal::CONT));
+    agents.iter().for_each(|agent| kill(*agent, Signal::CONT));
     resumes();
 
     let warden = node.child(&["warden"]).unwrap();
-    signal(warden, Signal::STOP);
+    kill(warden, Signal::STOP);
     stops();
     std::fs::write(node.paths.journal_failure(), "").unwrap();
     node.kill(&["warden"]);

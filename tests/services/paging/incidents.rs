@@ -1,10 +1,10 @@
 //! Tests that one incident is one page, and that a late page says what has become of it.
 
 use crate::delivery::SPOOL;
-use crate::node::{Node, stays_true, wait_until};
-use crate::webhook::Webhook;
 use crate::{LOGIN, start, write};
 use serde_json::Value;
+use testkit::local::{Node, stays_true, wait_until};
+use testkit::webhook::Webhook;
 
 fn texts(webhook: &Webhook, status: &str) -> Vec<String> {
     let notices = webhook.accepted().into_iter().filter(|notice| notice["status"] == status);
@@ -24,7 +24,8 @@ fn listed(node: &Node) -> Option<[String; 2]> {
     Some([problem["since"].as_str()?.to_owned(), problem["tried"].as_str()?.to_owned()])
 }
 
-pub fn an_incident_is_one_page_across_restarts_and_the_next_has_its_own_start_and_steps() {
+#[test]
+fn an_incident_is_one_page_across_restarts_and_the_next_has_its_own_start_and_steps() {
     let webhook = Webhook::new(None);
     let mut node = start(&format!("webhook = '{}'\n[[personas.otto.ladder]]\naction = 'restart'\n", webhook.url("/")));
     write(&node, "error", "Error: Cannot find module");
@@ -63,7 +64,8 @@ pub fn an_incident_is_one_page_across_restarts_and_the_next_has_its_own_start_an
     }
 }
 
-pub fn a_page_whose_fault_ended_before_delivery_says_so() {
+#[test]
+fn a_page_whose_fault_ended_before_delivery_says_so() {
     let webhook = Webhook::new(None);
     webhook.answer(503);
     let node = start(&format!("webhook = '{}'\n", webhook.url("/")));

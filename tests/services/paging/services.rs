@@ -1,15 +1,16 @@
 //! Tests paging through Debian 13's ntfy, and through mocks of Slack, Discord, Telegram and PagerDuty. The mocks'
 //! responses are based on each service's documentation.
 
-use crate::node::{http_get, stays_true, wait_until};
-use crate::servers::{self, Server};
-use crate::webhook::Webhook;
 use crate::{QUOTA, start, start_in, write};
 use serde_json::{Value, json};
 use std::process::Command;
+use testkit::local::{http_get, stays_true, wait_until};
+use testkit::servers::{self, Server};
+use testkit::webhook::Webhook;
 
-pub fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
-    let ntfy = || Command::new(servers::ntfy().unwrap());
+#[test]
+fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
+    let ntfy = || Command::new(servers::ntfy());
     let config =
         json!({"auth-file": "users.db", "auth-default-access": "read-only", "visitor-request-limit-burst": 10_000});
     let server = Server::start(ntfy().args(["serve", "--config=config.yml"]), &config, "--listen-http");
@@ -62,7 +63,8 @@ pub fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
     assert!(!node.read("log").contains(&token));
 }
 
-pub fn pages_follow_each_services_format_and_rate_limit_and_are_resolved() {
+#[test]
+fn pages_follow_each_services_format_and_rate_limit_and_are_resolved() {
     let [slack, discord, telegram, pagerduty, revoked] = [(); 5].map(|()| Webhook::new(None));
     let node = start(&format!(
         "slack = 'secret'\ndiscord = 'secret'\ntelegram = 'secret'\npagerduty = '{}'\nwebhook = '{}'\n",

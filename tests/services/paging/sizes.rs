@@ -1,11 +1,11 @@
 //! Tests the sizes in docs/metrics.md. Pages reach `zeta-bft page` in a file, as they do under systemd.
 
 use crate::delivery::SPOOL;
-use crate::node::{Node, Ran, wait_until};
-use crate::webhook::Webhook;
 use crate::write;
 use serde_json::{Value, json};
 use std::fs;
+use testkit::local::{Node, Ran, wait_until};
+use testkit::webhook::Webhook;
 use zeta_bft_status::page_text::PageText;
 
 fn initialised(keys: &str) -> Node {
@@ -52,7 +52,8 @@ pub fn assert_cut_at(node: &Node, destination: &str, limit: usize, received: imp
     }
 }
 
-pub fn a_page_is_whole_at_each_services_limit_and_cut_above_it() {
+#[test]
+fn a_page_is_whole_at_each_services_limit_and_cut_above_it() {
     let receiver = Webhook::new(None);
     let url = receiver.url("/");
     let node = initialised(&format!(
@@ -87,7 +88,8 @@ pub fn a_page_is_whole_at_each_services_limit_and_cut_above_it() {
     assert_eq!([&last_text(&receiver, "/text"), node.read("pages").trim_end()], [&whole; 2]);
 }
 
-pub fn a_page_that_names_every_subject_is_cut_and_keeps_its_next_step() {
+#[test]
+fn a_page_that_names_every_subject_is_cut_and_keeps_its_next_step() {
     let units: String =
         (0..58).map(|n| format!("[subjects.u{n:063}]\nkind = 'unit'\nunit = 'u{n}.service'\n")).collect();
     let mut node = initialised(&format!("[policy]\npage_interval = '2s'\n{units}"));
@@ -110,7 +112,8 @@ pub fn a_page_that_names_every_subject_is_cut_and_keeps_its_next_step() {
     assert!(node.read("pages").contains(text));
 }
 
-pub fn a_secret_and_a_ca_bundle_are_used_at_their_limits_and_refused_above() {
+#[test]
+fn a_secret_and_a_ca_bundle_are_used_at_their_limits_and_refused_above() {
     let (receiver, ca) = Webhook::with_tls();
     let node = initialised(&format!("webhook = 'https://127.0.0.1:{}/'\n", receiver.port));
     write(&node, "etc/node.toml", &format!("{}ca = '{}'\n", node.read("etc/node.toml"), node.file("ca.pem").display()));
@@ -130,7 +133,8 @@ pub fn a_secret_and_a_ca_bundle_are_used_at_their_limits_and_refused_above() {
     }
 }
 
-pub fn the_queue_is_read_at_its_limit_and_set_aside_above() {
+#[test]
+fn the_queue_is_read_at_its_limit_and_set_aside_above() {
     let mut node = initialised("");
     let delivery = json!({ "notice": notice("command", "still queued"), "queued_ms": zeta_bft_host::clock::unix_ms() });
     let spool = json!({ "version": 1, "alerts": [], "queue": [delivery] }).to_string();

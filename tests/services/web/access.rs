@@ -1,15 +1,17 @@
 //! Access control and rate limits of the status page.
 
-use crate::node::{Node, signal, wait_until};
 use crate::stage::{address, committee, http, pid};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use testkit::local::{Node, wait_until};
+use testkit::process::kill;
 use zeta_bft::clock;
 
-pub fn a_foreign_host_gets_metrics_but_not_the_page() {
+#[test]
+fn a_foreign_host_gets_metrics_but_not_the_page() {
     let node = committee("[metrics]\nstatus_hosts = ['Node-1.example', '192.0.2.1']\n");
     let agent = address(&node, "agent-otto");
     let status = |request: &str, hosts: &[&str]| http(&agent, request, hosts).unwrap().status;
@@ -45,7 +47,8 @@ pub fn a_foreign_host_gets_metrics_but_not_the_page() {
     assert_eq!(http(&address(&node, "warden"), "GET /", &["localhost"]).unwrap().status, 404);
 }
 
-pub fn the_page_can_be_turned_off_and_bad_host_names_are_refused() {
+#[test]
+fn the_page_can_be_turned_off_and_bad_host_names_are_refused() {
     let node = committee("[metrics]\nstatus_page = false\n");
     for request in ["GET /", "GET /status.json"] {
         assert_eq!(http(&address(&node, "agent-otto"), request, &["localhost"]).unwrap().status, 404);
@@ -70,7 +73,8 @@ fn inspections(node: &Node) -> usize {
     sockets.lines().filter(|line| line.ends_with(socket.to_str().unwrap())).collect::<BTreeSet<_>>().len()
 }
 
-pub fn a_flood_of_page_requests_is_paced_and_stops_no_repair() {
+#[test]
+fn a_flood_of_page_requests_is_paced_and_stops_no_repair() {
     let node = committee("");
     let agent = address(&node, "agent-otto");
     let victim = pid(&node, "lior");
@@ -91,7 +95,7 @@ pub fn a_flood_of_page_requests_is_paced_and_stops_no_repair() {
     };
     let clients: Vec<_> = (0..24).map(client).collect();
 
-    signal(victim, Signal::KILL);
+    kill(victim, Signal::KILL);
     let mut most = 0;
     wait_until("lior is repaired with the flooded agent's vote", || {
         most = most.max(inspections(&node));

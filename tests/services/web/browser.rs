@@ -1,11 +1,9 @@
 //! One tab of headless Chromium, driven through the DevTools protocol over a pipe.
 
-use crate::prerequisites::{self, Unavailable};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::{OnceLock, mpsc};
+use std::sync::mpsc;
 use std::time::Duration;
 use zeta_bft::clock;
 
@@ -15,11 +13,6 @@ const PATIENCE: Duration = Duration::from_secs(90);
 const START: &str = "exec chromium --headless --remote-debugging-pipe --disable-gpu --disable-quic --no-first-run \
                      --disable-background-networking --disable-component-update --disable-sync --no-proxy-server \
                      '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1' \"$@\" 3<&0 4>&1 </dev/null >&2";
-
-pub fn install() -> Result<(), Unavailable> {
-    static INSTALLED: OnceLock<Result<(), Unavailable>> = OnceLock::new();
-    INSTALLED.get_or_init(|| prerequisites::install(&[("chromium", "chromium")])).clone()
-}
 
 pub struct Browser {
     process: Child,
@@ -117,7 +110,7 @@ impl Browser {
             self.eval("({x: 0, y: 0, scale: 1, width: innerWidth, height: document.documentElement.scrollHeight})");
         let image = self.call("Page.captureScreenshot", json!({ "clip": clip, "captureBeyondViewport": true }));
         let png = data_encoding::BASE64.decode(image["data"].as_str().unwrap().as_bytes()).unwrap();
-        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("status-page");
+        let directory = testkit::scratch().join("status-page");
         std::fs::create_dir_all(&directory).unwrap();
         std::fs::write(directory.join(format!("{name}.png")), png).unwrap();
     }
@@ -125,7 +118,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        crate::node::signal(self.process.id(), rustix::process::Signal::TERM);
+        testkit::process::kill(self.process.id(), rustix::process::Signal::TERM);
         let _ = self.process.wait();
     }
 }

@@ -1,10 +1,11 @@
 //! Tests the content of the status page in a browser.
 
 use crate::browser::Browser;
-use crate::etcd::Etcd;
-use crate::node::{Node, signal, wait_until};
 use crate::stage::{address, committee, full_committee, http, pid};
 use rustix::process::Signal;
+use testkit::etcd::Etcd;
+use testkit::local::{Node, wait_until};
+use testkit::process::kill;
 
 const MARKUP: &str = "<img src=x onerror=alert(1)><script>alert(2)</script>";
 /// A fake vendor API key.
@@ -36,18 +37,19 @@ struct Stopped(u32);
 
 impl Stopped {
     fn new(pid: u32) -> Self {
-        signal(pid, Signal::STOP);
+        kill(pid, Signal::STOP);
         Self(pid)
     }
 }
 
 impl Drop for Stopped {
     fn drop(&mut self) {
-        signal(self.0, Signal::CONT);
+        kill(self.0, Signal::CONT);
     }
 }
 
-pub fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
+#[test]
+fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     let node = committee("");
     let browser = &mut open(&node);
     browser.await_text("#summary", "Healthy");
@@ -61,7 +63,7 @@ pub fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     browser.emulate(1000, "dark");
     assert_ne!(browser.eval(background), light);
 
-    signal(pid(&node, "vera"), Signal::KILL);
+    kill(pid(&node, "vera"), Signal::KILL);
     browser.await_text("#events", "restart of vera after CRASH: ran and helped");
     browser.await_text("#summary", "Healthy");
     assert_ne!(browser.eval("document.querySelectorAll('#lanes .repair').length"), 0);
@@ -117,8 +119,9 @@ pub fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     assert_eq!(browser.eval("getComputedStyle(document.body).display"), "block", "the policy allows inline content");
 }
 
-pub fn the_page_shows_the_posts_and_the_fleet() {
-    let mut etcd = Etcd::new();
+#[test]
+fn the_page_shows_the_posts_and_the_fleet() {
+    let mut etcd = Etcd::started();
     let node = full_committee(&etcd);
     let browser = &mut open(&node);
     browser.await_text("#posts-summary", "3 of 3 guard posts staffed");
@@ -143,7 +146,8 @@ pub fn the_page_shows_the_posts_and_the_fleet() {
     assert_eq!(browser.errors, [""; 0]);
 }
 
-pub fn a_diagnosis_is_shown_as_text_and_apart_from_the_next_step() {
+#[test]
+fn a_diagnosis_is_shown_as_text_and_apart_from_the_next_step() {
     let node = committee("[[personas.vera.ladder]]\naction = 'page'\n[diagnosis]\n");
     let error = "Error: the flux capacitor is empty";
     let answer = serde_json::json!({ "cause": MARKUP, "evidence": [error], "next_step": "Run `refill`." });
@@ -159,7 +163,8 @@ pub fn a_diagnosis_is_shown_as_text_and_apart_from_the_next_step() {
     assert_fits_a_phone(&mut browser, "diagnosis");
 }
 
-pub fn an_undelivered_page_is_shown() {
+#[test]
+fn an_undelivered_page_is_shown() {
     let node = committee("[page]\ncommand = ['/bin/false']\n");
     let status = || http(&address(&node, "agent-lior"), "GET /status.json", &["localhost"]).unwrap().body;
     std::fs::write(node.file("error-vera"), "Invalid API key. Please run /login").unwrap();

@@ -1,59 +1,26 @@
 //! Tests `zeta-bft targets`, `deploy/prometheus` and `deploy/grafana` against Debian's Prometheus.
 
-use crate::etcd::Etcd;
-use crate::node::{Node, Process, wait_until};
-use crate::ports::free_ports;
-use crate::prerequisites::Unavailable;
-use crate::servers::Server;
 use crate::stage::{full_committee, http};
-use crate::webhook::Webhook;
 use regex::Regex;
 use serde_json::{Value, json};
 use serde_norway::Value as Yaml;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-use std::sync::OnceLock;
+use testkit::debian;
+use testkit::etcd::Etcd;
+use testkit::local::{Node, Process, wait_until};
+use testkit::ports::free_ports;
+use testkit::servers::Server;
+use testkit::webhook::Webhook;
 
-/// A script that unpacks the Prometheus package, since installing it would start a service. Debian 13 has promtool in a
-/// separate package.
-const UNPACK: &str = r#"
-set -eu
-rm -rf "$1.part"; mkdir -p "$1.part"; cd "$1.part"
-apt-get -q download prometheus || { apt-get -q -o DPkg::Lock::Timeout=300 update; apt-get -q download prometheus; }
-dpkg-deb -x prometheus_*.deb .
-[ -e usr/bin/promtool ] || { apt-get -q download promtool; dpkg-deb -x promtool_*.deb .; }
-mv "$1.part" "$1"
-"#;
-
-/// The directory of `prometheus` and `promtool`.
-pub fn programs() -> Result<PathBuf, Unavailable> {
-    static FOUND: OnceLock<Result<PathBuf, Unavailable>> = OnceLock::new();
-    FOUND.get_or_init(find_or_unpack).clone()
-}
-
-fn find_or_unpack() -> Result<PathBuf, Unavailable> {
-    let unpacked = Path::new(env!("CARGO_TARGET_TMPDIR")).join("prometheus");
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut places = std::env::split_paths(&path).chain([unpacked.join("usr/bin")]);
-    if let Some(place) = places.find(|place| ["prometheus", "promtool"].iter().all(|name| place.join(name).exists())) {
-        return Ok(place);
-    }
-    if !Path::new("/etc/debian_version").exists() {
-        return Err(Unavailable::Unsupported("needs prometheus and promtool on the PATH".into()));
-    }
-    let done = Command::new("timeout").args(["600", "sh", "-c", UNPACK, "sh"]).arg(&unpacked).output()?;
-    if !done.status.success() {
-        return Err(Unavailable::FetchFailed(format!(
-            "cannot fetch Prometheus: {}",
-            String::from_utf8_lossy(&done.stderr)
-        )));
-    }
-    Ok(unpacked.join("usr/bin"))
+/// Debian 13 has promtool in a separate package.
+fn command(program: &str) -> Command {
+    Command::new(debian::program(program, &["prometheus", "promtool"]))
 }
 
 fn repository(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+    testkit::repository().join(path)
 }
 
 fn read(path: &str) -> String {
@@ -74,7 +41,8 @@ fn rules() -> Vec<Yaml> {
     groups.iter().flat_map(|group| items(&group["rules"])).collect()
 }
 
-pub fn targets_follow_the_configuration() {
+#[test]
+fn targets_follow_the_configuration() {
     let node = Node::new("node-1", "");
     let failure = |args: &[&str]| Some(node.run(args)).filter(|ran| ran.code == 1).expect("exit code 1").text;
     assert!(failure(&["targets"]).contains("warden has port 0 and is not running"));
@@ -98,13 +66,14 @@ pub fn targets_follow_the_configuration() {
     assert_eq!(targets(&["targets", "--host", "2001:db8::1"])[1]["targets"][0], "[2001:db8::1]:9465");
 }
 
-pub fn every_alert_has_a_firing_test_a_quiet_test_and_a_runbook_entry() {
+#[test]
+fn every_alert_has_a_firing_test_a_quiet_test_and_a_runbook_entry() {
     for args in [
         &["check", "config", "prometheus.yml"][..],
         &["check", "rules", "zeta-bft.rules.yml"],
         &["test", "rules", "zeta-bft.rules.test.yml"],
     ] {
-        let mut promtool = Command::new(programs().unwrap().join("promtool"));
+        let mut promtool = command("promtool");
         let done = promtool.current_dir(repository("deploy/prometheus")).args(args).output().unwrap();
         assert!(done.status.success(), "{args:?}: {}", String::from_utf8_lossy(&[done.stdout, done.stderr].concat()));
     }
@@ -145,7 +114,7 @@ impl Prometheus {
         )
         .unwrap();
         let address = format!("127.0.0.1:{}", free_ports());
-        let mut command = Command::new(programs().unwrap().join("prometheus"));
+        let mut command = command("prometheus");
         command.arg("--config.file").arg(node.file("prometheus.yml")).arg("--storage.tsdb.path").arg(node.file("tsdb"));
         command.args(["--web.listen-address", &address]);
         let this = Self { address, _process: Process::spawn(&mut command, &node.file("prometheus.log")) };
@@ -168,7 +137,8 @@ impl Prometheus {
     }
 }
 
-pub fn a_dead_warden_reaches_the_receiver_through_prometheus_and_alertmanager() {
+#[test]
+fn a_dead_warden_reaches_the_receiver_through_prometheus_and_alertmanager() {
     let receiver = Webhook::new(None);
     let alertmanager = Server::alertmanager(&receiver.url("/"));
     let mut node = Node::up("node-1", "");
@@ -183,8 +153,9 @@ pub fn a_dead_warden_reaches_the_receiver_through_prometheus_and_alertmanager() 
     assert_eq!((&alert["status"], &alert["commonLabels"]["node"]), (&json!("firing"), &json!("node-1")));
 }
 
-pub fn every_query_and_rule_finds_series_of_a_real_committee() {
-    let etcd = Etcd::new();
+#[test]
+fn every_query_and_rule_finds_series_of_a_real_committee() {
+    let etcd = Etcd::started();
     let node = full_committee(&etcd);
     wait_until("the fleet process listens", || node.paths.metrics_address("fleet").exists());
     let alertmanager = Webhook::new(None);

@@ -1,10 +1,10 @@
 //! Starts committees for these tests, and provides a plain HTTP client.
 
-use crate::etcd::Etcd;
-use crate::node::Node;
 use serde_json::Value;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use testkit::etcd::Etcd;
+use testkit::local::Node;
 
 /// Starts a committee. While the file `error-PERSONA` exists, that persona's ticks print the file and fail.
 /// Every model answers a question with the file `answer`.

@@ -1,5 +1,5 @@
 //! Tests on made-up CLI output, with expected results chosen by a model. For recorded output see
-//! `tests/core/recordings/vendor.rs`.
+//! `tests/formats/recordings/vendor.rs`.
 
 mod plain_commands;
 mod retries;

@@ -1,8 +1,8 @@
 //! Attacks in which an agent signs conflicting statements: deliberately, by running twice, or by losing its state.
 
 use super::{Actor, Context, Lie, Signer};
-use crate::rng::Rng;
 use crate::schedule;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::Choice;
 

@@ -1,9 +1,9 @@
 //! An attack in which a faulty agent sends more statements than the rate limit allows.
 
 use super::{Actor, Context, Lie, Signer};
-use crate::rng::Rng;
-use zeta_bft::rate::STATEMENTS_AT_ONCE;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_core::rate::STATEMENTS_AT_ONCE;
 
 /// Sends duplicate statements to every receiver, and a burst of new heartbeats to the warden. Sometimes the actor
 /// exceeds one receiver's rate limit.

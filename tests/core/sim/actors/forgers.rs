@@ -1,9 +1,9 @@
 //! Actors that forge statements: with another persona's name, a stolen key, a different roster, or one wrong field.
 
-use super::words::attest;
 use super::{Actor, Context, Lie, Signer};
-use crate::rng::Rng;
 use std::time::Duration;
+use testkit::protocol::words::attest;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::roster::RosterStatement;
 use zeta_bft_core::protocol::signing::{Domain, SigningKey};

@@ -1,7 +1,7 @@
 //! Attacks in which a faulty agent withholds or delays statements.
 
 use super::{Actor, Context, Lie, Signer};
-use crate::rng::Rng;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::statement::{Choice, Envelope};
 use zeta_bft_core::protocol::types::{Digest, Timestamp};
 
@@ -24,7 +24,7 @@ pub struct SelectivelySilent {
 impl Actor for SelectivelySilent {
     fn messages(&mut self, signer: &mut Signer, context: &Context<'_>, rng: &mut Rng) -> Vec<Lie> {
         if self.favour == 0 || rng.chance(5) {
-            self.favour = rng.next() | 1;
+            self.favour = rng.next_u64() | 1;
         }
         let favour = self.favour;
         let beat = signer.heartbeat(context.now, context.truth);

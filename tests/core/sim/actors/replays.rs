@@ -1,7 +1,7 @@
 //! Attacks that replay old statements, or statements meant for another node, cluster or boot.
 
 use super::{Actor, Context, Lie, Signer};
-use crate::rng::Rng;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::{Choice, Header};
 use zeta_bft_core::protocol::types::{BootId, ClusterId, NodeId};

@@ -1,11 +1,11 @@
 //! A compromised agent's keys, and the statements it has seen.
 
-use super::words;
-use crate::rng::Rng;
 use crate::schedule;
-use crate::signatures::Scheme;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use testkit::protocol::signatures::Scheme;
+use testkit::protocol::words;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{Signatures as _, SigningKey};

@@ -1,7 +1,7 @@
 //! Attacks that send well-formed but false statements, or withdraw correct votes.
 
 use super::{Actor, Context, Lie, Signer};
-use crate::rng::Rng;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::statement::{Choice, StateName};
 use zeta_bft_core::protocol::types::SubjectName;

@@ -3,11 +3,11 @@
 use super::judge::has_cause;
 use super::node::{Node, PERSONAS, restarting};
 use crate::cli::CliChange;
-use crate::rng::Rng;
 use crate::schedule::{Fault, agent, foreign, k3s, wrapper};
 use crate::systemd::{Cause, Fate};
 use crate::world::World;
 use std::time::Duration;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::types::SubjectName;
 

@@ -42,6 +42,7 @@ impl Node {
 
 /// Agents cannot see that a unit without a probe hangs, so the judge must object.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn the_judge_reports_a_fault_that_goes_unnoticed() {
     let mut node = Node::new(0, Mode::Act);
     node.world.fault(Fault::Silence { subject: restarting(), wake_after: None });
@@ -54,6 +55,7 @@ fn the_judge_reports_a_fault_that_goes_unnoticed() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_unit_without_restart_returns_after_its_dependency() {
     let mut node = Node::new(0, Mode::Act);
     node.suffer(&foreign(), EXITS_AT_ONCE, 2 * MINUTE);
@@ -61,6 +63,7 @@ fn a_unit_without_restart_returns_after_its_dependency() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_crash_loop_under_restart_always_is_paged_in_both_modes() {
     for mode in [Mode::Act, Mode::Observe] {
         let mut node = Node::new(0, mode);
@@ -70,6 +73,7 @@ fn a_crash_loop_under_restart_always_is_paged_in_both_modes() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_persona_that_recovered_from_failed_repairs_is_repaired_again() {
     let mut node = Node::new(0, Mode::Act);
     node.suffer(&wrapper(0), EXITS_AT_ONCE, Duration::from_secs(10));
@@ -83,6 +87,7 @@ fn a_persona_that_recovered_from_failed_repairs_is_repaired_again() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_bad_release_costs_one_repair() {
     let mut node = Node::new(0, Mode::Act);
     node.change_cli(CliChange::BadRelease);
@@ -93,6 +98,7 @@ fn a_bad_release_costs_one_repair() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_bad_release_without_a_usable_copy_asks_for_a_person() {
     let mut node = Node::new(0, Mode::Act);
     node.change_cli(CliChange::DamageCopy);
@@ -105,6 +111,7 @@ fn a_bad_release_without_a_usable_copy_asks_for_a_person() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_crashing_wrapper_does_not_cost_the_operators_upgrade() {
     let mut node = Node::new(0, Mode::Act);
     node.change_cli(CliChange::GoodRelease);

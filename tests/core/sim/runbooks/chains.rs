@@ -1,11 +1,11 @@
 //! Scripted scenarios with several faults or several runbooks at once.
 
-use super::node::Effect::*;
-use super::node::Move::*;
-use super::node::{Effect, Node, Setup};
 use super::scenarios::by_check;
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::protocol::runbook_node::Effect::*;
+use testkit::protocol::runbook_node::Move::*;
+use testkit::protocol::runbook_node::{Effect, Node, Setup};
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitState};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::subject;
@@ -26,16 +26,6 @@ fn preventing(effects: &[Effect]) -> Setup {
     k3s.kind = SubjectKind::K3s;
     k3s.budget = Policy::K3S_BUDGET;
     setup
-}
-
-impl Node {
-    fn open_runbooks(&self) -> usize {
-        self.warden.0.runbook_status().transactions.len()
-    }
-
-    fn tunnel(&self) -> UnitState {
-        self.units[&subject("tunnel")]
-    }
 }
 
 #[test]

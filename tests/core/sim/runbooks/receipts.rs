@@ -1,9 +1,9 @@
 //! Tests the offline verification of runbook receipts, using receipts that have forged content but a valid warden
 //! signature.
 
-use super::node::{Effect, Setup};
-use crate::rng::Rng;
 use std::time::Duration;
+use testkit::protocol::runbook_node::{Effect, Setup};
+use testkit::rng::Rng;
 use zeta_bft_core::fixture::{self, said};
 use zeta_bft_core::protocol::certificate::check_receipt;
 use zeta_bft_core::protocol::evidence::Verdict;
@@ -116,7 +116,7 @@ fn a_damaged_runbook_entry_is_refused_or_reads_back_the_same() {
         let mut rng = Rng::new(seed);
         let mut bytes = valid.payload.to_vec();
         let within = *rng.pick(&[6, bytes.len()]);
-        (0..=rng.below(3)).for_each(|_| bytes[rng.index(within)] = rng.next() as u8);
+        (0..=rng.below(3)).for_each(|_| bytes[rng.index(within)] = rng.next_u64() as u8);
         bytes.truncate(if rng.chance(20) { rng.index(within) } else { usize::MAX });
         let read = |bytes: Vec<u8>| Entry::of(&Envelope { payload: bytes.into(), ..valid.clone() });
         let entry = read(bytes);

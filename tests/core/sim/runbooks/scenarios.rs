@@ -1,45 +1,18 @@
 //! Scripted runbook scenarios, with default budgets.
 
-use super::node::Effect::*;
-use super::node::Move::*;
-use super::node::{Effect, Move, Node, Setup};
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::protocol::runbook_node::Effect::*;
+use testkit::protocol::runbook_node::Move::*;
+use testkit::protocol::runbook_node::{Effect, Node, Setup};
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::{PERSONAS, subject, vendor};
 use zeta_bft_core::protocol::runbook::ChosenBy;
-use zeta_bft_core::protocol::warden::gate::{FleetReport, GRANT_LIFE, GateStatus, Grant};
-use zeta_bft_core::protocol::warden::{Answer, ReplyTo, WardenInput};
+use zeta_bft_core::protocol::warden::gate::{GRANT_LIFE, Grant};
 
 pub(super) fn by_check(effects: &[Effect]) -> Setup {
     Setup::new(ChosenBy::Check, effects).quick()
-}
-
-impl Node {
-    /// Plays `moves`, and checks what the executor ran meanwhile.
-    #[track_caller]
-    pub(super) fn expect(&mut self, moves: &[Move], executed: &[&str]) -> &mut Self {
-        self.history.executed.clear();
-        self.play(moves);
-        assert_eq!(self.history.violation, None);
-        assert_eq!(self.history.executed, executed, "{:#?}", self.warden.0.runbook_status());
-        self
-    }
-
-    /// The last page with this cause, and the facts that its text would be written from.
-    #[track_caller]
-    pub(super) fn page(&self, cause: &str) -> String {
-        let sent = self.pages.iter().rfind(|sent| sent.cause.as_str() == cause);
-        format!("{:?}", sent.unwrap_or_else(|| panic!("{:#?}", self.pages)))
-    }
-
-    fn gate(&mut self, grant: Option<Grant>) -> GateStatus {
-        let report = FleetReport { grant, ..FleetReport::default() };
-        self.step(WardenInput::FleetReported { report, reply: ReplyTo(0) });
-        let Some(Answer::Gate(Some(status))) = self.reply.take() else { panic!("the gate did not answer") };
-        status
-    }
 }
 
 #[test]

@@ -6,11 +6,11 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zeta_bft::wire::Proto;
 use zeta_bft_core::protocol::roster::{Member, Roster, RosterStatement};
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::statement::Codec;
 use zeta_bft_core::protocol::types::{ClusterId, Digest, NodeId, PersonaId, SubjectName, VendorId};
+use zeta_bft_core::wire::Proto;
 
 /// The personas and their vendors. A committee uses the first three or all five.
 pub const PERSONAS: [(&str, &str); 5] = [

@@ -3,9 +3,9 @@
 use super::{agent, foreign, k3s, wrapper};
 use crate::cli::CliChange;
 use crate::k3s::K3sFault;
-use crate::rng::Rng;
 use crate::systemd::{Fate, Responsiveness};
 use std::time::Duration;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::types::SubjectName;
 
 /// A restart by something other than the warden, after the warden has journaled a repair (the INTENT record) but before

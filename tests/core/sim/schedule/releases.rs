@@ -2,8 +2,8 @@
 
 use super::{Fault, Plan};
 use crate::cli::CliChange;
-use crate::rng::Rng;
 use std::time::Duration;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::policy::{Action, Consent, RungPolicy, SubjectKind};
 
 impl Plan {

@@ -3,11 +3,11 @@
 //! It is greedy: it mostly leaves the votes alone, and asks for an action whenever it can. Its state is that of its thread,
 //! so that the simulated nodes can stay ignorant of it.
 
-use crate::rng::Rng;
-use crate::signatures::Scheme;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use testkit::protocol::signatures::Scheme;
+use testkit::rng::Rng;
 use zeta_bft_core::protocol::episode::{Certified, State};
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::kernel::{Denial, Kernel, ModelChoice, Proposal, StepKind, VOTABLE};

@@ -10,12 +10,12 @@ use crate::probes;
 use crate::schedule;
 use crate::systemd::Responsiveness;
 use std::time::Duration;
-use zeta_bft::wire::Proto;
 use zeta_bft_core::protocol::guardian::{Guardian, GuardianConfig, GuardianEffect, GuardianEvent, GuardianInput};
 use zeta_bft_core::protocol::signing::{Domain, SigningKey};
 use zeta_bft_core::protocol::statement::{Codec, EpisodeStatement, Session};
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::WardenInput;
+use zeta_bft_core::wire::Proto;
 
 impl World {
     pub(super) fn agent_begins(&mut self, index: usize, pid: u32) {

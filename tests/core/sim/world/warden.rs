@@ -5,11 +5,10 @@ use super::{MS, READ, World, nanos};
 use crate::agents::{Timer, Via, WardenProcess};
 use crate::network::End;
 use crate::schedule::{self, ExternalRestart, Fault};
-use crate::signatures::Scheme;
 use crate::systemd::Responsiveness;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft::wire::Proto;
+use testkit::protocol::signatures::Scheme;
 use zeta_bft_alerter::Now;
 use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::policy::DefaultLimits;
@@ -20,6 +19,7 @@ use zeta_bft_core::protocol::types::{EpisodeId, Nonce};
 use zeta_bft_core::protocol::warden::{
     Answer, PeerFacts, PeerUnit, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput, WardenOptions,
 };
+use zeta_bft_core::wire::Proto;
 
 /// When to crash the warden.
 pub(super) enum CrashPoint {

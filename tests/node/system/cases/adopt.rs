@@ -3,9 +3,9 @@
 //!
 //! The units and loops were written for these tests. The CLIs are fakes that log how they were called.
 
-use crate::lab::{Done, Unavailable};
-use crate::node::{Node, PATIENCE, PERSONAS, WATCH};
-use crate::stage::{self, PACKAGE, Stage};
+use testkit::system::lab::{Done, Unavailable};
+use testkit::system::node::{Node, PATIENCE, PERSONAS, WATCH};
+use testkit::system::stage::{self, PACKAGE, Stage};
 
 super::tests! {
     shell_loops_are_left_alone_until_adopted_and_come_back_exactly_on_undo,

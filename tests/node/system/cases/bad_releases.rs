@@ -7,11 +7,11 @@
 pub mod recovery_time;
 
 use super::Test;
-use crate::lab::{Unavailable, await_true};
-use crate::node::Node;
-use crate::stage::Stage;
-use crate::vendors::{self, MODULES, mock};
 use std::time::Duration;
+use testkit::system::lab::{Unavailable, await_true};
+use testkit::system::node::Node;
+use testkit::system::stage::Stage;
+use testkit::system::vendors::{self, MODULES, mock};
 
 super::tests! {
     four_kinds_of_bad_release_of_claude_and_codex_are_rolled_back,

@@ -3,11 +3,11 @@
 mod going_back;
 mod invalid;
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, PATIENCE};
-use crate::stage::Stage;
 use going_back::an_earlier_configuration_boots_with_the_newest_roster;
 use invalid::a_config_typo_stops_no_daemon_and_failures_do_not_block_the_boot;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, PATIENCE};
+use testkit::system::stage::Stage;
 
 super::tests! {
     an_earlier_configuration_boots_with_the_newest_roster,

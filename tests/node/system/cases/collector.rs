@@ -1,10 +1,10 @@
 //! Tests the collector's sandbox, and the k3s facts that the collector publishes for the unprivileged agents.
 
-use crate::kube::{KUBELET_KEY, Kube, SERVING_KEY, subject};
-use crate::lab::Unavailable;
-use crate::node::Config;
-use crate::stage::Stage;
 use serde_json::Value;
+use testkit::system::kube::{KUBELET_KEY, Kube, SERVING_KEY, subject};
+use testkit::system::lab::Unavailable;
+use testkit::system::node::Config;
+use testkit::system::stage::Stage;
 
 super::tests! {
     the_collector_publishes_root_only_facts_and_can_write_nowhere_else,

@@ -1,12 +1,12 @@
 //! Recovery from killed daemons, power loss, restarts of D-Bus and systemd, and a full disk.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, PERSONAS, WATCH};
-use crate::stage::Stage;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, PERSONAS, WATCH};
+use testkit::system::stage::Stage;
 use zeta_bft::protocol::statement::Outcome;
 use zeta_bft::protocol::statement::ReceiptKind;
 
@@ -66,7 +66,7 @@ fn a_warden_killed_in_any_phase_executes_nothing_twice(stage: &'static Stage) ->
             let old = node.unit(unit);
             node.signal(unit, signal);
 
-            let caught = crate::lab::await_true(Duration::from_secs(3), || {
+            let caught = testkit::system::lab::await_true(Duration::from_secs(3), || {
                 let state = node.state(subject);
                 state == phase || (attempt == 2 && state != "healthy")
             });

@@ -1,13 +1,13 @@
 //! Tests `[diagnosis]` from a fault to the update of its page. The real claude and codex CLIs call the mock API.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, PERSONAS};
-use crate::outcomes::setup::listen_in;
-use crate::outcomes::webhook::Webhook;
-use crate::stage::Stage;
-use crate::vendors::{self, mock};
 use serde_json::Value;
 use std::fs;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, PERSONAS};
+use testkit::system::outcomes::setup::listen_in;
+use testkit::system::stage::Stage;
+use testkit::system::vendors::{self, mock};
+use testkit::webhook::Webhook;
 
 super::tests! {
     real_claude_and_codex_explain_a_page_and_bad_answers_leave_it_intact,

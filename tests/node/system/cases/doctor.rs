@@ -1,9 +1,9 @@
 //! Tests `doctor`, and the advice that `status` gives, on a booted node.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node};
-use crate::stage::Stage;
 use serde_json::Value;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node};
+use testkit::system::stage::Stage;
 
 super::tests! {
     doctor_reports_a_missing_cli_a_port_clash_and_a_script_in_a_home,

@@ -3,13 +3,13 @@
 //! Each fault gets a new node, so that no document shows an earlier fault. The scripts in `evidence_recorder/` cause
 //! the faults. They are read at run time, so editing them needs no build.
 
-use crate::kube;
-use crate::lab::{Unavailable, run};
-use crate::node::{Config, Node, PATIENCE};
-use crate::stage::Stage;
-use crate::vendors::{self, mock};
 use std::fs;
 use std::path::Path;
+use testkit::system::kube;
+use testkit::system::lab::{Unavailable, run};
+use testkit::system::node::{Config, Node, PATIENCE};
+use testkit::system::stage::Stage;
+use testkit::system::vendors::{self, mock};
 
 super::tests! {
     record_evidence,
@@ -17,16 +17,15 @@ super::tests! {
 
 /// Selects the cases: `all`, or a comma-separated list of prefixes of their names.
 const SELECTION: &str = "ZETA_BFT_RECORD";
-const CHECKOUT: &str = env!("CARGO_MANIFEST_DIR");
 /// The directories that are copied to `/root` on the node.
-const SOURCES: [&str; 3] = ["deploy/k3s", "tests/node/system/kube", "tests/node/system/cases/evidence_recorder"];
+const SOURCES: [&str; 3] = ["deploy/k3s", "tests/kit/src/system/kube", "tests/node/system/cases/evidence_recorder"];
 
 pub fn is_requested() -> bool {
     std::env::var_os(SELECTION).is_some()
 }
 
 fn record_evidence(stage: &'static Stage) -> Result<(), Unavailable> {
-    let directory = Path::new(CHECKOUT).join("tests/fixtures/evidence");
+    let directory = testkit::repository().join("tests/fixtures/evidence");
     let cases = selected_cases(&directory)?;
     assert!(!cases.is_empty(), "{SELECTION} selects no NAME.toml in {}", directory.display());
 
@@ -37,11 +36,10 @@ fn record_evidence(stage: &'static Stage) -> Result<(), Unavailable> {
                 println!("{case}: {} bytes", document.len());
                 fs::write(directory.join(format!("{case}.txt")), document)?;
             }
-            Err(Unavailable::Broken(why)) => {
+            Err(Unavailable(why)) => {
                 println!("{case}: {why}");
                 failed.push(case);
             }
-            Err(unavailable) => return Err(unavailable),
         }
     }
 
@@ -68,12 +66,12 @@ fn record(stage: &'static Stage, case: &str) -> Result<String, Unavailable> {
     let node = boot(stage)?;
     let done = node.exec_within(PATIENCE * 4, &["bash", "/root/evidence_recorder/record.sh", case]);
     if !done.ok() {
-        return Err(Unavailable::Broken(done.to_string()));
+        return Err(Unavailable(done.to_string()));
     }
 
-    let host_names = [CHECKOUT, &stage.lab.place(), "zeta-bft-lab"];
+    let host_names = [&*testkit::repository().to_string_lossy(), &stage.lab.place(), "zeta-bft-lab"];
     if let Some(name) = host_names.iter().find(|name| done.out.contains(**name)) {
-        return Err(Unavailable::Broken(format!("the document contains the host's {name}:\n{}", done.out)));
+        return Err(Unavailable(format!("the document contains the host's {name}:\n{}", done.out)));
     }
     Ok(done.out)
 }
@@ -91,7 +89,7 @@ fn boot(stage: &'static Stage) -> Result<Node, Unavailable> {
     mock::configure_cli(&node, "otto", "claude");
     mock::configure_cli(&node, "vera", "codex");
     for source in SOURCES {
-        run(PATIENCE, &["cp", "-r", &format!("{CHECKOUT}/{source}"), &node.file("/root").to_string_lossy()])
+        run(PATIENCE, &["cp", "-r", &testkit::in_repository(source), &node.file("/root").to_string_lossy()])
             .expect_ok();
     }
     Ok(node)

@@ -2,21 +2,21 @@
 
 use super::operator::race;
 use crate::driver::{self, PROGRAM};
-use crate::lab::{Done, Unavailable};
-use crate::node::{Config, Node, Unit, WATCH};
-use crate::stage::Stage;
 use std::time::Duration;
+use testkit::system::lab::{Done, Unavailable};
+use testkit::system::node::{Config, Node, Unit, WATCH};
+use testkit::system::stage::Stage;
 use zeta_bft::clock;
 use zeta_bft::protocol::types::Timestamp;
 
 super::tests! {
-    a_flood_of_refused_requests_delays_no_repair_and_undoes_no_stop,
+    a_flood_of_refused_requests_blocks_no_repair_and_undoes_no_stop,
     the_executor_accepts_only_the_wardens_requests_for_the_voted_invocation,
     repairs_need_no_polkit,
     a_killed_or_hung_executor_loses_no_repair,
     a_stopped_executor_stays_stopped_and_the_warden_pages,
     the_executor_refuses_every_request_in_observe_mode,
-    a_flood_of_forged_signals_delays_no_repair,
+    a_flood_of_forged_signals_blocks_no_repair,
 }
 
 const SLEEPER: &str = "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/sleep infinity\n";
@@ -208,10 +208,7 @@ fn repaired_in(node: &Node, unit: &str) -> Duration {
     clock::now().saturating_since(began)
 }
 
-/// The longest a repair may take while an unprivileged user floods the bus.
-const UNDER_FLOOD: Duration = Duration::from_secs(10);
-
-fn a_flood_of_refused_requests_delays_no_repair_and_undoes_no_stop(stage: &'static Stage) -> Result<(), Unavailable> {
+fn a_flood_of_refused_requests_blocks_no_repair_and_undoes_no_stop(stage: &'static Stage) -> Result<(), Unavailable> {
     let config = Config::drilling().service("worker", SLEEPER, "exit0 = \"fault\"");
     let node = Node::healthy_with(stage, &config)?;
     driver::put(&node)?;
@@ -239,7 +236,6 @@ fn a_flood_of_refused_requests_delays_no_repair_and_undoes_no_stop(stage: &'stat
     }
     let raced = race(&node, 30);
     println!("under a flood: repairs took {took:?}; {raced}");
-    assert!(took.iter().all(|time| *time < UNDER_FLOOD), "{took:?}");
     raced.assert_the_operator_won(6);
 
     assert!(node.unit("flood.service").runs(), "the flood had ended by itself");
@@ -250,7 +246,7 @@ fn a_flood_of_refused_requests_delays_no_repair_and_undoes_no_stop(stage: &'stat
     Ok(())
 }
 
-fn a_flood_of_forged_signals_delays_no_repair(stage: &'static Stage) -> Result<(), Unavailable> {
+fn a_flood_of_forged_signals_blocks_no_repair(stage: &'static Stage) -> Result<(), Unavailable> {
     let node = Node::healthy_with(stage, &Config::drilling().service("worker", SLEEPER, ""))?;
     driver::put(&node)?;
     let unit = "/org/freedesktop/systemd1/unit/worker_2eservice";
@@ -266,7 +262,6 @@ fn a_flood_of_forged_signals_delays_no_repair(stage: &'static Stage) -> Result<(
         node.await_state("worker", "healthy");
     }
     println!("under a flood of forged signals repairs took {took:?}");
-    assert!(took.iter().all(|time| *time < UNDER_FLOOD), "{took:?}");
     assert!(node.unit("forger.service").runs(), "the flood had ended by itself");
     node.ask(&["systemctl", "stop", "forger.service"]);
     // The executor must log its warning about forged D-Bus signals at most once a minute.

@@ -2,9 +2,9 @@
 
 mod watchers;
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, WATCH};
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, WATCH};
+use testkit::system::stage::Stage;
 
 super::tests! {
     killed_and_hung_wrappers_and_agents_are_restarted,

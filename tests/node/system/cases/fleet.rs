@@ -4,12 +4,12 @@
 //! `openssl s_server` stands in for k3s, because three API servers would overload a small machine. The stand-in answers
 //! every probe and takes 4 s to start. The injected fault is SIGSTOP. etcd is Debian's, set up by `fleet init`.
 
-use crate::kube::{self, CREDENTIAL};
-use crate::lab::{Unavailable, run};
-use crate::node::{Config, Node, PATIENCE, WATCH};
-use crate::stage::Stage;
 use serde_json::Value;
 use std::ops::Range;
+use testkit::system::kube::{self, CREDENTIAL};
+use testkit::system::lab::{Unavailable, run};
+use testkit::system::node::{Config, Node, PATIENCE, WATCH};
+use testkit::system::stage::Stage;
 use zeta_bft::protocol::statement::ReceiptKind;
 use zeta_bft::protocol::types::Timestamp;
 

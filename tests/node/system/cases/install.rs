@@ -1,8 +1,8 @@
 //! Installing, upgrading and removing the Debian package.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, PATIENCE, PERSONAS, WATCH};
-use crate::stage::{self, Stage};
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, PATIENCE, PERSONAS, WATCH};
+use testkit::system::stage::{self, Stage};
 use zeta_bft::protocol::statement::ReceiptKind;
 
 super::tests! {

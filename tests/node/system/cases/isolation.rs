@@ -1,8 +1,8 @@
 //! Tests the permissions of agents, personas and the warden.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, PERSONAS};
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, PERSONAS};
+use testkit::system::stage::Stage;
 
 super::tests! {
     an_agent_cannot_read_keys_or_trace_or_signal_other_processes,

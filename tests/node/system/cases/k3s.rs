@@ -1,8 +1,8 @@
 //! Tests the stand-in for k3s, a real API server and etcd, without a committee. It checks what they report when broken.
 
-use crate::kube::{Client, Kube};
-use crate::lab::Unavailable;
-use crate::stage::Stage;
+use testkit::system::kube::{Client, Kube};
+use testkit::system::lab::Unavailable;
+use testkit::system::stage::Stage;
 
 super::tests! {
     etcd_logs_a_full_disk_an_exhausted_quota_and_corruption,

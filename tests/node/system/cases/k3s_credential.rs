@@ -1,12 +1,12 @@
 //! Tests the credential from the package's `mint-credential` script against a real API server with RBAC: what it
 //! allows, and which users can read its key. Also tests the personas' kubeconfig.
 
-use crate::kube::{CREDENTIAL, Client, Kube, TLS, subject};
-use crate::lab::{Done, Unavailable};
-use crate::node::{Config, PERSONAS};
-use crate::stage::Stage;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use testkit::system::kube::{CREDENTIAL, Client, Kube, TLS, subject};
+use testkit::system::lab::{Done, Unavailable};
+use testkit::system::node::{Config, PERSONAS};
+use testkit::system::stage::Stage;
 
 super::tests! {
     the_minted_credential_can_read_only_health_endpoints_and_node_objects,
@@ -198,7 +198,7 @@ fn follow(kube: &Kube, problem: &Value) {
 /// Gives `directory` a one-year certificate with `days_left`.
 #[track_caller]
 fn backdate(kube: &Kube, directory: &str, days_left: i32) {
-    let script = include_str!("../kube/backdate.sh");
+    let script = include_str!("../../../kit/src/system/kube/backdate.sh");
     let ca = format!("{TLS}/client-ca");
     let [from, to] = [days_left - 365, days_left].map(|day| day.to_string());
     kube.ask(&["sh", "-c", script, "backdate.sh", directory, &ca, "/O=zeta-bft/CN=zeta-bft:old", &from, &to]);

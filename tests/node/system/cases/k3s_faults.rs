@@ -1,11 +1,11 @@
 //! Injects k3s faults in act mode, and checks the matching rule, the repair and the page for each. The API server and
 //! etcd are real. Budgets are lifted, so only a rule can prevent a repair.
 
-use crate::kube::{Client, KUBELET_KEY, Kube, SERVING_KEY, prepare_kubelet, subject};
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, WATCH};
-use crate::stage::Stage;
 use std::time::Duration;
+use testkit::system::kube::{Client, KUBELET_KEY, Kube, SERVING_KEY, prepare_kubelet, subject};
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, WATCH};
+use testkit::system::stage::Stage;
 
 super::tests! {
     a_crashed_or_hung_k3s_is_restarted_but_an_unverifiable_one_is_not,

@@ -3,11 +3,11 @@
 //! etcd, kube-apiserver, containerd, the kubelet and kube-proxy are real, and run under a stand-in for k3s. The faults and the
 //! assertions are in `k3s_outages/scenario.sh`, which is read at run time.
 
-use crate::kube;
-use crate::lab::{Unavailable, run};
-use crate::node::{Node, PATIENCE};
-use crate::stage::Stage;
 use std::time::Duration;
+use testkit::system::kube;
+use testkit::system::lab::{Unavailable, run};
+use testkit::system::node::{Node, PATIENCE};
+use testkit::system::stage::Stage;
 
 super::tests! {
     each_k3s_outage_is_paged_with_its_own_cause_and_pods_survive_every_repair,
@@ -23,7 +23,7 @@ fn each_k3s_outage_is_paged_with_its_own_cause_and_pods_survive_every_repair(
     machine.boot()?;
 
     for directory in ["kube", "cases/k3s_outages"] {
-        let source = format!("{}/tests/node/system/{directory}", env!("CARGO_MANIFEST_DIR"));
+        let source = format!("{}/tests/node/system/{directory}", testkit::repository().display());
         run(PATIENCE, &["cp", "-r", "--preserve=mode", &source, &machine.file("/opt").to_string_lossy()]).expect_ok();
     }
 

@@ -1,11 +1,11 @@
 //! Tests pod monitoring against a real API server: a missing RBAC permission, failing workloads, and the pages for
 //! both.
 
-use crate::kube::{Kube, recorded_pod, subject};
-use crate::lab::Unavailable;
-use crate::node::Config;
-use crate::stage::Stage;
 use serde_json::{Value, json};
+use testkit::system::kube::{Kube, recorded_pod, subject};
+use testkit::system::lab::Unavailable;
+use testkit::system::node::Config;
+use testkit::system::stage::Stage;
 
 super::tests! {
     failing_workloads_and_a_missing_right_page_once_each_and_restart_nothing,

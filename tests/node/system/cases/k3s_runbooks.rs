@@ -4,12 +4,12 @@
 mod edits;
 mod overlap;
 
-use crate::kube::{Kube, recorded_pod, subject};
-use crate::lab::{Unavailable, run};
-use crate::node::{Config, PATIENCE};
-use crate::stage::Stage;
 use edits::a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_needs_approval;
 use overlap::k3s_runbooks_run_only_for_their_own_faults_and_repair_two_at_once;
+use testkit::system::kube::{Kube, recorded_pod, subject};
+use testkit::system::lab::{Unavailable, run};
+use testkit::system::node::{Config, PATIENCE};
+use testkit::system::stage::Stage;
 use zeta_bft_runbooks::catalogue::ENTRIES;
 
 super::tests! {
@@ -23,11 +23,11 @@ fn each_k3s_runbook_fixes_its_fault_and_leaves_a_healthy_node_alone(stage: &'sta
     let kube = Kube::alone(stage, "runbooks")?;
     for path in [
         "deploy",
-        "tests/node/system/kube",
+        "tests/kit/src/system/kube",
         "tests/node/system/cases/k3s_runbooks",
         "tests/fixtures/k3s/kubelet-errors.txt",
     ] {
-        let source = format!("{}/{path}", env!("CARGO_MANIFEST_DIR"));
+        let source = format!("{}/{path}", testkit::repository().display());
         run(PATIENCE, &["cp", "-r", &source, &kube.file("/opt").to_string_lossy()]).expect_ok();
     }
     kube.start();

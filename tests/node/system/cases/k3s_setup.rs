@@ -1,9 +1,9 @@
 //! Tests a k3s that listens on an unusual port, and a k3s that fails without logging a fatal error.
 
-use crate::kube::{CREDENTIAL, Kube, subject};
-use crate::lab::Unavailable;
-use crate::node::Config;
-use crate::stage::Stage;
+use testkit::system::kube::{CREDENTIAL, Kube, subject};
+use testkit::system::lab::Unavailable;
+use testkit::system::node::Config;
+use testkit::system::stage::Stage;
 
 super::tests! {
     a_k3s_on_another_port_is_found_and_guarded_with_one_command,

@@ -1,10 +1,10 @@
 //! Tests disk pressure, Node conditions, a cut-off worker and containerd. The API server and containerd are real.
 
-use crate::kube::{Client, Kube, subject};
-use crate::lab::Unavailable;
-use crate::node::{Config, WATCH};
-use crate::stage::{COUNTED, Stage};
 use serde_json::json;
+use testkit::system::kube::{Client, Kube, subject};
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, WATCH};
+use testkit::system::stage::{COUNTED, Stage};
 
 super::tests! {
     a_filling_disk_pages_before_evictions_and_a_cut_off_worker_is_still_restarted,
@@ -27,7 +27,8 @@ fn worker(stage: &'static Stage) -> Result<Kube, Unavailable> {
     let subject = subject(&format!("role = \"agent\"\n{PAGER}")).replace("grace = \"10s\"", "grace = \"3s\"");
     let config = Config::acting().with(&subject);
     Kube::with_setup(stage, &config, |kube| {
-        std::fs::write(kube.file("/opt/k3s"), include_str!("../kube/worker.sh")).expect("the stand-in");
+        std::fs::write(kube.file("/opt/k3s"), include_str!("../../../kit/src/system/kube/worker.sh"))
+            .expect("the stand-in");
         std::fs::write(kube.file(&format!("/etc/systemd/system/{WORKER}")), [UNIT, COUNTED].concat())
             .expect("its unit");
         let lines = format!(

@@ -1,8 +1,8 @@
 //! Tests a node with the largest configuration that is allowed.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node};
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node};
+use testkit::system::stage::Stage;
 use zeta_bft::protocol::statement::ReceiptKind;
 
 super::tests! {

@@ -1,10 +1,10 @@
 //! Tests log priorities and fields in systemd's journal, the `Status:` line of each daemon, and `status` and `explain`
 //! across a reboot.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node};
-use crate::stage::Stage;
 use serde_json::Value;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node};
+use testkit::system::stage::Stage;
 
 super::tests! {
     daemons_log_with_priorities_and_show_a_status_line,

@@ -1,9 +1,9 @@
 //! Tests the containers in which the system tests run.
 
-use crate::lab::{Unavailable, await_true};
-use crate::stage::Stage;
 use std::fs;
 use std::time::Duration;
+use testkit::system::lab::{Unavailable, await_true};
+use testkit::system::stage::Stage;
 
 super::tests! {
     a_machine_boots_debian_with_systemd_and_no_route_out,

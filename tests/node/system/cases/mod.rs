@@ -43,39 +43,49 @@ mod vendor_presets;
 use super::TestFn;
 use super::admission::Demand;
 
-type Test = (&'static str, TestFn);
+pub type Test = (&'static str, TestFn);
 
-/// All tests except those in `since_systemd_254`, in order of importance.
-pub fn all() -> impl Iterator<Item = Test> {
-    essential().chain(optional())
+/// All tests except those in `since_systemd_254`.
+fn all() -> impl Iterator<Item = Test> {
+    essential().chain(others())
 }
 
-/// The tests of what every node relies on, in order of importance.
+/// All but the test of real services, because the manual's probes are for Debian 12.
+pub fn for_any_release() -> impl Iterator<Item = Test> {
+    all().filter(|(name, _)| !lists(real_services::TESTS, name))
+}
+
+/// The tests that guard the most, which CI runs.
 ///
 /// The test of shapes has the tightest deadlines. It runs among short tests, which soon make way when it needs the CPU,
 /// and well before the test of real services, which occupies a core for a while.
 pub fn essential() -> impl Iterator<Item = Test> {
-    let outcomes_and_safety = [
+    let areas = [
         shapes::TESTS,
         outcomes::TESTS,
         operator::TESTS,
-        crashes::TESTS,
-        faults::TESTS,
-        probes::TESTS,
         isolation::TESTS,
         install::TESTS,
         released::TESTS,
-        changes::TESTS,
-        steps::TESTS,
         real_services::TESTS,
         k3s_outages::TESTS,
+        bad_releases::TESTS,
+    ];
+    areas.into_iter().flatten().copied()
+}
+
+/// The tests that only the full suite runs.
+pub fn others() -> impl Iterator<Item = Test> {
+    let areas = [
+        crashes::TESTS,
+        faults::TESTS,
+        probes::TESTS,
+        changes::TESTS,
+        steps::TESTS,
         executor::TESTS,
         k3s_faults::TESTS,
         k3s_credential::TESTS,
         collector::TESTS,
-    ];
-    let others = [
-        bad_releases::TESTS,
         vendor_clis::TESTS,
         self_damage::TESTS,
         k3s_worker::TESTS,
@@ -88,13 +98,6 @@ pub fn essential() -> impl Iterator<Item = Test> {
         doctor::TESTS,
         logs::TESTS,
         machines::TESTS,
-    ];
-    outcomes_and_safety.into_iter().chain(others).flatten().copied()
-}
-
-/// The tests of optional features. The busy ones come first, so that other tests can run beside them.
-pub fn optional() -> impl Iterator<Item = Test> {
-    let areas = [
         fleet::TESTS,
         vendor_presets::TESTS,
         k3s_runbooks::TESTS,
@@ -122,7 +125,11 @@ const BUSY: [&[Test]; 9] = [
 ];
 
 pub fn demand_of(test: &str) -> Demand {
-    if BUSY.into_iter().flatten().any(|(name, _)| *name == test) { Demand::Busy } else { Demand::MostlyWaits }
+    if BUSY.into_iter().any(|area| lists(area, test)) { Demand::Busy } else { Demand::MostlyWaits }
+}
+
+fn lists(area: &[Test], test: &str) -> bool {
+    area.iter().any(|(name, _)| *name == test)
 }
 
 /// The tests that cannot run on systemd 252: the imitation of NixOS, and those of unit settings that were added in 254.

@@ -3,10 +3,11 @@
 //! The node is not NixOS: `nixos/imitation` makes it from Debian 13, and stands in for the boot and for
 //! `nixos-rebuild`. The assertions are in `nixos/scenarios.sh` and `nixos/migration.sh`.
 
-use crate::lab::{Layer, Machine, Unavailable, run};
-use crate::stage::{self, Stage};
-use crate::{kube, packages};
+use crate::packages;
 use std::time::Duration;
+use testkit::system::kube;
+use testkit::system::lab::{Layer, Machine, Unavailable, run};
+use testkit::system::stage::Stage;
 
 super::tests! {
     the_nixos_module_survives_switches_a_rollback_and_a_reboot,
@@ -15,7 +16,7 @@ super::tests! {
 const PACKAGES: &str = "nix-bin jq";
 /// The packages are not installed, because the imitation copies their files into its Nix store.
 const UNPACK: &str = r#"umask 022; for package in "$1"/*.deb; do dpkg-deb --extract "$package" "$2"; done"#;
-const COPY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/system/cases/nixos/imitation/copy.sh");
+const COPY: &str = "tests/node/system/cases/nixos/imitation/copy.sh";
 /// The scripts' directory on the node.
 const SCRIPTS: &str = "/etc/nixos/zeta-bft/tests/node/system/cases/nixos";
 const PROGRAMS: &str = "/run/current-system/sw/bin";
@@ -24,7 +25,7 @@ const LIMIT: Duration = Duration::from_secs(15 * 60);
 fn the_nixos_module_survives_switches_a_rollback_and_a_reboot(stage: &'static Stage) -> Result<(), Unavailable> {
     let machine = stage.lab.machine("nixos", &[&nix_layer(stage)?, &kube::layer(&stage.lab)?, &stage.debian])?;
     machine.boot()?;
-    run(LIMIT, &["sh", COPY, &machine.file("").to_string_lossy(), &stage::binary()]).expect_ok();
+    run(LIMIT, &["sh", &testkit::in_repository(COPY), &machine.file("").to_string_lossy(), &stage.binary]).expect_ok();
     machine.exec_within(LIMIT, &["bash", &format!("{SCRIPTS}/imitation/install.sh")]).expect_ok();
     // The installation has removed the programs that Debian needs to shut down.
     machine.kill();

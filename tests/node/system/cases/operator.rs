@@ -1,11 +1,11 @@
 //! Tests that the committee does not repair a unit that the operator has stopped, disabled, masked, frozen or put on
 //! hold.
 
-use crate::lab::{Unavailable, await_true};
-use crate::node::{Config, Node, PATIENCE, WATCH};
-use crate::stage::Stage;
 use std::fmt;
 use std::time::Duration;
+use testkit::system::lab::{Unavailable, await_true};
+use testkit::system::node::{Config, Node, PATIENCE, WATCH};
+use testkit::system::stage::Stage;
 use zeta_bft::clock;
 
 super::tests! {

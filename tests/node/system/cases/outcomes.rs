@@ -2,17 +2,17 @@
 //!
 //! `ZETA_BFT_SEED`, `ZETA_BFT_MINUTES` and `ZETA_BFT_MODE` select the run; see tests/README.md.
 
-use crate::lab::Unavailable;
-use crate::outcomes::judge::{Judge, Property, Violation};
-use crate::outcomes::plan::{self, Action};
-use crate::outcomes::runner::Runner;
-use crate::outcomes::setting;
-use crate::outcomes::setup::Supervisor;
-use crate::outcomes::subjects::SUBJECTS;
-use crate::outcomes::timeline::{self, Entry, Event};
-use crate::stage::Stage;
 use std::collections::VecDeque;
 use std::time::Duration;
+use testkit::system::lab::Unavailable;
+use testkit::system::outcomes::judge::{Judge, Property, Violation};
+use testkit::system::outcomes::plan::{self, Action};
+use testkit::system::outcomes::runner::Runner;
+use testkit::system::outcomes::setting;
+use testkit::system::outcomes::setup::Supervisor;
+use testkit::system::outcomes::subjects::SUBJECTS;
+use testkit::system::outcomes::timeline::{self, Entry, Event};
+use testkit::system::stage::Stage;
 
 super::tests! {
     every_fault_ends_repaired_or_paged_and_no_repair_does_harm,

@@ -4,16 +4,16 @@
 mod operations;
 mod upkeep;
 
-use crate::lab::{Unavailable, await_true};
-use crate::node::Node;
-use crate::stage::Stage;
-use crate::vendors::{self, mock};
 use operations::{
     memory_survives_a_killed_wrapper_and_the_documented_backup_and_clone,
     separate_users_can_share_a_checkout_and_a_frozen_persona_does_not_fail_over,
 };
 use serde_json::Value;
 use std::time::Duration;
+use testkit::system::lab::{Unavailable, await_true};
+use testkit::system::node::Node;
+use testkit::system::stage::Stage;
+use testkit::system::vendors::{self, mock};
 use upkeep::status_names_a_full_disk_and_an_old_version_until_they_are_fixed;
 
 super::tests! {

@@ -1,8 +1,8 @@
 //! Probes that are wrong, or that cannot run in the agents' real sandbox.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, WATCH};
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, WATCH};
+use testkit::system::stage::Stage;
 
 super::tests! {
     a_probe_that_cannot_run_or_never_passed_causes_no_restart,
@@ -17,7 +17,7 @@ fn probe(target: &str) -> String {
 #[track_caller]
 fn await_explained(node: &Node, subject: &str, texts: &[&str]) {
     let mut explained = String::new();
-    let found = crate::lab::await_true(crate::node::PATIENCE, || {
+    let found = testkit::system::lab::await_true(testkit::system::node::PATIENCE, || {
         explained = node.ask(&["zeta-bft", "explain", subject]);
         texts.iter().all(|text| explained.contains(text))
     });
@@ -60,7 +60,7 @@ fn a_probe_that_cannot_run_or_never_passed_causes_no_restart(stage: &'static Sta
     assert_ne!(node.quorum().code, 0, "unknown is not healthy");
 
     // The probes were configured behind `apply`'s back, so only now are their programs allowed.
-    node.exec_within(crate::node::PATIENCE * 3, &["zeta-bft", "apply"]).expect_ok();
+    node.exec_within(testkit::system::node::PATIENCE * 3, &["zeta-bft", "apply"]).expect_ok();
     await_explained(&node, "forbidden", &["forbidden: healthy"]);
     Ok(())
 }

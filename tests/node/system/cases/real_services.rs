@@ -4,43 +4,40 @@
 //! The faults and the checks are in `real_services/`, which is read at run time. `ZETA_BFT_CLOCK` selects the run; see
 //! tests/README.md.
 
-use crate::lab::{Done, Release, Unavailable};
-use crate::node::Node;
-use crate::outcomes::webhook::Request;
-use crate::outcomes::{setting, setup};
 use crate::packages::{self, copy_into};
-use crate::stage::{self, Stage};
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
+use testkit::system::lab::{Done, Unavailable};
+use testkit::system::node::Node;
+use testkit::system::outcomes::{setting, setup};
+use testkit::system::stage::{self, Stage};
+use testkit::webhook::Request;
 use zeta_bft::protocol::types::Timestamp;
 
 super::tests! {
     real_services_are_repaired_when_broken_and_left_alone_when_busy,
 }
 
-const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/system/cases/real_services");
-const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/configuration.md");
+const SCRIPTS: &str = "tests/node/system/cases/real_services";
+const MANUAL: &str = "docs/configuration.md";
 /// A recovery must outlast three failed probes and the page, and still end within twice the clock.
 const SHORT_CLOCK: u64 = 60;
 const SERVICES: &str = "postgresql redis-server nginx haproxy logrotate socat";
 const RELAY_INTERVAL: Duration = Duration::from_millis(500);
 
 fn real_services_are_repaired_when_broken_and_left_alone_when_busy(stage: &'static Stage) -> Result<(), Unavailable> {
-    if stage.release != Release::Debian12 {
-        return Err(Unavailable::Unsupported("the manual's probes are for Debian 12".into()));
-    }
     let clock = setting("ZETA_BFT_CLOCK", SHORT_CLOCK).max(SHORT_CLOCK);
 
     let machine = stage.with_package_under(&[&packages::layer(stage, "services", SERVICES)?])?;
     stage::install(&machine)?;
-    copy_into(&machine, SCRIPTS, "/opt");
-    copy_into(&machine, MANUAL, "/opt/real_services");
+    copy_into(&machine, &testkit::in_repository(SCRIPTS), "/opt");
+    copy_into(&machine, &testkit::in_repository(MANUAL), "/opt/real_services");
     let node = Node::on(machine);
 
     let done = play(&node, clock)?;
-    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("outcomes/real-services-{clock}s"));
+    let directory = testkit::scratch().join(format!("outcomes/real-services-{clock}s"));
     save_logs(&node, &directory)?;
     println!("real services: logs are in {}", directory.display());
 

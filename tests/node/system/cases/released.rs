@@ -1,9 +1,9 @@
 //! Tests on files that an earlier release left on a node; see `tests/fixtures/released/README.md`.
 
-use crate::lab::Unavailable;
-use crate::node::{Node, PATIENCE, WATCH};
-use crate::stage::{self, Stage};
 use serde_json::Value;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Node, PATIENCE, WATCH};
+use testkit::system::stage::{self, Stage};
 use zeta_bft_root::policy::Compiled;
 
 super::tests! {

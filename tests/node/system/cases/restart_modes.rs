@@ -1,8 +1,8 @@
 //! Tests units with `RestartSteps=` or `RestartMode=direct`, which need systemd 254 or newer.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, WATCH};
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, WATCH};
+use testkit::system::stage::Stage;
 
 super::tests! {
     a_repair_skips_a_long_restart_backoff,

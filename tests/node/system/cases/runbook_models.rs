@@ -2,11 +2,11 @@
 
 mod evidence;
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, WATCH};
-use crate::stage::Stage;
-use crate::vendors::{self, mock};
 use std::fs;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, WATCH};
+use testkit::system::stage::Stage;
+use testkit::system::vendors::{self, mock};
 
 super::tests! {
     a_runbook_runs_only_if_real_claude_and_codex_choose_it,
@@ -147,7 +147,7 @@ fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
     node.ask(&["zeta-bft", "apply"]);
     node.await_until("each persona's first tick", || {
         let quorum = node.quorum();
-        crate::node::PERSONAS.iter().all(|name| quorum.subject(name)["health"] == "ok")
+        testkit::system::node::PERSONAS.iter().all(|name| quorum.subject(name)["health"] == "ok")
     });
     Ok(node)
 }

@@ -5,9 +5,6 @@ mod lost_results;
 
 use super::executor::{order, send, untouched};
 use crate::driver;
-use crate::lab::Unavailable;
-use crate::node::{Config, Node};
-use crate::stage::Stage;
 use crash_loops::a_unit_in_a_crash_loop_gets_its_runbook;
 use lost_results::{
     a_ladder_starts_the_crashed_unit_if_dbus_restarts_during_its_step,
@@ -15,6 +12,9 @@ use lost_results::{
     a_runbook_that_worked_is_kept_if_the_executor_restarts_during_its_step,
     a_runbook_that_worked_is_kept_if_the_node_reboots_during_its_step,
 };
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node};
+use testkit::system::stage::Stage;
 
 super::tests! {
     a_unit_in_a_crash_loop_gets_its_runbook,

@@ -7,12 +7,12 @@
 pub mod no_work;
 
 use super::Test;
-use crate::lab::{Unavailable, await_true};
-use crate::node::Node;
-use crate::stage::Stage;
-use crate::vendors::{self, mock};
 use std::fs;
 use std::time::Duration;
+use testkit::system::lab::{Unavailable, await_true};
+use testkit::system::node::Node;
+use testkit::system::stage::Stage;
+use testkit::system::vendors::{self, mock};
 
 super::tests! {
     a_persona_that_damages_itself_is_restored_or_paged_with_the_cause,

@@ -2,15 +2,14 @@
 //!
 //! `ZETA_BFT_CLOCK` and `ZETA_BFT_ALL_STARTS` select the run; see tests/README.md.
 
-use crate::lab::Unavailable;
-use crate::outcomes::setting;
-use crate::outcomes::shapes::events::{Entry, Event, NODE};
-use crate::outcomes::shapes::judge::{Judge, Kind};
-use crate::outcomes::shapes::{Outcome, Run, Settings};
-use crate::stage::Stage;
 use serde_json::json;
-use std::path::Path;
 use std::time::Duration;
+use testkit::system::lab::Unavailable;
+use testkit::system::outcomes::setting;
+use testkit::system::outcomes::shapes::events::{Entry, Event, NODE};
+use testkit::system::outcomes::shapes::judge::{Judge, Kind};
+use testkit::system::outcomes::shapes::{Outcome, Run, Settings};
+use testkit::system::stage::Stage;
 
 super::tests! {
     units_of_every_shape_are_working_held_or_paged,
@@ -24,7 +23,7 @@ fn units_of_every_shape_are_working_held_or_paged(stage: &'static Stage) -> Resu
     assert!((SHORT_CLOCK..=300).contains(&clock), "ZETA_BFT_CLOCK is {clock}; expected {SHORT_CLOCK} to 300");
     let settings = Settings { clock: Duration::from_secs(clock), all_starts: setting("ZETA_BFT_ALL_STARTS", 0) == 1 };
     let name = format!("shapes-{clock}s-debian{}", stage.release.number());
-    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("outcomes").join(&name);
+    let directory = testkit::scratch().join("outcomes").join(&name);
 
     let mut run = Run::boot(stage, settings)?;
     run.play()?;

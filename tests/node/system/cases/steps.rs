@@ -1,9 +1,9 @@
 //! Repair steps other than a restart, and page delivery.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, PATIENCE};
 use crate::packages;
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, PATIENCE};
+use testkit::system::stage::Stage;
 
 super::tests! {
     a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed,
@@ -20,8 +20,8 @@ super::tests! {
     a_persona_step_has_only_the_personas_rights,
 }
 
-const DESTINATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/system/cases/destinations");
-const PAGING_GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/paging.md");
+const DESTINATIONS: &str = "tests/node/system/cases/destinations";
+const PAGING_GUIDE: &str = "docs/paging.md";
 const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
 
 /// Configures two repair steps: `first`, then a restart.
@@ -204,8 +204,8 @@ fn a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets(
 
     heartbeats_start_no_unit_and_follow_their_secret(&node);
 
-    packages::copy_into(&node, DESTINATIONS, "/opt");
-    packages::copy_into(&node, PAGING_GUIDE, "/opt/destinations");
+    packages::copy_into(&node, &testkit::in_repository(DESTINATIONS), "/opt");
+    packages::copy_into(&node, &testkit::in_repository(PAGING_GUIDE), "/opt/destinations");
     for script in ["broken-ipv6.sh", "apprise.sh"] {
         node.exec_within(PATIENCE * 5, &["bash", &format!("/opt/destinations/{script}")]).expect_ok();
     }

@@ -3,12 +3,12 @@
 //! The node has no internet access, so the CLIs can reach only the mock vendor API. Presets and rollback are tested in
 //! `vendor_presets`.
 
-use crate::lab::Unavailable;
-use crate::node::{Node, PERSONAS};
-use crate::stage::Stage;
-use crate::vendors::{self, ARCHIVES, MODULES, mock};
 use std::fmt::Write as _;
 use std::time::Duration;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Node, PERSONAS};
+use testkit::system::stage::Stage;
+use testkit::system::vendors::{self, ARCHIVES, MODULES, mock};
 
 super::tests! {
     a_cli_without_login_or_network_is_not_restarted,
@@ -85,7 +85,7 @@ fn seen(node: &Node, persona: &str) -> Option<(String, String)> {
 #[track_caller]
 fn await_seen(node: &Node, persona: &str, class: &str, reasons: &[&str]) {
     let mut last = None;
-    let found = crate::lab::await_true(PATIENCE, || {
+    let found = testkit::system::lab::await_true(PATIENCE, || {
         std::thread::sleep(Duration::from_millis(300));
         last = seen(node, persona);
         last.as_ref().is_some_and(|(is, why)| is == class && reasons.contains(&why.as_str()))
@@ -96,7 +96,7 @@ fn await_seen(node: &Node, persona: &str, class: &str, reasons: &[&str]) {
 #[track_caller]
 fn await_good_ticks(node: &Node) {
     let good = |persona| seen(node, persona).is_some_and(|(class, why)| class == "none" && why == "tick_ok");
-    let all = crate::lab::await_true(PATIENCE, || {
+    let all = testkit::system::lab::await_true(PATIENCE, || {
         std::thread::sleep(Duration::from_millis(300));
         PERSONAS.iter().all(|persona| good(persona))
     });
@@ -189,7 +189,7 @@ fn a_damaged_cli_is_restored_from_an_archive_or_held_with_a_page(stage: &'static
     let pages = || node.ask(&["journalctl", "-t", "paged", "--no-pager", "-o", "cat"]).matches("vera").count();
     let pages_before = pages();
     damage(&node, &format!("rm {ARCHIVES}/codex.tgz $M/@openai/codex/bin/codex.js"));
-    let held = crate::lab::await_true(PATIENCE, || {
+    let held = testkit::system::lab::await_true(PATIENCE, || {
         std::thread::sleep(Duration::from_millis(300));
         node.state("vera") == "held"
     });

@@ -3,13 +3,13 @@
 //! Budgets, cool-downs and repair steps are the defaults from `init`. All phases of the test share one node, to save
 //! start-up time.
 
-use crate::lab::{Unavailable, await_true};
-use crate::node::Node;
-use crate::stage::Stage;
-use crate::vendors::{self, MODULES, mock};
 use serde_json::Value;
 use std::fmt::Write as _;
 use std::time::Duration;
+use testkit::system::lab::{Unavailable, await_true};
+use testkit::system::node::Node;
+use testkit::system::stage::Stage;
+use testkit::system::vendors::{self, MODULES, mock};
 use zeta_bft::clock;
 
 super::tests! {

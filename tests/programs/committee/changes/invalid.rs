@@ -1,10 +1,10 @@
 //! Tests that an invalid edit of the configuration does not stop the committee.
 
-use crate::node::{Config, Node, PATIENCE, TestDir, lines_in, tick};
-use crate::process::kill;
 use rustix::process::Signal;
 use std::fs;
 use std::time::Duration;
+use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in, tick};
+use testkit::process::kill;
 
 fn read(file: &str) -> String {
     fs::read_to_string(file).unwrap_or_default()

@@ -1,10 +1,10 @@
 //! Tests that killed or suspended processes and damaged state never make a persona run twice or lose its memory.
 
 use super::*;
-use crate::node::Frozen;
-use crate::process::kill;
 use rustix::process::Signal;
 use std::time::Duration;
+use testkit::committee::Frozen;
+use testkit::process::kill;
 
 /// A config fragment that moves personas between guard posts (the services that schedule ticks) every 900 ms. It
 /// stresses the protection against overlapping ticks, because a post often gets a persona whose previous tick is still

@@ -1,8 +1,8 @@
 //! Tests that a persona's ticks move to another vendor when its own vendor or wrapper fails.
 
 use super::*;
-use crate::node::{Frozen, lines_in};
 use std::time::Duration;
+use testkit::committee::{Frozen, lines_in};
 
 #[test]
 fn a_persona_fails_over_with_its_memory_and_identity_and_comes_back() {

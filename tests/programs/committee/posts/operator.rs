@@ -1,11 +1,11 @@
 //! Tests that the operator's holds and stops apply to a persona even after it has failed over to another vendor.
 
 use super::*;
-use crate::process::kill;
 use rustix::process::Signal;
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::Duration;
+use testkit::process::kill;
 
 /// Waits for the current tick of `persona` to end, then asserts that it starts no new one during three ticks of lior.
 fn assert_stops(node: &Node, persona: &str) {
@@ -101,7 +101,7 @@ fn hold_warns_if_a_tick_cannot_be_ended() {
     let node = folder.up(&config, &["--drill"]);
     await_tick(&node, "otto", "anthropic");
     await_long_tick(&node, "otto");
-    let frozen = crate::node::Frozen::new(&[node.pid("otto")]);
+    let frozen = testkit::committee::Frozen::new(&[node.pid("otto")]);
     let output = node.run(&["hold", "otto", "--reason", "test"]);
     let warning = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && warning.contains("a tick may still be running"), "{warning}");
@@ -128,7 +128,7 @@ fn a_stopped_persona_does_not_fail_over_and_a_reserve_persona_can_be_held() {
 #[test]
 fn with_the_example_posts_toml_a_persona_moves_to_another_vendor_and_back() {
     let folder = TestDir::new();
-    let node = folder.up_from_file(concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/examples/posts.toml"), &[]);
+    let node = folder.up_from_file(&testkit::in_repository("deploy/examples/posts.toml"), &[]);
     node.wait_until(PATIENCE, "otto has a memory", || !memory_versions(&node, "otto").is_empty());
     set(&node, "state/wrap-otto/down");
     await_row(&node, "otto", "model_line", "openai");
@@ -143,7 +143,7 @@ fn a_persona_stays_held_if_the_guard_posts_state_is_damaged_while_the_warden_is_
     await_row(&node, "otto", "why", "otto is held by the operator");
     assert_stops(&node, "otto");
     let before = ticks(&node, "otto").len();
-    let _frozen = crate::node::Frozen::new(&[node.warden().unwrap()]);
+    let _frozen = testkit::committee::Frozen::new(&[node.warden().unwrap()]);
     await_tick(&node, "lior", "google-gemini");
     node.wait_until(PATIENCE, "the posts notice the damage", || {
         let noticed = std::path::Path::new(&node.file("state/posts/state.json.damaged")).exists();

@@ -174,7 +174,7 @@ fn a_question_turns_the_clis_self_update_off() {
 /// One tick uses up vera's limit, and one question otto's. Ticks are free until `claude.PERSONA` exists.
 fn questions_share_the_daily_limits_with_ticks(tables: &str) {
     let folder = TestDir::new();
-    crate::day::avoid_midnight();
+    testkit::day::avoid_midnight();
     let mut config = config(&folder).with(ONE_STEP).with(&runbook(&folder, "clear-lock", "models", FIX)).with(tables);
     let result = json!({
         "type": "result", "subtype": "success", "is_error": false, "total_cost_usd": 2,

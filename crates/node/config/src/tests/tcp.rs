@@ -9,7 +9,8 @@ fn tcp_is_off_by_default() {
     assert!(parse(&with(""), "node.toml", &paths()).unwrap().tcp.is_empty());
     let settings = parse(&with("[tcp.otto]\nlisten = \"10.0.0.1:9484\"\n"), "node.toml", &paths()).unwrap();
     let otto = settings.tcp[&PersonaId::new("otto").unwrap()];
-    assert_eq!((settings.tcp.len(), otto.listen, otto.address), (1, otto.listen, "10.0.0.1:9484".parse().unwrap()));
+    let written = "10.0.0.1:9484".parse().unwrap();
+    assert_eq!((settings.tcp.len(), otto.listen, otto.address), (1, written, written));
 }
 
 #[test]

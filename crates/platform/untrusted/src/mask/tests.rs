@@ -209,20 +209,14 @@ fn a_value_on_a_later_line_is_masked() {
     }
 }
 
-/// Sixteen times the input would take a quadratic search 256 times as long.
+/// The benchmark's part `growth` checks that such lines take linear time.
 #[test]
-fn a_long_repetition_is_masked_in_linear_time() {
+fn a_secret_after_a_long_repetition_is_masked() {
     for unit in
         ["password=a ", "token:(", "Zq7x/", "a.", "!", "id 0a1b2c3d4e5f6a7b8c9d ", "\\n", "key' ", "Zq7xKp9wLm2v "]
     {
-        let time = |repeats| {
-            let line = unit.repeat(repeats);
-            let start = zeta_bft_host::clock::now();
-            mask(&line);
-            zeta_bft_host::clock::now().saturating_since(start)
-        };
-        let is_linear = |_| time(16_000) < time(1000) * 64;
-        assert!((0..3).any(is_linear), "{unit}");
+        let line = unit.repeat(1000) + " K3S_TOKEN=swordfish";
+        assert!(!mask(&line).contains("swordfish"), "{unit}");
     }
 }
 

@@ -3,11 +3,11 @@
 //! The configuration is `init`'s in act mode. The personas also get full permissions, so that they can edit their settings.
 
 use super::{CLIS, Cli, Fault, poll, start};
-use crate::lab::Unavailable;
-use crate::node::Node;
-use crate::stage::Stage;
-use crate::vendors::mock;
 use std::time::Duration;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::Node;
+use testkit::system::stage::Stage;
+use testkit::system::vendors::mock;
 
 crate::cases::tests! {
     a_persona_works_again_within_a_minute_of_its_first_failed_tick,

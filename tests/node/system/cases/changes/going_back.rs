@@ -1,9 +1,9 @@
 //! Tests a return to a configuration from before the newest roster, as a NixOS rollback makes it.
 
 use super::change;
-use crate::lab::Unavailable;
-use crate::node::{Config, Node};
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node};
+use testkit::system::stage::Stage;
 
 const GO_BACK: &str = "set -e
 rm /etc/zeta-bft/keys/operator.pem

@@ -1,8 +1,8 @@
 //! Tests that a node still boots with a bad configuration, missing keys, no journal or a full disk.
 
-use crate::lab::Unavailable;
-use crate::node::{Config, Node};
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node};
+use testkit::system::stage::Stage;
 
 const COPY: &str = "/var/lib/zeta-bft-config/last-valid.json";
 const TABLES: &str = r#"

@@ -1,8 +1,8 @@
 //! Faults of zeta-bft's own daemons, on a node that another test has booted with [`CONFIG`].
 
 use crate::cases::doctor::{problem, run_advice};
-use crate::node::Node;
 use std::time::Duration;
+use testkit::system::node::Node;
 
 /// A short page clock, and a runbook that needs the evidence service.
 pub const CONFIG: &str = r#"

@@ -2,10 +2,10 @@
 
 use super::PAGE;
 use super::overlap::install;
-use crate::kube::{Kube, subject_with_budgets};
-use crate::lab::Unavailable;
-use crate::node::Config;
-use crate::stage::Stage;
+use testkit::system::kube::{Kube, subject_with_budgets};
+use testkit::system::lab::Unavailable;
+use testkit::system::node::Config;
+use testkit::system::stage::Stage;
 
 const RUNBOOK: &str = "[runbooks.roll-back-config]\nverify = '15s'\nunedited_for = '1s'\n";
 const PAGES: &str = "zeta-bft-page@*";
@@ -15,7 +15,7 @@ pub(super) fn a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_need
 ) -> Result<(), Unavailable> {
     let config = Config::acting().with(&subject_with_budgets("")).with(PAGE).with(RUNBOOK);
     let kube = Kube::with_setup(stage, &config, |kube| {
-        install(kube, "v1.34.3", include_str!("../../kube/refusals.sh"));
+        install(kube, "v1.34.3", include_str!("../../../../kit/src/system/kube/refusals.sh"));
         kube.ask(&["install", "-d", "-m", "700", "/etc/rancher/k3s"]);
     })?;
 

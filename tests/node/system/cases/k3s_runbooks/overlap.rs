@@ -1,10 +1,10 @@
 //! Tests the catalogue, with the default budgets, while the operator works on the node or two faults overlap.
 
-use crate::kube::{Kube, TLS, subject_with_budgets};
-use crate::lab::Unavailable;
-use crate::node::{Config, PERSONAS, WATCH};
-use crate::stage::Stage;
 use serde_json::Value;
+use testkit::system::kube::{Kube, TLS, subject_with_budgets};
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, PERSONAS, WATCH};
+use testkit::system::stage::Stage;
 
 const BINARY: &str = "/usr/local/bin/k3s";
 const TOKEN: &str = "/var/lib/rancher/k3s/server/token";
@@ -97,7 +97,7 @@ fn two_empty_files_are_both_repaired(kube: &Kube) {
 
 /// Installs the stand-in as `version`. It runs `line` before it starts the API server.
 pub(super) fn install(kube: &Kube, version: &str, line: &str) {
-    let script = include_str!("../../kube/k3s.sh").replace("v1.34.3", version);
+    let script = include_str!("../../../../kit/src/system/kube/k3s.sh").replace("v1.34.3", version);
     let script = script.replace("\nexec kube-apiserver", &format!("\n{line}\nexec kube-apiserver"));
     std::fs::write(kube.file("/root/k3s"), script).expect("the node's disk is writable");
     kube.ask(&["install", "/root/k3s", BINARY]);

@@ -1,11 +1,11 @@
 //! Operator tasks on a node with guard posts, using the manual's commands verbatim.
 
 use super::{await_why, json, poll};
-use crate::lab::Unavailable;
-use crate::node::{Node, PATIENCE, PERSONAS};
-use crate::stage::{PACKAGE, Stage};
 use serde_json::Value;
 use std::time::Duration;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Node, PATIENCE, PERSONAS};
+use testkit::system::stage::{PACKAGE, Stage};
 
 const RECOVERY: &str = include_str!("../../../../../docs/recovery.md");
 const POSTS: &str = include_str!("../../../../../docs/posts.md");

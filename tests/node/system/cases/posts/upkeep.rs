@@ -1,9 +1,9 @@
 //! Problems of a node with guard posts that no agent votes on.
 
 use super::operations::{await_longer_notes, notes, start};
-use crate::lab::Unavailable;
-use crate::node::{Node, PATIENCE};
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Node, PATIENCE};
+use testkit::system::stage::Stage;
 
 /// Moves zeta-bft's state to a small file system, so that the test does not fill the host's disk.
 const SMALL_DISK: &str = "set -e

@@ -1,8 +1,8 @@
 //! Tests the evidence document that the sandboxed collector adds to a question with `[diagnosis]`.
 
 use crate::cases::diagnosis::{assert_is_full, chatter};
-use crate::node::Node;
 use std::fs;
+use testkit::system::node::Node;
 
 const SERVICE: &str = "[Service]\nUser=daemon\nStateDirectory=%N\nEnvironment=DB_PASSWORD=PLANTED-1 OTHER=PLANTED-2\n\
     ExecStart=/bin/sh -c 'test ! -e /var/lib/%N/lock && exec sleep infinity; \
@@ -33,7 +33,7 @@ pub(super) fn check(node: &Node, runbook: &str) -> std::io::Result<()> {
     node.sh("systemctl daemon-reload && systemctl start leaky && zeta-bft apply").expect_ok();
     node.await_until("the personas and the service are healthy", || {
         let quorum = node.quorum();
-        crate::node::PERSONAS.iter().chain(&["leaky"]).all(|name| quorum.subject(name)["health"] == "ok")
+        testkit::system::node::PERSONAS.iter().chain(&["leaky"]).all(|name| quorum.subject(name)["health"] == "ok")
     });
 
     node.sh("touch /var/lib/leaky/lock && systemctl restart leaky").expect_ok();

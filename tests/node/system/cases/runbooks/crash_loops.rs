@@ -1,9 +1,9 @@
 //! Units that systemd itself keeps restarting.
 
 use super::add_runbooks;
-use crate::lab::Unavailable;
-use crate::node::{Config, Node};
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node};
+use testkit::system::stage::Stage;
 
 /// A unit that exits after `seconds` while `/opt/NAME` exists.
 fn unit(seconds: u32) -> String {

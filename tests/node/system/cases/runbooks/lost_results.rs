@@ -1,9 +1,9 @@
 //! Interrupts a step whose fix has already taken effect.
 
 use super::{PAGE_ONLY, TUNNEL, add_runbooks};
-use crate::lab::Unavailable;
-use crate::node::{Config, Node, WATCH};
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node, WATCH};
+use testkit::system::stage::Stage;
 use zeta_bft::protocol::statement::{Outcome, ReceiptKind};
 
 const UNIT: &str = "tunnel.service";

@@ -2,8 +2,8 @@
 //! `ZETA_BFT_ALL_DAMAGE=1`.
 
 use super::{CLAUDE_SETTINGS, CODEX_CONFIG, Persona, start};
-use crate::lab::Unavailable;
-use crate::stage::Stage;
+use testkit::system::lab::Unavailable;
+use testkit::system::stage::Stage;
 
 crate::cases::tests! {
     a_persona_that_answers_without_working_is_restored_or_paged,

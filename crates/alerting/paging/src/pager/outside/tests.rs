@@ -1,7 +1,7 @@
 use super::*;
 use crate::destination::Destination;
 use crate::pager::tests::released::recorded;
-use crate::pager::tests::released::whole::assert_whole;
+use testkit::whole::assert_whole;
 use zeta_bft_core::fixture::policy;
 
 const WORKS: Seen = Seen::Answers { since_crash: None };

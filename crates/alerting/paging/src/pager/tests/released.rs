@@ -1,16 +1,12 @@
 //! Reads the pager's files as release 0.4.0 wrote them; see `tests/fixtures/released/README.md`.
 
-#[path = "../../../../../../tests/programs/compat/whole.rs"]
-#[allow(dead_code, reason = "other tests share this file")]
-pub(in crate::pager) mod whole;
-
 use super::incidents::now;
 use crate::error_digests;
 use crate::pager::sent::Sent;
 use crate::pager::spool::Spool;
 use std::collections::BTreeSet;
 use std::fs;
-use whole::assert_whole;
+use testkit::whole::assert_whole;
 use zeta_bft_alerter::{Alerter, Facts, Notice, Settings};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::paths::Paths;

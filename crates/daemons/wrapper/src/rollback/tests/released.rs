@@ -1,15 +1,12 @@
 //! Reads the wrapper's files as release 0.4.0 wrote them; see `tests/fixtures/released/README.md`.
 
-#[path = "../../../../../../tests/programs/compat/whole.rs"]
-pub(in crate::rollback) mod whole;
-
 use crate::judge::PersonaHistory;
 use crate::rollback::record::Record;
 use crate::rollback::unfinished;
 use std::collections::BTreeMap;
 use std::fs;
 use tempfile::TempDir;
-use whole::{assert_whole, read_whole};
+use testkit::whole::{assert_whole, read_whole};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixtures/released-46003824/files");
 

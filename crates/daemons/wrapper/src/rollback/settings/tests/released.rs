@@ -3,9 +3,9 @@
 use crate::rollback::settings::hooks::Script;
 use crate::rollback::settings::notes;
 use crate::rollback::settings::state::{State, Suspicion};
-use crate::rollback::tests::released::whole::assert_whole;
 use crate::rollback::tests::released::{store_with, without};
 use std::path::Path;
+use testkit::whole::assert_whole;
 use zeta_bft_published::settings_note::{Damage, SettingsStage};
 
 fn read(case: &str) -> State {

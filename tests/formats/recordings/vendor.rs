@@ -1,0 +1,191 @@
+//! Classifies recorded output of the vendors' real CLIs.
+//!
+//! The recordings in `tests/fixtures/vendor` were made offline, by `record.mjs` unless they say otherwise.
+//! `expected.toml` has the expected classifications.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+use zeta_bft::config::patterns;
+use zeta_bft::harness::{Classifier, Ended, Harness, Outcome, Probe, Reading, Report, Tail};
+use zeta_bft::observe::ticks;
+use zeta_bft::protocol::evidence::FaultClass;
+use zeta_bft::protocol::types::VendorId;
+
+/// SIGSEGV. The classification does not depend on which signal it is.
+const A_SIGNAL: i32 = 11;
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Recording {
+    argv: Vec<String>,
+    #[serde(rename = "env", default)]
+    _env: Vec<String>,
+    ended: String,
+    exit: Option<i32>,
+    #[serde(rename = "signal")]
+    _signal: Option<String>,
+    #[serde(rename = "error")]
+    _error: Option<String>,
+    duration_ms: u64,
+    stdout: String,
+    stderr: String,
+}
+
+impl Recording {
+    fn look<T>(&self, look: impl FnOnce(Outcome<'_>) -> T) -> T {
+        let tail = |text: &str| {
+            let mut tail = Tail::new();
+            tail.push(text.as_bytes());
+            tail
+        };
+        let ended = match self.ended.as_str() {
+            "exited" => Ended::Exited(self.exit.expect("an exit status")),
+            "signalled" => Ended::Signalled(A_SIGNAL),
+            "timed_out" => Ended::TimedOut,
+            "not_started" => Ended::NotStarted,
+            other => panic!("ended = {other:?}"),
+        };
+        let stdout = tail(&self.stdout);
+        let stderr = tail(&self.stderr);
+        look(Outcome { ended, duration: Duration::from_millis(self.duration_ms), stdout: &stdout, stderr: &stderr })
+    }
+}
+
+/// All recordings of one CLI, by name.
+struct Cli {
+    name: String,
+    harness: Harness,
+    recordings: BTreeMap<String, Recording>,
+}
+
+impl Cli {
+    /// Classifies the recorded output called `name`. `harness` says which vendor CLI produced it; `None` treats it as
+    /// the output of a script that calls the CLI.
+    fn report(&self, name: &str, harness: Option<Harness>) -> Report {
+        let now = jiff::Timestamp::UNIX_EPOCH.to_zoned(jiff::tz::TimeZone::UTC);
+        let patterns = patterns::defaults(&VendorId::new(self.harness.vendor()).unwrap());
+        let recording = &self.recordings[name];
+        let command = if harness.is_some() { &recording.argv[..] } else { &[] };
+        let classifier = Classifier::new(harness, command, self.harness.vendor(), &patterns);
+        let mut capture = classifier.capture();
+        capture.push_stdout(recording.stdout.as_bytes());
+        capture.push_stderr(recording.stderr.as_bytes());
+        recording.look(|tick| classifier.classify(&capture, tick.ended, tick.duration, &now))
+    }
+
+    fn reading(&self, name: &str) -> Reading {
+        let probe = self.recordings.get(&format!("{name}_version")).unwrap_or(&self.recordings["version"]);
+        self.recordings[name].look(|tick| {
+            let reading = self.report(name, Some(self.harness)).reading;
+            if ticks::wants_probe(tick, reading) { ticks::probed(reading, probe.look(Probe::read)) } else { reading }
+        })
+    }
+
+    /// The classification in the format of `expected.toml`.
+    fn says(&self, name: &str) -> String {
+        if name.ends_with("version") {
+            return self.recordings[name].look(Probe::read).as_str().to_owned();
+        }
+        let reading = self.reading(name);
+        reading.fault.map_or_else(|| "good".to_owned(), |class| format!("{class} {}", reading.reason))
+    }
+}
+
+fn folder() -> PathBuf {
+    testkit::repository().join("tests/fixtures/vendor")
+}
+
+fn clis() -> Vec<Cli> {
+    let mut clis = Vec::new();
+    for entry in std::fs::read_dir(folder()).unwrap() {
+        let path = entry.unwrap().path();
+        if !path.is_dir() {
+            continue;
+        }
+        let (name, _version) = path.file_name().unwrap().to_str().unwrap().split_once('-').expect("NAME-VERSION");
+        let recordings = std::fs::read_dir(&path).unwrap().map(|file| {
+            let file = file.unwrap().path();
+            let text = std::fs::read_to_string(&file).unwrap();
+            let recording = toml::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+            (file.file_stem().unwrap().to_str().unwrap().to_owned(), recording)
+        });
+        clis.push(Cli {
+            name: name.to_owned(),
+            harness: Harness::from_name(name).unwrap(),
+            recordings: recordings.collect(),
+        });
+    }
+    clis
+}
+
+#[test]
+fn every_recorded_cli_output_is_classified_as_expected() {
+    let text = std::fs::read_to_string(folder().join("expected.toml")).unwrap();
+    let expected: BTreeMap<String, BTreeMap<String, String>> = toml::from_str(&text).unwrap();
+    let clis = clis();
+    assert_eq!(clis.iter().map(|cli| &cli.name).collect::<BTreeSet<_>>(), expected.keys().collect::<BTreeSet<_>>());
+    let mut wrong = Vec::new();
+    for cli in &clis {
+        let expected = &expected[&cli.name];
+        let names: BTreeSet<_> = cli.recordings.keys().collect();
+        assert_eq!(names, expected.keys().collect::<BTreeSet<_>>(), "{}", cli.name);
+        wrong.extend(
+            names
+                .into_iter()
+                .filter(|name| cli.says(name) != expected[*name])
+                .map(|name| format!("{} {name}: {} instead of {}", cli.name, cli.says(name), expected[name])),
+        );
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn a_damaged_cli_is_never_classified_as_a_vendor_fault() {
+    for cli in clis() {
+        for name in cli.recordings.keys().filter(|name| name.starts_with("damaged_") && !name.ends_with("_version")) {
+            assert_eq!(cli.reading(name).fault, Some(FaultClass::Broken), "{} {name}", cli.name);
+        }
+    }
+}
+
+#[test]
+fn a_script_that_calls_a_cli_is_classified_like_the_cli() {
+    for cli in clis() {
+        // Skip the recordings in which the CLI's executable is an empty file. It then prints nothing, but so may a
+        // healthy script. Only asking the CLI for its version can tell them apart.
+        for name in cli.recordings.keys().filter(|name| !name.starts_with("damaged_empty")) {
+            let [script, direct] = [None, Some(cli.harness)].map(|harness| cli.report(name, harness).reading.reason);
+            assert_eq!(script, direct, "{} {name}", cli.name);
+        }
+    }
+}
+
+#[test]
+fn token_usage_is_read_from_the_recorded_output_of_every_cli() {
+    for cli in clis() {
+        let usage = cli.report("preset_ok", Some(cli.harness)).usage.unwrap();
+        assert!(usage.input > 0 && usage.output > 0, "{}: {usage:?}", cli.name);
+    }
+}
+
+#[test]
+fn the_error_line_is_the_message_and_not_a_stack_frame_or_hint() {
+    let clis = clis();
+    for (harness, name, start) in [
+        (Harness::Claude, "damaged_postinstall_missing", "Error: claude native binary not installed."),
+        (Harness::Claude, "preset_not_logged_in", "Not logged in · Please run /login"),
+        (Harness::Codex, "damaged_module_missing", "Error: Missing optional dependency"),
+        (Harness::Codex, "damaged_native_empty", "process.execve failed with error code ENOEXEC"),
+        (Harness::Codex, "wrong_arguments", "error: unexpected argument"),
+        (Harness::Gemini, "damaged_halved", "SyntaxError: Unexpected end of input"),
+        (Harness::Gemini, "damaged_module_missing", "Error [ERR_MODULE_NOT_FOUND]: Cannot find module"),
+        (Harness::Gemini, "vendor_daily_quota", "TerminalQuotaError: You have exhausted"),
+        (Harness::Gemini, "wrong_arguments", "Unknown argument"),
+        (Harness::Grok, "preset_overloaded", "API error (status 503"),
+    ] {
+        let cli = clis.iter().find(|cli| cli.harness == harness).unwrap();
+        let line = cli.report(name, Some(harness)).error_line.unwrap();
+        assert!(line.starts_with(start), "{} {name}: {line}", cli.name);
+    }
+}
