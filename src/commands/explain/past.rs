@@ -5,11 +5,12 @@ use std::io;
 use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_core::protocol::statement::{Codec as _, Receipt, ReceiptKind, Vote};
 use zeta_bft_core::wire::Proto;
+use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{HistoryEntry, TimelineEntry};
 use zeta_bft_status::history_fields::decode_receipt;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord, is_checkpoint};
-use zeta_bft_status::{rfc3339_ms, wording};
+use zeta_bft_status::wording;
 
 /// How many of the latest repairs `explain SUBJECT` shows. `explain EPISODE` shows all of that episode's repairs.
 const RECENT_REPAIRS: usize = 3;

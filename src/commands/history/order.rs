@@ -3,8 +3,8 @@
 use crate::commands::ask::plain;
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
+use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_net::v1::TimelineEntry;
-use zeta_bft_status::rfc3339_s;
 use zeta_bft_untrusted::mask::mask;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

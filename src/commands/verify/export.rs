@@ -11,8 +11,8 @@ use zeta_bft_core::protocol::certificate::{CheckedCertificate, CheckedReceipt, R
 use zeta_bft_core::protocol::statement::ReceiptKind;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_core::wire::{Known, Proto, decode_envelope};
+use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_net::v1::HistoryEntry;
-use zeta_bft_status::rfc3339_ms;
 use zeta_bft_status::runbooks::record::RunbookRecord;
 
 /// Longest line, in bytes: enough for two of the largest records in base64.

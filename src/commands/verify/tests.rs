@@ -214,7 +214,7 @@ impl Bench {
             action: "restart".into(),
             fault_class: "CRASH".into(),
             outcome: Some("ok".into()),
-            at: zeta_bft_status::rfc3339_ms(end.0.wall_ms),
+            at: zeta_bft_host::dates::rfc3339_ms(end.0.wall_ms),
             before: end.0.before.to_string(),
             voters: vec!["otto".into(), "vera".into()],
             receipt: base64(&end.1),

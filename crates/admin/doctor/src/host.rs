@@ -57,7 +57,7 @@ pub fn clock(node: &Node, clocks: &Clocks) -> Section {
 
     let earliest = clocks.program_made.map_or(FIRST_RELEASE, |made| made.max(FIRST_RELEASE));
     if clocks.unix < earliest {
-        let [is, earliest] = [clocks.unix, earliest].map(|time| zeta_bft_status::rfc3339_s(time.as_secs()));
+        let [is, earliest] = [clocks.unix, earliest].map(|time| zeta_bft_host::dates::rfc3339_s(time.as_secs()));
         section.error(
             "clock-past",
             "system time",

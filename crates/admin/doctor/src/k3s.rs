@@ -12,13 +12,13 @@ use std::net::IpAddr;
 use std::path::Path;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::ownership::{Look, Node, Unread, Writer, weaknesses_to_report};
 use zeta_bft_k3s::credential::renewal::{self, Holder};
 use zeta_bft_k3s::discovery::servers_read_by;
 use zeta_bft_k3s::options::K3sConfig;
 use zeta_bft_k3s::{Credential, K3sSettings, ends_of};
 use zeta_bft_settings::platform::platform;
-use zeta_bft_status::rfc3339_s;
 
 /// The agents' supplementary group, which may read the client key for k3s's API server.
 const GROUP: &str = "zeta-bft-agents";

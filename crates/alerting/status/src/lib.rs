@@ -41,6 +41,7 @@ use zeta_bft_core::protocol::view::{HoldStatus, PersonaStatus, SubjectStatus, Wa
 use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_core::wire::v1;
 use zeta_bft_core::wire::{Known, OpenEnum};
+use zeta_bft_host::dates::rfc3339_s;
 
 /// The inputs for building a status view, apart from the warden's state.
 #[derive(Clone, Copy, Debug)]
@@ -239,19 +240,6 @@ pub fn without_ages(view: &v1::QuorumView) -> v1::QuorumView {
     // shows that the agent is silent.
     view.notes.clear();
     view
-}
-
-/// Seconds of Unix time as RFC 3339.
-pub fn rfc3339_s(seconds: u64) -> String {
-    rfc3339_ms(seconds.saturating_mul(1000))
-}
-
-/// Formats Unix milliseconds as an RFC 3339 time. Falls back to the plain number for a time beyond the year 9999.
-pub fn rfc3339_ms(milliseconds: u64) -> String {
-    i64::try_from(milliseconds)
-        .ok()
-        .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok())
-        .map_or_else(|| milliseconds.to_string(), |at| at.to_string())
 }
 
 fn millis(duration: Duration) -> u64 {

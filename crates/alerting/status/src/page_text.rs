@@ -46,7 +46,7 @@ impl PageText {
     /// The page about a listed problem. No text but the next step can add a field.
     pub fn of_problem(problem: &Problem) -> Self {
         let fields = [
-            problem.since_ms.map(|ms| Field::new("Since", super::rfc3339_s(ms / 1000))),
+            problem.since_ms.map(|ms| Field::new("Since", zeta_bft_host::dates::rfc3339_s(ms / 1000))),
             problem.error.as_ref().map(|error| Field::new("Error", untrusted::quoted(error))),
             Some(Field::new("Action", problem.attention().text())),
             problem.next_step.as_ref().map(|next_step| Field::new("Next step", next_step)),

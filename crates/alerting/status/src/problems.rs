@@ -254,7 +254,7 @@ impl Problem {
             "severity": self.severity.as_str(),
             "subject": self.subject,
             "text": self.text,
-            "since": self.since_ms.map(|ms| super::rfc3339_s(ms / 1000)),
+            "since": self.since_ms.map(|ms| zeta_bft_host::dates::rfc3339_s(ms / 1000)),
             "error": self.error,
             "repair": self.repair,
             "tried": self.tried,
@@ -273,11 +273,6 @@ pub fn sort(problems: &mut [Problem]) {
 pub fn next_steps(problems: &[Problem], kind: Kind) -> BTreeMap<String, String> {
     let of_kind = problems.iter().filter(|problem| problem.kind == kind);
     of_kind.filter_map(|problem| problem.subject.clone().zip(problem.next_step.clone())).collect()
-}
-
-/// An RFC 3339 time as Unix milliseconds.
-pub fn unix_ms(time: &str) -> Option<u64> {
-    time.parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok()
 }
 
 /// Collects problems with the executor, slow agents, page delivery and the wrappers. Reads files, so it may block.

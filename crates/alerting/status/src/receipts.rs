@@ -1,7 +1,5 @@
 //! Turns receipts into history entries: one per finished action, with its signed receipts.
 
-use super::problems::unix_ms;
-use super::rfc3339_ms;
 use super::runbooks::record::RunbookRecord;
 use data_encoding::BASE64;
 use prost::Message as _;
@@ -11,6 +9,8 @@ use zeta_bft_core::protocol::statement::{Codec, Envelope, Receipt, ReceiptKind, 
 use zeta_bft_core::protocol::types::{EpisodeId, SubjectName};
 use zeta_bft_core::wire::v1;
 use zeta_bft_core::wire::{Known, Proto, encode_envelope};
+use zeta_bft_host::dates::rfc3339_ms;
+use zeta_bft_host::dates::unix_ms;
 
 /// Maximum bytes that protobuf needs for one entry's tag and length.
 const FIELD: usize = 8;

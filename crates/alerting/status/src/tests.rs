@@ -15,6 +15,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{self, Next, Obstacle, Restraint, SubjectFacts};
 use zeta_bft_core::protocol::warden::gate::FleetAlert;
 use zeta_bft_core::wire::decode_envelope;
+use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_published::warnings::Warning;
 
 fn shown(view: &WardenView) -> v1::QuorumView {

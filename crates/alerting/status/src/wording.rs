@@ -97,7 +97,7 @@ pub fn counts(view: &QuorumView) -> String {
 /// A start time and its age, such as `2026-12-25T21:58:04Z (12 min ago)`. Both times are Unix milliseconds.
 pub fn since(since_ms: u64, now_ms: u64) -> String {
     let age = span(Duration::from_secs((now_ms.saturating_sub(since_ms) / 1000).max(1)));
-    format!("{} ({age} ago)", super::rfc3339_s(since_ms / 1000))
+    format!("{} ({age} ago)", zeta_bft_host::dates::rfc3339_s(since_ms / 1000))
 }
 
 /// The warden's line in `systemctl status`. It contains no ages or countdowns, so it changes only when the state does.

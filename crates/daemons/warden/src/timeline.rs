@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{EpisodeId, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::WardenEvent;
+use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_net::v1;
-use zeta_bft_status::rfc3339_ms;
 use zeta_bft_status::runbooks::record::RunbookRecord;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

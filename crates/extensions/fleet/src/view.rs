@@ -14,7 +14,7 @@ use crate::switch::Switch;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use zeta_bft_host::clock;
-use zeta_bft_status::rfc3339_ms;
+use zeta_bft_host::dates::rfc3339_ms;
 
 /// How many recent uses of `zeta-bft fleet unlock` are shown.
 const UNLOCKS: usize = 5;

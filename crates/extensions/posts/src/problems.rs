@@ -7,8 +7,9 @@ use crate::plan::RefusedPlacement;
 use crate::status;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_host::dates::unix_ms;
 use zeta_bft_status::problems::disk::FullDisk;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity, posts, ticks, unix_ms};
+use zeta_bft_status::problems::{Kind, Node, Problem, Severity, posts, ticks};
 use zeta_bft_untrusted as untrusted;
 
 const SEE_POSTS: &str = "Run `zeta-bft posts`.";

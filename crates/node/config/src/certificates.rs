@@ -6,6 +6,7 @@ use crate::Settings;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
+use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::{Manager, Paths, last_valid_config};
 use zeta_bft_host::{clock, files};
 use zeta_bft_k3s::certificates::validity_of;
@@ -14,7 +15,6 @@ use zeta_bft_k3s::options::K3sConfig;
 use zeta_bft_k3s::{Credential, Role};
 use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
-use zeta_bft_status::rfc3339_s;
 
 const CERTIFY: &str = "Run `zeta-bft certify --ca-key FILE` with the CA's key. Nothing needs a restart.";
 const CERTIFY_INSPECTOR: &str = "Run `zeta-bft certify --ca-key FILE --inspector NAME --into DIR`, and copy DIR to that \

@@ -23,6 +23,7 @@ use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::wire::Known;
+use zeta_bft_host::dates::unix_ms;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::changes::Changes;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
@@ -31,7 +32,7 @@ use zeta_bft_settings::duration::span;
 use zeta_bft_status::advice;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Assessment, Health};
-use zeta_bft_status::problems::{Kind, Problem, Severity, committee, unix_ms, wrappers};
+use zeta_bft_status::problems::{Kind, Problem, Severity, committee, wrappers};
 use zeta_bft_status::site::Site;
 use zeta_bft_status::wording;
 

@@ -12,6 +12,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
+use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::SubjectView;
 use zeta_bft_paging::notice::Notice;
@@ -20,7 +21,7 @@ use zeta_bft_status::attention::Attention;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::page_text::{Field, PageText, SEPARATOR};
 use zeta_bft_status::site::Site;
-use zeta_bft_status::{rfc3339_s, wording};
+use zeta_bft_status::wording;
 use zeta_bft_untrusted::mask::mask_lines;
 use zeta_bft_untrusted::{field, quoted};
 

@@ -60,7 +60,7 @@ mod tests {
             (7, "2.1", "restart", "ok"),
         ];
         let receipts = receipts.map(|(second, episode, action, outcome)| HistoryEntry {
-            at: zeta_bft_status::rfc3339_s(second),
+            at: zeta_bft_host::dates::rfc3339_s(second),
             episode: episode.into(),
             action: action.into(),
             outcome: Some(outcome.into()),

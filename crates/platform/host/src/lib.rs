@@ -9,6 +9,8 @@ pub mod rate;
 #[cfg(feature = "node")]
 pub mod config_watch;
 #[cfg(feature = "node")]
+pub mod dates;
+#[cfg(feature = "node")]
 pub mod log;
 #[cfg(feature = "node")]
 pub mod output_tail;

@@ -15,8 +15,8 @@ use crate::{Credential, Probe, ProbeError, Role, Sample};
 use renewal::Holder;
 use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitState, Verdict};
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_published::warnings::Warning;
-use zeta_bft_status::rfc3339_s;
 
 /// The rule under which a k3s is shown while the credential fails.
 const READINESS_UNKNOWN: &str = "answers-readiness-unknown";

@@ -14,7 +14,7 @@ use crate::table::Table;
 use crate::when::quoted;
 use std::path::Path;
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, UnitState};
-use zeta_bft_status::rfc3339_s;
+use zeta_bft_host::dates::rfc3339_s;
 
 pub(crate) const ETCD_DAMAGED: &str = "etcd-damaged";
 const DAMAGE_RULES: [&str; 2] = ["sqlite-damaged", ETCD_DAMAGED];

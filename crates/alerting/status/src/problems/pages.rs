@@ -1,7 +1,8 @@
 //! Reports undelivered pages.
 
-use super::{Kind, Node, Problem, Severity, unix_ms};
+use super::{Kind, Node, Problem, Severity};
 use zeta_bft_core::wire::v1::PageBacklog;
+use zeta_bft_host::dates::unix_ms;
 
 pub(super) fn problems(node: &Node) -> Vec<Problem> {
     node.undelivered.destinations.iter().map(of_backlog).collect()

@@ -26,7 +26,7 @@ pub async fn hold(mut fleet: Fleet, on: bool, duration: Option<Duration>, reason
     let (earlier, serial) =
         set(&mut fleet, SwitchName::Hold, |next| Switch { on, until_ms, ..next }, reason, None).await?;
     if on && earlier.is_on(clock::unix_ms()) {
-        let end = earlier.until_ms.map_or_else(|| "released".to_owned(), zeta_bft_status::rfc3339_ms);
+        let end = earlier.until_ms.map_or_else(|| "released".to_owned(), zeta_bft_host::dates::rfc3339_ms);
         let replaced = format!("replaced the hold until {end}, set on {}: {}", earlier.by, earlier.reason);
         say!("{}", untrusted::line(&replaced));
     }

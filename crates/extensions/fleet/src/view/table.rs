@@ -5,7 +5,7 @@ use crate::status::K3s;
 use crate::view::{FleetView, NodeView};
 use zeta_bft_cli::terminal::Terminal;
 use zeta_bft_host::clock;
-use zeta_bft_status::problems::unix_ms;
+use zeta_bft_host::dates::unix_ms;
 use zeta_bft_untrusted as untrusted;
 
 const HEADER: [&str; 8] = ["NODE", "HEALTH", "K3S", "POSTS", "MODE", "VERSION", "LAST REPAIR", "AGE"];

@@ -7,8 +7,9 @@ use crate::settings::FleetSettings;
 use crate::view::{FleetView, NodeView};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use zeta_bft_host::dates::unix_ms;
+use zeta_bft_status::problems::Kind;
 use zeta_bft_status::problems::fleet::{BREAKER_ADVICE, SILENT_ADVICE, SLOT_ADVICE, UNREACHABLE_ADVICE};
-use zeta_bft_status::problems::{Kind, unix_ms};
 use zeta_bft_untrusted as untrusted;
 
 #[derive(Debug)]

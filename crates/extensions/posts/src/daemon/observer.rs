@@ -18,10 +18,10 @@ use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::wire::Known;
 use zeta_bft_harness::pace::untested_repair;
 use zeta_bft_host::clock;
+use zeta_bft_host::dates::unix_ms;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_status::health::{Assessment, FirstTick, Health, assess};
-use zeta_bft_status::problems::unix_ms;
 
 /// How long the post's main loop waits for one answer from the warden or from systemd.
 const ANSWER_WAIT: Duration = Duration::from_millis(400);

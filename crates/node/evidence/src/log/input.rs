@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 use std::sync::LazyLock;
-use zeta_bft_status::rfc3339_s;
+use zeta_bft_host::dates::rfc3339_s;
 
 /// How much of the end of a log file is read.
 const FILE_TAIL: u64 = 1024 * 1024;

@@ -3,11 +3,11 @@
 use crate::document::Lines;
 use crate::limit::{self, SOURCE_LIMIT};
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::tick_log::TickLog;
 use zeta_bft_report::{Label, Report, client};
 use zeta_bft_status::problems::{Kind, Problem};
-use zeta_bft_status::rfc3339_s;
 
 pub(crate) struct Findings {
     pub(crate) report: Report,

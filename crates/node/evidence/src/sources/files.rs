@@ -4,9 +4,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_host::clock;
+use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::users::Login;
 use zeta_bft_settings::duration::span;
-use zeta_bft_status::rfc3339_s;
 
 /// Large enough for the socket and mount tables of a busy node.
 const MAX_FILE: u64 = 16 * 1024 * 1024;

@@ -6,9 +6,9 @@ use crate::limit;
 use std::path::Path;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
+use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::tools;
 use zeta_bft_settings::duration::span;
-use zeta_bft_status::rfc3339_s;
 
 /// Kernel limits that a Kubernetes node often reaches.
 const LIMITS: [&str; 4] = [

@@ -10,9 +10,9 @@ use super::{FailingPod, Fault, Workload};
 use crate::settings::is_node_name;
 use serde::{Deserialize, Deserializer};
 use std::ops::Range;
+use zeta_bft_host::dates::unix_ms;
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::{Figure, Sentence};
-use zeta_bft_status::problems::unix_ms;
 use zeta_bft_untrusted as untrusted;
 
 /// A container that runs this long is not in a crash loop. The kubelet resets its back-off after the same time.

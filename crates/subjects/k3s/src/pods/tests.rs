@@ -9,8 +9,8 @@ use super::*;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_published::warnings::Warning;
-use zeta_bft_status::rfc3339_s;
 
 const FAILING: &str = include_str!("../../../../../tests/fixtures/k3s/pods/failing.json");
 const EVICTED: &str = include_str!("../../../../../tests/fixtures/k3s/pods/evicted.json");

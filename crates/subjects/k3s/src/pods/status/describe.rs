@@ -1,7 +1,7 @@
 //! Describes a failing pod for the evidence document, from the same fields that decide whether it fails.
 
 use super::{Container, Object, Pod, Times, name, word};
-use zeta_bft_status::rfc3339_s;
+use zeta_bft_host::dates::rfc3339_s;
 
 pub struct PodDescription {
     /// `NAMESPACE/KIND/NAME`.
