@@ -24,8 +24,9 @@
         config.zeta.bft.package = lib.mkDefault self.packages.${pkgs.stdenv.hostPlatform.system}.default;
       };
 
-      checks = perSystem (system: {
-        vm = nixpkgs.legacyPackages.${system}.testers.runNixOSTest (import ./tests/services/nixos/vm self.nixosModules.default);
-      });
+      # The two checks differ only if the two inputs do.
+      checks = perSystem (system:
+        let vm = input: input.legacyPackages.${system}.testers.runNixOSTest (import ./tests/services/nixos/vm self.nixosModules.default);
+        in { vm = vm nixpkgs; vm-26_05 = vm nixpkgs-rust; });
     };
 }

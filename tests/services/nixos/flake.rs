@@ -35,6 +35,25 @@ fn the_vm_tests_node_gets_the_flakes_package() {
     assert_eq!(settings(&node.node_toml()).personas.len(), 3);
 }
 
+/// `vm-26_05` stays on `nixpkgs-rust`, because `nixpkgs` may follow a system of another release.
+#[test]
+fn each_released_check_runs_the_vm_test_on_its_input() {
+    let module = r#"{ lib, ... }:
+let
+  systems = [ "x86_64-linux" "aarch64-linux" ];
+  input = name: {
+    inherit lib;
+    legacyPackages = lib.genAttrs systems (system: { testers.runNixOSTest = test: [ name system test.testScript ]; });
+  };
+  self = (import ./flake.nix).outputs { inherit self; nixpkgs = input "nixpkgs"; nixpkgs-rust = input "nixpkgs-rust"; };
+  script = (import ./tests/services/nixos/vm self.nixosModules.default).testScript;
+  runs = system: check: name: self.checks.${system}.${check} == [ name system script ];
+in
+assert builtins.all (system: runs system "vm" "nixpkgs" && runs system "vm-26_05" "nixpkgs-rust") systems;
+{ }"#;
+    node(module);
+}
+
 #[test]
 fn an_old_rust_without_the_flake_is_explained() {
     let error = evaluate_with_rust("{ zeta.bft.active = true; }", OLD_RUST).err().expect("the build would fail");
