@@ -10,6 +10,7 @@ mod features;
 mod listing;
 mod node;
 mod node_list;
+mod notes;
 mod observed;
 mod older_peers;
 mod outages;
@@ -30,8 +31,9 @@ const SECOND: Release = Release("released-33b396c");
 const THIRD: Release = Release("released-229dd16");
 const FOURTH: Release = Release("released-c23d3bf6");
 const FIFTH: Release = Release("released-46003824");
+const SIXTH: Release = Release("released-bb7163ff");
 /// All releases, oldest first.
-const RELEASES: [Release; 5] = [FIRST, SECOND, THIRD, FOURTH, FIFTH];
+const RELEASES: [Release; 6] = [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH];
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {

@@ -1,6 +1,6 @@
 //! Runs the current binary on a private copy of the state that an earlier release wrote.
 
-use crate::{FIFTH, FIRST, FOURTH, Release, SECOND, THIRD};
+use crate::{FIRST, FOURTH, Release, SECOND, THIRD};
 use rustix::process::Signal;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -75,9 +75,9 @@ impl Node {
         node
     }
 
-    /// A copy of the fifth release's node. A restart has not helped lior, and the page about that is undelivered.
-    pub fn with_outage() -> Self {
-        let node = Self { dir: unpack(FIFTH), up: None, _etcd: None };
+    /// A copy of the fifth or the sixth release's node. A restart has not helped lior, and the page about that is undelivered.
+    pub fn with_outage(release: Release) -> Self {
+        let node = Self { dir: unpack(release), up: None, _etcd: None };
 
         // The page is as if queued just now, so that no repeat can stand in for it.
         let file = "state/warden/pages.json";

@@ -1,8 +1,8 @@
-//! Tests that what the fifth release stored about outages opens without loss.
+//! Tests that what the fifth and the sixth release stored about outages opens without loss.
 
-use crate::FIFTH;
 use crate::node::{JOURNAL, Node};
 use crate::state::new_history;
+use crate::{FIFTH, Release, SIXTH};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,6 +14,7 @@ use zeta_bft_k3s::discovery::Setup;
 use zeta_bft_paging::notice::Notice;
 use zeta_bft_status::problems::disk::growth::Growth;
 use zeta_bft_status::problems::warden::{Fault, LastError};
+use zeta_bft_status::results::Results;
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap()
@@ -26,7 +27,13 @@ fn field(file: &str, name: &str) -> String {
 
 #[test]
 fn an_upgraded_node_delivers_the_page_about_an_outage_and_keeps_its_history() {
-    let mut node = Node::with_outage();
+    for release in [FIFTH, SIXTH] {
+        assert_outage_is_kept(release);
+    }
+}
+
+fn assert_outage_is_kept(release: Release) {
+    let mut node = Node::with_outage(release);
     let spool = json(&node.read("state/warden/pages.json"));
     let notice: Notice = read_whole(&spool["queue"][0]["notice"].to_string());
     let lior = |node: &Node| json(&node.read("state/posts/state.json"))["state"]["personas"]["lior"].clone();
@@ -34,13 +41,13 @@ fn an_upgraded_node_delivers_the_page_about_an_outage_and_keeps_its_history() {
 
     fs::write(node.path("pager-up"), "").unwrap();
     node.start_agents();
-    new_history(&node, FIFTH);
-    assert!(contains(&node.quorum(), &json(&FIFTH.read("quorum.json"))));
+    new_history(&node, release);
+    assert!(contains(&node.quorum(), &json(&release.read("quorum.json"))));
 
     let started = jiff::Timestamp::from_millisecond(notice.started_ms.try_into().unwrap()).unwrap();
     let start = format!("firing ladder_spent {}", started.strftime("%FT%T"));
     // The repair is described as it is at delivery.
-    let repair = notice.fields[0].text.strip_suffix(". See `zeta-bft explain lior`").unwrap();
+    let repair = notice.fields[0].text.trim_end_matches(". See `zeta-bft explain lior`");
     let is_the_page = |page: &str| page.starts_with(&start) && page.contains(repair);
     node.wait_for(&start, |_| node.read("pages").lines().any(is_the_page));
 
@@ -51,8 +58,28 @@ fn an_upgraded_node_delivers_the_page_about_an_outage_and_keeps_its_history() {
 
     node.stop();
     assert_eq!(node.read("pages").matches("firing ladder_spent").count(), 1);
-    fs::write(node.path("history.jsonl"), FIFTH.read("history.jsonl")).unwrap();
+    fs::write(node.path("history.jsonl"), release.read("history.jsonl")).unwrap();
     node.stdout(&format!("verify {JOURNAL} history.jsonl state/agent-vera/last.receipt"));
+}
+
+#[test]
+fn an_upgraded_node_still_knows_which_repairs_helped() {
+    let mut node = Node::with_outage(SIXTH);
+    let paths = Paths::below(&node.path(""));
+    let file = "state/warden/repair-results.json";
+    let released = node.read(file);
+
+    let results = Results::load(&paths);
+    fs::remove_file(node.path(file)).unwrap();
+    results.save(&paths).unwrap();
+    assert_whole(&json(&node.read(file)), &released);
+
+    fs::write(node.path(file), released).unwrap();
+    node.start_agents();
+    for (subject, result) in [("vera", "ran and helped"), ("lior", "ran but did not help")] {
+        let history = node.stdout(&format!("history {subject}"));
+        assert!(history.contains(result), "{history}");
+    }
 }
 
 #[test]
@@ -69,6 +96,13 @@ fn the_last_stable_run_of_k3s_and_its_probe_settings_are_read_whole() {
 
     let setup: Setup = read_whole(&field("k3s-setup", "setup"));
     assert_eq!(setup.kubelet.unwrap().to_string(), "127.0.0.1:10248");
+}
+
+#[test]
+fn the_hosts_of_an_external_datastore_are_read_whole() {
+    let released = json(&SIXTH.read("files/k3s-setup.json"))["setup"].to_string();
+    let setup: Setup = read_whole(&released);
+    assert_eq!(serde_json::json!(setup)["etcd"]["external_hosts"], "127.0.0.1:5432");
 }
 
 #[test]

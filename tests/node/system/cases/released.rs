@@ -13,6 +13,8 @@ super::tests! {
     kept_settings_k3s_files_and_a_stop_of_the_previous_release_are_used,
     loosened_settings_and_failed_updates_of_the_previous_release_are_known,
     endings_probes_and_pages_of_the_previous_release_are_known,
+    lost_restrictions_and_denied_calls_of_the_previous_release_are_known,
+    a_node_without_personas_of_the_previous_release_keeps_its_subjects_and_its_alerts,
 }
 
 const RECORDING: &[u8] = include_bytes!("../../../fixtures/released-33b396c/adoption.tar.gz");
@@ -20,6 +22,8 @@ const INSTALLED: &[u8] = include_bytes!("../../../fixtures/released-229dd16/inst
 const KEPT: &[u8] = include_bytes!("../../../fixtures/released-c23d3bf6/kept.tar.gz");
 const PERSONAS: &[u8] = include_bytes!("../../../fixtures/released-46003824/personas.tar.gz");
 const OUTAGES: &[u8] = include_bytes!("../../../fixtures/released-46003824/outages.tar.gz");
+const RESTRICTIONS: &[u8] = include_bytes!("../../../fixtures/released-bb7163ff/restrictions.tar.gz");
+const SERVICES: &[u8] = include_bytes!("../../../fixtures/released-bb7163ff/services.tar.gz");
 
 fn units_adopted_by_the_previous_release_still_run_and_can_be_restored(
     stage: &'static Stage,
@@ -90,22 +94,23 @@ fn k3s_runbooks_restore_the_copies_and_undo_the_steps_of_the_previous_release(
     Ok(())
 }
 
+fn root_policy(node: &Node) -> Compiled {
+    let text = node.ask(&["cat", "/var/lib/zeta-bft-config/root-policy.json"]);
+    serde_json::from_str(&text).expect("a compiled policy")
+}
+
 fn a_cli_trial_and_the_last_valid_configuration_of_the_previous_release_are_used(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
     let node = upgraded(stage, INSTALLED)?;
-    let root_policy = || {
-        let text = node.ask(&["cat", "/var/lib/zeta-bft-config/root-policy.json"]);
-        serde_json::from_str::<Compiled>(&text).expect("a compiled policy")
-    };
-    let released = root_policy();
+    let released = root_policy(&node);
 
     // From here on, only the last valid configuration names otto's CLI and allows repairs.
     node.sh("echo '[' | tee /etc/zeta-bft/node.toml >/etc/zeta-bft/conf.d/50-recording.toml").expect_ok();
     node.ask(&["systemctl", "start", "zeta-bft.target"]);
     node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
-    node.await_until("root's policy is compiled again", || root_policy().inputs != released.inputs);
-    assert_eq!(root_policy().policy, released.policy);
+    node.await_until("root's policy is compiled again", || root_policy(&node).inputs != released.inputs);
+    assert_eq!(root_policy(&node).policy, released.policy);
 
     // Only the trial's record has the version of the saved copy.
     node.ask(&["zeta-bft", "release", "otto", "--reason", "upgraded"]);
@@ -293,4 +298,84 @@ fn await_delivery(node: &Node, status: &str, page: &Value) {
     let started = jiff::Timestamp::from_millisecond(page["started_ms"].as_i64().unwrap()).unwrap();
     let line = format!("{status} {} {}", page["topic"]["cause"].as_str().unwrap(), started.strftime("%FT%T"));
     node.await_until(&line, || node.sh("cat /var/lib/zeta-bft-page/delivered").out.contains(&line));
+}
+
+fn lost_restrictions_and_denied_calls_of_the_previous_release_are_known(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let node = upgraded(stage, RESTRICTIONS)?;
+    let status = || node.sh("zeta-bft status").out;
+
+    // A lost restriction is listed for a day.
+    let state = "/var/lib/zeta/otto/.local/state/zeta-bft-rollback/otto/settings/state.json";
+    let now_ms = zeta_bft_host::clock::unix_ms();
+    node.ask(&["sed", "-Ei", &format!(r#"s/"at_ms": [0-9]+/"at_ms": {now_ms}/"#), state]);
+    node.sh("systemctl disable zeta-lior && systemctl start zeta-bft.target").expect_ok();
+    node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
+
+    // Only the stored state says that a tick has deleted the file, and that another file has lost its deny rule.
+    let settings = || json(&node, "/var/lib/zeta/otto/.claude/settings.json");
+    node.ask(&["zeta-bft", "release", "otto", "--reason", "upgraded"]);
+    node.await_until("the settings are restored", || settings()["permissions"]["deny"][0] == "WebFetch");
+    node.await_state("otto", "healthy");
+    node.await_until("the lost rule is listed", || {
+        status().lines().any(|line| line.contains("settings.local.json") && line.contains("permissions.deny"))
+    });
+
+    // vera's calls are still denied. With another digest of its task, their series would begin again.
+    let calls = || json(&node, "/run/zeta-bft/wrap-vera/notes.json")["calls"].clone();
+    let released: Value =
+        serde_json::from_str(include_str!("../../../fixtures/released-bb7163ff/files/notes-denied.json")).unwrap();
+    node.await_state("vera", "healthy");
+    node.await_until("the warning keeps its start", || calls()["since_ms"] == released["calls"]["since_ms"]);
+
+    // Only the agents' markers say that lior has worked before, and so does not merely wait for its CLI.
+    node.sh(
+        "set -e; zeta-bft hold lior --reason test; rm /var/lib/zeta/lior/bin/cli; systemctl enable --now zeta-lior",
+    )
+    .expect_ok();
+    node.await_until("lior is failing", || status().contains("lior: failing"));
+    node.verify();
+    Ok(())
+}
+
+fn a_node_without_personas_of_the_previous_release_keeps_its_subjects_and_its_alerts(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let node = upgraded(stage, SERVICES)?;
+    let status = || node.sh("zeta-bft status").out;
+    let spool = json(&node, "/var/lib/zeta-bft/warden/pages.json");
+    let released = root_policy(&node);
+    let compiled = node.file("/var/lib/zeta-bft-config/root-policy.json");
+    node.ask(&["rm", "/var/lib/zeta-bft-config/root-policy.json"]);
+
+    // k3s's program is not recorded, so its unit stays disabled.
+    node.sh("set -e; rm /etc/crash; touch /etc/pager-up; systemctl enable --now web db crasher; systemctl start zeta-bft.target")
+        .expect_ok();
+    node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
+    node.await_until("root's policy is compiled again", || compiled.exists());
+    assert_eq!(root_policy(&node).policy, released.policy);
+    node.await_until("otto is stopped on purpose", || status().contains("otto: stopped by the configuration"));
+
+    node.ask(&["zeta-bft", "release", "crasher", "--reason", "upgraded"]);
+    for delivery in spool["queue"].as_array().unwrap() {
+        let notice = &delivery["notice"];
+        await_delivery(&node, if notice["ended_ms"].is_null() { "firing" } else { "resolved" }, notice);
+    }
+
+    // db's page ends only if the recorded drop-in lets the agents run its probe.
+    for alert in spool["alerts"].as_array().unwrap().iter().filter(|alert| alert["outage"].is_object()) {
+        await_delivery(&node, "resolved", alert);
+    }
+
+    // Only `init`'s marker says that otto has never worked.
+    node.ask(&["systemctl", "enable", "--now", "zeta-otto"]);
+    node.await_until("otto waits", || status().contains("otto: waits for its CLI"));
+
+    node.ask(&["/usr/share/zeta-bft/k3s/runbook", "undo", "roll-back-token", "k3s.service", "/var/lib/rancher/k3s"]);
+    let read = |file| node.ask(&["cat", &format!("/var/lib/rancher/k3s/server/{file}")]);
+    assert_eq!(read("token"), "K10constructed::server:wrong");
+    assert_eq!(read("cred/passwd"), "wrong,server,server,k3s:server");
+    node.verify();
+    Ok(())
 }

@@ -395,3 +395,28 @@ fn a_k3s_upgrade_and_an_unclean_reboot_are_detected_in_the_log() {
     let found = changes(&[&kernel("6.12.1"), &run(old, 1, 30), stop, boot, &kernel("6.18.2"), &run(old, 2, 1)]);
     assert_eq!(found.unwrap().way_back, "Boot kernel 6.12.1.");
 }
+
+/// Release 0.5.0 wrote the file; see `tests/fixtures/released/README.md`.
+#[test]
+fn a_released_record_is_read_whole_and_still_names_its_change() {
+    let released = include_str!("../../../../../tests/fixtures/released-bb7163ff/files/k3s-stable.json");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("k3s.json");
+    std::fs::write(&path, released).unwrap();
+    let mut record = Record::open(path.clone(), BootId([1; 16]));
+
+    let experience = record.experience();
+    assert_eq!(Vec::from_iter(&experience.nodes), ["node-1", "node-2"]);
+    assert!(experience.service.is_some() && experience.service_outage.is_some());
+
+    // A record is written only after a change.
+    for experience in [Default::default(), experience] {
+        record.pending_write(&experience).unwrap()();
+    }
+    let written: serde_json::Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
+    testkit::whole::assert_whole(&written, released);
+
+    record.note(Timestamp::ZERO, &serde_json::from_value(written["worked"]["with"].clone()).unwrap(), false);
+    let changes = record.changes_for("").unwrap();
+    assert!(changes.what.contains("from node-1 to node-2") && changes.what.contains("10 s"), "{changes}");
+}

@@ -1,4 +1,4 @@
-//! Reads the pager's files as release 0.4.0 wrote them; see `tests/fixtures/released/README.md`.
+//! Reads the pager's files as releases 0.4.0 and 0.5.0 wrote them; see `tests/fixtures/released/README.md`.
 
 use super::incidents::now;
 use crate::error_digests;
@@ -11,10 +11,12 @@ use zeta_bft_alerter::{Alerter, Facts, Notice, Settings};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::paths::Paths;
 
-const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixtures/released-46003824/files");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixtures");
 
+/// Reads the file from the first release that has a recording of this name.
 pub(in crate::pager) fn recorded(name: &str) -> String {
-    fs::read_to_string(format!("{FILES}/{name}.json")).unwrap()
+    let read = |commit| fs::read_to_string(format!("{FIXTURES}/released-{commit}/files/{name}.json"));
+    read("46003824").or_else(|_| read("bb7163ff")).unwrap()
 }
 
 #[test]
@@ -46,6 +48,25 @@ fn the_open_alerts_of_that_spool_keep_their_start_and_are_all_resolved() {
         }
     }
     assert_eq!(open, BTreeSet::new());
+}
+
+#[test]
+fn an_alerter_resumes_with_all_that_the_operator_was_told_and_every_wait() {
+    for name in ["pages-told", "pages-unseen", "pages-waiting"] {
+        let released = recorded(name);
+        let spool = Spool::parse(released.as_bytes()).unwrap();
+        assert_whole(&spool, &released);
+
+        // The memory is taken as it is, because the recording is of another boot.
+        let memory = &serde_json::from_str::<serde_json::Value>(&released).unwrap()["memory"];
+        let start = spool.alerts.iter().filter_map(|page| page.raised_ms).max().unwrap() / 1000 + 600;
+        let mut sent = Sent::default();
+        sent.restore(Timestamp::ZERO, spool.alerts);
+        let saved = serde_json::from_value(memory.clone()).unwrap();
+        let alerter = Alerter::resume(Settings::default(), now(start), sent.for_alerter(start * 1000), saved);
+
+        assert_whole(&alerter.memory(), &memory.to_string());
+    }
 }
 
 #[test]

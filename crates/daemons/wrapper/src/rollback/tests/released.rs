@@ -1,17 +1,21 @@
-//! Reads the wrapper's files as release 0.4.0 wrote them; see `tests/fixtures/released/README.md`.
+//! Reads the wrapper's files as releases 0.4.0 and 0.5.0 wrote them; see `tests/fixtures/released/README.md`.
 
 use crate::judge::PersonaHistory;
 use crate::rollback::record::Record;
+use crate::rollback::store::{Manifest, Store};
 use crate::rollback::unfinished;
 use std::collections::BTreeMap;
 use std::fs;
+use std::process::Command;
 use tempfile::TempDir;
 use testkit::whole::{assert_whole, read_whole};
 
-const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixtures/released-46003824/files");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixtures");
 
+/// Reads the file from the first release that has a recording of this name.
 fn recorded(name: &str) -> String {
-    fs::read_to_string(format!("{FILES}/{name}.json")).unwrap()
+    let read = |commit| fs::read_to_string(format!("{FIXTURES}/released-{commit}/files/{name}.json"));
+    read("46003824").or_else(|_| read("bb7163ff")).unwrap()
 }
 
 /// A directory in which the recording `name` is stored as `file`.
@@ -59,4 +63,34 @@ fn the_unfinished_runs_of_an_update_still_count() {
 fn the_history_of_failing_tools_is_read_whole() {
     let histories: BTreeMap<String, PersonaHistory> = read_whole(&recorded("tools-failing"));
     assert!(histories["otto"].shell_has_worked());
+}
+
+#[test]
+fn the_failure_of_an_update_is_read_whole() {
+    let record = Record::read(store_with("trial-update-failure", "trial.json").path(), 0);
+    assert_whole(&record, &recorded("trial-update-failure"));
+    assert!(record.has_metadata_ids && record.update_failure.is_some());
+}
+
+#[test]
+fn the_histories_of_working_and_of_denied_calls_are_read_whole() {
+    let working: BTreeMap<String, PersonaHistory> = read_whole(&recorded("tools-working"));
+    assert!(working["otto"].shell_has_worked() && working["otto"].warning().is_none());
+
+    let denied: BTreeMap<String, PersonaHistory> = read_whole(&recorded("tools-denied"));
+    assert!(denied["vera"].warning().unwrap().lacks_permission);
+}
+
+#[test]
+fn an_update_that_was_set_aside_still_matches_its_outline() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = "var/lib/zeta/lior/.local/state/zeta-bft-rollback/lior/replaced";
+    let archive = format!("{FIXTURES}/released-bb7163ff/restrictions.tar.gz");
+    let tar = Command::new("tar").args(["--no-same-owner", "-xpzf", &archive, dir]).current_dir(&root).status();
+    assert!(tar.unwrap().success());
+
+    let store = root.path().join(dir);
+    let manifest = Manifest::read(&store).unwrap();
+    assert_whole(&manifest, &recorded("manifest-replaced"));
+    assert_eq!(Store::lock(&store).unwrap().verified(&manifest).unwrap().len(), 1);
 }

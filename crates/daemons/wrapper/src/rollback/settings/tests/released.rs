@@ -1,8 +1,8 @@
-//! Reads `state.json` as release 0.4.0 wrote it; see `tests/fixtures/released/README.md`.
+//! Reads `state.json` as releases 0.4.0 and 0.5.0 wrote it; see `tests/fixtures/released/README.md`.
 
 use crate::rollback::settings::hooks::Script;
 use crate::rollback::settings::notes;
-use crate::rollback::settings::state::{State, Suspicion};
+use crate::rollback::settings::state::{Period, Remedy, State, Suspicion};
 use crate::rollback::tests::released::{store_with, without};
 use std::path::Path;
 use testkit::whole::assert_whole;
@@ -45,4 +45,30 @@ fn a_restore_that_was_undone_is_not_reported_as_a_restore() {
 
     assert_eq!(restore.files.len(), 1);
     assert!(notes::of_restore(Path::new(""), &restore).is_none());
+}
+
+#[test]
+fn damage_that_keeps_a_restriction_out_of_force_still_does() {
+    for (case, damage, remedy) in [
+        ("ignored", Damage::Ignored, Remedy::Votes),
+        ("deleted", Damage::Deleted, Remedy::Votes),
+        ("unreadable", Damage::Unreadable, Remedy::Edit),
+    ] {
+        let state = read(case);
+        let found: Vec<_> = state.findings().map(|finding| (finding.damage, finding.remedy)).collect();
+
+        assert_eq!(found, [(damage, remedy)], "{case}");
+        assert!(state.is_exposed(), "{case}");
+    }
+}
+
+#[test]
+fn a_restriction_that_a_tick_removed_is_still_named() {
+    let note = notes::of_loosening(&read("loosened")).unwrap();
+    assert_eq!(note.stage, SettingsStage::Loosened { keys: "permissions.deny".into() });
+}
+
+#[test]
+fn a_tick_that_had_not_ended_is_still_open() {
+    assert_eq!(read("during-tick").period, Period::Interrupted);
 }

@@ -1,0 +1,36 @@
+//! Tests that the notes of the sixth release's wrappers open without loss. A wrapper keeps running until its tick ends, so a
+//! newer warden reads them.
+
+use crate::SIXTH;
+use std::fs;
+use testkit::whole::assert_whole;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_published::settings_note::{Damage, Exposure, SettingsStage};
+use zeta_bft_published::wrapper_notes::Notes;
+
+fn read(case: &str) -> Notes {
+    let dir = tempfile::tempdir().unwrap();
+    let paths = Paths::below(dir.path());
+    let released = SIXTH.read(&format!("files/notes-{case}.json"));
+    fs::create_dir_all(paths.run().join("wrap-otto")).unwrap();
+    fs::write(paths.run().join("wrap-otto/notes.json"), &released).unwrap();
+
+    let notes = Notes::read(&paths, &PersonaId::new("otto").unwrap()).unwrap();
+    assert_whole(&notes, &released);
+    notes
+}
+
+#[test]
+fn a_note_on_denied_calls_is_read_whole() {
+    assert!(read("denied").calls.unwrap().lacks_permission);
+}
+
+#[test]
+fn notes_on_lost_restrictions_are_read_whole() {
+    let loosened = &read("loosened").settings[0];
+    assert_eq!(loosened.stage, SettingsStage::Loosened { keys: "permissions.deny".into() });
+
+    let halted = &read("halted").settings[0];
+    assert_eq!((halted.damage, halted.exposure), (Damage::Deleted, Some(Exposure::Halted)));
+}
