@@ -40,6 +40,7 @@ fn kill(world: &mut World, subject: &SubjectName) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_crash_is_repaired_within_two_message_delays() {
     // Make the network delay long, so that it dominates the repair time. The other stages take a few milliseconds each:
     // systemd's D-Bus signal, the journal write, the warden's final check and the process start.
@@ -57,6 +58,7 @@ fn a_crash_is_repaired_within_two_message_delays() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_hung_process_is_replaced_within_the_hang_and_challenge_timeouts() {
     for seed in 0..5 {
         let mut world = at_rest(seed, Plan::calm(3));
@@ -79,12 +81,14 @@ fn breaks_no_rule(seed: u64) {
 /// Regression test: two of five vendors still reported a crashed unit as UP, which restarted the wait for approval
 /// every millisecond.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn seed_575767_asks_once_for_the_approval_of_a_repair() {
     breaks_no_rule(575_767);
 }
 
 /// Regression test: a withdrawal that named another round left the vote in place, and that vote completed the quorum.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn seed_705370_does_not_count_a_withdrawn_vote() {
     breaks_no_rule(705_370);
 }
@@ -92,11 +96,13 @@ fn seed_705370_does_not_count_a_withdrawn_vote() {
 /// Regression test for a simulator bug: after a stall, the warden's timers resumed up to 20 ms before its sockets. A
 /// challenge then timed out before it was sent.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn seed_364878_sends_the_challenge_before_timing_it_out() {
     breaks_no_rule(364_878);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_suspend_or_a_clock_jump_triggers_no_repair() {
     for seed in 0..40 {
         let mut world = at_rest(seed, Plan { ed25519: false, ..Plan::calm(3) });
@@ -117,6 +123,7 @@ fn a_suspend_or_a_clock_jump_triggers_no_repair() {
 /// A starved process is hard to tell from a hung one: the simulator, like the kernel, reports a wait for a CPU only
 /// after the wait has ended.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_process_starved_or_blocked_during_its_challenge_is_not_repaired() {
     for (seed, breath) in (0..6).flat_map(|seed| [(seed, Responsiveness::Starved), (seed, Responsiveness::Blocked)]) {
         for subject in [SubjectName::wrapper(&persona(0)), SubjectName::agent(&persona(1))] {
@@ -133,6 +140,7 @@ fn a_process_starved_or_blocked_during_its_challenge_is_not_repaired() {
 /// With five vendors and q = 2, one quorum can report DOWN while the last reports of two hung agents still form a
 /// quorum for UP. Those stale reports must not end the wait for the operator's approval.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn stale_up_reports_do_not_cancel_a_wait_for_approval() {
     for seed in 0..5 {
         let mut plan = Plan { f: 1, q: 2, ..Plan::calm(5) };
@@ -153,6 +161,7 @@ fn stale_up_reports_do_not_cancel_a_wait_for_approval() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn an_external_restart_aborts_the_repair_even_if_the_fault_recurs() {
     let subject = SubjectName::wrapper(&persona(0));
     let faults = [
@@ -178,6 +187,7 @@ fn an_external_restart_aborts_the_repair_even_if_the_fault_recurs() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn wrappers_killed_at_once_are_each_repaired_exactly_once() {
     for seed in 0..5 {
         let mut world = at_rest(seed, Plan::calm(3));
@@ -197,6 +207,7 @@ fn guises() -> impl Iterator<Item = ActorChoice> {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn one_liar_cannot_trigger_a_repair_of_a_healthy_subject() {
     for (seed, guise) in (0..).zip(guises()) {
         let mut world = at_rest(seed, Plan { liars: Liars::One, guise, ..Plan::calm(3) });
@@ -212,6 +223,7 @@ fn one_liar_cannot_trigger_a_repair_of_a_healthy_subject() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn f_colluding_liars_cannot_trigger_a_repair_of_a_healthy_subject() {
     for (seed, guise) in (0..).zip(guises()) {
         let mut world = at_rest(seed, Plan { liars: Liars::League, guise, ed25519: false, ..Plan::calm(5) });
@@ -227,6 +239,7 @@ fn f_colluding_liars_cannot_trigger_a_repair_of_a_healthy_subject() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_liar_delays_a_repair_that_does_not_need_it_by_at_most_one_act_timeout() {
     for (seed, guise) in (0..).zip(guises()) {
         let plan = Plan { liars: Liars::One, guise, ..Plan::calm(3) };
@@ -243,6 +256,7 @@ fn a_liar_delays_a_repair_that_does_not_need_it_by_at_most_one_act_timeout() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_faulty_agent_delays_concurrent_repairs_by_at_most_one_action_timeout_each() {
     for (seed, guise) in (0..).zip(guises()) {
         let plan = Plan { liars: Liars::One, guise, ..Plan::calm(3) };
@@ -259,6 +273,7 @@ fn a_faulty_agent_delays_concurrent_repairs_by_at_most_one_action_timeout_each()
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn the_wardens_safety_rules_hold_even_if_every_agent_lies() {
     for seed in 0..20 {
         let mut world = World::new(seed, Plan { liars: Liars::Everybody, ..Plan::hostile(seed) });
@@ -268,6 +283,7 @@ fn the_wardens_safety_rules_hold_even_if_every_agent_lies() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_damaged_journal_prevents_all_repairs() {
     for seed in 0..5 {
         let mut world = at_rest(seed, Plan::calm(3));
@@ -288,6 +304,7 @@ fn a_damaged_journal_prevents_all_repairs() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_held_subject_stays_down_until_its_release() {
     for seed in 0..5 {
         let mut world = at_rest(seed, Plan::calm(3));
@@ -319,6 +336,7 @@ fn ailing(seed: u64, liars: Liars, ailment: K3sFault, wanted: StateName) -> Worl
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn two_of_three_vendors_are_enough_to_restart_a_failing_k3s() {
     for seed in 0..21 {
         let mut world = ailing(seed, Liars::One, K3sFault::Fails { starts: 1 }, StateName::Settling);
@@ -331,6 +349,7 @@ fn two_of_three_vendors_are_enough_to_restart_a_failing_k3s() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn the_kind_of_k3s_fault_selects_the_repair_step_despite_one_faulty_agent() {
     for seed in 0..21 {
         let moved = ailing(seed, Liars::One, K3sFault::EmptyKey, StateName::Settling);
@@ -343,6 +362,7 @@ fn the_kind_of_k3s_fault_selects_the_repair_step_despite_one_faulty_agent() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_suspected_host_problem_freezes_k3s_repairs() {
     for seed in 0..21 {
         // With honest agents, wait for the state `Frozen` (repairs paused). A faulty agent's false CRASH report can
@@ -360,6 +380,7 @@ fn a_suspected_host_problem_freezes_k3s_repairs() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_faulty_agent_is_proven_guilty_if_and_only_if_it_signs_conflicting_statements() {
     for (seed, kind) in (0..).zip(&actors::ALL) {
         let plan = Plan { liars: Liars::One, guise: ActorChoice::Always(kind), ..Plan::calm(3) };

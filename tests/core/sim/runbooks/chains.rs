@@ -48,6 +48,7 @@ fn runbooks_that_do_not_help_are_undone_in_reverse_order() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_power_cut_at_any_point_of_a_chain_ends_fixed_undone_or_held() {
     for effects in [[Half, Half], [Half, Nothing]] {
         let mut uncut = Node::new(by_check(&effects));
