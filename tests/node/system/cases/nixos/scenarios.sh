@@ -94,7 +94,7 @@ vera_is_stopped_but_votes() {
 renew_credential() {
     local certificate=/etc/zeta-bft/k3s/client.crt before
     PATH=$PATH:$(bin_of openssl) \
-        sh "$here/../../kube/backdate.sh" ${certificate%/*} $data/server/tls/client-ca /O=zeta-bft/CN=zeta-bft:nixos -200 165
+        sh "$here/../../../../kit/src/system/kube/backdate.sh" ${certificate%/*} $data/server/tls/client-ca /O=zeta-bft/CN=zeta-bft:nixos -200 165
     before=$(<$certificate)
 
     systemctl is-active --quiet zeta-bft-renew.timer

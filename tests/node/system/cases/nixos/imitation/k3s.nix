@@ -1,4 +1,4 @@
-# A stand-in for NixOS's k3s module. k3s itself is the launcher in ../../../kube, which runs a real API server.
+# A stand-in for NixOS's k3s module. k3s itself is the launcher in tests/kit/src/system/kube, which runs a real API server.
 { config, lib, pkgs, ... }:
 
 let
@@ -7,8 +7,8 @@ let
   launcher = ''
     PATH=${lib.makeBinPath [ pkgs.kubernetes pkgs.openssl ]}:$PATH
     export GOGC=400
-    ${builtins.readFile ../../../kube/refusals.sh}
-    ${builtins.readFile ../../../kube/k3s.sh}
+    ${builtins.readFile ../../../../../kit/src/system/kube/refusals.sh}
+    ${builtins.readFile ../../../../../kit/src/system/kube/k3s.sh}
   '';
   failure = ''
     echo "time=\"$(date -Is)\" level=fatal msg=\"flag provided but not defined: -old\""
