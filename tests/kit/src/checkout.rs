@@ -33,8 +33,10 @@ pub fn scratch() -> PathBuf {
 /// It is the one that [`BINARY`] names, or that cargo built for a test of the top package. Cargo builds no other
 /// package's programs for a test, so otherwise the first call builds it.
 pub fn program() -> &'static str {
-    static PROGRAM: LazyLock<String> =
-        LazyLock::new(|| env::var(BINARY).or_else(|_| env::var("CARGO_BIN_EXE_zeta-bft")).unwrap_or_else(|_| build()));
+    static PROGRAM: LazyLock<String> = LazyLock::new(|| {
+        let given = env::var(BINARY).or_else(|_| env::var("CARGO_BIN_EXE_zeta-bft"));
+        given.map_or_else(|_| build(), |path| in_repository(&path))
+    });
     &PROGRAM
 }
 

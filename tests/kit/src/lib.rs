@@ -7,7 +7,7 @@
 //! | Single daemons or several nodes, beside etcd or a pager | `local` |
 //! | The package on a booted Debian node | `system` |
 //!
-//! The last three need the feature `node`. Nothing here installs a package, and a missing prerequisite fails the test.
+//! The last three need the feature `node`. Nothing here installs a package, and in CI a missing prerequisite fails the test.
 
 mod checkout;
 pub mod day;
@@ -38,3 +38,10 @@ pub mod system;
 pub mod webhook;
 
 pub use checkout::{BINARY, in_repository, program, repository, scratch};
+
+/// Reports that a test cannot run on this machine. With `CI=true` that fails the test.
+#[track_caller]
+pub fn skip(reason: &str) {
+    assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "{reason}");
+    println!("skipped: {reason}");
+}

@@ -2,7 +2,7 @@
 //!
 //! Some nodes keep a core busy, and others mostly wait. A fixed number of tests at once would either leave the cores idle
 //! or make probes time out. A sample of the load says nothing about a test's later phases, so there is also at most one
-//! busy test for each core.
+//! busy test for each core, and none beside a test of deadlines.
 
 use std::num::NonZero;
 use std::sync::Mutex;
@@ -19,14 +19,26 @@ const MIN_SPARE: f64 = 0.2;
 const SAMPLE: Duration = Duration::from_millis(1500);
 
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
-static RUNNING_BUSY: AtomicUsize = AtomicUsize::new(0);
+static RESERVED_CORES: AtomicUsize = AtomicUsize::new(0);
 
 /// How much CPU time a test needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demand {
+    /// It checks deadlines, so no busy test may run beside it.
+    Timed,
     /// It keeps a core busy for long periods. Its first seconds do not show that.
     Busy,
     MostlyWaits,
+}
+
+impl Demand {
+    fn cores(self) -> usize {
+        match self {
+            Self::Timed => all_cores(),
+            Self::Busy => 1,
+            Self::MostlyWaits => 0,
+        }
+    }
 }
 
 /// A test counts as running until this is dropped.
@@ -36,8 +48,8 @@ pub struct Running(Demand);
 pub fn wait_for_turn(demand: Demand) -> Running {
     static QUEUE: Mutex<()> = Mutex::new(());
 
-    if demand == Demand::Busy {
-        reserve_core();
+    if demand != Demand::MostlyWaits {
+        reserve_cores(demand.cores());
     }
 
     let _first = QUEUE.lock().expect("the lock is not poisoned");
@@ -49,22 +61,22 @@ pub fn wait_for_turn(demand: Demand) -> Running {
 impl Drop for Running {
     fn drop(&mut self) {
         RUNNING.fetch_sub(1, Ordering::SeqCst);
-        if self.0 == Demand::Busy {
-            RUNNING_BUSY.fetch_sub(1, Ordering::SeqCst);
-        }
+        RESERVED_CORES.fetch_sub(self.0.cores(), Ordering::SeqCst);
     }
 }
 
-/// Waits until there are fewer busy tests than cores.
-fn reserve_core() {
+fn reserve_cores(count: usize) {
     static QUEUE: Mutex<()> = Mutex::new(());
-    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
 
     let _first = QUEUE.lock().expect("the lock is not poisoned");
-    while RUNNING_BUSY.load(Ordering::SeqCst) >= cores {
+    while RESERVED_CORES.load(Ordering::SeqCst) + count > all_cores() {
         std::thread::sleep(SAMPLE);
     }
-    RUNNING_BUSY.fetch_add(1, Ordering::SeqCst);
+    RESERVED_CORES.fetch_add(count, Ordering::SeqCst);
+}
+
+fn all_cores() -> usize {
+    std::thread::available_parallelism().map_or(1, NonZero::get)
 }
 
 fn sample_spare_cpu() -> f64 {

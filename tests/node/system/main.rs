@@ -56,7 +56,11 @@ fn trials(selected: Option<Release>) -> Vec<Trial> {
     let only_on_13 = cases::since_systemd_254().map(on_13);
     match selected {
         Some(Release::Debian12) => all_on_12.collect(),
-        Some(Release::Debian13) => only_on_13.chain(cases::for_any_release().map(on_13)).collect(),
+        Some(Release::Debian13) => {
+            let essential =
+                cases::essential_on_13().map(|case| trial(Release::Debian13, "debian13::essential::", case));
+            only_on_13.chain(essential).chain(cases::others().map(on_13)).collect()
+        }
         None => only_on_13.chain(all_on_12).chain(cases::systemd_facing().map(on_13)).collect(),
     }
 }

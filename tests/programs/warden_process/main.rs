@@ -164,8 +164,7 @@ async fn a_journal_failure_marker_from_another_boot_is_ignored() {
 async fn a_full_disk_pauses_all_repairs_until_space_is_freed() {
     let node = Node::new();
     let Some(disk) = node.loop_on_a_full_disk() else {
-        assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "no file system can be mounted here");
-        return println!("skipped: no file system can be mounted here");
+        return testkit::skip("no file system can be mounted here");
     };
     let view = node.quorum().await;
     assert!(view.subjects.iter().all(|subject| subject.held_by.as_deref() == Some("journal")));

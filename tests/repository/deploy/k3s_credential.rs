@@ -36,8 +36,7 @@ impl Server {
     fn lasting(days: &str) -> Option<Self> {
         let runs = |tool: &str| Command::new(tool).arg("version").output().is_ok();
         if !rustix::process::geteuid().is_root() || !runs("openssl") {
-            assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "the script needs root and openssl");
-            println!("skipped: the script needs root and openssl");
+            testkit::skip("the script needs root and openssl");
             return None;
         }
         let server = Self { dir: tempfile::tempdir().unwrap() };

@@ -27,8 +27,7 @@ pub fn text(bytes: &[u8]) -> String {
 pub fn are_installed(tools: &[&str]) -> bool {
     let missing = tools.iter().find(|tool| Command::new(tool).arg("--version").output().is_err());
     if let Some(tool) = missing {
-        assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "{tool} is not installed");
-        println!("skipped: {tool} is not installed");
+        testkit::skip(&format!("{tool} is not installed"));
     }
     missing.is_none()
 }

@@ -1,7 +1,6 @@
 //! Tests the observer against well-behaved and hostile servers on loopback.
 
 pub(super) mod authority;
-mod cost;
 mod pods;
 mod samples;
 mod server;

@@ -50,26 +50,23 @@ fn all() -> impl Iterator<Item = Test> {
     essential().chain(others())
 }
 
-/// All but the test of real services, because the manual's probes are for Debian 12.
-pub fn for_any_release() -> impl Iterator<Item = Test> {
-    all().filter(|(name, _)| !lists(real_services::TESTS, name))
+/// Without the test of real services, because the manual's probes are for Debian 12.
+pub fn essential_on_13() -> impl Iterator<Item = Test> {
+    essential().filter(|(name, _)| !lists(real_services::TESTS, name))
 }
 
 /// The tests that guard the most, which CI runs.
-///
-/// The test of shapes has the tightest deadlines. It runs among short tests, which soon make way when it needs the CPU,
-/// and well before the test of real services, which occupies a core for a while.
 pub fn essential() -> impl Iterator<Item = Test> {
     let areas = [
         shapes::TESTS,
+        real_services::TESTS,
+        k3s_outages::TESTS,
+        bad_releases::TESTS,
         outcomes::TESTS,
         operator::TESTS,
         isolation::TESTS,
         install::TESTS,
         released::TESTS,
-        real_services::TESTS,
-        k3s_outages::TESTS,
-        bad_releases::TESTS,
     ];
     areas.into_iter().flatten().copied()
 }
@@ -111,9 +108,13 @@ pub fn others() -> impl Iterator<Item = Test> {
     areas.into_iter().flatten().copied()
 }
 
-/// The tests in which real CLIs run without a pause, or that have several nodes or dozens of subjects.
-const BUSY: [&[Test]; 9] = [
-    shapes::TESTS,
+/// The tests that allow a page or a repair only seconds more than the product promises.
+const TIMED: [&[Test]; 2] = [shapes::TESTS, real_services::TESTS];
+
+/// The tests in which real CLIs or Kubernetes run without a pause, or that have several nodes or dozens of subjects.
+const BUSY: [&[Test]; 10] = [
+    bad_releases::TESTS,
+    k3s_outages::TESTS,
     fleet::TESTS,
     vendor_clis::TESTS,
     vendor_presets::TESTS,
@@ -125,7 +126,13 @@ const BUSY: [&[Test]; 9] = [
 ];
 
 pub fn demand_of(test: &str) -> Demand {
-    if BUSY.into_iter().any(|area| lists(area, test)) { Demand::Busy } else { Demand::MostlyWaits }
+    if TIMED.into_iter().any(|area| lists(area, test)) {
+        Demand::Timed
+    } else if BUSY.into_iter().any(|area| lists(area, test)) {
+        Demand::Busy
+    } else {
+        Demand::MostlyWaits
+    }
 }
 
 fn lists(area: &[Test], test: &str) -> bool {

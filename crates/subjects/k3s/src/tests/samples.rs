@@ -325,6 +325,24 @@ async fn other_servers_are_probed_when_a_certificate_is_about_to_expire() {
 }
 
 #[tokio::test]
+async fn a_node_that_lists_fifty_images_is_read() {
+    let image = format!(r#"{{"names":["{}"],"sizeBytes":1}}"#, "x".repeat(200));
+    let images = vec![image; 50].join(",");
+    let node = format!(r#"{{"status":{{"conditions":[{{"type":"Ready","status":"True"}}],"images":[{images}]}}}}"#);
+    let api = Server::tls(&Authority::fixed().leaf(&["127.0.0.1"]), move |request| {
+        if request.starts_with("GET /api") { answer(200, &node) } else { answer(200, "ok") }
+    })
+    .await;
+
+    let mut place = Place::of(Authority::fixed());
+    place.settings.address = api.address;
+    place.settings.node = Some("node-1".to_owned());
+
+    let sample = place.observer().sample(|| None).await;
+    assert!(sample.readyz.is_ok() && sample.node_ready == Some(true), "{sample:?}");
+}
+
+#[tokio::test]
 async fn a_sample_finishes_in_time_when_every_port_hangs() {
     let stopped = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = stopped.local_addr().unwrap();

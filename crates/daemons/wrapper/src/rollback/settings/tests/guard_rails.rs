@@ -153,7 +153,7 @@ async fn a_checkout_without_the_file_is_only_a_warning() {
     let run =
         |script| Command::new("sh").args(["-ec", script]).current_dir(home.dir.path()).status().unwrap().success();
     if !run(git) {
-        return eprintln!("skipped: git is not installed");
+        return testkit::skip("git is not installed");
     }
 
     home.work(|| assert!(run("git checkout -q HEAD~"))).await;

@@ -234,7 +234,7 @@ async fn a_file_that_is_shared_or_in_git_needs_approval() {
         fs::write(home.dir.path().join("other"), "").unwrap();
         let git = |args: [&str; 2]| Command::new("git").args(args).current_dir(home.dir.path()).status();
         if git(["init", "--quiet"]).and_then(|_| git(["add", added])).is_err() {
-            return eprintln!("skipped: git is not installed");
+            return testkit::skip("git is not installed");
         }
 
         home.work(|| home.write(&with_url("wrong"))).await;
