@@ -22,8 +22,8 @@ fn each_k3s_outage_is_paged_with_its_own_cause_and_pods_survive_every_repair(
     machine.allow_containers();
     machine.boot()?;
 
-    for directory in ["kube", "cases/k3s_outages"] {
-        let source = format!("{}/tests/node/system/{directory}", testkit::repository().display());
+    for directory in ["tests/kit/src/system/kube", "tests/node/system/cases/k3s_outages"] {
+        let source = testkit::in_repository(directory);
         run(PATIENCE, &["cp", "-r", "--preserve=mode", &source, &machine.file("/opt").to_string_lossy()]).expect_ok();
     }
 
