@@ -56,17 +56,19 @@ pub fn essential_on_13() -> impl Iterator<Item = Test> {
 }
 
 /// The tests that guard the most, which CI runs.
+///
+/// The test of shapes has the tightest deadlines. The last two start late, so that their set-up does not compete with it.
 pub fn essential() -> impl Iterator<Item = Test> {
     let areas = [
         shapes::TESTS,
         real_services::TESTS,
-        k3s_outages::TESTS,
-        bad_releases::TESTS,
         outcomes::TESTS,
         operator::TESTS,
         isolation::TESTS,
         install::TESTS,
         released::TESTS,
+        k3s_outages::TESTS,
+        bad_releases::TESTS,
     ];
     areas.into_iter().flatten().copied()
 }
@@ -111,10 +113,8 @@ pub fn others() -> impl Iterator<Item = Test> {
 /// The tests that allow a page or a repair only seconds more than the product promises.
 const TIMED: [&[Test]; 2] = [shapes::TESTS, real_services::TESTS];
 
-/// The tests in which real CLIs or Kubernetes run without a pause, or that have several nodes or dozens of subjects.
-const BUSY: [&[Test]; 10] = [
-    bad_releases::TESTS,
-    k3s_outages::TESTS,
+/// The tests in which real CLIs run without a pause, or that have several nodes or dozens of subjects.
+const BUSY: [&[Test]; 8] = [
     fleet::TESTS,
     vendor_clis::TESTS,
     vendor_presets::TESTS,
