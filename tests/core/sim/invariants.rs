@@ -230,7 +230,8 @@ impl Checker {
                 }
                 OperatorOrder::Approve { .. } | OperatorOrder::Hold { .. } => {}
             },
-            Record::Boot { .. } | Record::Ledger(_) | Record::Roster(_) | Record::Head(_) => {}
+            Record::Ledger(entry) => self.budget.follow_ladder(entry),
+            Record::Boot { .. } | Record::Roster(_) | Record::Head(_) => {}
         }
     }
 

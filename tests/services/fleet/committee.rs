@@ -148,6 +148,8 @@ fn a_fleet_hold_survives_an_outage_restarts_and_a_restore() {
     let answer = a.ask(&["fleet", "hold", "--reason", "kernel upgrade"]);
     assert!(answer.contains("replaced the hold until released, set on a: disk swap"), "{answer}");
     assert!(answer.contains("2 of 2 nodes have confirmed"), "{answer}");
+    let answer = a.ask(&["fleet", "hold", "--for", "1s", "--reason", "a script"]);
+    assert!(answer.contains("kept the longer hold until released, set on a: kernel upgrade"), "{answer}");
     assert_eq!(a.run(&["fleet"]).code, 1);
     let is_held = || b.run(&["quorum"]).text.contains("fleet hold: kernel upgrade (set on a)");
     assert!(is_held());

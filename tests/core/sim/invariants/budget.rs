@@ -5,9 +5,11 @@
 use super::{SECOND, Truth};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
+use zeta_bft_core::protocol::record::LedgerEntry;
 use zeta_bft_core::protocol::types::{SubjectName, WardenInstance};
 
 const DAY: u64 = 24 * 3600 * SECOND;
+const PER_DAY_WITH_RETRIES: u32 = 40;
 const MIN_RETRY_INTERVAL: u64 = 60 * SECOND;
 
 /// The repairs that count towards one daily limit.
@@ -52,6 +54,11 @@ struct Bucket {
     /// A hard cap refills only while the unit is active, and pays for retries.
     is_hard_cap: bool,
     daily: DailyCount,
+    daily_retries: DailyCount,
+    /// The steps that this ladder has moved past.
+    failed: u32,
+    /// Those of earlier ladders, which any other budget than a hard cap gets back.
+    refunds: u32,
     /// How many repairs have been added back to the budget since `period` began.
     credited: u64,
     period: Option<u64>,
@@ -82,6 +89,7 @@ impl Bucket {
 pub struct Budget {
     buckets: BTreeMap<SubjectName, Bucket>,
     node: DailyCount,
+    has_node_limit: bool,
 }
 
 impl Budget {
@@ -92,7 +100,15 @@ impl Budget {
             ..Bucket::default()
         };
         let buckets = policy.subjects.iter().map(|(name, subject)| (name.clone(), bucket(subject))).collect();
-        Self { buckets, node: DailyCount::default() }
+        Self { buckets, node: DailyCount::default(), has_node_limit: !are_defaults }
+    }
+
+    pub fn follow_ladder(&mut self, entry: &LedgerEntry) {
+        let Some(bucket) = entry.subject.as_ref().and_then(|name| self.buckets.get_mut(name)) else { return };
+        if entry.tried == 0 && !bucket.is_hard_cap {
+            bucket.refunds += bucket.failed;
+        }
+        bucket.failed = (0..entry.rung.0.min(u32::BITS)).map(|step| entry.tried >> step & 1).sum();
     }
 
     /// Charges one repair to the budgets, or returns an error that names the exceeded limit.
@@ -104,7 +120,7 @@ impl Budget {
         truth: &Truth<'_>,
     ) -> Result<(), String> {
         self.refill(policy, truth);
-        let SubjectPolicy { budget, vendor, .. } = policy.subject(subject).ok_or("an unknown subject")?;
+        let SubjectPolicy { budget, .. } = policy.subject(subject).ok_or("an unknown subject")?;
 
         let bucket = self.buckets.entry(subject.clone()).or_default();
         bucket.last = charge;
@@ -113,8 +129,14 @@ impl Budget {
         }
         bucket.tokens -= i64::from(bucket.pays_for(charge));
         bucket.retries.extend(charge.is_retry.then_some(charge.at));
-        if bucket.pays_for(charge) || vendor.is_some() {
+        if bucket.pays_for(charge) {
             bucket.daily.add(charge.at);
+        } else {
+            bucket.daily_retries.add(charge.at);
+        }
+        if bucket.tokens < 0 && bucket.refunds > 0 {
+            bucket.refunds -= 1;
+            bucket.tokens += 1;
         }
         self.node.add(charge.at);
 
@@ -127,6 +149,12 @@ impl Budget {
         }
         if matches!(bucket.retries[..], [.., earlier, later] if later < earlier + MIN_RETRY_INTERVAL) {
             return Err(format!("{subject} was retried twice within a minute"));
+        }
+        if !bucket.daily_retries.fits(budget.per_day.max(PER_DAY_WITH_RETRIES)) {
+            return Err(format!("{subject} was retried more than {PER_DAY_WITH_RETRIES} times in a day"));
+        }
+        if !self.has_node_limit {
+            return Ok(());
         }
         self.check_node(policy, subject, charge)?;
         self.check_vendor(policy, subject, charge)
@@ -171,7 +199,9 @@ impl Budget {
         bucket.from_reserve.take_if(|taken| taken.at == charge.at);
         bucket.tokens = (bucket.tokens + i64::from(bucket.pays_for(charge))).min(policy.budget.capacity.into());
 
-        for times in [&mut bucket.daily.repairs, &mut bucket.retries, &mut self.node.repairs] {
+        for times in
+            [&mut bucket.daily.repairs, &mut bucket.daily_retries.repairs, &mut bucket.retries, &mut self.node.repairs]
+        {
             if let Some(place) = times.iter().position(|at| *at == charge.at) {
                 times.remove(place);
             }
@@ -188,6 +218,7 @@ impl Budget {
         for (_, bucket) in self.buckets.iter_mut().filter(|(name, _)| subject.is_none_or(|subject| subject == *name)) {
             bucket.tokens = bucket.tokens.max(1);
             bucket.daily.release(world);
+            bucket.daily_retries.release(world);
         }
     }
 

@@ -23,12 +23,18 @@ const OVERRIDE_LIMIT: Duration = Duration::from_secs(10);
 
 pub async fn hold(mut fleet: Fleet, on: bool, duration: Option<Duration>, reason: &str) -> Result<ExitCode, Failure> {
     let until_ms = duration.map(|time| u64::try_from((clock::unix() + time).as_millis()).unwrap_or(u64::MAX));
-    let (earlier, serial) =
-        set(&mut fleet, SwitchName::Hold, |next| Switch { on, until_ms, ..next }, reason, None).await?;
+    let is_longer = |earlier: &Switch| until_ms.is_some_and(|until_ms| earlier.is_on(until_ms));
+    let change = |earlier: &Switch, next: Switch| match is_longer(earlier) {
+        true => Switch { serial: next.serial, ..earlier.clone() },
+        false => Switch { on, until_ms, ..next },
+    };
+
+    let (earlier, serial) = set(&mut fleet, SwitchName::Hold, change, reason, None).await?;
     if on && earlier.is_on(clock::unix_ms()) {
         let end = earlier.until_ms.map_or_else(|| "released".to_owned(), zeta_bft_host::dates::rfc3339_ms);
-        let replaced = format!("replaced the hold until {end}, set on {}: {}", earlier.by, earlier.reason);
-        say!("{}", untrusted::line(&replaced));
+        let done = if is_longer(&earlier) { "kept the longer" } else { "replaced the" };
+        let text = format!("{done} hold until {end}, set on {}: {}", earlier.by, earlier.reason);
+        say!("{}", untrusted::line(&text));
     }
 
     let what = if on { "the fleet is on hold" } else { "the fleet hold is released" };
@@ -58,7 +64,7 @@ pub async fn hold(mut fleet: Fleet, on: bool, duration: Option<Duration>, reason
 
 pub async fn resume(mut fleet: Fleet, reason: &str) -> Result<ExitCode, Failure> {
     let failing = fleet.store.survey(&fleet.enrolment).await.map_err(etcd_failed)?.failing;
-    set(&mut fleet, SwitchName::Breaker, |next| next, reason, Some(&failing)).await?;
+    set(&mut fleet, SwitchName::Breaker, |_, next| next, reason, Some(&failing)).await?;
     say!("the circuit breaker is reset");
     if !failing.0.is_empty() {
         say!("k3s still fails on {}; those nodes may now restart it in turn", name_some(failing.0.keys()));
@@ -67,11 +73,11 @@ pub async fn resume(mut fleet: Fleet, reason: &str) -> Result<ExitCode, Failure>
 }
 
 /// Writes a new state of the fleet hold or the circuit breaker to etcd. The state is "off" unless `change` turns it on.
-/// Returns the previous state and the new serial number.
+/// `change` also gets the previous state. Returns that, and the new serial number.
 async fn set(
     fleet: &mut Fleet,
     name: SwitchName,
-    change: impl Fn(Switch) -> Switch,
+    change: impl Fn(&Switch, Switch) -> Switch,
     reason: &str,
     acknowledged: Option<&Failures>,
 ) -> Result<(Switch, u64), Failure> {
@@ -79,7 +85,7 @@ async fn set(
     for _ in 0..5 {
         let shared = fleet.store.exchange(node, None).await.map_err(etcd_failed)?;
         let stored = if name == SwitchName::Hold { &shared.hold } else { &shared.breaker };
-        let switch = change(stored.switch.next(false, node, reason, clock::unix_ms()));
+        let switch = change(&stored.switch, stored.switch.next(false, node, reason, clock::unix_ms()));
         if fleet.store.set(name, stored, &switch, acknowledged).await.map_err(outcome_unknown)? {
             return Ok((stored.switch.clone(), switch.serial));
         }

@@ -65,6 +65,11 @@ pub fn without_member<'a>(plan: Option<&'a Plan>, name: Option<&str>) -> Option<
 
 pub fn place(paths: &Paths, persona: &str, for_seconds: Option<u64>, reason: &str) -> Result<ExitCode, Failure> {
     let until = for_seconds.map(|seconds| clock::unix_ms().saturating_add(seconds.saturating_mul(1000)));
+    if until.is_some_and(|until| holds::is_held(paths, persona, until)) {
+        say!("{persona} is held. An earlier, longer hold stays");
+        return Ok(ExitCode::SUCCESS);
+    }
+
     let message = format!("{persona} is held until {}", until.map_or_else(|| "released".to_owned(), time));
     confirm(paths, holds::place(paths, persona, until, reason), &message)
 }

@@ -2,9 +2,11 @@
 //!
 //! * A budget that the operator wrote, and k3s's default one, is a *hard cap*. It refills only while the subject is
 //!   healthy, and retries are charged to it. Any other budget refills with uptime, and retries do not use it.
-//! * The node has a daily limit, of which each vendor gets a share. Its last fifth is a *reserve*, from which a subject
-//!   gets only one retry a day, so that one lasting fault cannot take the repairs that a new fault needs.
-//! * A subject gets at most one retry a minute, and none in the warden's first minute.
+//! * Once a subject without a hard cap has recovered, it gets back the steps that failed. Its daily count stays.
+//! * The node has a daily limit only if the operator wrote one. Each vendor then gets a share. Its last fifth is a
+//!   *reserve*, from which a subject gets only one retry a day, so that one lasting fault leaves repairs for a new one.
+//! * A subject gets at most one retry a minute, none in the warden's first minute, and none after its 40th repair of
+//!   the day.
 //! * The copy of a damaged datastore costs nothing, and runs once until k3s has worked again. A restarted warden
 //!   knows that only from the tried steps, which proposers can reset.
 //! * A runbook does not spend the subject's budget, although a hard cap must have a repair left. A preventive one has
@@ -32,32 +34,60 @@ const CLOCK_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cost {
     budget: bool,
-    /// The subject's daily count, from which its vendor's is summed.
-    subject_day: bool,
+    subject_day: DailyLimit,
     node_day: bool,
     cool_down: bool,
 }
 
+/// The limit on a subject's daily count, from which its vendor's is summed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DailyLimit {
+    /// The repair is not counted.
+    None,
+    Steps,
+    Retries,
+}
+
 impl Cost {
-    pub const STEP: Self = Self { budget: true, subject_day: true, node_day: true, cool_down: true };
+    pub const STEP: Self = Self { budget: true, subject_day: DailyLimit::Steps, node_day: true, cool_down: true };
     /// The default ladder leaves just one repair in the budget, so spending it would let only one runbook run.
     pub const RUNBOOK: Self = Self { budget: false, ..Self::STEP };
-    const FREE: Self = Self { budget: false, subject_day: false, node_day: false, cool_down: false };
+    const FREE: Self = Self { budget: false, subject_day: DailyLimit::None, node_day: false, cool_down: false };
 
     pub fn of_step<P>(subject: &Subject<P>, step: Rung, kind: StepKind) -> Self {
-        let is_hard_cap = subject.ledger.is_hard_cap();
         match kind {
             StepKind::Ladder if subject.is_datastore_copy(step) => Self::FREE,
             StepKind::Ladder => Self::STEP,
-            StepKind::Retry => {
-                let subject_day = is_hard_cap || subject.policy.vendor.is_some();
-                Self { budget: is_hard_cap, subject_day, node_day: true, cool_down: false }
-            }
+            StepKind::Retry if subject.ledger.is_hard_cap() => Self { cool_down: false, ..Self::STEP },
+            StepKind::Retry => Self { subject_day: DailyLimit::Retries, node_day: true, ..Self::FREE },
         }
     }
 
-    pub const fn counts_for_subject(self) -> bool {
-        self.subject_day
+    pub fn counts_for_subject(self) -> bool {
+        self.subject_day == DailyLimit::Steps
+    }
+}
+
+impl<P> Subject<P> {
+    /// The steps that were paid for since the ladder was last reset.
+    fn charged_steps(&self) -> impl Iterator<Item = Rung> {
+        self.steps().filter(|step| {
+            self.ledger.has_tried(*step)
+                && self.action_kind(*step) != ActionKind::Page
+                && !self.is_datastore_copy(*step)
+        })
+    }
+
+    /// Call this just before the ladder is reset. The steps that it has moved past did not help.
+    pub(super) fn note_failed_steps(&mut self) {
+        if !self.ledger.is_hard_cap() {
+            self.failed_steps += self.charged_steps().filter(|step| *step < self.ledger.rung).count();
+        }
+    }
+
+    fn give_back(&mut self, steps: usize) {
+        let steps = u32::try_from(steps).unwrap_or_default();
+        self.ledger.tokens = self.ledger.tokens.saturating_add(steps).min(self.policy.budget.capacity);
     }
 }
 
@@ -95,12 +125,15 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Checks that the subject, its vendor and the node each have a repair left, as far as `cost` counts for them.
     pub fn can_pay(&self, subject: &Subject<P>, cost: Cost) -> Result<(), BudgetSpent> {
         let accumulated = self.accumulated();
-        if cost.budget {
-            subject.ledger.allows(&subject.policy.budget, accumulated)?;
-        } else if cost.subject_day {
-            subject.ledger.allows_today(&subject.policy.budget, accumulated)?;
+        let budget = &subject.policy.budget;
+        match cost.subject_day {
+            _ if cost.budget => subject.ledger.allows(budget, accumulated)?,
+            DailyLimit::Steps => subject.ledger.allows_today(budget, accumulated)?,
+            DailyLimit::Retries => subject.ledger.allows_retry(budget, accumulated)?,
+            DailyLimit::None => {}
         }
-        if cost.node_day {
+
+        if cost.node_day && self.has_node_limit() {
             self.node_allows(self.policy.node_per_day)?;
             self.vendor_allows(subject)?;
         }
@@ -109,10 +142,14 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     pub fn can_pay_retry(&self, subject: &Subject<P>) -> Result<(), BudgetSpent> {
         self.can_pay(subject, Cost::of_step(subject, subject.episode.rung, StepKind::Retry))?;
-        if self.now < subject.reserve_used_until {
+        if self.has_node_limit() && self.now < subject.reserve_used_until {
             self.node_allows(self.unreserved_repairs())?;
         }
         Ok(())
+    }
+
+    fn has_node_limit(&self) -> bool {
+        !self.default_limits.node_per_day
     }
 
     fn unreserved_repairs(&self) -> u32 {
@@ -196,8 +233,9 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// A preventive runbook counts only against the daily limits that the operator wrote.
     pub fn runbook_cost(&self, runbook: &Runbook) -> Cost {
-        let subject_day = !self.default_limits.per_day.contains(&runbook.subject);
-        let preventive = Cost { subject_day, node_day: !self.default_limits.node_per_day, ..Cost::FREE };
+        let is_written = !self.default_limits.per_day.contains(&runbook.subject);
+        let subject_day = if is_written { DailyLimit::Steps } else { DailyLimit::None };
+        let preventive = Cost { subject_day, node_day: self.has_node_limit(), ..Cost::FREE };
         if runbook.preventive { preventive } else { Cost::RUNBOOK }
     }
 
@@ -251,14 +289,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
         subject.runbook_credit = Credit::None;
 
-        let was_charged = |step: &Rung| {
-            subject.ledger.has_tried(*step)
-                && subject.action_kind(*step) != ActionKind::Page
-                && !subject.is_datastore_copy(*step)
-        };
-        let failed = u32::try_from(subject.steps().filter(was_charged).count()).unwrap_or_default();
-
-        subject.ledger.tokens = (subject.ledger.tokens + failed).min(subject.policy.budget.capacity);
+        let failed = subject.charged_steps().count();
+        subject.give_back(failed);
         subject.ledger.reset_ladder();
         self.save_ledger(name);
     }
@@ -274,8 +306,10 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         if cost.budget {
             subject.ledger.take_repair();
         }
-        if cost.subject_day {
-            subject.ledger.count_today(accumulated);
+        match cost.subject_day {
+            DailyLimit::Steps => subject.ledger.count_today(accumulated),
+            DailyLimit::Retries => subject.ledger.count_retry(accumulated),
+            DailyLimit::None => {}
         }
         if cost.cool_down {
             subject.ledger.inactive();
@@ -289,10 +323,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Refunds an aborted repair to the subject and the node, and journals both. The cool-down is not refunded.
     fn refund(&mut self, name: &SubjectName, cost: Cost, charged_at: Duration) {
         let subject = self.subject_mut(name);
-        if cost.budget {
-            subject.ledger.give_back(&subject.policy.budget, charged_at);
-        } else if cost.subject_day {
-            subject.ledger.uncount_today(charged_at);
+        match cost.subject_day {
+            _ if cost.budget => subject.ledger.give_back(&subject.policy.budget, charged_at),
+            DailyLimit::Steps => subject.ledger.uncount_today(charged_at),
+            DailyLimit::Retries => subject.ledger.uncount_retry(charged_at),
+            DailyLimit::None => {}
         }
         if cost.node_day {
             self.node.give_back(&node_budget(&self.policy), charged_at);
@@ -333,7 +368,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let accumulated = self.accumulated();
         let is_up = |verdict: &Attestation| verdict.verdict == Verdict::Up;
         let observe = |subject: &Subject<P>| {
-            let awaits_up = !subject.copies.is_empty() || subject.runbook_credit == Credit::Pending;
+            let awaits_up =
+                !subject.copies.is_empty() || subject.runbook_credit == Credit::Pending || subject.failed_steps > 0;
             (self.is_healthy(subject) && !is_in_doubt(subject), awaits_up && self.quorum_reports(subject, is_up))
         };
         let observed: Vec<_> = self.subjects.values().map(observe).collect();
@@ -342,6 +378,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         for (subject, (is_healthy, is_up_again)) in self.subjects.values_mut().zip(observed) {
             if is_up_again {
                 subject.copies.clear();
+            }
+            if is_up_again && is_healthy && subject.failed_steps > 0 {
+                let failed = std::mem::take(&mut subject.failed_steps);
+                subject.give_back(failed);
+                earned.push(subject.name.clone());
             }
             subject.runbook_credit = match subject.runbook_credit {
                 _ if self.runbooks.saved.open_on(&subject.name).next().is_none() => Credit::None,

@@ -152,6 +152,9 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Replies once every record so far is on disk.
     pub fn reply_when_synced(&mut self, to: ReplyTo, answer: Answer) {
+        if self.journal.synced == self.journal.head.seq {
+            return self.reply(to, answer);
+        }
         self.journal.after_sync.push_back((self.journal.head.seq, Deferred::Reply { to, answer }));
     }
 

@@ -60,6 +60,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             ledger,
             copies: BTreeSet::new(),
             runbook_credit: Credit::None,
+            failed_steps: 0,
             retry_from: self.now + MIN_RETRY_INTERVAL,
             reserve_used_until: Timestamp::ZERO,
             plan,
@@ -192,9 +193,10 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.save_ledger(name);
     }
 
-    /// Returns to the first step. The budget and the cool-down stay.
+    /// Returns to the first step. The cool-down stays.
     pub fn restart_ladder(&mut self, name: &SubjectName) {
         let Some(subject) = self.idle_mut(name) else { return };
+        subject.note_failed_steps();
         subject.ledger.renew_steps();
         subject.episode.rung = subject.ledger.rung;
         self.save_ledger(name);

@@ -116,13 +116,14 @@ fn hash_subject<P>(subject: &Subject<P>, into: &mut impl Hasher) {
         ledger,
         copies,
         runbook_credit,
+        failed_steps,
         retry_from,
         reserve_used_until,
         plan: _,
     } = subject;
 
     (name, unit, crash_loop, episode, words, ballots, approved).hash(into);
-    (state, since, under_way, ledger, copies, runbook_credit, retry_from, reserve_used_until).hash(into);
+    (state, since, under_way, ledger, copies, runbook_credit, failed_steps, retry_from, reserve_used_until).hash(into);
     published.as_ref().map(|(statement, _)| statement).hash(into);
     votes.hash_future(into);
 }

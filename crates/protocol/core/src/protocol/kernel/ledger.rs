@@ -20,6 +20,9 @@ use std::time::Duration;
 /// The period of the daily repair limits. It counts uptime across reboots, not wall-clock time.
 pub const DAY: Duration = Duration::from_secs(24 * 3600);
 
+/// A subject gets no retry once it has had this many repairs in a day. A fault that lasts all day needs about 30.
+const PER_DAY_WITH_RETRIES: u32 = 40;
+
 /// Minimum cool-down after a repair was aborted.
 const MIN_COOL_DOWN_AFTER_ABORT: Duration = Duration::from_secs(1);
 
@@ -64,6 +67,9 @@ pub struct Ledger {
     pub tokens: u32,
     /// The number of repairs in the 24-hour period that started at `day_began`.
     spent_today: u32,
+    /// How many of those were retries that do not count towards `per_day`. The journal lacks this number, so a
+    /// restarted warden counts them as steps.
+    retries_today: u32,
     day_began: Duration,
     /// The next repair step.
     pub rung: Rung,
@@ -89,6 +95,7 @@ impl Ledger {
         Self {
             tokens: budget.capacity,
             spent_today: 0,
+            retries_today: 0,
             day_began: accumulated,
             rung: Rung(0),
             tried: 0,
@@ -106,6 +113,7 @@ impl Ledger {
         Self {
             tokens: entry.tokens.min(budget.capacity),
             spent_today: entry.spent_today,
+            retries_today: 0,
             day_began: entry.day_began,
             rung: entry.rung,
             tried: entry.tried,
@@ -148,6 +156,11 @@ impl Ledger {
         if accumulated.saturating_sub(self.day_began) >= DAY { 0 } else { self.spent_today }
     }
 
+    /// The number of today's repairs that count towards `per_day`.
+    pub(crate) fn steps_today(&self, accumulated: Duration) -> u32 {
+        self.spent_today(accumulated).saturating_sub(self.retries_today)
+    }
+
     /// Checks that the budget and the daily limit allow one more repair.
     pub fn allows(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
         if self.tokens == 0 {
@@ -157,11 +170,30 @@ impl Ledger {
     }
 
     pub(super) fn allows_today(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
-        let spent = self.spent_today(accumulated);
+        let spent = self.steps_today(accumulated);
         if spent >= budget.per_day {
             return Err(BudgetSpent::Day { spent, per_day: budget.per_day });
         }
         Ok(())
+    }
+
+    pub(super) fn allows_retry(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
+        let spent = self.spent_today(accumulated);
+        let per_day = budget.per_day.max(PER_DAY_WITH_RETRIES);
+        if spent >= per_day {
+            return Err(BudgetSpent::Day { spent, per_day });
+        }
+        Ok(())
+    }
+
+    pub(super) fn count_retry(&mut self, accumulated: Duration) {
+        self.count_today(accumulated);
+        self.retries_today += 1;
+    }
+
+    pub(super) fn uncount_retry(&mut self, charged_at: Duration) {
+        self.uncount_today(charged_at);
+        self.retries_today = self.retries_today.saturating_sub(1);
     }
 
     /// Takes one repair from the budget and starts a cool-down twice as long as the last.
@@ -329,6 +361,7 @@ impl Ledger {
     pub fn begin_day(&mut self, accumulated: Duration) {
         self.day_began = accumulated;
         self.spent_today = 0;
+        self.retries_today = 0;
     }
 }
 

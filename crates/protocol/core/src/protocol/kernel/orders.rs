@@ -1,6 +1,7 @@
 //! The operator's commands: hold, release, approve and readmit. A hold overrides any quorum.
 //!
-//! Each command is written to the journal with its user and reason.
+//! Each command is written to the journal with its user and reason. A hold never shortens another: it is then
+//! neither applied nor written.
 
 use super::{Kernel, PlacedHold, Recovered, Subject, Trusted};
 use crate::protocol::codec::StatementCodec;
@@ -78,6 +79,8 @@ pub struct FleetHold {
 pub enum Applied {
     /// `None` means all subjects.
     Held(Option<SubjectName>),
+    /// A longer hold is in force already, and stays.
+    AlreadyHeld(Option<SubjectName>, Hold),
     Released(Release),
     /// `None` if no subject awaited approval in this episode.
     Approved(EpisodeId, Option<SubjectName>),
@@ -137,6 +140,12 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Journals and applies a command. The journal must be usable.
     pub fn take_order(&mut self, _: Trusted, uid: u32, order: OperatorOrder, reason: String) -> Applied {
+        if let OperatorOrder::Hold { subject, until: Some(until) } = &order
+            && let Some(longer) = self.hold_of(subject.as_ref()).filter(|hold| self.outlasts(hold, *until))
+        {
+            return Applied::AlreadyHeld(subject.clone(), longer.clone());
+        }
+
         let forgiveness = self.forgiveness(&order);
         self.journal_order(uid, order.clone(), reason.clone(), forgiveness);
 
@@ -164,6 +173,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     fn journal_order(&mut self, uid: u32, order: OperatorOrder, reason: String, forgiveness: Option<Forgiveness>) {
         self.append(Record::Operator { uid, order, reason, wall: self.wall_ms / 1000, forgiveness });
+    }
+
+    /// Whether `hold` will still be in force at `until`, in seconds of Unix time.
+    fn outlasts(&self, hold: &Hold, until: u64) -> bool {
+        hold.is_in_force(self.now + time_until(until, self.wall_ms), until.saturating_mul(1000))
     }
 
     fn place_hold(&mut self, uid: u32, subject: Option<SubjectName>, until: Option<u64>, reason: String) {
@@ -198,7 +212,10 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         match paused_by {
             _ if !release.covers(name) => return,
             Some(HeldBy::Budget) => subject.ledger.release_budget(accumulated),
-            Some(_) => subject.ledger.release(accumulated),
+            Some(_) => {
+                subject.note_failed_steps();
+                subject.ledger.release(accumulated);
+            }
             None if release.subject().is_none() => subject.ledger.begin_day(accumulated),
             None => return,
         }

@@ -50,6 +50,8 @@ pub struct Subject<P> {
     /// The steps that have copied k3s's datastore since it last worked.
     pub(super) copies: BTreeSet<Rung>,
     pub(super) runbook_credit: Credit,
+    /// The failed steps of earlier ladders. They return to the budget once a quorum sees the subject up.
+    pub(super) failed_steps: usize,
     /// The earliest time for the next retry.
     pub retry_from: Timestamp,
     /// Until then, no further retry may use the node's reserve of repairs.

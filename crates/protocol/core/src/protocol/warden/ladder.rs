@@ -105,7 +105,7 @@ impl<C: StatementCodec> Warden<C> {
     /// tick.
     ///
     /// Otherwise a vendor error that was misclassified as BROKEN could use up the steps, and leave none for a later
-    /// crash. The budget is not refunded (rule S6).
+    /// crash.
     pub(super) fn reset_ladders_after_good_ticks(&mut self) {
         let has_good_tick = |subject: &Subject| {
             subject.plan.needs_good_tick

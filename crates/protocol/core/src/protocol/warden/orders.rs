@@ -4,7 +4,6 @@ use super::{State, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Asked;
 use crate::protocol::evidence::FaultClass;
-use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::kernel::{Applied, Release, SAME_FAULT_WINDOW};
 use crate::protocol::record::OperatorOrder;
 use crate::protocol::types::{EpisodeId, SubjectName};
@@ -57,6 +56,12 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn follow_order(&mut self, applied: &Applied) -> String {
         match applied {
             Applied::Held(subject) => self.describe_hold(subject.as_ref()),
+            Applied::AlreadyHeld(subject, hold) => {
+                let left = hold.ends.map(|ends| ends.saturating_since(self.now()).as_secs().div_ceil(60));
+                let length = left.map_or("until released".to_owned(), |minutes| format!("for {minutes} more min"));
+                let held = self.describe_hold(subject.as_ref());
+                format!("{held}. An earlier, longer hold stays {length}: {}", hold.reason)
+            }
             Applied::Released(release) => self.release(release),
             Applied::Approved(episode, None) => self.not_waiting_error(*episode),
             Applied::Approved(episode, Some(name)) => {
@@ -91,14 +96,14 @@ impl<C: StatementCodec> Warden<C> {
             self.note_release(name);
 
             let subject = self.subject(name);
-            // A subject that has recovered is no longer Held, but its budget may still be spent.
-            let lacks_budget = subject.state == State::Healthy
-                && subject.ledger.allows(&subject.policy.budget, self.kernel.accumulated()).is_err();
+            // A budget can be spent in any state, but only the next fault would make the subject Held.
+            let lacks_budget = subject.ledger.allows(&subject.policy.budget, self.kernel.accumulated()).is_err();
+            let is_in_repair = subject.state != State::Healthy && self.paused_by(subject).is_none();
             let paused_by = self.paused_by(subject).or(lacks_budget.then_some(HeldBy::Budget));
             let paused_by = paused_by.filter(|_| self.kernel.hold_of(Some(name)).is_none());
 
             self.kernel.release_budget(release, name, paused_by);
-            if paused_by.is_some() {
+            if paused_by.is_some() && !is_in_repair {
                 self.resume_repairs(name);
             }
         }
@@ -141,7 +146,6 @@ impl<C: StatementCodec> Warden<C> {
             }
             Some(name) => match self.budget_allows(self.subject(name)) {
                 Ok(()) => format!("{name} is released"),
-                Err(spent @ BudgetSpent::Subject { .. }) => format!("{name} is released, but {spent}"),
                 Err(spent) => {
                     format!("{name} is released, but {spent}; `zeta-bft release --all` resets the daily limits")
                 }

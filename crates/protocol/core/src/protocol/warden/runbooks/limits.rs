@@ -64,7 +64,7 @@ impl<C: StatementCodec> Warden<C> {
         self.kernel.can_pay_runbook(subject, runbook)?;
 
         let left_today =
-            subject.policy.budget.per_day.saturating_sub(subject.ledger.spent_today(self.kernel.accumulated()));
+            subject.policy.budget.per_day.saturating_sub(subject.ledger.steps_today(self.kernel.accumulated()));
         let takes_last_repair = left_today == 1 && self.kernel.runbook_cost(runbook).counts_for_subject();
         if takes_last_repair && self.health(subject) == Health::Healthy {
             return Err(Blocker::LastRepair);

@@ -106,10 +106,16 @@ impl Bench {
         Self::start_warden(policy, recovered, fixture::roster(), Default::default(), begin).with_sessions(&[])
     }
 
-    /// No budget counts as written.
+    /// No budget or limit counts as written.
     pub(super) fn with_default_budgets(policy: Policy) -> Self {
-        let limits = DefaultLimits { budgets: policy.subjects.keys().cloned().collect(), ..DefaultLimits::default() };
-        Self::start_warden(policy, Recovered::default(), fixture::roster(), limits, Self::start).with_sessions(&[])
+        Self::with_limits(policy, Recovered::default(), |_| {})
+    }
+
+    pub(super) fn with_limits(policy: Policy, recovered: Recovered, write: impl FnOnce(&mut DefaultLimits)) -> Self {
+        let all = || policy.subjects.keys().cloned().collect();
+        let mut limits = DefaultLimits { budgets: all(), per_day: all(), node_per_day: true };
+        write(&mut limits);
+        Self::start_warden(policy, recovered, fixture::roster(), limits, Self::start).with_sessions(&[])
     }
 
     /// No agent has a session yet.

@@ -103,8 +103,9 @@ fn a_reload_of_systemd_during_a_recovery_sends_no_page_although_a_repeat_is_due(
 }
 
 #[test]
-fn a_fault_that_lasts_a_day_leaves_repairs_for_others_and_is_retried_the_next_day() {
-    let mut bench = with_defaults(|_| {});
+fn under_a_written_node_limit_a_lasting_fault_leaves_repairs_for_others_and_is_retried_the_next_day() {
+    let mut bench = Bench::with_limits(with_tunnel(|_| {}), Recovered::default(), |limits| limits.node_per_day = false);
+    bench.on_act = crashes_again;
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 23 * HOUR, 10 * MIN);
     assert_eq!(bench.receipts(ReceiptKind::Intent).len(), 25);
@@ -115,6 +116,83 @@ fn a_fault_that_lasts_a_day_leaves_repairs_for_others_and_is_retried_the_next_da
     assert!(bench.units[&subject("otto")].is_running());
     stays_crashed(&mut bench, "tunnel", 2 * HOUR, 10 * MIN);
     assert!(bench.units[&subject("tunnel")].is_running());
+}
+
+#[test]
+fn services_that_keep_failing_spend_no_repairs_of_other_subjects() {
+    let names = ["a", "b", "c", "d", "e", "f", "g"];
+    let mut policy = with_tunnel(|_| {});
+    let service = policy.subjects[&subject("tunnel")].clone();
+    policy.subjects.extend(names.map(|name| (subject(name), service.clone())));
+    let mut bench = Bench::with_default_budgets(policy);
+
+    bench.on_act = crashes_again;
+    for name in names {
+        spend_ladder(&mut bench, name);
+        stays_crashed(&mut bench, name, 20 * MIN, MIN);
+    }
+    assert_eq!(bench.receipts(ReceiptKind::Intent).len(), 35);
+
+    bench.on_act = starts;
+    bench.crash_and_certify("otto");
+    names.iter().for_each(|name| stays_crashed(&mut bench, name, HOUR, MIN));
+    assert!(bench.units.values().all(UnitState::is_running));
+}
+
+#[test]
+fn a_day_of_retries_leaves_the_ladder_for_the_next_fault() {
+    let mut bench = with_defaults(|_| {});
+    spend_ladder(&mut bench, "tunnel");
+    stays_crashed(&mut bench, "tunnel", 23 * HOUR, 10 * MIN);
+    assert!(bench.acts.len() > 24 && !bench.paged().needs_person());
+
+    bench.start("tunnel");
+    bench.pass(11 * S);
+    bench.on_act = starts;
+    bench.crash_and_certify("tunnel");
+    assert!(bench.units[&subject("tunnel")].is_running());
+}
+
+#[test]
+fn a_subject_gets_no_retry_after_forty_repairs_in_a_day_however_often_the_warden_restarts() {
+    let mut ledgers = Vec::new();
+    let mut repairs = 0;
+    for _ in 0..15 {
+        let recovered = Recovered { ledgers: ledgers.clone(), ..Recovered::default() };
+        let mut bench = Bench::with_limits(with_tunnel(|_| {}), recovered, |_| {});
+        bench.on_act = crashes_again;
+        bench.kill("tunnel");
+        stays_crashed(&mut bench, "tunnel", 20 * MIN, MIN);
+
+        repairs += bench.acts.len();
+        ledgers = [bench.ledgers(), ledgers].concat();
+    }
+    assert_eq!(repairs, 40);
+}
+
+#[test]
+fn a_recovery_gives_back_the_failed_starts_but_not_the_daily_count_and_not_to_a_hard_cap() {
+    for (mut bench, tokens) in [(with_defaults(|_| {}), 5), (with_hard_cap(|_| {}), 3)] {
+        spend_ladder(&mut bench, "tunnel");
+        bench.start("tunnel");
+        bench.pass(5 * S);
+        assert_eq!(bench.warden.subject(&subject("tunnel")).ledger.tokens, 3);
+
+        bench.pass(6 * S);
+        let stored = bench.ledgers().into_iter().find(|it| it.subject == Some(subject("tunnel"))).unwrap();
+        assert_eq!((stored.tokens, stored.spent_today), (tokens, 2));
+    }
+}
+
+#[test]
+fn the_failed_starts_come_back_after_a_release_too_but_the_start_that_helped_does_not() {
+    let mut bench = with_defaults(|_| {});
+    spend_ladder(&mut bench, "tunnel");
+    bench.on_act = starts;
+    bench.order(OperatorOrder::Release { subject: Some(subject("tunnel")) });
+    stays_crashed(&mut bench, "tunnel", MIN, S);
+    bench.pass(11 * S);
+    assert_eq!(bench.warden.subject(&subject("tunnel")).ledger.tokens, 4);
 }
 
 #[test]

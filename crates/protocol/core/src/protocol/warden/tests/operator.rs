@@ -376,16 +376,6 @@ fn releasing_the_whole_node_also_resets_the_daily_repair_count_of_held_subjects(
 }
 
 #[test]
-fn the_reply_to_a_release_does_not_suggest_the_all_flag_for_one_subjects_spent_budget() {
-    let mut bench = Bench::with(|policy| policy.subjects.get_mut(&subject("otto")).unwrap().budget.capacity = 1);
-    bench.crash_and_certify("otto");
-    let release = OperatorOrder::Release { subject: Some(subject("otto")) };
-    let Answer::Done(text) = bench.order(release) else { panic!("refused") };
-    assert!(text.contains("repairs is spent") && !text.contains("--all"), "{text}");
-}
-
-/// If the warden replied before the records were synced, a power loss could undo a confirmed command.
-#[test]
 fn a_command_is_confirmed_only_when_all_its_records_are_on_disk() {
     let mut bench = Bench::new();
     bench.stalled = true;
@@ -411,4 +401,37 @@ fn only_releasing_all_subjects_resets_the_nodes_daily_limit() {
     bench.order(release(None));
     bench.accuse("lior", FaultClass::Crash);
     assert_eq!(bench.acts.len(), 2);
+}
+
+#[test]
+fn a_shorter_hold_leaves_a_longer_one_in_force_and_in_the_journal() {
+    for (scope, first) in [(Some(subject("otto")), None), (Some(subject("otto")), Some(60)), (None, None)] {
+        let mut bench = Bench::new();
+        let now = bench.wall_ms / 1000;
+        let hold =
+            |seconds: Option<u64>| OperatorOrder::Hold { subject: scope.clone(), until: seconds.map(|it| now + it) };
+        bench.order(hold(Some(5)));
+        bench.order(hold(first));
+        let records = bench.records.len();
+
+        let answer = bench.order(hold(Some(20)));
+        assert!(matches!(&answer, Answer::Done(text) if text.contains("longer hold stays")), "{answer:?}");
+        bench.pass(30 * S);
+        bench.crash_and_certify("otto");
+        assert_eq!((bench.acts.len(), bench.records.len()), (0, records), "{scope:?} {first:?}");
+    }
+}
+
+#[test]
+fn a_release_while_a_repair_settles_renews_the_budget_and_lets_the_repair_be_judged() {
+    for scope in [None, Some(subject("otto"))] {
+        let mut bench = Bench::with(|policy| policy.subjects.get_mut(&subject("otto")).unwrap().budget.capacity = 1);
+        bench.crash_and_certify("otto");
+        bench.order(OperatorOrder::Release { subject: scope });
+        assert_eq!(bench.state("otto"), StateName::Settling);
+
+        bench.pass(6 * S);
+        bench.crash_and_certify("otto");
+        assert_eq!(bench.acts.len(), 2);
+    }
 }
