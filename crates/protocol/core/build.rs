@@ -63,6 +63,7 @@ fn generate_current(files: &[String], out: &Path) -> Result<(), Box<dyn Error>> 
 
     let config = messages_with_serde(VIEWS.into_iter().chain(JSON_ENUMS));
     let config = config.field_attribute(".zeta.bft.v1.QuorumView.problem_list", "#[serde(skip)]");
+    let config = config.field_attribute(".zeta.bft.v1.HoldView.unit", "#[serde(skip)]");
     let open_enums = declare_open_enums(&mut descriptors);
     Ok(config.compile_fds_with_config(descriptors, open_enums)?)
 }

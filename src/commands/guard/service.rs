@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_setup::guardable;
+use zeta_bft_setup::guardable::{self, Guardable};
 
 #[derive(Debug, clap::Args)]
 #[group(id = "service")]
@@ -66,7 +66,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     let settings = config::load(paths).map_err(misconfigured)?;
-    let unit = guardable::find(typed)?;
+    let Guardable { unit, hides_its_exit } = guardable::find(typed)?;
     let name = subject_name(&settings, &unit, args.name.as_ref())?;
     let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.probe()? };
     let has_probe = subject.probe.is_some() || settings.probes.contains_key(&name);
@@ -81,6 +81,12 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         say!("It has no probe, so a hang goes unnoticed. To add one, run this again with --http, --tcp or -- COMMAND.");
     } else if args.tcp.is_some() && args.expect.is_none() {
         say!("A hung service still accepts connections. To notice a hang, run this again with --send and --expect.");
+    }
+    if hides_its_exit {
+        say!(
+            "systemd knows no main process of it, so its own stop command looks like a crash and may be undone. Stop it \
+             with `systemctl stop {unit}`, or hold it first."
+        );
     }
     mention_observe_mode(&settings);
     Ok(code)

@@ -27,6 +27,9 @@ use zeta_bft_setup::systemctl::UnitStatus;
 use zeta_bft_setup::{activation, agent_sandbox, outside};
 use zeta_bft_status::health::is_absent_voter;
 
+const MOVE_HOLD: &str = "keep the old name until the hold ends. Or move the hold: `zeta-bft hold --all`, release the old name, \
+    `zeta-bft apply`, hold the new name, `zeta-bft release --all`";
+
 #[derive(Debug)]
 pub(super) enum Step {
     /// Restarts a daemon. `outdated` is the pid to replace; `None` if the daemon is already restarting.
@@ -81,6 +84,14 @@ impl Plan {
         }
         let view = committee::view(committee.paths);
         check_posts(draft, view.as_ref(), services)?;
+        if let Some(problem) = view.as_ref().and_then(|view| lost_hold(draft, view)) {
+            // Turning repairs off must always be possible.
+            if !matches!(request, Request::Mode(Mode::Observe)) {
+                return Err(refusal(format!("{problem}. Nothing was changed"), MOVE_HOLD));
+            }
+            plan.notes.push(problem);
+        }
+
         let removed = removed(draft, committee)?;
         let (removed_last, removed_first): (Vec<_>, Vec<_>) =
             removed.into_iter().map(Step::Remove).partition(|step| step.ticking().is_some());
@@ -281,6 +292,17 @@ fn removed(draft: &Draft, committee: &Committee<'_>) -> Result<Vec<Daemon>, Fail
     }
 
     Ok(removed)
+}
+
+/// Describes a hold that would no longer cover its unit, because that gets another subject name.
+fn lost_hold(draft: &Draft, view: &QuorumView) -> Option<String> {
+    view.holds.iter().find_map(|hold| {
+        let held = hold.subject.as_deref()?;
+        let unit = hold.unit.as_deref()?;
+        let (name, _) = draft.settings.policy.subjects.iter().find(|(_, subject)| subject.unit == unit)?;
+        (name.as_str() != held)
+            .then(|| format!("{held} is held, but the hold does not cover {unit} under its new name {name}"))
+    })
 }
 
 /// Refuses to turn guard posts on or off while the committee runs, because that changes how wrappers work. With guard

@@ -10,8 +10,15 @@ use zeta_bft_settings::platform::platform;
 const PROPERTIES: &str =
     "Id,LoadState,ActiveState,UnitFileState,Type,RemainAfterExit,MainPID,ConsistsOf,TriggeredBy,Triggers";
 
-/// The real name of the service that `typed` names, which may be an alias or lack `.service`.
-pub fn find(typed: &str) -> Result<String, Failure> {
+pub struct Guardable {
+    /// The unit's real name.
+    pub unit: String,
+    /// systemd knows no main process of this daemon, and so never learns how it exited.
+    pub hides_its_exit: bool,
+}
+
+/// The service that `typed` names, which may be an alias or lack `.service`.
+pub fn find(typed: &str) -> Result<Guardable, Failure> {
     let name = full_unit_name(typed);
     if name.contains(['*', '?', '[']) || name.contains("@.") {
         return Err(Failure::new(format!("{name} does not name a single unit"))
@@ -22,8 +29,13 @@ pub fn find(typed: &str) -> Result<String, Failure> {
     let unit = shown.get("Id").unwrap_or(&name);
     match objection(unit, &shown) {
         Some((problem, hint)) => Err(Failure::new(format!("{unit} {problem}")).hint(hint)),
-        None => Ok(unit.to_owned()),
+        None => Ok(Guardable { unit: unit.to_owned(), hides_its_exit: hides_its_exit(&shown) }),
     }
+}
+
+fn hides_its_exit(shown: &Properties) -> bool {
+    let signs = [("Type", "forking"), ("ActiveState", "active"), ("MainPID", "0")];
+    signs.into_iter().all(|(name, value)| shown.get(name) == Some(value))
 }
 
 /// Why `unit` should not be guarded, and what to do instead.

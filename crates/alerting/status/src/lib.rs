@@ -107,7 +107,7 @@ pub fn without_status(
         vendors_live: count(view.vendors_live),
         status: OpenEnum::default(),
         margin: view.subjects.iter().map(|status| status.margin).min().unwrap_or(0),
-        holds: view.holds.iter().map(hold_view).collect(),
+        holds: view.holds.iter().map(|hold| hold_view(hold, policy)).collect(),
         subjects,
         mode: Known(policy.mode),
         drill: policy.drill,
@@ -201,12 +201,13 @@ fn persona_view(status: &PersonaStatus, background: Background<'_>) -> v1::Perso
     }
 }
 
-fn hold_view(hold: &HoldStatus) -> v1::HoldView {
+fn hold_view(hold: &HoldStatus, policy: &Policy) -> v1::HoldView {
     v1::HoldView {
         subject: hold.subject.as_ref().map(ToString::to_string),
         uid: hold.uid,
         reason: hold.reason.clone(),
         until: hold.until.map(rfc3339_s),
+        unit: hold.subject.as_ref().and_then(|name| policy.subject(name)).map(|subject| subject.unit.clone()),
     }
 }
 
