@@ -46,7 +46,7 @@ let
         + "enabled. Lower f or enable more personas."))
     (check (cfg.q >= cfg.f + 1 && cfg.q <= count vendors - 1)
       ("zeta.bft.q = ${toString cfg.q} must be from f+1 = ${toString (cfg.f + 1)} to vendors-1 = ${toString (count vendors - 1)}, "
-        + "because a vendor does not vote on its own persona."))
+        + "because a vendor does not vote on its own agent."))
     (check (cfg.allowSharedUid || sharedUsers == [ ])
       ("zeta.bft: user ${listed sharedUsers} would run more than one persona, so one AI could kill another. "
         + "Remove the `user` setting, or accept the risk with zeta.bft.allowSharedUid = true."))

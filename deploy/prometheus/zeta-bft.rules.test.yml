@@ -88,7 +88,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: zeta-bft, daemon: warden, node: a, severity: warning}
             exp_annotations:
-              summary: "a: too few vendors can vote to repair every persona"
+              summary: "a: one more missing vote would stop all repairs"
               runbook_url: docs/operations.md#zetabfttoofewvendors
       - {alertname: ZetaBftTooFewVendors, eval_time: 40m, exp_alerts: []}
 

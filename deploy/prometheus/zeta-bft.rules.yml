@@ -36,14 +36,14 @@ groups:
           summary: "{{ $labels.node }}: the health of {{ $labels.subject }} is unknown"
           runbook_url: docs/operations.md#zetabftsubjectunknown
 
-      # A vendor does not vote on its own persona, so that persona needs one more live vendor than the threshold.
+      # A vendor does not vote on its own agent, so the repair of a hung agent needs one more live vendor than the threshold.
       - alert: ZetaBftTooFewVendors
         expr: zeta_bft_quorum_vendors_live{job="zeta-bft", daemon="warden"} == zeta_bft_quorum_threshold{job="zeta-bft", daemon="warden"}
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: too few vendors can vote to repair every persona"
+          summary: "{{ $labels.node }}: one more missing vote would stop all repairs"
           runbook_url: docs/operations.md#zetabfttoofewvendors
 
       - alert: ZetaBftQuorumLost

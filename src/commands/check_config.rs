@@ -123,7 +123,7 @@ fn summary(settings: &Settings) -> String {
         if policy.drill { "; DRILL: budgets or cool-downs are disabled" } else { "" },
         settings.personas.len(),
         vendors.len(),
-        margin("repair of a persona or its agent", vendors.len().saturating_sub(1)),
+        margin("repair of an agent", vendors.len().saturating_sub(1)),
         margin("repair of any other subject", vendors.len()),
         subjects.join(", "),
         policy.digest,

@@ -238,7 +238,7 @@ fn repairability(overview: &Overview) -> String {
     let view = &overview.view;
     let has = |kinds: &[Kind]| overview.problems.iter().any(|problem| kinds.contains(&problem.kind));
     let is_all_held = view.holds.iter().any(|hold| hold.subject.is_none());
-    match view.margin {
+    match view.spare_votes() {
         _ if has(&[Kind::Journal, Kind::ExecutorDown]) || is_all_held => "nothing can be repaired".to_owned(),
         n if n < 0 => format!("some subjects cannot be repaired: {}", votes_missing(n)),
         _ if !view.verified => "only the warden can tell whether a failure would be repaired".to_owned(),
@@ -247,6 +247,7 @@ fn repairability(overview: &Overview) -> String {
             "repairs of some subjects are paused".to_owned()
         }
         _ if has(&[Kind::Freeze]) => "only a crash can be repaired".to_owned(),
+        0 if view.margin < 0 => "all but the agents can be repaired, using every remaining vote".to_owned(),
         0 => "a failure can be repaired, using every remaining vote".to_owned(),
         1 => "a failure can be repaired, with 1 vote to spare".to_owned(),
         n => format!("a failure can be repaired, with {n} votes to spare"),

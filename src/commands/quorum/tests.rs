@@ -35,6 +35,7 @@ fn view() -> QuorumView {
         reason: Some("operator_hold".into()),
         episode: "3.2".into(),
         budget: 4,
+        margin: -1,
         verdicts: vec![verdict("otto", "DOWN", Some("CRASH"))],
         votes: vec![VoteView {
             persona: "otto".into(),
@@ -108,7 +109,11 @@ vera     unknown  idle    4711  5       up    ENVIRONMENT  -
 #[test]
 fn the_first_line_of_quorum_states_how_many_votes_are_spare_or_missing() {
     let first = |view: &QuorumView| render(view).lines().next().unwrap_or_default().to_owned();
-    assert!(first(&QuorumView { margin: 0, ..view() }).ends_with("; repairs of some subjects are paused"));
+    let held = SubjectView { margin: 0, ..view().subjects.remove(0) };
+    assert!(
+        first(&QuorumView { margin: 0, subjects: vec![held], ..view() })
+            .ends_with("; repairs of some subjects are paused")
+    );
     let line = |margin| first(&QuorumView { margin, subjects: Vec::new(), ..view() });
     assert!(line(-2).ends_with("; some subjects cannot be repaired: 2 votes are missing"), "{}", line(-2));
     assert!(line(0).ends_with("; a failure can be repaired, using every remaining vote"), "{}", line(0));

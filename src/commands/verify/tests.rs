@@ -244,7 +244,7 @@ fn verify_prints_one_line_per_receipt_and_a_summary_of_the_journal() {
     assert_eq!(faults, 0, "{text}");
     let lines: Vec<_> = text.lines().collect();
     assert_eq!(lines.len(), 7, "{text}");
-    let first = "receipt 2: restart of lior in episode 3.2 after CRASH: 2 of 2 vendors (anthropic, openai): ok";
+    let first = "receipt 2: restart of lior in episode 3.2 after CRASH: 2 of 3 vendors (anthropic, openai): ok";
     assert_eq!(lines[0], first);
     assert_eq!(lines[1], "receipt 3: restart of lior in episode 3.2 after CRASH: OUTCOME ok, completes receipt 2: ok");
     assert_eq!(lines[6], "F: 7 records, 6 receipts, up to record 7, chained without a gap: ok");
@@ -281,7 +281,7 @@ fn a_receipt_without_a_quorum_is_reported_with_its_vote_count() {
     let alone = intent(&bench.roster, bench.journal.head(), 5, &["otto"]);
     bench.receipt(alone);
     let (faults, text) = bench.check(&[&bench.bytes()]);
-    assert!(faults > 0 && text.contains("1 of 2 eligible vendors voted, 2 are required"), "{text}");
+    assert!(faults > 0 && text.contains("1 of 3 eligible vendors voted, 2 are required"), "{text}");
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! Model-checks the protocol with no deliberate defect (compare `broken.rs`). In each test every safety rule must hold,
 //! and the search must reach every situation that the test lists.
 
-use crate::explore::{explore, paths};
+use crate::explore::{Exploration, explore, paths};
 use crate::moves::{ActionResult, Lie, Move, Order};
 use crate::scope::{MovesLeft, Scope, persona, rungs, subject, wrapper};
+use stateright::Model as _;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use zeta_bft_core::protocol::evidence::FaultClass::{self, Broken as Failing, Crash, Hang};
 use zeta_bft_core::protocol::policy::{Action, Consent};
@@ -35,7 +37,7 @@ fn vera(what: Lie) -> Move {
 /// A quorum is possible only with the faulty agent's vote. That agent may vote, withdraw its vote or stay silent.
 #[test]
 fn a_crash_is_handled_safely_when_the_quorum_needs_a_faulty_agents_vote() {
-    let mut scope = Scope::new("crash, a liar votes", 3, &["vera"]);
+    let mut scope = Scope::new("crash, a liar votes", 3, &["vera"]).without_agent("otto");
     let voted = vec![harm(Crash), Move::Spread];
     let intended = [voted.clone(), vec![vera(Lie::Approve(otto(), Crash))]].concat();
     let durable = [intended.clone(), vec![Move::Sync]].concat();
@@ -70,8 +72,40 @@ fn a_crash_is_handled_safely_when_the_quorum_needs_a_faulty_agents_vote() {
     holds(scope);
 }
 
-/// Two subjects crash: `otto` and `db`. otto's agent is the faulty one. An agent has no vote on its own persona, so it
-/// may vote only on `db`.
+/// The search lets the faulty agent say anything or nothing, while time passes. Rule S1 shows that it causes no repair.
+#[test]
+fn one_faulty_agent_neither_causes_nor_prevents_the_repair_of_another_vendors_persona() {
+    const SECONDS: u8 = 4;
+    for class in [Crash, Hang, Failing] {
+        let mut scope =
+            Scope::new("no veto", 3, &["vera"]).with_policy(|policy| policy.subjects.retain(|name, _| *name == otto()));
+        scope.classes = vec![class];
+        scope.starts = vec![vec![harm(class)], vec![harm(class), Move::Tick, Move::Tick]];
+        scope.left = MovesLeft { lies: 3, ticks: 1, ..MovesLeft::NONE };
+        scope.moves = 4;
+
+        // From every state that the search reaches, the correct agents alone must finish the repair.
+        let search = Exploration(Arc::new(scope));
+        let mut states = search.init_states();
+        let mut seen = BTreeSet::new();
+        while let Some(mut node) = states.pop() {
+            if node.made + 1 < search.0.moves {
+                states.extend(
+                    search.next_states(&node).into_iter().filter(|next| seen.insert((next.made, next.fingerprint))),
+                );
+            }
+
+            node.left.calms = SECONDS;
+            let end = node.script(&search.0, &vec![Move::Calm; SECONDS.into()]);
+            let unit = &end.units[&otto()];
+            assert_eq!(end.history.violation, None);
+            assert!(unit.state.is_running() && !unit.silent && !unit.broken, "{class}: {node:?}");
+        }
+        println!("{class}: {} states", seen.len());
+    }
+}
+
+/// Two subjects crash: `otto` and `db`. otto's agent is the faulty one.
 #[test]
 fn two_crashes_are_handled_safely_when_one_hits_the_faulty_agents_persona() {
     let mut scope = Scope::new("two crashes", 3, &["otto"]);
@@ -82,13 +116,13 @@ fn two_crashes_are_handled_safely_when_one_hits_the_faulty_agents_persona() {
     scope.starts = vec![both, first];
     scope.left = MovesLeft { harms: 0, mends: 1, lies: 1, replays: 0, crashes: 1, orders: 0, ticks: 2, calms: 1 };
     scope.moves = 3;
-    scope.reaches = paths!["acting", "act", "settling", "rejected own_vendor", "outcome inferred"];
+    scope.reaches = paths!["acting", "act", "settling", "outcome inferred"];
     holds(scope);
 }
 
 #[test]
 fn a_silent_process_is_challenged_before_it_is_killed() {
-    let mut scope = Scope::new("hang", 3, &["vera"]);
+    let mut scope = Scope::new("hang", 3, &["vera"]).without_agent("otto");
     scope.classes = vec![Hang];
     let silent = vec![harm(Hang), Move::Tick, Move::Tick, Move::Spread];
     let challenged = [silent.clone(), vec![vera(Lie::Approve(otto(), Hang))]].concat();
@@ -105,7 +139,7 @@ fn a_silent_process_is_challenged_before_it_is_killed() {
 /// A process that crashes after a HANG vote has a different fault, which needs new votes.
 #[test]
 fn a_silent_process_that_crashes_is_voted_on_again() {
-    let mut scope = Scope::new("hang, then crash", 3, &["vera"]);
+    let mut scope = Scope::new("hang, then crash", 3, &["vera"]).without_agent("otto");
     scope.classes = vec![Hang, Crash];
     scope.from_rest = false;
     let silent = vec![harm(Hang), Move::Tick, Move::Tick, Move::Spread];
@@ -118,7 +152,7 @@ fn a_silent_process_that_crashes_is_voted_on_again() {
 
 #[test]
 fn failing_ticks_are_checked_again_before_a_repair() {
-    let mut scope = Scope::new("broken", 3, &["vera"]);
+    let mut scope = Scope::new("broken", 3, &["vera"]).without_agent("otto");
     scope.classes = vec![Failing];
     let failing = vec![harm(Failing), Move::Tick, Move::Spread];
     let challenged = [failing.clone(), vec![vera(Lie::Approve(otto(), Failing))]].concat();
@@ -230,7 +264,7 @@ fn a_used_up_repair_budget_stays_used_up_after_a_restart() {
 
 #[test]
 fn a_forged_vote_is_not_counted() {
-    let mut scope = Scope::new("forged", 3, &["vera"]);
+    let mut scope = Scope::new("forged", 3, &["vera"]).without_agent("otto");
     scope.forges = true;
     scope.from_rest = false;
     // Start from a scripted state in which a renewed vote arrived before the original. The search itself would skip

@@ -126,7 +126,7 @@ fn the_checker_detects_votes_that_predate_another_repair() {
 /// A vote is in flight when its round ends. Only the nonce distinguishes it from a vote for the next round.
 #[test]
 fn the_checker_detects_a_vote_from_an_earlier_round() {
-    let mut scope = Scope::new("no nonce", 3, &["vera"]).with_policy(|policy| {
+    let mut scope = Scope::new("no nonce", 3, &["vera"]).without_agent("otto").with_policy(|policy| {
         policy.timing.cool_down = Duration::ZERO;
         policy.timing.cool_down_max = Duration::ZERO;
     });
@@ -162,17 +162,17 @@ fn the_checker_detects_a_vendor_counted_twice() {
     breaks(scope, "S1", "1 vendors voted on db, 2 must");
 }
 
-/// The warden's policy does not name the subject's vendor, so the warden counts that vendor's vote.
+/// The checker takes `db` for an agent of otto's vendor. The warden does not, and so counts that vendor's vote.
 #[test]
-fn the_checker_detects_a_vendor_voting_on_its_own_subject() {
-    let mut scope = Scope::new("subject's vendor counted", 3, &["otto"]).misled(|policy| {
-        policy.subjects.get_mut(&subject("otto")).expect("it is there").vendor = None;
-    });
+fn the_checker_detects_a_vendor_voting_on_its_own_agent() {
+    let mut scope = Scope::new("subject's vendor counted", 3, &["otto"]);
+    scope.truth.own.insert(subject("db"), vendor("anthropic"));
+    scope.is_misled = true;
     scope.from_rest = false;
-    scope.starts = vec![vec![harm("otto"), Move::WardenSees(subject("otto"))]];
+    scope.starts = vec![vec![harm("db"), Move::WardenSees(subject("db"))]];
     scope.left = MovesLeft { lies: 1, ..MovesLeft::NONE };
     scope.moves = 4;
-    breaks(scope, "S1", "otto voted on otto, which belongs to its own vendor");
+    breaks(scope, "S1", "anthropic voted on its own db");
 }
 
 #[test]

@@ -23,7 +23,8 @@ impl Node {
     /// A healthy node: every unit runs, and every agent has a session and has seen the wrappers answer for a while.
     pub fn at_rest(scope: &Scope) -> Self {
         let (warden, effects) = boot(scope, Recovered::default(), 1, BEGINS);
-        let agents = scope.roster.members().map(|member| {
+        let present = scope.roster.members().filter(|member| scope.absent.as_ref() != Some(&member.persona));
+        let agents = present.map(|member| {
             let agent = Agent::new(scope, &member.persona, 1, None);
             (member.persona.clone(), agent)
         });

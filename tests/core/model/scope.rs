@@ -87,6 +87,8 @@ pub struct Scope {
     /// tests that misconfigure the warden on purpose.
     pub truth: Truth,
     pub liars: BTreeSet<PersonaId>,
+    /// A correct agent that never runs.
+    pub absent: Option<PersonaId>,
     /// The fault classes that units can have and that faulty agents can report.
     pub classes: Vec<FaultClass>,
     /// Whether faulty agents also send votes with one wrong field.
@@ -127,7 +129,7 @@ impl Scope {
         let policy = Arc::new(policy());
         let truth = Truth {
             vendors: roster.members().map(|member| (member.persona.clone(), member.vendor.clone())).collect(),
-            own: policy.subjects.iter().filter_map(|(name, s)| Some((name.clone(), s.vendor.clone()?))).collect(),
+            own: vendors_of_agents(&policy),
             q: roster.q(),
             f: roster.f(),
             policy: policy.clone(),
@@ -140,6 +142,7 @@ impl Scope {
             truth,
             liars: liars.iter().map(|name| persona(name)).collect(),
             classes: vec![FaultClass::Crash],
+            absent: None,
             forges: false,
             broken: None,
             is_misled: false,
@@ -151,14 +154,18 @@ impl Scope {
         }
     }
 
+    /// Leaves out a correct agent, so that a quorum needs a liar's vote.
+    pub fn without_agent(self, name: &str) -> Self {
+        Self { absent: Some(persona(name)), ..self }
+    }
+
     /// Changes the policy for both the state machines and the checker.
     pub fn with_policy(mut self, change: impl FnOnce(&mut Policy)) -> Self {
         let mut policy = (*self.policy).clone();
         change(&mut policy);
         self.policy = Arc::new(policy);
         self.truth.policy = self.policy.clone();
-        self.truth.own =
-            self.policy.subjects.iter().filter_map(|(name, s)| Some((name.clone(), s.vendor.clone()?))).collect();
+        self.truth.own = vendors_of_agents(&self.policy);
         self
     }
 
@@ -189,6 +196,11 @@ impl Scope {
     pub fn kind(&self, subject: &SubjectName) -> &SubjectKind {
         &self.policy.subjects[subject].kind
     }
+}
+
+fn vendors_of_agents(policy: &Policy) -> BTreeMap<SubjectName, VendorId> {
+    let agents = policy.subjects.iter().filter(|(_, it)| matches!(it.kind, SubjectKind::Agent(_)));
+    agents.filter_map(|(name, it)| Some((name.clone(), it.vendor.clone()?))).collect()
 }
 
 fn roster(members: &[(&str, &str)], f: u32, q: u32) -> Roster {

@@ -257,6 +257,34 @@ fn a_liar_delays_a_repair_that_does_not_need_it_by_at_most_one_act_timeout() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
+fn one_silent_or_lying_agent_cannot_prevent_the_repair_of_another_vendors_persona() {
+    let subject = SubjectName::wrapper(&persona(0));
+    let faults = [
+        Fault::Crash { subject: subject.clone(), fate: Fate::Well },
+        Fault::Silence { subject: subject.clone(), wake_after: None },
+        Fault::BreakTicks { persona: 0, restarts: 1 },
+    ];
+    for (seed, guise) in (0..).zip(guises().map(Some).chain([None])) {
+        for fault in &faults {
+            println!("seed {seed}, {guise:?}, {fault:?}");
+            let plan = guise.map_or(Plan::calm(3), |guise| Plan { liars: Liars::One, guise, ..Plan::calm(3) });
+            let limit = plan.policy.timing.pair_freeze + plan.policy.timing.act_timeout + 10 * S;
+            let mut world = at_rest(seed, Plan { ed25519: false, ..plan });
+            if guise.is_none() {
+                world
+                    .fault(Fault::OperatorStop { subject: SubjectName::agent(&persona(LIAR)), start_after: limit * 2 });
+                world.run_for(2 * S);
+            }
+
+            world.fault(fault.clone());
+            assert!(world.fault_of(&subject).is_some());
+            time_to_repair(&mut world, &subject, limit);
+        }
+    }
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow without --profile sim")]
 fn a_faulty_agent_delays_concurrent_repairs_by_at_most_one_action_timeout_each() {
     for (seed, guise) in (0..).zip(guises()) {
         let plan = Plan { liars: Liars::One, guise, ..Plan::calm(3) };

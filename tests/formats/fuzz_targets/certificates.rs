@@ -52,8 +52,8 @@ fn vendor(persona: &PersonaId) -> Option<VendorId> {
     roster().member(persona).map(|member| member.vendor.clone())
 }
 
-fn own_vendor(subject: &SubjectName) -> Option<VendorId> {
-    vendor(&PersonaId::new(subject.as_str().trim_end_matches("/agent")).ok()?)
+fn excluded_vendor(subject: &SubjectName) -> Option<VendorId> {
+    vendor(&PersonaId::new(subject.as_str().strip_suffix("/agent")?).ok()?)
 }
 
 /// Fuzzes a receipt's payload.
@@ -98,7 +98,7 @@ fn authorised(receipt: &Receipt, counted: &BTreeSet<VendorId>) {
         vendors.insert(vendor(&vote.header.persona).expect("it is in the roster"));
     }
     assert!(vendors.len() >= roster().q(), "{vendors:?}");
-    assert!(own_vendor(&receipt.subject).is_none_or(|own| !vendors.contains(&own)), "its own vendor voted");
+    assert!(excluded_vendor(&receipt.subject).is_none_or(|own| !vendors.contains(&own)), "its own vendor voted");
     assert_eq!(&vendors, counted);
 }
 

@@ -16,7 +16,7 @@ fn a_challenge_answer_that_is_queued_at_the_deadline_still_counts() {
     let node = TestDir::new().up(&config, &[]);
     let old = node.unit("lior");
     let warden = node.warden().expect("the warden runs");
-    let voters = [node.pid("otto/agent"), node.pid("vera/agent")];
+    let voters = [node.pid("lior/agent"), node.pid("otto/agent"), node.pid("vera/agent")];
 
     let count = |change: &str, reason: &str| {
         node.log().lines().filter(|line| line.contains(change) && line.contains(reason)).count()
@@ -74,6 +74,20 @@ fn with_two_of_three_agents_stopped_quorum_names_them_and_nothing_is_repaired() 
     assert_eq!(before, after);
     assert!(node.receipts().is_empty());
     node.assert_no_equivocation();
+}
+
+#[test]
+fn with_one_agent_stopped_a_hung_persona_of_another_vendor_is_repaired() {
+    let node = TestDir::new().up(&Config::default(), &[]);
+    node.ask(&["hold", "vera/agent", "--reason", "it stays stopped"]);
+    let _agent = Frozen::new(&[node.pid("vera/agent")]);
+
+    let old = node.unit("lior");
+    testkit::process::kill(node.pid("lior"), rustix::process::Signal::STOP);
+    node.wait_until(PATIENCE, "the repair has helped", || node.ask(&["history", "lior"]).contains("ran and helped"));
+    assert_ne!(node.unit("lior").incarnation, old.incarnation);
+    assert_eq!(node.history()[0]["voters"], serde_json::json!(["lior", "otto"]));
+    node.verify();
 }
 
 const SUBJECTS: [&str; 6] = ["otto", "lior", "vera", "otto/agent", "lior/agent", "vera/agent"];

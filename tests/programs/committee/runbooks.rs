@@ -104,7 +104,7 @@ fn a_runbook_fixes_a_fault_twice_in_a_row_after_the_default_ladder() {
     }
     assert_eq!(node.metric("zeta_bft_pages_total", &["ladder_spent"]), 0.0);
     assert_prints(&node, "quorum", 0, &["last repair: runbook clear-lock, helped and was kept"]);
-    let step = "chosen by check, votes of otto, vera";
+    let step = "chosen by check, votes of ";
     assert_prints(&node, "history", 0, &["runbook clear-lock of lior after BROKEN: ran (", step]);
     assert_prints(&node, &format!("verify {}", node.paths.journal().display()), 0, &["runbook clear-lock", step]);
     node.verify();

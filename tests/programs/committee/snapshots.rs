@@ -22,6 +22,7 @@ static MASKS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         (r"(?m)^Timeline\n(  .*\n)+", "Timeline\n  [entries]\n"),
         (r"(?m)^  \w+ \(\S+\) votes .*\n", ""),
         (r"(?m)^Last ticks\n(  .*\n)+", "Last ticks\n  [entries]\n"),
+        (r"votes of \w+(, \w+)+", "votes of [voters]"),
         (r"; one has been running for .*", ""),
         (r"(?m)^( *)\d+  (\d{4}-)", "$1[seq]  $2"),
         (r"(\d{4}-\d\d-\d\dT)?\d\d:\d\d:\d\d(\.\d+)?Z", "[time]"),

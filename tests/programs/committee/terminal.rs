@@ -182,10 +182,11 @@ fn commands_accept_unit_names_and_episodes_survive_a_warden_restart() {
     let old = node.unit("lior");
     kill(node.pid("lior"), Signal::KILL);
     node.wait_replaced("lior", &old);
-    assert!(node.ask(&["history", "zeta-lior.service"]).contains(", step 1, votes of otto, vera"));
+    let voters = serde_json::from_value::<Vec<String>>(node.history()[0]["voters"].clone()).unwrap().join(", ");
+    assert!(node.ask(&["history", "zeta-lior.service"]).contains(&format!(", step 1, votes of {voters}")));
     let episode = node.history()[0]["episode"].as_str().unwrap().to_owned();
     let assert_rebuilt = |text: &str| {
-        let certificate = format!("certificate for episode {episode}: the votes of otto, vera allow step 1 for CRASH");
+        let certificate = format!("certificate for episode {episode}: the votes of {voters} allow step 1 for CRASH");
         let mut rest = text.split_once("Timeline").unwrap_or_else(|| panic!("{text}")).1;
         for part in
             [" votes APPROVE: CRASH, ", " votes APPROVE: CRASH, ", &certificate, "restart started", "restart: ran"]

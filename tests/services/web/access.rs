@@ -77,7 +77,8 @@ fn inspections(node: &Node) -> usize {
 fn a_flood_of_page_requests_is_paced_and_stops_no_repair() {
     let node = committee("");
     let agent = address(&node, "agent-otto");
-    let victim = pid(&node, "lior");
+    // No vendor votes on its own agent, so this repair needs otto's vote.
+    let victim = pid(&node, "lior/agent");
     let stop = Arc::new(AtomicBool::new(false));
     let idle = inspections(&node);
     let start = clock::now();
@@ -95,9 +96,9 @@ fn a_flood_of_page_requests_is_paced_and_stops_no_repair() {
     };
     let clients: Vec<_> = (0..24).map(client).collect();
 
-    kill(victim, Signal::KILL);
+    kill(victim, Signal::STOP);
     let mut most = 0;
-    wait_until("lior is repaired with the flooded agent's vote", || {
+    wait_until("lior's agent is repaired with the flooded agent's vote", || {
         most = most.max(inspections(&node));
         node.run(&["history"]).text.contains("votes of otto, vera")
             && clock::now().saturating_since(start).as_secs() >= 3

@@ -1,15 +1,13 @@
-//! The health of a subject, derived from the verdicts of a quorum.
+//! The health of a subject as it is shown, with its cause.
 //!
-//! Health is independent of the repair state, the mode and holds. Every output takes it from [`assess`]; no repair rule reads it.
-//!
-//! * Only live agents count, one per vendor. The subject's own vendor counts too, because any quorum (q vendors) still
-//!   includes at least one vendor that is not faulty.
-//! * A quorum that reports a fault wins over a quorum that reports none.
-//! * Health is unknown if fewer than q vendors agree, or if a persona answers but has had no successful tick yet.
+//! Health is independent of the repair state, the mode and holds. Every output takes it from [`assess`], which applies
+//! the warden's own rule, [`Reported::by_quorum`], to the verdicts of the live agents.
 
 use super::agreement;
 use std::collections::BTreeSet;
-use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict, closed_set};
+use zeta_bft_core::protocol::evidence::{Reason, Verdict, closed_set};
+use zeta_bft_core::protocol::health::Reported;
+use zeta_bft_core::protocol::meaning::Meaning;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::wire::OpenEnum;
@@ -54,15 +52,6 @@ pub enum FirstTick {
     Running,
     /// Every tick has failed, but there are not yet enough failures for agents to report the persona as broken.
     Failed,
-}
-
-fn first_tick(subject: &SubjectView, verdict: &VerdictView) -> Option<FirstTick> {
-    use Reason::{Starting, TickFailed, TickNotStarted};
-    match verdict.reason.known().filter(|_| subject.kind == KindName::Persona && verdict.verdict == Verdict::Up)? {
-        Starting => Some(FirstTick::Running),
-        TickFailed | TickNotStarted => Some(FirstTick::Failed),
-        _ => None,
-    }
 }
 
 /// The health of one subject of `view`.
@@ -118,52 +107,51 @@ pub fn can_vote(agent: &PersonaView) -> bool {
 
 /// The health that at least `threshold` vendors agree on. Verdicts for which `counts` returns false are ignored.
 pub fn tally(subject: &SubjectView, threshold: usize, counts: impl Fn(&VerdictView) -> bool) -> Assessment {
-    let reports: Vec<_> = subject.verdicts.iter().filter(|v| counts(v)).map(|v| (reported(subject, v), v)).collect();
-    let vendors = |test: &dyn Fn(Health, &VerdictView) -> bool| {
+    let reports: Vec<_> = subject.verdicts.iter().filter(|v| counts(v)).map(|v| (report(subject, v), v)).collect();
+    let vendors = |test: &dyn Fn(Reported, &VerdictView) -> bool| {
         let matching = reports.iter().filter(|(health, verdict)| test(*health, verdict));
         matching.map(|(_, verdict)| &verdict.vendor).collect::<Vec<_>>()
     };
-    let quorum_finds = |test: &dyn Fn(Health, &VerdictView) -> bool| agreement::is_quorum(vendors(test), threshold);
+    let quorum_finds = |test: &dyn Fn(Reported, &VerdictView) -> bool| agreement::is_quorum(vendors(test), threshold);
 
-    let agreed = |wanted: &Health| quorum_finds(&|health, _| health == *wanted);
-    let down = quorum_finds(&|health, _| !matches!(health, Health::Ok | Health::Unknown));
-    let health = [Health::Failing, Health::Blocked, Health::Stopped].into_iter().find(agreed);
-    let health = health.unwrap_or(if !down && agreed(&Health::Ok) { Health::Ok } else { Health::Unknown });
-    let named = |reason: &Reason| quorum_finds(&|of, v| of == health && v.reason == *reason);
+    let agreed = Reported::by_quorum(|test| quorum_finds(&|report, _| test(report)));
+    let health = Health::of(agreed);
+    let named = |reason: &Reason| quorum_finds(&|report, v| Health::of(report) == health && v.reason == *reason);
     let reason = Reason::ALL.iter().copied().find(named);
-    let agreeing = agreement::count_vendors(vendors(&|of, _| of == health));
+    let vendors = agreement::count_vendors(vendors(&|report, _| Health::of(report) == health));
 
-    let first_tick_is = |wanted| quorum_finds(&|of, v| of == Health::Ok && first_tick(subject, v) == wanted);
-    if health != Health::Ok || first_tick_is(None) {
-        return Assessment { health, reason, vendors: agreeing, first_tick: None };
-    }
-    let first_tick = if first_tick_is(Some(FirstTick::Failed)) { FirstTick::Failed } else { FirstTick::Running };
-    Assessment { health: Health::Unknown, reason, vendors: agreeing, first_tick: Some(first_tick) }
+    let first_tick = match agreed {
+        Reported::FirstTickRuns => FirstTick::Running,
+        Reported::FirstTickFailed => FirstTick::Failed,
+        _ => return Assessment { health, reason, vendors, first_tick: None },
+    };
+    Assessment { health: Health::Unknown, reason, vendors, first_tick: Some(first_tick) }
 }
 
 /// The health that one agent's verdict implies.
 pub fn reported(subject: &SubjectView, verdict: &VerdictView) -> Health {
-    let class = verdict.fault_class.as_ref().and_then(OpenEnum::known);
-    match (verdict.verdict.known(), class, verdict.reason.known()) {
-        (_, Some(FaultClass::Environment), _) => Health::Blocked,
-        // Show a unit that systemd is auto-restarting as failing. It has crashed, even though the agents leave the
-        // restart to systemd and do not vote.
-        (Some(Verdict::Down), ..) | (_, _, Some(Reason::AutoRestart)) => Health::Failing,
-        (_, Some(FaultClass::Operator), Some(Reason::Dependency)) => Health::Blocked,
-        // The unit is left alone, but nothing shows that the operator stopped it.
-        (_, Some(FaultClass::Operator), Some(Reason::Exited)) => Health::Failing,
-        // The unit is disabled, masked or removed but still runs. Agents no longer check it.
-        (_, Some(FaultClass::Operator), Some(Reason::Disabled | Reason::Masked | Reason::NotFound))
-            if subject.pid.is_some() =>
-        {
-            Health::Unknown
+    Health::of(report(subject, verdict))
+}
+
+/// A name that a later version has added is read as the plainest of its kind.
+fn report(subject: &SubjectView, verdict: &VerdictView) -> Reported {
+    let meaning = Meaning::decode(
+        subject.kind.known().unwrap_or(KindName::Unit),
+        verdict.verdict.known().unwrap_or(Verdict::Unknown),
+        verdict.fault_class.as_ref().and_then(OpenEnum::known),
+        verdict.reason.known().unwrap_or(Reason::Running),
+    );
+    Reported::by_one(meaning, subject.pid.is_some())
+}
+
+impl Health {
+    const fn of(report: Reported) -> Self {
+        match report {
+            Reported::Works | Reported::Runs | Reported::FirstTickRuns | Reported::FirstTickFailed => Self::Ok,
+            Reported::Failing => Self::Failing,
+            Reported::Blocked => Self::Blocked,
+            Reported::Stopped => Self::Stopped,
+            Reported::Unverified | Reported::Unknown => Self::Unknown,
         }
-        (_, Some(FaultClass::Operator), _) => Health::Stopped,
-        // k3s runs, but the agent's credential fails, so its readiness is unknown.
-        (Some(Verdict::Up), _, Some(Reason::CannotSee)) => Health::Unknown,
-        (Some(Verdict::Up), ..) => Health::Ok,
-        // These reasons mean that k3s is failing, but no repair step is safe.
-        (_, _, Some(Reason::WantsHuman | Reason::HostInDoubt)) => Health::Failing,
-        _ => Health::Unknown,
     }
 }

@@ -2,16 +2,17 @@
 
 use crate::health::{self, Health};
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::wire::v1::{PersonaView, QuorumView, SubjectView};
 
-/// Says which agents of the other vendors cannot vote on `subject`, such as `otto's agent is stopped`. `None` if all
+/// Says which agents cannot vote on `subject`, such as `otto's agent is stopped`. `None` if all
 /// can.
 pub(crate) fn absent_agents(view: &QuorumView, subject: &SubjectView) -> Option<String> {
     let absent = voters(view, subject).filter(|agent| !health::can_vote(agent));
     join(absent.map(|agent| format!("{}'s agent {}", agent.persona, absence(view, agent))))
 }
 
-/// Says which agents of the other vendors can vote on `subject`, but do not report a fault.
+/// Says which agents can vote on `subject`, but do not report a fault.
 pub(crate) fn dissenting_agents(view: &QuorumView, subject: &SubjectView) -> Option<String> {
     let dissent = |agent: &PersonaView| {
         let said = subject.verdicts.iter().find(|said| said.persona == agent.persona);
@@ -27,7 +28,9 @@ pub(crate) fn dissenting_agents(view: &QuorumView, subject: &SubjectView) -> Opt
 }
 
 fn voters<'a>(view: &'a QuorumView, subject: &'a SubjectView) -> impl Iterator<Item = &'a PersonaView> {
-    view.personas.iter().filter(|agent| subject.vendor.as_ref() != Some(&agent.vendor))
+    view.personas
+        .iter()
+        .filter(|agent| subject.kind != KindName::Agent || subject.vendor.as_ref() != Some(&agent.vendor))
 }
 
 fn absence(view: &QuorumView, agent: &PersonaView) -> &'static str {

@@ -121,10 +121,10 @@ impl Inspector {
             .collect();
         verdicts.sort_by(|(a, _), (b, _)| a.cmp(b));
 
-        let own_vendor = self.policy.subject(subject).and_then(|policy| policy.vendor.as_ref());
+        let excluded = self.policy.subject(subject).and_then(|policy| policy.excluded_vendor());
         let voters: BTreeSet<_> = personas
             .iter()
-            .filter(|p| p.live && !p.quarantined && Some(&p.vendor) != own_vendor)
+            .filter(|p| p.live && !p.quarantined && Some(&p.vendor) != excluded)
             .map(|p| &p.vendor)
             .collect();
         let seen = view.attestations.iter().find(|said| said.subject == *subject);

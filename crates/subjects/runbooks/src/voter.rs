@@ -1,6 +1,6 @@
 //! An agent's voting on runbooks.
 //!
-//! * The agent answers each of the warden's calls (requests for ballots on a subject), except those about a persona of
+//! * The agent answers each of the warden's calls (requests for ballots on a subject), except those about an agent of
 //!   its own vendor.
 //! * It votes only once every runbook's precondition check has ended, so that a slow check cannot change which runbook
 //!   goes first.
@@ -101,7 +101,7 @@ impl<O: Observer> Voter<O> {
     }
 
     fn may_vote_on(&self, subject: &SubjectName) -> bool {
-        self.node.policy.subject(subject).is_some_and(|subject| subject.vendor.as_ref() != Some(&self.vendor))
+        self.node.policy.subject(subject).is_some_and(|subject| subject.excluded_vendor() != Some(&self.vendor))
     }
 
     /// Logs an error for each check that names a path hidden from the agent. Runs at start-up, so that the operator can

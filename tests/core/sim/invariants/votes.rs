@@ -80,7 +80,7 @@ impl Checker {
             if self.quarantined.contains(persona) {
                 return Err(format!("{persona} voted in quarantine"));
             }
-            if Some(&member.vendor) == subject.vendor.as_ref() {
+            if Some(&member.vendor) == subject.vendor.as_ref() && matches!(subject.kind, SubjectKind::Agent(_)) {
                 return Err(format!("{persona} voted on its own vendor's {}", receipt.subject));
             }
 

@@ -242,7 +242,8 @@ impl World {
 
     /// The number of correct, responsive agents that may vote on a subject.
     pub(super) fn voters(&self, subject: &SubjectName) -> usize {
-        let own = self.policy.subject(subject).and_then(|s| s.vendor.clone());
+        let agent = self.policy.subject(subject).filter(|it| matches!(it.kind, SubjectKind::Agent(_)));
+        let own = agent.and_then(|s| s.vendor.clone());
         (0..self.plan.personas)
             .filter(|index| {
                 let persona = schedule::persona(*index);

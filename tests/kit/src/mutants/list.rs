@@ -144,7 +144,7 @@ pub const MUTANTS: &[Mutant] = &[
     m("guardian/voting.rs", "if ⟦ballot.class == FaultClass::Broken⟧ {", Becomes("true")),
     m("guardian.rs", "⟦known.for_each(|known| known.watched = false);⟧", Goes),
     m("kernel/ledger.rs", "⟦self.cool_down = self.cool_down.max(MIN_COOL_DOWN_AFTER_ABORT);⟧", Goes),
-    m("kernel/budgets.rs", "⟦subject.ledger.give_back(&subject.policy.budget, charged_at);⟧", Goes),
+    m("kernel/budgets.rs", "⟦subject.ledger.give_back(&subject.policy.budget, charged_at)⟧,", Becomes("()")),
     m("kernel/outcomes.rs", "⟦self.new_round(name);⟧", Goes),
     m("kernel/episodes.rs", "⟦subject.votes.clear();⟧", Goes).excused("Every tally checks each vote with `Ballot::admit` again, which rejects the round and nonce of an earlier vote."),
     m("kernel/episodes.rs", "⟦subject.episode.nonce = nonce;⟧", Goes),
@@ -186,7 +186,7 @@ pub const MUTANTS: &[Mutant] = &[
     m("guardian/voting.rs", "if ⟦attestation.incarnation != episode.incarnation⟧\n", Becomes("false")),
     m(
         "guardian/voting.rs",
-        "if ⟦own_vendor.is_none() || subject_policy.vendor == own_vendor⟧ {",
+        "if ⟦own_vendor.is_none() || subject_policy.excluded_vendor() == own_vendor.as_ref()⟧ {",
         Becomes("own_vendor.is_none()"),
     ),
     m("guardian/voting.rs", "if ⟦stands⟧ {", Becomes("true")),

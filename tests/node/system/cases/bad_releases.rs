@@ -77,7 +77,7 @@ fn four_kinds_of_bad_release_of_claude_and_codex_are_rolled_back(stage: &'static
         }
     }
     for entry in node.history() {
-        assert_eq!((&entry["rung"], entry["voters"].as_array().map(Vec::len)), (&2.into(), Some(2)), "{entry}");
+        assert!(entry["rung"] == 2 && entry["voters"].as_array().is_some_and(|all| all.len() >= 2), "{entry}");
     }
     for cli in &CLIS {
         node.ask(&["diff", "-rq", &format!("{MODULES}/{}", cli.package), &cli.package_dir()]);

@@ -72,7 +72,7 @@ fn a_persona_that_damages_itself_is_restored_or_paged_with_the_cause(stage: &'st
     });
 
     for entry in node.history() {
-        assert_eq!((&entry["rung"], entry["voters"].as_array().map(Vec::len)), (&2.into(), Some(2)), "{entry}");
+        assert!(entry["rung"] == 2 && entry["voters"].as_array().is_some_and(|all| all.len() >= 2), "{entry}");
     }
     node.verify();
 

@@ -112,7 +112,7 @@ fn a_damaged_cli_is_rolled_back(node: &Node) {
     let rollback = rollback.expect("a receipt for the rollback");
     assert!(rollback["detail"].as_str().is_some_and(|detail| detail.contains("restored")), "{rollback}");
     let voters = rollback["voters"].as_array().expect("a list of voters");
-    assert!(voters.len() >= QUORUM && voters.iter().all(|voter| voter != "lior"), "{rollback}");
+    assert!(voters.len() >= QUORUM, "{rollback}");
     for Persona { name, .. } in PERSONAS.iter().filter(|persona| persona.name != "lior") {
         assert_eq!(node.intents(name), 0, "{name}");
     }

@@ -62,6 +62,7 @@ pub(super) fn build(facts: Facts) -> Value {
         "vendors_live": view.vendors_live,
         "threshold": view.threshold,
         "margin": view.margin,
+        "spare_votes": view.spare_votes(),
         "notes": notes,
         "agents": agents.collect::<Vec<_>>(),
         "subjects": subjects,

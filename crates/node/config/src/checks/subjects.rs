@@ -154,7 +154,13 @@ impl Builder<'_> {
         let grace = probe.get(|p| &p.grace).or(table.get(|s| &s.grace));
         let grace = grace.map(|at| duration(Some(at), Duration::ZERO, GRACE_RANGE)).transpose()?;
         let has_probe = probe.any(|_| true);
-        let written = WrittenKeys { exit0: exit0.is_some(), ladder: ladder.is_some(), probe: has_probe, grace };
+        let written = WrittenKeys {
+            exit0: exit0.is_some(),
+            ladder: ladder.is_some(),
+            probe: has_probe,
+            failures: probe.get(|p| &p.failures).is_some(),
+            grace,
+        };
 
         let default_user = default.kind.persona().map(|persona| users::of_agent(persona.as_str()));
         let data = k3s::data_dir(inputs, name)?;

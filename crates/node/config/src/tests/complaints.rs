@@ -56,7 +56,7 @@ fn each_invalid_configuration_has_a_specific_error() {
         ),
         (
             format!("q = 3\n{GOOD}"),
-            "node.toml:1:5: q = 3 is invalid for 3 vendors and f = 1: it must be from 2 (f+1) to 2 (the vendors that can vote on a persona)\n  1 | q = 3\n    |     ^",
+            "node.toml:1:5: q = 3 is invalid for 3 vendors and f = 1: it must be from 2 (f+1) to 2 (the vendors that can vote on an agent)\n  1 | q = 3\n    |     ^",
         ),
         (
             with("[personas.alexa]\nvendor = \"alibaba-qwen\"\n"),

@@ -6,7 +6,7 @@
 //! * Every vote is valid: signed by a key whose session is in the certificate; an APPROVE for exactly that episode,
 //!   round, nonce, run, step and fault class; and backed by the voter's own observation, no older than [`MAX_AGE`] when
 //!   the receipt was written. One invalid vote invalidates the certificate.
-//! * The votes come from at least q distinct vendors, none of which is the subject's own.
+//! * The votes come from at least q distinct vendors. If the subject is an agent, none of them is its own.
 //! * A HANG or BROKEN vote on a persona must name the episode's voter-set epoch, a counter that increases with every
 //!   repair of a persona. Other votes may name an earlier epoch.
 //!
@@ -144,12 +144,16 @@ impl CheckedCertificate {
     }
 }
 
-/// The vendor of the persona whose wrapper or agent is `subject`; `None` for any other subject. That vendor may not
-/// vote on the subject.
+/// The vendor of the persona whose wrapper or agent is `subject`; `None` for any other subject.
 pub fn vendor_of<'a>(subject: &SubjectName, roster: &'a Roster) -> Option<&'a VendorId> {
     let name = subject.as_str().strip_suffix("/agent").unwrap_or(subject.as_str());
     let persona = PersonaId::new(name).ok()?;
     roster.member(&persona).map(|member| &member.vendor)
+}
+
+/// The vendor that may not vote on `subject`, as far as the roster alone can tell.
+fn excluded_vendor<'a>(subject: &SubjectName, roster: &'a Roster) -> Option<&'a VendorId> {
+    roster.members().find(|member| SubjectName::agent(&member.persona) == *subject).map(|member| &member.vendor)
 }
 
 impl ActionCertificate {
@@ -202,17 +206,17 @@ impl ActionCertificate {
             let session = holders.find(|held| held.incarnation == vote.header.incarnation).unwrap_or(session);
             votes.push(check_vote(&vote, session, &episode, receipt, roster)?);
         }
-        count_vendors(votes, receipt, roster)
+        count_vendors(votes, excluded_vendor(&receipt.subject, roster), receipt, roster)
     }
 }
 
-/// Checks that `votes` come from q vendors, none of which is the subject's own.
+/// Checks that `votes` come from q vendors, none of which is `own`.
 fn count_vendors(
     votes: Vec<CheckedVote>,
+    own: Option<&VendorId>,
     receipt: &Receipt,
     roster: &Roster,
 ) -> Result<CheckedCertificate, CertificateError> {
-    let own = vendor_of(&receipt.subject, roster);
     let eligible = roster.eligible_vendors(own).count();
     let vendors: BTreeSet<_> = votes.iter().map(|vote| vote.vendor.clone()).collect();
     if let Some(vote) = votes.iter().find(|vote| Some(&vote.vendor) == own) {

@@ -8,6 +8,7 @@ pub use zeta_bft_policy::action::{Action, ActionKind, Consent, RungPolicy};
 use super::evidence::{
     Attestation, ExitZero, FaultClass, Reason, UnitReading, UnitState, Verdict, closed_set, is_starting,
 };
+use super::meaning::Meaning;
 use super::types::{Digest, PersonaId, Rung, SubjectName, VendorId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -97,6 +98,7 @@ pub struct DefaultLimits {
     pub budgets: BTreeSet<SubjectName>,
     /// The subjects for which `budget.per_day` is not written.
     pub per_day: BTreeSet<SubjectName>,
+    /// If `node_per_day` is not written, neither it nor the vendors' shares are enforced.
     pub node_per_day: bool,
 }
 
@@ -107,20 +109,22 @@ pub struct WrittenKeys {
     pub exit0: bool,
     pub ladder: bool,
     pub probe: bool,
+    /// The `failures` of the subject's probe.
+    pub failures: bool,
     /// The `grace` of the subject's probe, or of k3s.
     pub grace: Option<Duration>,
 }
 
 impl WrittenKeys {
     /// For a policy that is built in code, where every value is deliberate.
-    pub const ALL: Self = Self { exit0: true, ladder: true, probe: true, grace: Some(Duration::ZERO) };
+    pub const ALL: Self = Self { exit0: true, ladder: true, probe: true, failures: true, grace: Some(Duration::ZERO) };
 }
 
 /// One subject, as configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubjectPolicy {
     pub kind: SubjectKind,
-    /// The subject's own vendor, which may not vote on it.
+    /// The vendor of the persona whose wrapper or agent this is.
     pub vendor: Option<VendorId>,
     /// The systemd unit name.
     pub unit: String,
@@ -135,6 +139,15 @@ pub struct SubjectPolicy {
 }
 
 impl SubjectPolicy {
+    /// The vendor that may not vote on the subject. Only an agent has one: its own.
+    pub fn excluded_vendor(&self) -> Option<&VendorId> {
+        self.vendor.as_ref().filter(|_| matches!(self.kind, SubjectKind::Agent(_)))
+    }
+
+    pub(crate) fn meaning(&self, verdict: &Attestation) -> Meaning {
+        Meaning::decode(KindName::of(&self.kind), verdict.verdict, verdict.class, verdict.reason)
+    }
+
     /// The position of the ladder's first `rollback` step.
     pub fn rollback_step(&self) -> Option<Rung> {
         (0..).zip(&self.ladder).find(|(_, step)| step.action.is_rollback()).map(|(number, _)| Rung(number))
@@ -157,11 +170,14 @@ impl SubjectPolicy {
         if self.kind == SubjectKind::Unit && class == FaultClass::Broken { S(120) } else { Duration::ZERO }
     }
 
-    /// Whether the verdict says that a plain unit (not k3s or a persona) is running, but that its probe fails or has
-    /// not passed yet.
+    /// Whether the verdict says that a plain unit (not k3s or a persona) is running and not BROKEN, but that its
+    /// probe fails or has not passed yet.
     pub(crate) fn runs_without_pass(&self, word: &Attestation) -> bool {
         self.kind == SubjectKind::Unit
-            && matches!(word.reason, Reason::Grace | Reason::ProbeFailed | Reason::WantsHuman | Reason::HostInDoubt)
+            && match self.meaning(word) {
+                Meaning::Undecided => matches!(word.reason, Reason::Grace | Reason::ProbeFailed),
+                meaning => matches!(meaning, Meaning::NeedsOperator | Meaning::HostInDoubt),
+            }
     }
 
     /// Whether HANG or BROKEN can apply in this unit state: the unit is running, or is a k3s that is still starting.
@@ -325,7 +341,7 @@ impl Policy {
     /// Default budget of k3s.
     pub const K3S_BUDGET: BudgetPolicy =
         BudgetPolicy { capacity: 2, refill: Duration::from_secs(6 * 3600), per_day: 3 };
-    /// Default daily repair limit of the node.
+    /// The value of `node_per_day` in the policy digest, if that key is not written.
     pub const NODE_PER_DAY: u32 = 30;
     /// The repair budget under `zeta-bft up --drill`, which is practically unlimited.
     pub const DRILL_BUDGET: BudgetPolicy =

@@ -67,7 +67,7 @@ closed_set!(
         NotVotable = "not_votable",
         /// The vote does not match the agent's own verdict, which it carries as evidence.
         Unsupported = "unsupported",
-        /// The subject belongs to the voter's own vendor.
+        /// The subject is an agent of the voter's own vendor.
         OwnVendor = "own_vendor",
         /// A process answered a challenge that the warden did not issue, or that has ended.
         UnaskedAnswer = "unasked_answer",

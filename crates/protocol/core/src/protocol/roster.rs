@@ -1,7 +1,7 @@
 //! The roster: the voting personas, their vendors, and the quorum size.
 //!
 //! * Each vendor has one vote, however many personas it has.
-//! * A subject's own vendor cannot vote on it.
+//! * A vendor cannot vote on its own agents.
 //! * With f faulty vendors, 2f+1 vendors in all suffice, because only the warden counts votes. The quorum size q must
 //!   be above f, and at most the number of vendors that may vote on a subject.
 
@@ -74,7 +74,7 @@ pub enum RosterError {
     /// q is too small to outvote f faulty vendors, or too large to be reached.
     #[error(
         "q = {q} is invalid for {vendors} vendors and f = {f}: it must be from {least} (f+1) to {most} (the vendors \
-         that can vote on a persona)"
+         that can vote on an agent)"
     )]
     BadThreshold {
         q: u32,
@@ -82,7 +82,7 @@ pub enum RosterError {
         f: u32,
         /// The smallest valid quorum, f+1.
         least: u32,
-        /// The largest valid quorum: the number of vendors minus one, because a vendor cannot vote on its own persona.
+        /// The largest valid quorum: the number of vendors minus one, because a vendor cannot vote on its own agent.
         most: u32,
     },
 }
@@ -211,7 +211,7 @@ impl Roster {
         &self.vendors
     }
 
-    /// The vendors that may vote on a subject: all except the subject's `own` vendor.
+    /// All vendors except `own`.
     pub fn eligible_vendors<'a>(&'a self, own: Option<&'a VendorId>) -> impl Iterator<Item = &'a VendorId> {
         self.vendors.iter().filter(move |vendor| Some(*vendor) != own)
     }
@@ -241,8 +241,8 @@ mod tests {
             let names: Vec<_> = names.iter().map(String::as_str).collect();
             for f in 0..=n {
                 for q in 0..=n + 1 {
-                    // The f faulty vendors alone must not reach the quorum q, but the n-1 vendors that vote on a
-                    // persona must be able to reach it.
+                    // The f faulty vendors alone must not reach the quorum q, but the n-1 vendors that vote on an
+                    // agent must be able to reach it.
                     let safe = f >= 1 && q > f;
                     let reachable = q < n;
                     let enough = n > 2 * f;

@@ -1,7 +1,7 @@
-//! Questions that several readers ask of a subject's view.
+//! Questions that several readers ask of the subjects' views.
 
 use super::Known;
-use super::v1::SubjectView;
+use super::v1::{QuorumView, SubjectView};
 use crate::protocol::policy::KindName;
 use crate::protocol::view::HeldBy;
 
@@ -14,5 +14,14 @@ impl SubjectView {
     /// Whether repairs are paused because the ladder or the budget is spent.
     pub fn is_out_of_repairs(&self) -> bool {
         matches!(self.held_by, Some(Known(HeldBy::Ladder | HeldBy::Budget)))
+    }
+}
+
+impl QuorumView {
+    /// The votes to spare for the repair of a persona, k3s or a service. `margin` also covers the agents, which have
+    /// one voter less.
+    pub fn spare_votes(&self) -> i32 {
+        let others = self.subjects.iter().filter(|subject| subject.kind != KindName::Agent);
+        others.map(|subject| subject.margin).min().unwrap_or(self.margin)
     }
 }

@@ -82,7 +82,7 @@ async fn vote(voter: &Voter<Crashed>, call: &Call) -> Option<Vec<(usize, bool)>>
 async fn a_check_that_cannot_run_is_neither_true_nor_false() {
     let voter = voter(["true", "false", "exit 2", "/nonexistent", "kill -9 $$"].map(runbook).into());
     assert_eq!(vote(&voter, &call(true)).await, Some(vec![(0, true), (1, false)]));
-    assert!(voter.may_vote_on(&subject("lior")) && !voter.may_vote_on(&subject("otto")));
+    assert!(voter.may_vote_on(&subject("otto")) && !voter.may_vote_on(&subject("otto/agent")));
 }
 
 #[tokio::test]

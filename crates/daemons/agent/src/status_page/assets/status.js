@@ -16,7 +16,7 @@
  * @typedef {{problem?: string, total?: number, healthy?: number, view?: {cluster: string, nodes: FleetNode[], hold: ?Switch,
  *   breaker: ?Switch, slots: {slot: string, node: ?string, since: ?string}[], notes: string[]}}} Fleet
  * @typedef {{node: string, agent: string, version: string, at_ms: number, status: string, warden_problem: ?string,
- *   mode: string, vendors: number, vendors_live: number, threshold: number, margin: number, notes: string[],
+ *   mode: string, vendors: number, vendors_live: number, threshold: number, spare_votes: number, notes: string[],
  *   starting: boolean, problems: Problem[], personas: number, personas_ok: number, personas_down: number,
  *   agents: {name: string, vendor: string, votes: boolean}[], subjects: Subject[], repairs: ?Repair[],
  *   posts: ?{summary: string, rows: Post[]}, fleet: ?Fleet, diagnoses?: Diagnosis[]}} Status
@@ -231,9 +231,9 @@ function drawEvents({ subjects, repairs, at_ms }) {
 
 /** @param {Status} status */
 function draw(status) {
-  const { personas, personas_ok, vendors_live, vendors, threshold, margin, mode } = status;
+  const { personas, personas_ok, vendors_live, vendors, threshold, spare_votes, mode } = status;
   const figures = [["Personas ok", `${personas_ok} of ${personas}`], [`Vendors (${threshold} must agree)`, `${vendors_live} of ${vendors} live`],
-    [margin < 0 ? "Votes missing" : "Votes to spare", `${Math.abs(margin)}`], ["Mode", mode === "act" ? mode : `${mode} only`]];
+    [spare_votes < 0 ? "Votes missing" : "Votes to spare", `${Math.abs(spare_votes)}`], ["Mode", mode === "act" ? mode : `${mode} only`]];
   fill("figures", ...figures.map(([name, value]) => el("div", el("dt", name), el("dd", value))));
   fill("node", `on ${status.node}`);
   fill("footer", `zeta-bft ${status.version} · read-only · times are in your time zone`);

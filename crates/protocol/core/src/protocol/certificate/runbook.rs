@@ -4,7 +4,9 @@
 //! needs neither, but must belong to a started runbook (a transaction). The operator does not sign an order, so, as
 //! with holds, the warden's signature is the only proof of it.
 
-use super::{CertificateError, CheckedCertificate, CheckedVote, ReceiptError, count_vendors};
+use super::{
+    CertificateError, CheckedCertificate, CheckedVote, ReceiptError, count_vendors, excluded_vendor, vendor_of,
+};
 use crate::protocol::roster::Roster;
 use crate::protocol::runbook::ballot::Motion;
 use crate::protocol::runbook::entry::{Authority, Entry, Event};
@@ -43,5 +45,10 @@ pub(super) fn check(receipt: &Verified<Receipt>, roster: &Roster) -> Result<Opti
         votes.push(CheckedVote { persona, vendor: member.vendor.clone(), age });
     }
 
-    Ok(Some(count_vendors(votes, receipt, roster)?))
+    // A vendor lends no model for its own personas.
+    let excluded = match terms.question {
+        Some(_) => vendor_of(&receipt.subject, roster),
+        None => excluded_vendor(&receipt.subject, roster),
+    };
+    Ok(Some(count_vendors(votes, excluded, receipt, roster)?))
 }

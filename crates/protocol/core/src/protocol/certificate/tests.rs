@@ -183,7 +183,7 @@ fn crash() -> Bench {
 fn votes_of_two_other_vendors_authorise_a_repair() {
     let checked = crash().check().unwrap();
     assert_eq!(checked.vendors().iter().map(VendorId::as_str).collect::<Vec<_>>(), ["anthropic", "openai"]);
-    assert_eq!((checked.required(), checked.eligible()), (2, 2));
+    assert_eq!((checked.required(), checked.eligible()), (2, 3));
     assert_eq!(checked.votes()[0].age, Duration::from_millis(300));
     let k3s = Bench::new("k3s", FaultClass::Broken, &["otto", "lior", "vera"]).check().unwrap();
     assert_eq!((k3s.vendors().len(), k3s.eligible()), (3, 3));
@@ -192,7 +192,7 @@ fn votes_of_two_other_vendors_authorise_a_repair() {
 
 #[test]
 fn several_personas_of_one_vendor_count_as_one_vote() {
-    let wanted = CertificateError::NotEnoughVendors { voted: 1, required: 2, eligible: 2 };
+    let wanted = CertificateError::NotEnoughVendors { voted: 1, required: 2, eligible: 3 };
     for voters in [&["vera", "vic"][..], &["vera", "vera"], &["vera"]] {
         assert_eq!(Bench::new("lior", FaultClass::Crash, voters).check().unwrap_err(), wanted);
     }
@@ -201,9 +201,10 @@ fn several_personas_of_one_vendor_count_as_one_vote() {
 }
 
 #[test]
-fn no_persona_of_the_subjects_own_vendor_may_vote() {
-    for (target, voters) in [("lior", ["otto", "lior"]), ("lior/agent", ["otto", "lior"]), ("vera", ["otto", "vic"])] {
-        let error = Bench::new(target, FaultClass::Crash, &voters).check().unwrap_err();
+fn a_vendor_may_vote_on_its_wrappers_but_on_none_of_its_agents() {
+    for (target, voters) in [("lior", ["otto", "lior"]), ("vera", ["otto", "vic"])] {
+        Bench::new(target, FaultClass::Crash, &voters).check().unwrap();
+        let error = Bench::new(&format!("{target}/agent"), FaultClass::Crash, &voters).check().unwrap_err();
         assert!(matches!(error, CertificateError::OwnVendor { .. }), "{target}: {error}");
     }
 }

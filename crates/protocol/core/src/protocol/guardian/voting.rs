@@ -1,7 +1,7 @@
 //! Decides when an agent casts, renews and withdraws its votes.
 //!
 //! * The agent votes APPROVE as soon as it sees a repairable fault in the unit invocation that the episode names. This
-//!   needs an open session, a subject of another vendor, and the same roster and policy as the warden.
+//!   needs an open session, and the same roster and policy as the warden. It never votes on its own vendor's agents.
 //! * The agent votes again when the episode changes, and every quarter of `vote_ttl` if there is a newer observation.
 //!   For a crash or hang there always is one. For failing ticks, the agent must first read the wrapper's tick state
 //!   again.
@@ -99,7 +99,7 @@ impl<C: StatementCodec> Guardian<C> {
         let own_vendor = config.roster.member(&config.persona).map(|member| member.vendor.clone());
 
         for (subject, subject_policy) in &policy.subjects {
-            if own_vendor.is_none() || subject_policy.vendor == own_vendor {
+            if own_vendor.is_none() || subject_policy.excluded_vendor() == own_vendor.as_ref() {
                 continue;
             }
             let Some(observation) = self.observations.get(subject) else { continue };

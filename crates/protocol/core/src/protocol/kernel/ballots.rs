@@ -112,13 +112,14 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let incarnation = subject.episode.incarnation;
         let motion = Motion { runbook, index, terms: &terms, episode, incarnation, class, at: self.now };
 
-        let ballots = self.ballots(subject, |cast, verdict| {
+        let mut ballots = self.ballots(subject, |cast, verdict| {
             let fault = if crash_loop { fault_or_crash_loop_in(verdict) } else { fault_in(verdict) };
             cast.ballot.mismatch(&motion).is_none()
                 && (crash_loop || verdict.incarnation == incarnation)
                 && (runbook.preventive || fault == Some(class))
                 && choice.as_ref().is_none_or(|choice| choice.personas.contains(&cast.signed.persona))
         });
+        ballots.retain(|vendor, _| choice.is_none() || self.other_vendors(subject).includes(vendor));
 
         let count = self.voters_on(subject).count(ballots.keys().copied());
         if !count.is_quorum() {

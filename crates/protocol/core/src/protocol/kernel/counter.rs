@@ -22,7 +22,7 @@ impl<'a> Voters<'a> {
         Self { roster, excluded: None }
     }
 
-    /// All but the vendor of the subject that the question is about, if it has one.
+    /// All but the subject's own vendor, for a question on which it has no vote.
     pub fn except(roster: &'a Roster, own: Option<&'a VendorId>) -> Self {
         Self { roster, excluded: own }
     }

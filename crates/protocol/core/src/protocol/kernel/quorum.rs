@@ -13,7 +13,7 @@ use std::time::Duration;
 impl<P> Subject<P> {
     /// What a vote on this subject is checked against.
     pub(super) fn ballot(&self, ttl: Duration) -> Ballot<'_> {
-        Ballot { episode: &self.episode, kind: &self.policy.kind, vendor: self.policy.vendor.as_ref(), ttl }
+        Ballot { episode: &self.episode, kind: &self.policy.kind, vendor: self.policy.excluded_vendor(), ttl }
     }
 }
 
@@ -23,6 +23,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     pub fn voters_on<'a>(&'a self, subject: &'a Subject<P>) -> Voters<'a> {
+        Voters::except(&self.roster, subject.policy.excluded_vendor())
+    }
+
+    /// All but the subject's own vendor, whose model is never asked about it.
+    pub fn other_vendors<'a>(&'a self, subject: &'a Subject<P>) -> Voters<'a> {
         Voters::except(&self.roster, subject.policy.vendor.as_ref())
     }
 
@@ -53,7 +58,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// The vendor of each agent whose latest verdict passes `test`, is fresh, and is about the unit's current
-    /// invocation. This includes the subject's own vendor.
+    /// invocation.
     pub fn reporters<'a>(
         &self,
         subject: &'a Subject<P>,
@@ -68,9 +73,9 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         subject.words.values().filter(counts).map(|word| &word.vendor)
     }
 
-    /// Counts the eligible vendors whose latest verdict passes `test`.
+    /// Counts the vendors whose latest verdict passes `test`. A verdict authorises nothing, so none is excluded.
     pub fn count_reports(&self, subject: &Subject<P>, test: impl Fn(&Attestation) -> bool) -> Count {
-        self.voters_on(subject).count(self.reporters(subject, test))
+        self.all_voters().count(self.reporters(subject, test))
     }
 
     pub fn quorum_reports(&self, subject: &Subject<P>, test: impl Fn(&Attestation) -> bool) -> bool {

@@ -188,7 +188,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let ballot = Ballot {
             episode: &subject.episode,
             kind: &subject.policy.kind,
-            vendor: subject.policy.vendor.as_ref(),
+            vendor: subject.policy.excluded_vendor(),
             ttl,
         };
 

@@ -1,7 +1,7 @@
 //! Keeps each voter's latest vote, and counts votes by vendor.
 //!
 //! Rules implemented here (the numbers refer to docs/protocol.md):
-//! * **S1** votes count by distinct eligible vendor, for one fault class; a subject's own vendor never counts;
+//! * **S1** votes count by distinct eligible vendor, for one fault class; an agent's own vendor never counts;
 //! * **S4** a vote counts only while it is its voter's latest vote, is not withdrawn, and its observation is within the
 //!   fault class's time limit;
 //! * only votes for the current episode, round, nonce, unit invocation and step are kept. HANG and BROKEN votes on
@@ -37,7 +37,7 @@ pub enum VoteRejection {
     /// The vote's own observation does not show the fault that it votes for.
     #[error("the vote's attestation does not support it")]
     Unsupported,
-    #[error("a vendor cannot vote on its own subject")]
+    #[error("a vendor cannot vote on its own agent")]
     OwnVendor,
     #[error("the vote's observation is in the future or older than {ttl:?}")]
     NotFresh { ttl: Duration },
@@ -68,7 +68,7 @@ pub struct Ballot<'a> {
     /// The episode, as the warden published it to the agents.
     pub episode: &'a EpisodeStatement,
     pub kind: &'a SubjectKind,
-    /// The subject's own vendor, which may not vote.
+    /// The vendor that may not vote on the subject.
     pub vendor: Option<&'a VendorId>,
     /// The maximum age of the observation on which a vote is based.
     pub ttl: Duration,

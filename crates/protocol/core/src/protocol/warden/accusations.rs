@@ -15,7 +15,9 @@ impl<C: StatementCodec> Warden<C> {
         let now = self.now();
         let see = |subject: &Subject| {
             let has_answered = subject.plan.accused.is_some_and(|accused| accused.answered);
-            let up = self.kernel.count_reports(subject, |verdict| has_answered && verdict.counts_as_up());
+            // A wrapper that answers only its own agent must still be paged as unheard.
+            let up = self.others_reporting(subject, |verdict| has_answered && verdict.counts_as_up());
+            let up = self.kernel.all_voters().count(up);
             let is_suspect = matches!(subject.state, State::Suspect | State::Challenged(_) | State::Certified(_));
             (up, is_suspect && !self.is_frozen(subject))
         };

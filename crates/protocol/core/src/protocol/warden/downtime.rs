@@ -1,15 +1,15 @@
 //! Follows each fault from the moment a quorum sees it until the subject recovers, whatever repairs run meanwhile.
 //!
 //! * A subject has *recovered* once a quorum has seen one invocation work for [`RECOVERY`]. Its next fault then gets a
-//!   new ladder. The budget and the cool-down stay as they are (rule S6).
+//!   new ladder. The cool-down stays as it is (rule S6).
 //! * Until it has recovered, its [outage](super::facts::Outage) lasts.
 //! * A crash loop counts as down, although the unit runs between crashes.
 
 use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading, is_intended};
+use crate::protocol::meaning::Meaning;
 use crate::protocol::policy::SubjectKind;
-use crate::protocol::runbook::fault_in;
 use crate::protocol::types::{Incarnation, Rung, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
 use std::time::Duration;
@@ -96,9 +96,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(super) fn is_down(&self, subject: &Subject) -> bool {
-        // A planned restart for a certificate is voted on as a fault, although k3s works.
-        let is_fault = |verdict: &Attestation| fault_in(verdict).is_some() && verdict.reason != Reason::CertificateEnds;
-        self.kernel.quorum_reports(subject, is_fault)
+        self.quorum_means(subject, Meaning::is_fault)
             || self.kernel.is_crash_looping(subject)
             || self.is_left_down(subject)
     }

@@ -105,14 +105,13 @@ impl SubjectFacts {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Health {
-    /// It is shown to work: q vendors report its current run UP, and it has recovered from any fault. Its own vendor
-    /// counts here, because any q vendors include a correct one.
+    /// It is shown to work: q vendors report its current run UP, and it has recovered from any fault.
     Works,
     /// As for `Works` or `Recovering`, but it is a persona without a good tick yet.
     Runs,
-    /// A quorum of other vendors has seen it work since its fault, but not for long enough.
+    /// A quorum has seen it work since its fault, but not for long enough.
     Recovering,
-    /// A quorum of other vendors or systemd has shown a fault, and it has not been seen to work since.
+    /// A quorum or systemd has shown a fault, and it has not been seen to work since.
     Down,
     /// It is not shown to work, although no quorum has reported a fault since it last was.
     Unproven,

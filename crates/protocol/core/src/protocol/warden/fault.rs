@@ -6,8 +6,9 @@
 
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Activity, Attestation, FaultClass, LastExit, Reason, Remedy};
-use crate::protocol::policy::SubjectKind;
+use crate::protocol::evidence::{Activity, Attestation, FaultClass, LastExit, Reason, Remedy, Verdict};
+use crate::protocol::meaning::Meaning;
+use crate::protocol::policy::{KindName, SubjectKind};
 use crate::protocol::runbook::fault_in;
 use crate::protocol::types::Digest;
 use data_encoding::HEXLOWER;
@@ -81,6 +82,15 @@ impl Fault {
     /// The fault as it is known after the report `newer`, which may lack a detail that was seen before.
     pub(super) fn updated(self, newer: Self) -> Self {
         if self.differs_from(newer) { newer } else { Self { detail: newer.detail.or(self.detail), ..newer } }
+    }
+
+    pub fn meaning(self, kind: &SubjectKind) -> Meaning {
+        let verdict = match self.class {
+            None => Verdict::Up,
+            Some(FaultClass::Operator | FaultClass::Unknown) => Verdict::Unknown,
+            Some(_) => Verdict::Down,
+        };
+        Meaning::decode(KindName::of(kind), verdict, self.class, self.reason)
     }
 
     pub(super) fn is_repairable(self) -> bool {

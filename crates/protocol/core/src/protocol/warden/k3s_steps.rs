@@ -11,19 +11,13 @@ use super::moves::Move;
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, Remedy};
+use crate::protocol::meaning::Meaning;
 use crate::protocol::policy::{Action, Mode, SubjectKind};
 use crate::protocol::types::{Rung, SubjectName};
 
 impl Subject {
     fn datastore_copies(&self) -> impl Iterator<Item = Rung> {
         self.steps().filter(|step| self.is_datastore_copy(*step))
-    }
-
-    /// Whether the verdict says that k3s is broken, and that the agent cannot see why.
-    pub(super) fn is_unexplained(&self, verdict: &Attestation) -> bool {
-        self.policy.kind == SubjectKind::K3s
-            && verdict.repairable_fault() == Some(FaultClass::Broken)
-            && verdict.reason == Reason::CannotSee
     }
 
     /// Whether the next step for a fault that a restart may fix is a plain restart.
@@ -78,7 +72,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(super) fn quorum_reports_unexplained(&self, subject: &Subject) -> bool {
-        subject.policy.kind == SubjectKind::K3s && self.kernel.quorum_reports(subject, |it| subject.is_unexplained(it))
+        self.quorum_means(subject, |meaning| meaning == Meaning::Unexplained)
     }
 
     /// Whether the subject's fault gets no ladder step, because that would do harm or has no prospect of helping.

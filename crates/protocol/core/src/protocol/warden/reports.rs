@@ -2,20 +2,21 @@
 
 use super::{Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading, Verdict};
+use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
+use crate::protocol::health::Reported;
 use crate::protocol::kernel::vote_keeper::Tally;
+use crate::protocol::meaning::Meaning;
 use crate::protocol::policy::{Mode, SubjectKind};
-use crate::protocol::runbook::fault_in;
 use crate::protocol::types::{Nonce, Timestamp, VendorId};
 
 impl<C: StatementCodec> Warden<C> {
-    /// The eligible vendors whose latest verdict passes `test`. A vendor may be listed more than once.
-    pub(super) fn vendors_reporting<'a>(
+    /// The other vendors whose latest verdict passes `test`. A vendor may be listed more than once.
+    pub(super) fn others_reporting<'a>(
         &self,
         subject: &'a Subject,
         test: impl Fn(&Attestation) -> bool,
     ) -> impl Iterator<Item = &'a VendorId> {
-        self.kernel.reporters(subject, test).filter(|vendor| self.kernel.voters_on(subject).includes(vendor))
+        self.kernel.reporters(subject, test).filter(|vendor| self.kernel.other_vendors(subject).includes(vendor))
     }
 
     pub(super) fn any_reports(&self, subject: &Subject, test: impl Fn(&Attestation) -> bool) -> bool {
@@ -27,22 +28,17 @@ impl<C: StatementCodec> Warden<C> {
         self.kernel.count_votes(tally, |vote| test(&vote.attestation)).is_quorum()
     }
 
-    /// Whether q vendors report that the unit's current invocation is UP, and not between two failures.
-    pub(super) fn is_seen_up(&self, subject: &Subject) -> bool {
-        self.is_seen(subject, |verdict| {
-            verdict.verdict == Verdict::Up
-                && !matches!(verdict.reason, Reason::AutoRestart | Reason::TickFailed | Reason::TickNotStarted)
-        })
+    pub(super) fn quorum_means(&self, subject: &Subject, test: impl Fn(Meaning) -> bool) -> bool {
+        self.kernel.quorum_reports(subject, |verdict| test(subject.policy.meaning(verdict)))
     }
 
-    /// Whether a quorum's verdicts pass `test`. The subject's own vendor counts, because any q vendors include a correct
-    /// one. It must not authorise anything.
-    pub(super) fn is_seen(&self, subject: &Subject, test: impl Fn(&Attestation) -> bool) -> bool {
-        self.kernel.all_voters().count(self.kernel.reporters(subject, test)).is_quorum()
+    pub(super) fn reported_health(&self, subject: &Subject) -> Reported {
+        let has_process = subject.unit.is_some_and(|unit| unit.main_pid.is_some());
+        Reported::by_quorum(|test| self.quorum_means(subject, |meaning| test(Reported::by_one(meaning, has_process))))
     }
 
     /// Whether at least one agent reports a repairable fault in the unit's current invocation, in a verdict or a vote.
-    /// Ignores agents of the subject's own vendor, and faults that observe mode has already recorded.
+    /// Ignores faults that observe mode has already recorded.
     pub(super) fn is_accused(&self, subject: &Subject) -> bool {
         let fault = |verdict: &Attestation| {
             verdict.repairable_fault().is_some_and(|class| !self.is_already_recorded(subject, class))
@@ -97,8 +93,9 @@ impl<C: StatementCodec> Warden<C> {
         let reports = |class, from| self.quorum_reports_down_since(subject, class, from);
         let unresponsive = [FaultClass::Crash, FaultClass::Hang];
         let was_broken_k3s = class == FaultClass::Broken && subject.policy.kind == SubjectKind::K3s;
-        let needs_operator =
-            |verdict: &Attestation| fault_in(verdict) == Some(FaultClass::Unknown) && verdict.observed_at >= from;
+        let needs_operator = |verdict: &Attestation| {
+            subject.policy.meaning(verdict) == Meaning::NeedsOperator && verdict.observed_at >= from
+        };
 
         unresponsive.iter().any(|class| reports(*class, Timestamp::ZERO))
             || reports(class, from)

@@ -5,7 +5,8 @@
 
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Attestation, DownCause, FaultClass, Reason, UnitContext, UnitReading, is_intended};
+use crate::protocol::evidence::{DownCause, FaultClass, Reason, UnitContext, UnitReading, is_intended};
+use crate::protocol::meaning::Restart;
 use crate::protocol::policy::{SubjectKind, page_after};
 use crate::protocol::types::{Incarnation, SubjectName, Timestamp};
 use std::time::Duration;
@@ -113,27 +114,30 @@ impl<C: StatementCodec> Warden<C> {
         })
     }
 
-    /// Holds back the restart of a running service, unless a quorum's probes suggest that it would help. The reason of
-    /// a BROKEN verdict is `wants_human` if the service is alive, and `cannot_see` if the agent cannot tell.
+    /// Holds back the restart of a running service, unless a quorum's probes suggest that it would help.
     fn restraint_by_probe(&self, subject: &Subject) -> Option<Restraint> {
         if subject.policy.kind != SubjectKind::Unit {
             return None;
         }
-        let is_broken_except = |reasons: &[Reason]| {
-            self.kernel.quorum_reports(subject, |verdict: &Attestation| {
-                verdict.repairable_fault() == Some(FaultClass::Broken) && !reasons.contains(&verdict.reason)
-            })
-        };
         let is_ahead = |end: &Timestamp| self.now() < *end;
-
         let slow_start = self.end_of_slow_start(subject).filter(is_ahead).map(|until| Restraint::SlowStart { until });
-        if !is_broken_except(&[]) || is_broken_except(&[Reason::WantsHuman, Reason::CannotSee]) {
-            slow_start
-        } else if is_broken_except(&[Reason::WantsHuman]) {
-            slow_start.or_else(|| self.end_of_doubt(subject).filter(is_ahead).map(|until| Restraint::Unclear { until }))
-        } else {
-            Some(Restraint::Unavailable)
+        let doubt = || self.end_of_doubt(subject).filter(is_ahead).map(|until| Restraint::Unclear { until });
+
+        match self.agreed_restart(subject) {
+            None | Some(Restart::AtOnce | Restart::OnlyOnce) => slow_start,
+            Some(Restart::AfterWait) => slow_start.or_else(doubt),
+            Some(Restart::Never) => Some(Restraint::Unavailable),
         }
+    }
+
+    /// The least cautious restart that a quorum's BROKEN verdicts allow.
+    fn agreed_restart(&self, subject: &Subject) -> Option<Restart> {
+        Restart::ALL.into_iter().find(|restart| {
+            self.kernel.quorum_reports(subject, |verdict| {
+                verdict.class == Some(FaultClass::Broken)
+                    && subject.policy.meaning(verdict).restart().is_some_and(|allowed| allowed <= *restart)
+            })
+        })
     }
 
     /// How long the subject's start may take.
@@ -177,7 +181,7 @@ impl<C: StatementCodec> Warden<C> {
         let has_first_pass = |it: &Subject| {
             it.may_start_slowly()
                 && it.plan.circumstances.proven_run != Some(it.episode.incarnation)
-                && self.is_seen_up(it)
+                && self.reported_health(it).is_up()
         };
         for name in &self.names_where(has_first_pass) {
             let run = self.subject(name).episode.incarnation;

@@ -12,6 +12,7 @@ use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, Attestation, FaultClass, Reason, Remedy};
 use crate::protocol::kernel::Cost;
 use crate::protocol::kernel::ledger::BudgetSpent;
+use crate::protocol::meaning::Restart;
 use crate::protocol::policy::{Action, Consent, Mode, SubjectKind};
 use crate::protocol::runbook::fault_in;
 use crate::protocol::statement::ActionKind;
@@ -68,8 +69,11 @@ impl Subject {
             Some(FaultClass::Broken) => self.policy.kind.persona().is_none(),
             fault => fault.is_some(),
         };
-        let gets_one_restart = verdict.reason == Reason::CertificateEnds || self.is_unexplained(verdict);
-        is_down && verdict.reason.remedy() == Remedy::Restart && !gets_one_restart
+        let may_repeat = match self.policy.meaning(verdict).restart() {
+            Some(Restart::AtOnce | Restart::AfterWait) => true,
+            Some(Restart::OnlyOnce | Restart::Never) | None => false,
+        };
+        is_down && may_repeat && verdict.reason.remedy() == Remedy::Restart
     }
 
     /// When systemd will restart the unit, if it does so often enough by itself.

@@ -134,12 +134,12 @@ impl<C: StatementCodec> Warden<C> {
         let mut broken: BTreeSet<(VendorId, VendorId)> = BTreeSet::new();
         for subject in self.subjects() {
             let soft = |class: Option<FaultClass>| class.is_some_and(|class| class.evidence() == Evidence::Soft);
-            for vendor in self.vendors_reporting(subject, |verdict| soft(verdict.repairable_fault())) {
+            for vendor in self.others_reporting(subject, |verdict| soft(verdict.repairable_fault())) {
                 accused_by.entry(vendor).or_default().insert(&subject.name);
             }
             if let Some(own) = &subject.policy.vendor {
                 let accusers_of_broken =
-                    self.vendors_reporting(subject, |verdict| verdict.repairable_fault() == Some(FaultClass::Broken));
+                    self.others_reporting(subject, |verdict| verdict.repairable_fault() == Some(FaultClass::Broken));
                 broken.extend(accusers_of_broken.map(|accuser| (accuser.clone(), own.clone())));
             }
         }

@@ -73,13 +73,15 @@ fn an_agent_does_not_vote_in_the_held_operator_or_acting_states() {
 }
 
 #[test]
-fn an_agent_never_votes_on_its_own_vendor() {
+fn an_agent_votes_on_its_own_wrapper_but_never_on_itself() {
     let mut alone = Alone::healthy();
-    alone.unit("lior", Some(killed(1)));
     alone.unit("lior/agent", Some(killed(11)));
     alone.run(2_000);
-    assert_eq!(alone.says("lior"), (DOWN, Some(FaultClass::Crash), Reason::Killed));
     assert_eq!(alone.votes(), []);
+
+    alone.unit("lior", Some(killed(1)));
+    assert_eq!(alone.says("lior"), (DOWN, Some(FaultClass::Crash), Reason::Killed));
+    assert_eq!(alone.votes().len(), 1);
 }
 
 #[test]

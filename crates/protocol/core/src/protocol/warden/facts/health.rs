@@ -1,4 +1,4 @@
-//! Computes each subject's [`Health`], and keeps the one start of its [`Outage`].
+//! Adds systemd's state and the wait for a recovery to each subject's [`Reported`] health, and dates its [`Outage`].
 //!
 //! An outage does not ask why the subject is not working, so it needs no list of bad states. That is what rule L5 in
 //! docs/protocol.md rests on.
@@ -7,6 +7,7 @@ use super::super::{Subject, Warden};
 use super::{Blindness, Health, Obstacle, Outage, Setback};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, Reason, UnitReading, is_intended};
+use crate::protocol::health::Reported;
 use crate::protocol::types::{SubjectName, Timestamp, VendorId};
 use std::time::Duration;
 
@@ -112,17 +113,15 @@ impl<C: StatementCodec> Warden<C> {
             return Health::Down;
         }
 
-        // Without a quorum of other vendors there can be no recovery, so being seen up must do.
+        let reported = self.reported_health(subject);
         let awaits_recovery = subject.plan.downtime.since.is_some();
-        let is_shown = reading == Some(UnitReading::Running)
-            && self.is_seen_up(subject)
-            && (!awaits_recovery || self.lacks_voters(subject));
+        let is_shown = reading == Some(UnitReading::Running) && reported.is_up() && !awaits_recovery;
 
         if is_shown || self.is_recovering(subject) {
-            match self.is_seen(subject, |verdict| subject.policy.says_it_works(verdict)) {
-                true if is_shown => Health::Works,
-                true => Health::Recovering,
-                false => Health::Runs,
+            match reported {
+                Reported::Works | Reported::Unverified if is_shown => Health::Works,
+                Reported::Works | Reported::Unverified => Health::Recovering,
+                _ => Health::Runs,
             }
         } else if awaits_recovery && subject.plan.observed.health == Health::Down {
             Health::Down
@@ -143,7 +142,7 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Whether too few other vendors can vote for the subject to be repaired.
+    /// Whether too few vendors can vote for the subject to be repaired.
     pub(super) fn lacks_voters(&self, subject: &Subject) -> bool {
         !self.kernel.voters_on(subject).count(self.voting_vendors()).is_quorum()
     }

@@ -5,6 +5,7 @@ use super::{Health, Next, Obstacle, Outlook};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Fruitless;
 use crate::protocol::evidence::{Activity, Attestation, FaultClass, Reason, UnitReading};
+use crate::protocol::meaning::Meaning;
 use crate::protocol::policy::{Mode, SubjectKind};
 use std::time::Duration;
 
@@ -94,21 +95,16 @@ impl<C: StatementCodec> Warden<C> {
             return Some(Obstacle::Environment { reason: Reason::ALL.iter().copied().find(is_agreed), stays_down });
         }
 
-        // Agents ask for a person about a service only if its probe has never passed.
-        let calls_human = |why: &Reason| match subject.policy.kind {
-            SubjectKind::K3s => why.calls_human(),
-            SubjectKind::Unit => *why == Reason::WantsHuman,
-            SubjectKind::Wrapper(_) | SubjectKind::Agent(_) => false,
-        };
         let gets_no_restart = self.policy.mode == Mode::Observe
             || matches!(subject.state, State::Healthy | State::Held(_)) && self.is_held_back(subject);
-        let is_agreed = |why: &Reason| {
-            self.kernel.quorum_reports(subject, |verdict| match verdict.repairable_fault() {
-                None => verdict.reason == *why,
-                Some(_) => gets_no_restart && subject.is_unexplained(verdict) && *why == Reason::WantsHuman,
-            })
+        let request = |verdict: &Attestation| match (&subject.policy.kind, subject.policy.meaning(verdict)) {
+            (SubjectKind::K3s, Meaning::Unexplained) => gets_no_restart.then_some(Reason::WantsHuman),
+            (SubjectKind::K3s, _) if verdict.repairable_fault().is_none() => Some(verdict.reason),
+            (SubjectKind::Unit, Meaning::NeedsOperator) => Some(verdict.reason),
+            _ => None,
         };
-        Reason::ALL.iter().copied().filter(calls_human).find(is_agreed).map(Obstacle::NoStep)
+        let is_agreed = |why: &Reason| self.kernel.quorum_reports(subject, |verdict| request(verdict) == Some(*why));
+        Reason::ALL.iter().copied().filter(|why| why.calls_human()).find(is_agreed).map(Obstacle::NoStep)
     }
 
     fn next_of_ladder(&self, subject: &Subject) -> Next {

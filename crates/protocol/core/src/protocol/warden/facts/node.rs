@@ -85,7 +85,7 @@ impl<C: StatementCodec> Warden<C> {
         let accuses = |accuser: &VendorId, accused: &VendorId| {
             self.subjects().filter(|subject| subject.policy.vendor.as_ref() == Some(accused)).any(|subject| {
                 let mut broken =
-                    self.vendors_reporting(subject, |verdict| verdict.repairable_fault() == Some(FaultClass::Broken));
+                    self.others_reporting(subject, |verdict| verdict.repairable_fault() == Some(FaultClass::Broken));
                 broken.any(|vendor| vendor == accuser)
             })
         };

@@ -125,7 +125,7 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         let members = self.members_to_ask(subject);
-        let count @ Count { voted, required } = self.kernel.voters_on(subject).count(members.keys());
+        let count @ Count { voted, required } = self.kernel.other_vendors(subject).count(members.keys());
         if !count.is_quorum() {
             if self.runbooks.cases[name].opened_at.is_some_and(|at| self.now() >= at + STRAGGLER_WAIT) {
                 let names = offered.iter().map(|index| self.kernel.runbooks().list[*index].name.clone()).collect();
@@ -157,14 +157,14 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// One healthy persona of each eligible vendor.
+    /// One healthy persona of each other vendor.
     fn members_to_ask(&self, subject: &Subject) -> BTreeMap<VendorId, String> {
         let is_up = |wrapper: &Subject| {
             !self.kernel.is_with_operator(wrapper)
                 && self.kernel.quorum_reports(wrapper, |verdict| verdict.verdict == Verdict::Up)
         };
         let healthy = self.kernel.agents().iter().filter(|(persona, agent)| {
-            self.kernel.voters_on(subject).includes(&agent.vendor)
+            self.kernel.other_vendors(subject).includes(&agent.vendor)
                 && self.is_live(agent, self.now())
                 && self.kernel.subjects().get(&SubjectName::wrapper(persona)).is_some_and(is_up)
         });

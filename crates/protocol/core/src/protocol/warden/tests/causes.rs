@@ -165,10 +165,14 @@ fn pages_about_repair_steps_resolve_after_recovery() {
     let mut stopping = with_otto(|otto| otto.ladder[0].action = Action::Stop);
     stopping.on_act = stop;
     resolves(stopping, "left_stopped", OTTO, otto_is(FaultClass::Hang), start_otto);
-    let mut unjudged = Bench::new();
-    crash_otto(&mut unjudged);
-    let one_other_vendor = |bench: &mut Bench| ["otto", "lior"].iter().for_each(|voter| bench.heartbeat(voter, &[]));
-    resolves(unjudged, "unconfirmed", OTTO, one_other_vendor, no_fix);
+    let mut unjudged = Bench::with(|policy| policy.timing.tick_limit = S);
+    (0..2).for_each(|_| unjudged.accuse("otto", FaultClass::Broken));
+    let first_tick_runs = |bench: &mut Bench| {
+        for (voter, _) in PERSONAS {
+            bench.send_verdicts(voter, &[("otto", Verdict::Up, None, Reason::Starting)]);
+        }
+    };
+    resolves(unjudged, "unconfirmed", OTTO, first_tick_runs, no_fix);
 }
 
 #[test]

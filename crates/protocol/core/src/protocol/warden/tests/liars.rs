@@ -456,7 +456,8 @@ fn a_quarantined_agents_verdicts_do_not_confirm_a_repair() {
     let second = Vote { choice: Choice::Withdraw, ..first.clone() };
     bench.submit_vote("lior", &first);
     bench.submit_vote("lior", &second);
-    bench.pass(6 * S);
+    bench.tick(6 * S);
+    ["lior", "vera"].iter().for_each(|voter| bench.heartbeat(voter, &[]));
     assert_eq!(bench.state("otto"), StateName::Unconfirmed, "vera alone is no quorum");
 }
 

@@ -344,16 +344,16 @@ fn an_environment_fault_pages_once_and_restarts_nothing() {
 }
 
 #[test]
-fn a_vendor_cannot_confirm_the_repair_of_its_own_subject() {
+fn a_vendor_confirms_the_repair_of_its_own_persona_only_together_with_another() {
     let mut bench = Bench::new();
     bench.crash_and_certify("otto");
-    assert_eq!(bench.state("otto"), StateName::Settling);
     bench.tick(4900 * MS);
-    for name in ["otto", "vera"] {
-        bench.heartbeat(name, &[]);
-    }
+    bench.heartbeat("otto", &[]);
     bench.tick(200 * MS);
-    assert_eq!(bench.state("otto"), StateName::Unconfirmed, "one of two voters has said UP");
+    assert_eq!(bench.state("otto"), StateName::Unconfirmed);
+
+    bench.heartbeat("vera", &[]);
+    assert_eq!(bench.state("otto"), StateName::Healthy);
 }
 
 #[test]
@@ -642,10 +642,9 @@ fn held_for_failing_ticks() -> Bench {
 #[test]
 fn repairs_of_a_held_persona_resume_once_a_quorum_reports_successful_ticks() {
     let mut bench = held_for_failing_ticks();
-    for voter in ["otto", "lior"] {
-        bench.heartbeat(voter, &[]);
-    }
-    assert_eq!(bench.state("otto"), StateName::Held, "its own vendor and one other are no quorum");
+    bench.heartbeat("otto", &[]);
+    assert_eq!(bench.state("otto"), StateName::Held, "one vendor is no quorum");
+    bench.heartbeat("lior", &[]);
     bench.heartbeat("vera", &[]);
     assert_eq!(bench.state("otto"), StateName::Healthy);
     bench.crash_and_certify("otto");

@@ -28,12 +28,15 @@ fn even_all_agents_cannot_certify_a_crash_of_a_running_unit() {
 }
 
 #[test]
-fn a_vendor_has_no_vote_on_its_own_subject() {
-    let mut bench = Bench::new();
-    bench.kill("otto");
-    bench.vote("otto", "otto", FaultClass::Crash);
-    bench.vote("vera", "otto", FaultClass::Crash);
-    assert!(bench.acts.is_empty() && bench.rejected("own_vendor"));
+fn a_vendor_votes_on_its_own_wrapper_but_not_on_its_own_agent() {
+    for (name, repairs) in [("otto", 1), ("otto/agent", 0)] {
+        let mut bench = Bench::new();
+        bench.kill(name);
+        bench.vote("otto", name, FaultClass::Crash);
+        assert_eq!(bench.acts, []);
+        bench.vote("vera", name, FaultClass::Crash);
+        assert_eq!((bench.acts.len(), bench.rejected("own_vendor")), (repairs, repairs == 0), "{name}");
+    }
 }
 
 #[test]
