@@ -133,6 +133,9 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
         (Health::Stopped, _) => format!("zeta-bft leaves it stopped. To start it, {}.", systemctl("start")),
         (Health::Blocked, Some(reason)) if subject.kind == KindName::Persona => unblock(reason, name, &as_user, site),
         (Health::Blocked, _) => format!("See {log}."),
+        (Health::Unknown, Some(Reason::ProbeFailed)) if subject.kind == KindName::Unit && !is_unattended => {
+            format!("See {log}. If it is only busy, prevent a restart with `zeta-bft hold {name} --reason TEXT`.")
+        }
         (Health::Unknown, _) => format!("If this lasts, see {log}. `zeta-bft doctor` checks the set-up."),
         (Health::Failing, _) if view.mode == Mode::Observe => {
             format!("Observe mode repairs nothing. See {log}, then {}.", systemctl("restart"))

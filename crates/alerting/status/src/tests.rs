@@ -450,7 +450,7 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
         (Next::Slot { blocker: Some("n2 has it".into()) }, "a person must act if this lasts", "fleet slot: n2 has it"),
         (offer, "a person must act", "`zeta-bft runbooks run prune`"),
         (Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)), "a person must act", "no repair step applies"),
-        (Next::NoRepair(Obstacle::Starved), "a person must act", "the host is overloaded"),
+        (Next::NoRepair(Obstacle::Starved), "a person must act", "no chance to answer"),
         (restrained(Restraint::NeedsStopped("db.service".into())), "a person must act", "start db.service, which was"),
         (restrained(Restraint::Unavailable), "a person must act", "it is alive, so it is not restarted"),
         (

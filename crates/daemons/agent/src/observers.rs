@@ -129,7 +129,7 @@ impl Observers {
                 timing: settings.policy.timing.broken_k3s,
                 root_owned: Manager::of(&settings.paths) == Manager::Systemd,
                 unit: policy.unit.clone(),
-                has_written_ladder: policy.written.ladder,
+                patience: probes::Patience::new(policy.written, &settings.policy.timing),
                 results: self.probe_results.clone(),
             };
             tasks.spawn(prober.watch(agent.sender.clone(), agent.units.clone(), challenges));

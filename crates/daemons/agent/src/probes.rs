@@ -15,6 +15,7 @@ mod tests;
 pub(super) mod warnings;
 
 pub(super) use first_pass::FirstPass;
+pub(super) use streak::Patience;
 
 use super::mailbox::{EventSender, Message};
 use super::units::KnownUnits;
@@ -112,7 +113,7 @@ pub(super) struct Prober {
     /// Whether to refuse an exec probe's program if a user other than root can modify it. False under `zeta-bft up`
     /// (`--dir`), which needs no root.
     pub(super) root_owned: bool,
-    pub(super) has_written_ladder: bool,
+    pub(super) patience: Patience,
     pub(super) results: ProbeResults,
     pub(super) first_pass: FirstPass,
 }
@@ -130,7 +131,7 @@ impl Prober {
     /// Probes until the event loop exits. A challenge triggers an immediate probe if the service is already considered
     /// broken.
     pub(super) async fn watch(self, sender: EventSender, mut units: KnownUnits, mut challenges: mpsc::Receiver<Nonce>) {
-        let mut streak = Streak::new(self.first_pass.is_saved().await, self.has_written_ladder);
+        let mut streak = Streak::new(self.first_pass.is_saved().await, self.patience);
         let mut starvation = Starvation::default();
         let mut suspend = SuspendWatch::begin();
         let mut due = Timestamp::ZERO;
@@ -175,11 +176,13 @@ impl Prober {
             if suspend.resumed() {
                 resumed_at = now;
             }
-            let excused = run.has_job || began < run.active_since.max(resumed_at) + self.probe.grace;
+            let start = run.active_since.max(resumed_at);
+            let excused = run.has_job || began < start + self.probe.grace;
             if outcome == Outcome::Passed && !streak.has_passed() {
                 self.first_pass.save();
             }
-            let status = streak.record(&outcome, excused, &self.probe);
+            streak.runs_since(start);
+            let status = streak.record(began, &outcome, excused, &self.probe);
 
             if let Outcome::Failed(_, error) = &outcome {
                 last_failure = Some((now, error.clone()));

@@ -5,7 +5,8 @@
 //!
 //! * A service with a stopped process is never starved: it would not answer on an idle host either.
 //! * A thread that is runnable or blocked at only one of two samples may just have woken up, so only its waits count.
-//! * A thread pool passes its work around, so it is also starved if its waits add up to the whole time.
+//! * A thread pool passes its work around, so it is also starved if its waits add up to the whole time, or if some
+//!   thread waits for the disk at each sample.
 
 use crate::cpu;
 use procfs_core::FromRead as _;
@@ -41,6 +42,8 @@ pub enum Processes {
     Running,
     /// The service's main process or its last one is gone, or a signal has stopped one of the processes.
     Stopped,
+    /// One thread has stayed in uninterruptible sleep, as it does on a dead disk or network mount.
+    Stuck,
     Kept(Kept),
 }
 
@@ -71,6 +74,7 @@ impl Starvation {
             _ if sample.is_stopped => Processes::Stopped,
             None => Processes::Running,
             Some((last, found)) if sample.at < last.at + MIN_PERIOD => return *found,
+            Some((last, _)) if sample.is_stuck_since(last) => Processes::Stuck,
             Some((last, _)) => sample.kept_since(last).map_or(Processes::Running, Processes::Kept),
         };
 
@@ -104,6 +108,14 @@ impl Sample {
         sample
     }
 
+    fn blocked_threads(&self) -> impl Iterator<Item = (&PathBuf, &CpuReading)> {
+        self.threads.iter().filter(|(_, reading)| reading.standing == Standing::Blocked)
+    }
+
+    fn is_stuck_since(&self, earlier: &Self) -> bool {
+        self.blocked_threads().any(|(thread, now)| earlier.threads.get(thread) == Some(now))
+    }
+
     fn kept_since(&self, earlier: &Self) -> Option<Kept> {
         let time = self.at.saturating_since(earlier.at);
         let pairs = || self.threads.iter().filter_map(|(thread, now)| Some((*earlier.threads.get(thread)?, *now)));
@@ -113,7 +125,8 @@ impl Sample {
             CpuReading { standing, ..now }.kept_since(before, time)
         });
         let waited: Duration = pairs().map(|(before, now)| now.waited.saturating_sub(before.waited)).sum();
-        of_one_thread.or((waited >= time).then_some(Kept::Starved))
+        let waits_for_disk = [earlier, self].iter().all(|sample| sample.blocked_threads().next().is_some());
+        of_one_thread.or((waited >= time).then_some(Kept::Starved)).or(waits_for_disk.then_some(Kept::Blocked))
     }
 }
 
@@ -173,6 +186,13 @@ mod tests {
             ("a worker that waits half of the time", vec![idle, (Still, Still, 100, 2000)], STARVED),
             ("a pool that passes its work around", vec![(Still, Still, 20, 500); 8], STARVED),
             ("a slow disk", vec![idle, (Blocked, Blocked, 10, 0)], Processes::Kept(Kept::Blocked)),
+            (
+                "a pool that takes turns at the disk",
+                vec![(Blocked, Still, 10, 0), (Still, Blocked, 10, 0)],
+                Processes::Kept(Kept::Blocked),
+            ),
+            ("a dead mount", vec![idle, (Blocked, Blocked, 0, 0)], Processes::Stuck),
+            ("a deadlock with one write to its log", vec![idle, (Still, Blocked, 1, 0)], Processes::Running),
             ("a deadlock", vec![idle; 8], Processes::Running),
             ("a deadlock with a timer, on a busy host", vec![idle, (Still, Runnable, 5, 400)], Processes::Running),
             ("an endless loop", vec![(Runnable, Runnable, 3900, 100)], Processes::Running),

@@ -264,6 +264,7 @@ impl Sampler {
 
         match self.starvation.observe(Service::Main(main_pid)).await {
             Processes::Kept(kept) => Some(kept),
+            Processes::Stuck => Some(Kept::Blocked),
             Processes::Running | Processes::Stopped => None,
         }
     }

@@ -1,5 +1,5 @@
-//! Guards Debian's own postgres, redis, nginx and haproxy with the manual's `guard` commands, and checks that no
-//! repair harms them.
+//! Guards Debian's own postgres, redis, nginx, haproxy and postfix with the manual's `guard` commands, and checks
+//! that no repair harms them.
 //!
 //! The faults and the checks are in `real_services/`, which is read at run time. `ZETA_BFT_CLOCK` selects the run; see
 //! tests/README.md.
@@ -24,7 +24,7 @@ const SCRIPTS: &str = "tests/node/system/cases/real_services";
 const MANUAL: &str = "docs/configuration.md";
 /// A recovery must outlast three failed probes and the page, and still end within twice the clock.
 const SHORT_CLOCK: u64 = 60;
-const SERVICES: &str = "postgresql redis-server nginx haproxy logrotate socat";
+const SERVICES: &str = "postgresql redis-server nginx haproxy postfix logrotate socat";
 const RELAY_INTERVAL: Duration = Duration::from_millis(500);
 
 fn real_services_are_repaired_when_broken_and_left_alone_when_busy(stage: &'static Stage) -> Result<(), Unavailable> {

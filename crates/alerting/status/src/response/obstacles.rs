@@ -44,8 +44,10 @@ pub(super) fn describe(shown: Response, scene: Scene<'_>, obstacle: &Obstacle) -
             format!("See `journalctl -u {unit}`. If a run may take this long, set its TimeoutStartSec=."),
         ),
         Obstacle::Starved => explained(
-            "the host is overloaded, so it cannot answer its probe in time. It is not restarted".to_owned(),
-            format!("Find the load with `top` and `/proc/pressure`, and check any CPU or I/O limit of {unit}."),
+            "it has no chance to answer its probe, so it is not restarted".to_owned(),
+            format!(
+                "See `top`, `/proc/pressure` and `dmesg`, and check the mounts and any CPU or I/O limit of {unit}."
+            ),
         ),
         Obstacle::StepHangs { step, class, is_stopping } => {
             let phase = if *is_stopping { "has not stopped yet" } else { "has not started yet" };

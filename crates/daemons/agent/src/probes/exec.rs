@@ -14,7 +14,7 @@ pub(super) async fn run(argv: &[String], root_owned: bool, limit: Duration) -> O
     match command::run(argv, root_owned.then_some(argv), limit).await {
         Ok(exit) if exit.code == 0 => Outcome::Passed,
         // A command such as `pg_isready` has a time limit of its own.
-        Ok(exit) if clock::now() > began + limit / 2 => Outcome::Failed(Failure::TimedOut, exit.to_string()),
+        Ok(exit) if clock::now() > began + limit / 2 => Outcome::Failed(Failure::Silent, exit.to_string()),
         Ok(exit) => Outcome::Failed(Failure::Unclear, exit.to_string()),
         Err(Error::TimedOut(_)) => Outcome::timed_out(limit),
         Err(Error::NotExecuted(why)) => Outcome::Unable(format!("{why}. {SANDBOX_HINT}")),

@@ -28,11 +28,8 @@ pub(super) async fn http(address: SocketAddr, host: &str, path: &str, limit: Dur
             Ok(status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS)) => {
                 Outcome::Unable(format!("the service rejects the probe with status {status}"))
             }
-            Ok(status @ (StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT)) => {
-                Outcome::Failed(Failure::Unavailable, format!("status {status}"))
-            }
-            Ok(status) => Outcome::Failed(Failure::Broken, format!("status {status}")),
-            Err(error) => Outcome::Failed(Failure::Broken, format!("no valid HTTP response: {error}")),
+            Ok(status) => Outcome::Failed(Failure::Unavailable, format!("status {status}")),
+            Err(error) => Outcome::Failed(Failure::Silent, format!("no valid HTTP response: {error}")),
         })
     })
     .await
@@ -47,7 +44,7 @@ pub(super) async fn tcp(address: SocketAddr, send: &str, expect: &str, limit: Du
         let mut stream = stream.take(MAX_REPLY);
         while !String::from_utf8_lossy(&reply).contains(expect) {
             if stream.read_buf(&mut reply).await? == 0 {
-                return Ok(Outcome::Failed(Failure::Broken, "the connection was closed without a reply".into()));
+                return Ok(Outcome::Failed(Failure::Silent, "the connection was closed without a reply".into()));
             }
         }
         Ok(Outcome::Passed)
@@ -73,10 +70,10 @@ async fn within(limit: Duration, exchange: impl Future<Output = io::Result<Outco
 /// `Unable`, because they come from the agent's own sandbox or lack of resources.
 pub(super) fn of_error(error: &io::Error) -> Outcome {
     match error.kind() {
-        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
-            Outcome::Failed(Failure::Broken, error.to_string())
+        ErrorKind::ConnectionRefused => Outcome::Failed(Failure::Dead, error.to_string()),
+        ErrorKind::TimedOut | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
+            Outcome::Failed(Failure::Silent, error.to_string())
         }
-        ErrorKind::TimedOut => Outcome::Failed(Failure::TimedOut, error.to_string()),
         _ => Outcome::Unable(error.to_string()),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 use zeta_bft_backend::starvation::Processes;
+use zeta_bft_core::protocol::cpu::Kept;
 
 /// The result of one probe. Its text can quote a service or a program, so pass it through `untrusted::line` for
 /// display.
@@ -16,28 +17,36 @@ pub(super) enum Outcome {
 /// How a probe failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// A refused or closed connection, or an answer that shows a fault in the service itself.
-    Broken,
-    TimedOut,
-    /// The service answers that it cannot serve: HTTP 502 to 504, or a TCP reply without the expected text.
+    /// The connection is refused, or a process of the service is gone or stopped by a signal.
+    Dead,
+    /// A time-out, or a connection that ends without a valid answer. The service may hang, or only be busy.
+    Silent,
+    /// The service answers with an error status, or with a TCP reply that lacks the expected text.
     Unavailable,
     /// A command failed without waiting, which it does for a dead service and for a busy one.
     Unclear,
-    /// A time-out while the service could not run.
+    /// Silence while the service could not run.
     Starved,
 }
 
 impl Outcome {
     pub(super) fn timed_out(limit: Duration) -> Self {
-        Self::Failed(Failure::TimedOut, format!("no answer within {}", humantime::format_duration(limit)))
+        Self::Failed(Failure::Silent, format!("no answer within {}", humantime::format_duration(limit)))
     }
 
     /// Corrects a failure by what the kernel shows of the service.
     pub(super) fn given(self, processes: Processes) -> Self {
+        let starved = |error: String, why: &str| Self::Failed(Failure::Starved, format!("{error}, and {why}"));
         match (self, processes) {
-            (Self::Failed(Failure::Unclear, error), Processes::Stopped) => Self::Failed(Failure::Broken, error),
-            (Self::Failed(Failure::TimedOut, error), Processes::Kept(kept)) => {
-                Self::Failed(Failure::Starved, format!("{error}, and the service {}", kept.text()))
+            (Self::Failed(Failure::Unclear | Failure::Silent, error), Processes::Stopped) => {
+                Self::Failed(Failure::Dead, error)
+            }
+            (Self::Failed(Failure::Silent, error), Processes::Stuck) => {
+                starved(error, "the service is stuck on a disk or mount")
+            }
+            (Self::Failed(Failure::Silent, error), Processes::Kept(kept)) => {
+                let load = if kept == Kept::Traced { "" } else { "the host is overloaded: " };
+                starved(error, &format!("{load}the service {}", kept.text()))
             }
             (outcome, _) => outcome,
         }

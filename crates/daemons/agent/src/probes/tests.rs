@@ -1,6 +1,6 @@
 //! Tests probes against real sockets and processes, and tests how their outcomes are counted.
 
-use super::outcome::Failure::{self, Broken, Starved, TimedOut, Unavailable, Unclear};
+use super::outcome::Failure::{self, Dead, Silent, Starved, Unavailable, Unclear};
 use super::*;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -9,6 +9,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use zeta_bft_backend::starvation::Processes;
 use zeta_bft_core::protocol::cpu::Kept;
 use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_core::protocol::policy::{Timing, WrittenKeys};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_millis(100);
@@ -41,14 +42,14 @@ async fn an_http_probe_checks_the_status_code() {
         assert_eq!(status(code).await, Outcome::Passed, "{code}");
     }
     assert_eq!(status(503).await, Outcome::Failed(Unavailable, "status 503 Service Unavailable".into()));
-    for (code, expected) in [(502, Unavailable), (504, Unavailable), (404, Broken), (500, Broken), (505, Broken)] {
-        assert!(matches!(status(code).await, Outcome::Failed(failure, _) if failure == expected), "{code}");
+    for code in [400, 404, 500, 502, 504, 505] {
+        assert!(matches!(status(code).await, Outcome::Failed(Unavailable, _)), "{code}");
     }
     for code in [401, 403, 429] {
         assert!(matches!(status(code).await, Outcome::Unable(_)), "{code}");
     }
     for reply in ["", "SSH-2.0\r\n", &format!("HTTP/1.1 200 OK\r\nX: {}", "x".repeat(1 << 20))] {
-        assert!(matches!(get(reply).await, Outcome::Failed(Broken, _)));
+        assert!(matches!(get(reply).await, Outcome::Failed(Silent, _)));
     }
 }
 
@@ -58,7 +59,7 @@ async fn a_tcp_probe_compares_the_reply() {
     assert_eq!(ping("+PONG\r\n").await, Outcome::Passed);
     assert_eq!(ping("-BUSY").await, Outcome::Failed(Unavailable, "expected \"PONG\", got \"-BUSY\"".into()));
     assert!(matches!(ping(&("x".repeat(5000) + "PONG")).await, Outcome::Failed(Unavailable, _)));
-    assert!(matches!(ping("").await, Outcome::Failed(Broken, _)));
+    assert!(matches!(ping("").await, Outcome::Failed(Silent, _)));
 }
 
 #[tokio::test]
@@ -87,7 +88,7 @@ async fn a_server_that_never_accepts_fails_every_probe_that_waits_for_a_reply() 
 async fn a_closed_port_fails_the_probe_but_a_local_error_leaves_the_health_unknown() {
     let closed = TcpSocket::new_v4().unwrap();
     closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    assert!(matches!(network::tcp(closed.local_addr().unwrap(), "", "", PATIENCE).await, Outcome::Failed(..)));
+    assert!(matches!(network::tcp(closed.local_addr().unwrap(), "", "", PATIENCE).await, Outcome::Failed(Dead, _)));
     use rustix::io::Errno;
     for errno in [Errno::PERM, Errno::MFILE, Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL] {
         assert!(matches!(network::of_error(&errno.into()), Outcome::Unable(_)), "{errno}");
@@ -132,19 +133,21 @@ async fn an_exec_probe_is_killed_at_its_limit_and_leaves_no_children() {
 #[tokio::test]
 async fn a_command_that_waits_for_over_half_of_its_limit_counts_as_a_time_out() {
     let outcome = sh("sleep 1.1; exit 2", Duration::from_secs(2)).await;
-    assert!(matches!(outcome, Outcome::Failed(TimedOut, _)), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::Failed(Silent, _)), "{outcome:?}");
 }
 
 #[test]
 fn the_services_processes_decide_what_a_time_out_or_a_quick_failure_shows() {
     let starved = Processes::Kept(Kept::Starved);
     for (failure, processes, expected) in [
-        (TimedOut, starved, Starved),
-        (TimedOut, Processes::Stopped, TimedOut),
-        (Unclear, Processes::Stopped, Broken),
+        (Silent, starved, Starved),
+        (Silent, Processes::Stuck, Starved),
+        (Silent, Processes::Running, Silent),
+        (Silent, Processes::Stopped, Dead),
+        (Unclear, Processes::Stopped, Dead),
         (Unclear, Processes::Running, Unclear),
         (Unclear, starved, Unclear),
-        (Broken, starved, Broken),
+        (Dead, starved, Dead),
         (Unavailable, Processes::Stopped, Unavailable),
     ] {
         let outcome = Outcome::Failed(failure, String::new()).given(processes);
@@ -159,27 +162,39 @@ enum Event {
     FailInGrace,
     CannotRun,
     Restart,
+    DaemonReload,
 }
 
-const HANG: Event = Event::Fail(TimedOut);
+const DEAD: Event = Event::Fail(Dead);
 
-fn status_after(events: &[Event], has_written_ladder: bool) -> Status {
+fn status_after(events: &[Event], ladder: bool) -> Status {
+    status_with(WrittenKeys { ladder, ..WrittenKeys::default() }, events)
+}
+
+/// The events are 10 s apart.
+fn status_with(written: WrittenKeys, events: &[Event]) -> Status {
     let target = Target::Exec { argv: vec!["/bin/true".into()] };
     let probe = Probe { target, interval: SHORT, timeout: SHORT, failures: 3, grace: SHORT };
-    let mut streak = Streak::new(false, has_written_ladder);
+    let mut streak = Streak::new(false, Patience::new(written, &Timing::default()));
     let mut status = Status::Starting;
-    for event in events {
+    for (number, event) in (0..).zip(events) {
+        let now = Timestamp::ZERO + Duration::from_secs(10 * number);
         let outcome = match event {
             Event::Pass => Outcome::Passed,
             Event::Fail(failure) => Outcome::Failed(*failure, String::new()),
-            Event::FailInGrace => Outcome::Failed(Broken, String::new()),
+            Event::FailInGrace => Outcome::Failed(Dead, String::new()),
             Event::CannotRun => Outcome::Unable(String::new()),
             Event::Restart => {
+                streak.interrupt();
+                streak.runs_since(now);
+                continue;
+            }
+            Event::DaemonReload => {
                 streak.interrupt();
                 continue;
             }
         };
-        status = streak.record(&outcome, matches!(event, Event::FailInGrace), &probe);
+        status = streak.record(now, &outcome, matches!(event, Event::FailInGrace), &probe);
         assert!(streak.has_reached_threshold(&probe) || status.verdict().1 != Some(FaultClass::Broken));
     }
     status
@@ -189,17 +204,17 @@ fn status_after(events: &[Event], has_written_ladder: bool) -> Status {
 fn a_service_is_broken_only_if_its_probe_once_passed_and_now_fails_repeatedly() {
     use Event::{CannotRun, FailInGrace, Pass, Restart};
     for (events, expected) in [
-        (&[Pass, HANG, HANG, HANG][..], Status::Broken),
-        (&[Pass, Restart, FailInGrace, FailInGrace, HANG, HANG, HANG], Status::Broken),
-        (&[Pass, HANG, HANG], Status::Failing(2)),
-        (&[Pass, HANG, HANG, Pass, HANG, HANG], Status::Failing(2)),
-        (&[Pass, HANG, HANG, CannotRun, HANG], Status::Failing(1)),
-        (&[Pass, HANG, HANG, Restart, HANG], Status::Failing(1)),
+        (&[Pass, DEAD, DEAD, DEAD][..], Status::Broken),
+        (&[Pass, Restart, FailInGrace, FailInGrace, DEAD, DEAD, DEAD], Status::Broken),
+        (&[Pass, DEAD, DEAD], Status::Failing(2)),
+        (&[Pass, DEAD, DEAD, Pass, DEAD, DEAD], Status::Failing(2)),
+        (&[Pass, DEAD, DEAD, CannotRun, DEAD], Status::Failing(1)),
+        (&[Pass, DEAD, DEAD, Restart, DEAD], Status::Failing(1)),
         (&[Pass, FailInGrace, FailInGrace, FailInGrace, FailInGrace], Status::Starting),
-        (&[Pass, FailInGrace, FailInGrace, HANG], Status::Failing(1)),
+        (&[Pass, FailInGrace, FailInGrace, DEAD], Status::Failing(1)),
         (&[Pass, CannotRun, CannotRun, CannotRun], Status::Unable),
-        (&[HANG, HANG, HANG, HANG], Status::NeverPassed),
-        (&[Pass, HANG, HANG, HANG, Pass], Status::Passing),
+        (&[DEAD, DEAD, DEAD, DEAD], Status::NeverPassed),
+        (&[Pass, DEAD, DEAD, DEAD, Pass], Status::Passing),
     ] {
         assert_eq!(status_after(events, false), expected, "{events:?}");
     }
@@ -215,8 +230,45 @@ fn a_restart_needs_a_whole_series_of_failures_that_suggest_one() {
         let busy = Event::Fail(failure);
         assert_eq!(status_after(&[Event::Pass, busy, busy, busy], false), expected);
         assert_eq!(status_after(&[Event::Pass, busy, busy, busy], true), with_written_ladder);
-        assert_eq!(status_after(&[Event::Pass, HANG, HANG, HANG, busy], false), expected);
-        assert_eq!(status_after(&[Event::Pass, busy, HANG, HANG], false), expected);
-        assert_eq!(status_after(&[Event::Pass, busy, HANG, HANG, HANG], false), Status::Broken);
+        assert_eq!(status_after(&[Event::Pass, DEAD, DEAD, DEAD, busy], false), expected);
+        assert_eq!(status_after(&[Event::Pass, busy, DEAD, DEAD], false), expected);
+        assert_eq!(status_after(&[Event::Pass, busy, DEAD, DEAD, DEAD], false), Status::Broken);
     }
+}
+
+#[test]
+fn a_running_service_is_broken_only_after_three_minutes_without_any_answer() {
+    let waits = Status::Silent(Duration::from_mins(3));
+    let silent = Event::Fail(Silent);
+    for (halfway, seconds, expected) in [
+        (silent, 170, waits),
+        (silent, 180, Status::Broken),
+        (Event::DaemonReload, 180, Status::Broken),
+        (Event::CannotRun, 180, Status::Broken),
+        (Event::Fail(Starved), 180, Status::Broken),
+        (Event::Pass, 180, waits),
+        (Event::Fail(Unavailable), 180, waits),
+        (Event::Restart, 180, waits),
+    ] {
+        let mut events = vec![silent; seconds / 10 + 2];
+        events[0] = Event::Pass;
+        events[9] = halfway;
+        assert_eq!(status_after(&events, false), expected, "{halfway:?} {seconds}");
+    }
+    assert_eq!(status_after(&[Event::Pass, silent, silent, silent, DEAD], false), Status::Broken);
+}
+
+#[test]
+fn written_failures_end_the_wait_for_a_silent_service_but_only_a_ladder_restarts_one_that_answers() {
+    let thrice = |failure| [Event::Pass, Event::Fail(failure), Event::Fail(failure), Event::Fail(failure)];
+    let failures = WrittenKeys { failures: true, ..WrittenKeys::default() };
+    assert_eq!(status_after(&thrice(Silent), true), Status::Broken);
+    assert_eq!(status_with(failures, &thrice(Silent)), Status::Broken);
+    assert_eq!(status_with(failures, &thrice(Unavailable)), Status::Unavailable);
+}
+
+#[test]
+fn a_stuck_thread_is_not_blamed_on_the_hosts_load() {
+    let expected = "no answer within 100ms, and the service is stuck on a disk or mount";
+    assert_eq!(Outcome::timed_out(SHORT).given(Processes::Stuck), Outcome::Failed(Starved, expected.into()));
 }

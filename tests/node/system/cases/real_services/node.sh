@@ -3,7 +3,7 @@
 
 # Further redis servers let scenarios run at the same time. nginx requires `sessions` and wants `jobs`. `primary` is not guarded.
 INSTANCES=(primary replica starved stalled stuck sessions jobs)
-declare -A PORTS=([nginx]=80 [haproxy]=8080 [redis]=6379
+declare -A PORTS=([nginx]=80 [haproxy]=8080 [site]=8082 [proxy]=8084 [redis]=6379
     [primary]=6380 [replica]=6381 [starved]=6382 [stalled]=6383 [stuck]=6384 [sessions]=6385 [jobs]=6386)
 SERVICES=(postgres redis nginx haproxy)
 GUARDED=(redis nginx haproxy replica starved stalled stuck sessions jobs)
@@ -25,28 +25,48 @@ configure_redis() {
 
     # A long script blocks the server, as any other long command does.
     echo 'busy-reply-threshold 0' | tee -a /etc/redis/redis-{starved,stalled}.conf >/dev/null
+    echo 'enable-debug-command local' >>/etc/redis/redis-stuck.conf
     # The replica answers between two keys of a load.
     echo 'loading-process-events-interval-bytes 1024' >>/etc/redis/redis-replica.conf
     printf '%s\n' 'rdbcompression no' 'repl-diskless-sync-delay 0' >>/etc/redis/redis-primary.conf
 }
 
-configure_haproxy() {
-    cat >>/etc/haproxy/haproxy.cfg <<END
+# The line that the manual adds to a proxy's configuration.
+manual_line() { grep -o "$1[^\`]*" /opt/real_services/configuration.md; }
 
-listen shop
-    bind 127.0.0.1:${PORTS[haproxy]}
-    server only 127.0.0.1:8081
+# application SUBJECT: serves the port after that of the proxy SUBJECT.
+application() {
+    systemd-run --quiet socat "TCP-LISTEN:$((PORTS[$1] + 1)),bind=127.0.0.1,fork,reuseaddr" "EXEC:bash /opt/real_services/application.sh $1"
+}
 
-frontend application
-    bind 127.0.0.1:8081
-    http-request return status 200 content-type text/plain string "shop is open"
-END
+# own_unit SUBJECT COMMAND
+own_unit() {
+    printf '%s\n' '[Service]' "ExecStart=$2" >"/etc/systemd/system/$1.service"
+}
+
+# `site` is a second nginx and `proxy` a second haproxy. Against the manual's advice, their probes reach the application.
+configure_proxies() {
+    sed -i "/^\tserver_name _;/a $(manual_line 'location = /alive')" /etc/nginx/sites-available/default
+    printf '%s\n' '' 'listen shop' "bind 127.0.0.1:${PORTS[haproxy]}" "$(manual_line monitor-uri)" \
+        "server only 127.0.0.1:$((PORTS[haproxy] + 1))" >>/etc/haproxy/haproxy.cfg
+
+    printf '%s\n' 'daemon off; pid /run/site.pid; events {}' 'http { include /etc/nginx/unfinished-*;' \
+        "server { listen 127.0.0.1:${PORTS[site]}; location / { proxy_pass http://127.0.0.1:$((PORTS[site] + 1)); } } }" >/etc/nginx/site.conf
+    own_unit site '/usr/sbin/nginx -c /etc/nginx/site.conf'
+
+    printf '%s\n' global 'maxconn 100' 'stats socket /run/proxy.sock level admin' 'listen shop' 'mode http' 'timeout '{client,connect,server}' 50s' \
+        "bind 127.0.0.1:${PORTS[proxy]}" "server only 127.0.0.1:$((PORTS[proxy] + 1))" >/etc/haproxy/proxy.cfg
+    own_unit proxy '/usr/sbin/haproxy -f /etc/haproxy/proxy.cfg'
+
+    application haproxy
+    application site
+    application proxy
 }
 
 start_services() {
     local name
     configure_redis
-    configure_haproxy
+    configure_proxies
     # Only an archive recovery runs this.
     echo "restore_command = 'while test -e /run/slow-archive; do sleep 1; done; exit 1'" >/etc/postgresql/15/main/conf.d/archive.conf
     drop_in nginx '[Unit]' "Requires=$(unit_of sessions)" "After=$(unit_of sessions)" "Wants=$(unit_of jobs)"
@@ -59,7 +79,7 @@ start_services() {
         systemctl --quiet --no-reload enable "$(unit_of "$name")"
     done
     systemctl daemon-reload
-    for name in "${INSTANCES[@]}" "${SERVICES[@]}"; do
+    for name in "${INSTANCES[@]}" "${SERVICES[@]}" site proxy postfix; do
         systemctl restart "$(unit_of "$name")"
         within 60 serves "$name"
     done
@@ -102,8 +122,14 @@ start_committee() {
         guard "$name"
     done
 
+    for name in site proxy; do
+        zeta-bft guard "$name" --http "http://127.0.0.1:${PORTS[$name]}/" >/dev/null
+    done
+    answers 'its own stop command looks like a crash' zeta-bft guard --name postfix "$(unit_of postfix)" ||
+        violation "\`guard\` does not warn of \`postfix stop\`"
+
     zeta-bft init --refresh >/dev/null
-    for name in "${GUARDED[@]}"; do
+    for name in "${GUARDED[@]}" site proxy postfix; do
         within 60 is_healthy "$name"
     done
 }

@@ -5,6 +5,10 @@
 REPAIR=100
 # The default time after a start in which a probe's failures do not count.
 GRACE=60
+# How long a running service may be silent.
+SILENCE=$((CLOCK * 3 / 5))
+# Longer than three failed probes, and within that time.
+BUSY=$((SILENCE < 60 ? SILENCE : 60))
 
 # warns COMMAND WORD...: whether one of the command's warnings has all the words.
 warns() {
@@ -187,7 +191,7 @@ deadlock() {
 
 a_server_with_a_stop_timeout_deadlocks() {
     deadlock stuck
-    expect_service stuck $REPAIR
+    expect_service stuck $((SILENCE + REPAIR))
 }
 
 is_stopping() { [[ $(property "$1" ActiveState) == deactivating ]]; }
@@ -199,19 +203,77 @@ a_server_without_a_stop_timeout_deadlocks() {
     since=$(now)
     deadlock replica
 
-    within $REPAIR is_stopping replica || violation "replica gets no restart"
+    within $((SILENCE + REPAIR)) is_stopping replica || violation "replica gets no restart"
     within $((CLOCK + SLACK)) is_paged replica "$since" || violation "replica is not paged"
     kill -KILL "$pid" || violation "replica was killed, although its unit does not allow that"
     expect_service replica 30
 }
 
 a_server_is_drained() {
-    expect_only_a_page haproxy 503 drain disable
-    answers 503 get haproxy || violation "the drained server gets requests again"
+    expect_only_a_page proxy 503 drain disable
+    answers 503 get proxy || violation "the drained server gets requests again"
 
     drain enable
-    expect_service haproxy 30
-    await_recovery haproxy
+    expect_service proxy 30
+    await_recovery proxy
+}
+
+the_application_fails_while_a_file_is_unfinished() {
+    echo 'server {' >/etc/nginx/unfinished-site
+    expect_only_a_page site 500 touch /run/site.fails
+
+    rm /run/site.fails /etc/nginx/unfinished-site
+    expect_service site 30
+}
+
+# expect_no_restart SUBJECT COMMAND...: the command keeps the subject busy until it ends.
+expect_no_restart() {
+    local run
+    run=$(run_of "$1")
+    "${@:2}"
+
+    await_recovery "$1"
+    [[ $(run_of "$1") == "$run" ]] || violation "$1 was restarted while it was busy"
+}
+
+# hang_application SUBJECT SECONDS
+hang_application() {
+    touch "/run/$1.hangs"
+    sleep "$2"
+    fails serves "$1"
+    rm "/run/$1.hangs"
+}
+
+slow_requests_fill_the_pool() { expect_no_restart site hang_application site $((BUSY - 3)); }
+the_backend_hangs() { expect_no_restart haproxy hang_application haproxy $((SILENCE + 30)); }
+a_command_takes_long() { expect_no_restart stuck redis_sleeps stuck; }
+redis_sleeps() { answers OK redis-cli -p "${PORTS[$1]}" debug sleep $BUSY; }
+
+# systemd cannot tell `postfix stop` from a killed master, so only a hold or systemctl keeps it down.
+postfix_is_stopped() {
+    zeta-bft hold postfix --reason migration >/dev/null
+    answers 'longer hold stays' zeta-bft hold postfix --for 1s --reason script || violation "\`hold\` does not name the longer hold"
+    postfix stop 2>/dev/null
+    sleep 15
+    fails serves postfix || violation "postfix was started during its hold"
+
+    zeta-bft release postfix --reason finished >/dev/null
+    expect_service postfix $REPAIR
+    await_recovery postfix
+
+    systemctl stop "$(unit_of postfix)"
+    sleep 15
+    fails serves postfix || violation "postfix was started after the operator's stop"
+    systemctl start "$(unit_of postfix)"
+}
+
+a_held_subject_is_renamed() {
+    zeta-bft hold jobs --reason migration >/dev/null
+    sed -i 's/^\[subjects.jobs/[subjects.queue/' /etc/zeta-bft/node.toml
+    answers 'under its new name queue. Nothing was changed' zeta-bft apply || violation "\`apply\` drops the hold on jobs"
+
+    sed -i 's/^\[subjects.queue/[subjects.jobs/' /etc/zeta-bft/node.toml
+    zeta-bft release jobs --reason finished >/dev/null
 }
 
 # starve SUBJECT CPU: the server gets about a hundredth of that CPU, and a client gives it a few seconds of work.
@@ -331,7 +393,7 @@ has_no_open_page() { [[ -z $(open_pages) ]]; }
 
 every_page_had_a_cause_and_resolves() {
     local noise
-    noise=$(all_pages | grep -vE '^[0-9]+ (postgres|redis|nginx|haproxy|replica|starved|stalled|stuck|sessions) ' | xargs -d '\n') || true
+    noise=$(all_pages | grep -vE '^[0-9]+ (postgres|redis|nginx|haproxy|site|proxy|replica|starved|stalled|stuck|sessions) ' | xargs -d '\n') || true
     [[ -z $noise ]] || violation "there are pages about what had no fault: $noise"
 
     within 120 has_no_open_page || violation "these pages are not resolved: $(open_pages | xargs -d '\n')"

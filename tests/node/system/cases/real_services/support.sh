@@ -29,7 +29,8 @@ unit_of() {
     postgres) echo postgresql@15-main.service ;;
     umbrella) echo postgresql.service ;;
     redis) echo redis-server.service ;;
-    nginx | haproxy) echo "$1.service" ;;
+    postfix) echo postfix@-.service ;;
+    nginx | haproxy | site | proxy) echo "$1.service" ;;
     *) echo "redis-server@$1.service" ;;
     esac
 }
@@ -43,7 +44,7 @@ run_of() { property "$1" InvocationID,ActiveState | xargs; }
 sql() { (cd / && PGCONNECT_TIMEOUT=3 timeout 10 runuser -u postgres -- /usr/lib/postgresql/15/bin/psql -qAtc "$1"); }
 redis() { timeout 10 redis-cli -p "${PORTS[$1]}" "${@:2}"; }
 get() { curl --silent --max-time 3 "http://127.0.0.1:${PORTS[$1]}/"; }
-drain() { echo "$1 server shop/only" | socat - /run/haproxy/admin.sock >/dev/null; }
+drain() { echo "$1 server shop/only" | socat - /run/proxy.sock >/dev/null; }
 
 # answers TEXT COMMAND...
 answers() { [[ $("${@:2}" 2>&1) == *"$1"* ]]; }
@@ -52,7 +53,8 @@ serves() {
     case $1 in
     postgres) answers served sql "select 'served'" ;;
     nginx) answers 'Welcome to nginx' get nginx ;;
-    haproxy) answers 'shop is open' get haproxy ;;
+    haproxy | site | proxy) answers 'shop is open' get "$1" ;;
+    postfix) postfix status &>/dev/null ;;
     *) answers PONG redis "$1" ping ;;
     esac
 }

@@ -3,7 +3,7 @@
 #   port        It answers probes there.
 #   delay       It needs that many seconds to start, or until the file is gone.
 #   no-backend  It answers 503, or fails its job, while the file exists.
-#   now         An order for the current run: `exit STATUS`, `stopping`, or `wedge` to answer 500 until it is restarted.
+#   now         An order for the current run: `exit STATUS`, `stopping`, or `wedge` to close its port until it is restarted.
 #   next-run    The same, for the next run.
 #   on-reload   The same, for a SIGHUP. Without an order, that signal kills it.
 use strict;
@@ -119,7 +119,14 @@ if ($mode eq 'fork' and my $child = fork) {
 notify 'READY=1';
 while (1) {
     obey 'now';
-    my $error = $is_wedged ? '500 Internal Server Error' : -e 'no-backend' ? '503 Service Unavailable' : '';
+    if ($is_wedged) {
+        close $listener;
+        record 'fails with a closed port';
+        sleep 1;
+        next;
+    }
+
+    my $error = -e 'no-backend' ? '503 Service Unavailable' : '';
     record $error ? "fails with $error" : 'works';
     answer $listener, $error || '200 OK';
 }
