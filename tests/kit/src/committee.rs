@@ -386,6 +386,9 @@ impl Up {
         let mut up = command(dir);
         // A wrapper copies and restores the CLI settings in its home, which must not be the developer's.
         up.env("HOME", dir).env_remove("CLAUDE_CONFIG_DIR").env_remove("CODEX_HOME");
+        for key in ["ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN", "CLAUDE_CODE_OAUTH_TOKEN"] {
+            up.env_remove(key);
+        }
         up.envs(variables.iter().copied());
         up.arg("up").args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
         let mut child = up.spawn().unwrap();

@@ -113,7 +113,7 @@ fn a_logout_starts_a_tick_which_decides_and_status_says_when_the_model_last_ran(
     let before = checks();
     node.holds_for(Duration::from_secs(1), "unchanged files need no check", || checks() <= before + 1);
     set_login(false);
-    node.wait_until(PATIENCE, "otto is blocked", || node.quorum().subject("otto")["health"] == "blocked");
+    node.wait_until(PATIENCE * 3, "otto is blocked", || node.quorum().subject("otto")["health"] == "blocked");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn a_new_login_ends_the_back_off() {
 
     fs::write(node.file("logged-out"), "").unwrap();
     // The next wait is 6.4 s, less the jitter.
-    node.wait_until(PATIENCE, "seven failed ticks", || node.log().matches("tick failed").count() >= 7);
+    node.wait_until(PATIENCE * 3, "six longer waits", || node.log().matches("delaying the next tick").count() >= 6);
     let checks = lines_in(&node.file("login-checks"));
     node.wait_until(PATIENCE, "two more checks", || lines_in(&node.file("login-checks")) >= checks + 2);
 

@@ -13,7 +13,7 @@ pub const LADDER: &str =
 /// named `quota`, `refuse` or `retired-VERSION` exists. Like claude, it updates itself to `latest` unless
 /// `DISABLE_AUTOUPDATER` is set. It rejects a damaged `cli.json`, and runs the script `next` once. Its command is not
 /// found while `outage` exists or `cli.json` has a bad PATH, runs and fails while `offline` exists, and is denied while
-/// `denied` exists.
+/// `denied` exists. Without a prompt, it prints the file `ignored`.
 const PRELUDE: &str = r#"
 result() { echo '{"type":"result","subtype":"success","session_id":"s",'"$1}"; }
 refuse() { result '"is_error":true,"num_turns":1,"result":"API Error: '"$1"'"'; exit 1; }
@@ -27,6 +27,7 @@ shell() {
 }
 if [ "$1" = --version ]; then echo "$version (Claude Code)"; exit; fi
 if [ "$1" = auth ]; then echo >>login-checks; echo '{"loggedIn":0}'; test ! -e logged-out; exit; fi
+if [ "$*" = '--print --no-session-persistence' ]; then cat ignored >&2; exit 1; fi
 echo "$version" >>ticks
 echo "$*" >>prompts
 if grep -qs damaged cli.json; then echo "Error: cannot load $PWD/cli.json" >&2; exit 1; fi
@@ -133,6 +134,19 @@ fn four_different_bad_cli_releases_are_each_rolled_back_by_one_repair_step() {
     assert_eq!(node.history()[0]["action"], "run");
     await_output(&node, &["status"], "a rollback replaced 1.0.4 with 1.0.0");
     node.verify();
+}
+
+#[test]
+fn an_installation_that_pauses_halfway_is_neither_repaired_nor_paged() {
+    let node = start(|config| config);
+    fs::remove_file(node.file("claude")).unwrap();
+    node.wait_until(PATIENCE, "more failed ticks than a repair needs", || {
+        node.log().matches("the installation of its CLI has not finished").count() > 12
+    });
+
+    publish(node.path(), "claude", "1.1.0", GOOD);
+    node.wait_until(PATIENCE, "a second copy", || node.log().matches("saved a last-known-good copy").count() == 2);
+    assert_eq!((installed(&node).as_str(), steps(&node), lines_in(&node.file("pages"))), ("1.1.0", vec![], 0));
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Tests the restore of a fake CLI's settings under `zeta-bft up`, with the default repair steps and budgets.
 
-use super::rollback::{CRASHES, GOOD, await_explained, await_ticks, installed, publish, start, stdout, steps};
+use super::rollback::{
+    CRASHES, GOOD, await_explained, await_ticks, installed, publish, start, start_with, stdout, steps,
+};
 use std::fs;
 use testkit::committee::{Config, Node, PATIENCE};
 
@@ -146,4 +148,58 @@ fn a_restore_that_did_not_help_is_undone_and_only_the_operator_repeats_it() {
     fs::remove_file(node.file("refuse")).unwrap();
     node.ask(&COMMAND);
     await_good_tick(&node);
+}
+
+fn await_gone(node: &Node, text: &str) {
+    node.wait_until(PATIENCE, &format!("no more {text}"), || !stdout(node, &["status", "--json"]).contains(text));
+}
+
+#[test]
+fn rules_that_the_cli_skips_are_reported_with_its_line_until_they_load() {
+    let node = start_with("permissions = 'full'\n", |config| config);
+    let line = "/settings.json (permissions.deny): Invalid permission rule";
+    fs::write(node.file("ignored"), format!("These settings entries were skipped:\n  {line}\n")).unwrap();
+    run_in_next_tick(&node, &format!("mkdir -p .claude; echo '{RULE}' >.claude/settings.json"));
+    await_page(&node, &["runs without some of its rules", line]);
+
+    let findings = stdout(&node, &["doctor", "--json"]);
+    assert!(findings.contains(line) && findings.contains("persona-own-rules"), "{findings}");
+
+    run_in_next_tick(&node, "rm ignored; echo >>.claude/settings.json");
+    await_gone(&node, line);
+    assert!(steps(&node).is_empty());
+}
+
+#[test]
+fn a_guard_hook_without_its_interpreter_is_reported() {
+    let node = start(|config| config);
+    let settings = r#"{"hooks":{"PreToolUse":[{"hooks":[{"type":"command","command":"~/guard"}]}]}}"#;
+    let guard = "echo '#!/missing/python' >guard; chmod +x guard";
+    run_in_next_tick(&node, &format!("{guard}; mkdir -p .claude; echo '{settings}' >.claude/settings.json"));
+
+    await_page(&node, &["guard needs the missing interpreter /missing/python"]);
+    assert!(read(&node, "prompts").contains("--include-hook-events"));
+}
+
+#[test]
+fn a_login_that_ends_within_three_days_is_paged_with_only_its_date() {
+    let node = start(|config| config);
+    let log_in = |days: u64| {
+        let ends_ms = zeta_bft_host::clock::unix_ms() + days * 24 * 3600 * 1000;
+        let login = serde_json::json!({"claudeAiOauth": {"refreshToken": "planted", "refreshTokenExpiresAt": ends_ms}});
+        fs::create_dir_all(node.file(".claude")).unwrap();
+        fs::write(node.file(".claude/.credentials.json"), login.to_string()).unwrap();
+    };
+
+    log_in(2);
+    await_page(&node, &["login is valid only until", "claude setup-token"]);
+    assert!(
+        ![node.log(), read(&node, "pages"), stdout(&node, &["explain", "otto", "--json"])].concat().contains("planted")
+    );
+
+    log_in(4);
+    await_gone(&node, "login is valid only until");
+    node.wait_until(PATIENCE * 3, "the page resolves", || {
+        node.log().lines().any(|line| line.contains("page resolved") && line.contains("credential"))
+    });
 }

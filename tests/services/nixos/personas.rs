@@ -137,3 +137,16 @@ fn a_page_secret_comes_from_the_named_file() {
     let page = json!({ "alertmanager": ["http://a", "http://b"], "slack": "secret", "heartbeat": "secret", "heartbeat_interval": "5m" });
     assert_eq!(node.0["settings"]["page"], page);
 }
+
+#[test]
+fn the_guides_rules_are_mounted_into_each_personas_unit() {
+    let guide = include_str!("../../../docs/personas.md");
+    let example = guide.split("```").find_map(|block| block.strip_prefix("nix\n")).unwrap();
+    let node = with("", example);
+
+    for (persona, dir) in [("otto", ":/etc/claude-code"), ("vera", ":/etc/codex"), ("lior", ":/etc/gemini-cli")] {
+        let mounts = strings(setting(&node, persona, "BindReadOnlyPaths"));
+        assert!(mounts.len() == 1 && mounts[0].ends_with(dir), "{mounts:?}");
+        assert_eq!(setting(&node, persona, "User"), &format!("zeta-{persona}"));
+    }
+}

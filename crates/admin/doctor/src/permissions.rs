@@ -5,30 +5,39 @@ use crate::clis;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::brief::REPORT_PROMPT;
+use zeta_bft_harness::settings::PersonaSettings;
+use zeta_bft_harness::{Harness, Invocation, preset};
+use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_settings::platform::platform;
 
 /// Adds a note for each persona whose CLI runs read-only or that may write without `progress`, and a warning if
 /// personas share a model family. The `stopped` personas get no note. `None` if there is nothing to report.
 ///
-/// Read-only is the default and can be intended, so it is only a note. A warning would change `doctor`'s exit code.
+/// Read-only is the default and can be intended, so it is a warning only for a persona with a job of its own.
 pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Section> {
     let mut section = Section::new(Group::Configuration);
     for (name, persona) in settings.personas.iter().filter(|(name, _)| !stopped.contains(name)) {
         let Some(harness) = persona.cli() else { continue };
         if !harness.is_read_only(&persona.command) {
-            if persona.work.progress.is_none() {
-                let text = "it may write, but nothing checks that its work gets done".to_owned();
-                let fix = format!(
-                    "to be warned of a stall, set `progress` in {} to a command whose output changes with the work, \
-                     such as [\"git\", \"rev-parse\", \"HEAD\"]",
-                    platform().persona(name)
-                );
-                section.note("persona-no-progress", name.as_str(), text, Some(fix));
-            }
+            check_writer(settings, name, persona, &mut section);
             continue;
         }
 
         let cli = harness.name();
+        if has_own_job(persona, harness) {
+            let text = format!(
+                "it has a job of its own, but with the default `permissions` {cli} can change nothing \
+                 unless its own settings allow that"
+            );
+            let fix = format!(
+                "set permissions = \"full\" in {}, or \"edit\" if the job only edits files, then {}",
+                platform().persona(name),
+                platform().apply()
+            );
+            section.warning("persona-read-only", name.as_str(), text, fix);
+            continue;
+        }
+
         let text = format!(
             "{cli} runs read-only unless its own settings grant more, so its ticks cannot repair anything; \
              votes and ladder steps still work"
@@ -52,4 +61,30 @@ pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Sectio
         section.warning("model-family-shared", &family, text, clis::SHARED_FAMILY_FIX);
     }
     (!section.findings.is_empty()).then_some(section)
+}
+
+fn check_writer(settings: &Settings, name: &PersonaId, persona: &PersonaSettings, section: &mut Section) {
+    if persona.work.progress.is_none() {
+        let text = "it may write, but nothing checks that its work gets done".to_owned();
+        let fix = format!(
+            "to be warned of a stall, set `progress` in {} to a command whose output changes with the work, \
+             such as [\"git\", \"rev-parse\", \"HEAD\"]",
+            platform().persona(name)
+        );
+        section.note("persona-no-progress", name.as_str(), text, Some(fix));
+    }
+
+    // Only the wrapper sees the files that are mounted into its unit.
+    if Notes::read(&settings.paths, name).is_some_and(|notes| notes.has_only_own_rules) {
+        let text = "it may write, and has deny rules only in its own files, which a tick can remove".to_owned();
+        let fix = "move the rules that must hold to a file of root's; see \"Restrict a persona\" in personas.md";
+        section.note("persona-own-rules", name.as_str(), text, Some(fix.to_owned()));
+    }
+}
+
+/// Whether a preset has the operator's own prompt. `permissions` does not apply to a `command`.
+fn has_own_job(persona: &PersonaSettings, cli: Harness) -> bool {
+    let built_in = [REPORT_PROMPT, preset::default_prompt_for(cli, &Invocation::default())];
+    let is_built_in = |last: &String| built_in.iter().any(|prompt| last.ends_with(prompt));
+    persona.work.ends_with_prompt && !persona.command.last().is_some_and(is_built_in)
 }

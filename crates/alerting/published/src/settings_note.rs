@@ -38,11 +38,11 @@ pub enum Damage {
     Rejected,
     /// The file parses, but the CLI says that it ignores all of it.
     Ignored,
-    /// The file had restrictions, and a tick deleted it.
+    /// The file had restrictions, and a tick deleted it or cut them off.
     Deleted,
     /// The file has restrictions, and the persona's user cannot read it.
     Unreadable,
-    /// A hook's script is missing, or has a syntax error.
+    /// A hook's script is missing, has lost its run bit, or has a syntax error.
     Script,
     /// The file shows no damage, but the persona began to fail after changing it.
     Changed,
@@ -84,9 +84,11 @@ impl Damage {
             Self::McpServer => format!("{has} a new or changed MCP server that cannot start"),
             Self::Rejected => format!("{has} a change that the CLI rejects"),
             Self::Ignored => format!("{has} an invalid entry, for which the CLI ignores the whole file"),
-            Self::Deleted => format!("{has} been deleted by a tick"),
+            Self::Deleted => format!("{has} been deleted or cut short by a tick"),
             Self::Unreadable => format!("{has} become unreadable"),
-            Self::Script => format!("(a hook's script) {has} been deleted or given a syntax error"),
+            Self::Script => {
+                format!("(a hook's script) {has} been deleted, lost its run bit or been given a syntax error")
+            }
             Self::Changed => "changed just before ticks began to fail".to_owned(),
         }
     }

@@ -14,8 +14,8 @@ use zeta_bft_host::polled::PolledFile;
 use zeta_bft_net::grpc::sizes::MAX_LINE;
 use zeta_bft_untrusted as untrusted;
 
-/// Eleven lines of text, and as much as one more for the keys and numbers.
-const MAX_BYTES: u64 = 12 * MAX_LINE as u64;
+/// Twelve lines of text, and as much as one more for the keys and numbers.
+const MAX_BYTES: u64 = 13 * MAX_LINE as u64;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -24,6 +24,15 @@ pub struct Notes {
     /// At most one note each on damage, on a restore and on a lost restriction.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<SettingsNote>,
+    /// Why the CLI goes on without some of its rules or guard hooks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unloaded_rules: Option<String>,
+    /// Whether the CLI has deny rules only in files that the persona can change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_only_own_rules: bool,
+    /// When the login of a claude subscription ends, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub login_ends_ms: Option<u64>,
     pub stall: Option<Stall>,
     pub obstacle: Option<Obstacle>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -133,7 +142,8 @@ impl Notes {
         let versions = self.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]);
         let tick_error = self.failing_ticks.iter_mut().flat_map(|ticks| &mut ticks.error);
         let call = self.calls.iter_mut().map(|calls| &mut calls.call);
-        for text in versions.chain(&mut self.failed_check).chain(tick_error).chain(call) {
+        for text in versions.chain(&mut self.failed_check).chain(tick_error).chain(call).chain(&mut self.unloaded_rules)
+        {
             *text = untrusted::line(text);
         }
         self.settings.truncate(3);
@@ -207,6 +217,7 @@ mod tests {
                 calls: Some(CallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
                 stall: Some(Stall { ticks: u32::MAX, since_ms: u64::MAX }),
                 failed_check: Some(long()),
+                unloaded_rules: Some(long()),
                 failing_ticks: Some(FailingTicks { failed: 20, total: 20, error: Some(long()) }),
                 ..Notes::default()
             };

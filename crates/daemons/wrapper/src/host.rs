@@ -13,7 +13,7 @@ pub(super) use service::HostService;
 
 use super::judge::TickResult;
 use super::tick::{Finished, Job, Tick, TickLoop};
-use super::{own_secrets, repair, until};
+use super::{own_secrets, program, repair, until};
 use command::TickCommand;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -230,6 +230,7 @@ impl TickLoop {
         // This tick runs on behalf of another persona. Report it as running anyway, so that a repair of this wrapper
         // for a BROKEN fault waits for the tick to end.
         let number = self.progress.begin(clock::now());
+        self.rules.set_program(program::identify(job.argv, self.config.settings.working_dir.as_deref()).await);
         if !self.settings_allow_run(&job).await {
             let finished = self.judge_without_run(&job, number).await;
             self.write_notes().await;

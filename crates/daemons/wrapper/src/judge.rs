@@ -4,10 +4,11 @@
 //!
 //! 1. an obstacle on the node, such as a stale lock;
 //! 2. damaged settings that votes may restore. The agents may vote at once;
-//! 3. an update of the CLI that is on trial, unless the same failure came before it, or the old version fails too;
-//! 4. damaged settings that need the operator;
-//! 5. a change that the persona made to its settings. The good copy is tried once;
-//! 6. what the CLI reported. A first refusal after a good tick needs a second tick to confirm it.
+//! 3. an installation in progress. The agents are told only if that lasts;
+//! 4. an update of the CLI that is on trial, unless the same failure came before it, or the old version fails too;
+//! 5. damaged settings that need the operator;
+//! 6. a change that the persona made to its settings. The good copy is tried once;
+//! 7. what the CLI reported. A first refusal after a good tick needs a later tick to confirm it.
 //!
 //! A reported success is a failure too if the persona's [`calls`] cannot run. A call that ran and failed is none.
 
@@ -31,9 +32,15 @@ use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_harness::{Ended, is_request_too_large, reading};
 use zeta_bft_published::wrapper_notes::Obstacle;
 
-pub(crate) const AT_ONCE: Duration = Duration::from_secs(1);
+const AT_ONCE: Duration = Duration::from_secs(1);
 /// The time between the starts of two ticks whose failure may be a vendor's blip. Three of them span 30 s.
 const SPACING: Duration = Duration::from_secs(15);
+/// The same while the CLI is being installed.
+const INSTALL_SPACING: Duration = Duration::from_secs(10);
+/// How long ticks may fail during an installation before the persona is blocked.
+const INSTALL_GRACE: Duration = Duration::from_mins(3);
+/// The same for a missing login.
+const LOGIN_GRACE: Duration = Duration::from_secs(45);
 /// How many ticks are brought forward until the persona works again.
 const MAX_BROUGHT_FORWARD: u32 = 2;
 const LINE_CHARS: usize = 298;
@@ -68,6 +75,15 @@ pub(crate) fn may_run(history: &PersonaHistory, settings: &SettingsFacts) -> boo
     !settings.is_halted && !is_news
 }
 
+/// Completes a verdict with the `settings` that its tick left behind, which can be checked only once the copies are
+/// saved. If they are damaged, the next tick reports that at once, and starts no model.
+pub(crate) fn conclude(verdict: Verdict, history: &PersonaHistory, settings: &SettingsFacts) -> Verdict {
+    if may_run(history, settings) || verdict.obstacle == Some(Obstacle::WorkingDir) {
+        return verdict;
+    }
+    Verdict { next_tick_in: Some(AT_ONCE), ..verdict }
+}
+
 pub(crate) fn judge(history: &History, tick: &Observed<'_>) -> (Verdict, History) {
     let mut next = history.clone();
     let verdict = match &tick.run {
@@ -77,6 +93,8 @@ pub(crate) fn judge(history: &History, tick: &Observed<'_>) -> (Verdict, History
 
     next.persona.last_tick_failed = verdict.reading.fault.is_some();
     next.persona.has_reported_damage = verdict.is_about_damage;
+    let is_pending = verdict.standing == Standing::Unconfirmed || (tick.is_installing && next.cli.is_none());
+    next.persona.unconfirmed_since_ms = is_pending.then(|| history.persona.unconfirmed_since_ms.unwrap_or(tick.now_ms));
     (verdict, next)
 }
 
@@ -90,10 +108,16 @@ impl Case<'_> {
     fn judge(&self, next: &mut History) -> Verdict {
         let tools = calls::count(&mut next.persona, self.before.cli.as_ref(), self.tick, self.run);
         let symptom = self.symptom(tools, &next.persona);
-        let cause = self.cause(symptom, next);
+        if self.is_due_to_installer(symptom) {
+            *next = History { cli: None, ..self.before.clone() };
+            return self.await_installer();
+        }
 
+        let cause = self.cause(symptom, next);
         let mut verdict = self.verdict(symptom, cause, &next.persona);
-        verdict.saves_cli = symptom == Symptom::Works && next.cli.as_ref().is_some_and(|cli| !cli.is_on_trial());
+        verdict.saves_cli = symptom == Symptom::Works
+            && !self.tick.is_installing
+            && next.cli.as_ref().is_some_and(|cli| !cli.is_on_trial());
         verdict.saves_settings = symptom == Symptom::Works
             && (self.run.tools.all.any_worked() || !next.persona.has_worked)
             && !self.tick.settings.lacks_validation;
@@ -117,6 +141,36 @@ impl Case<'_> {
             _ if update_fails => Symptom::Untested,
             _ => Symptom::Works,
         }
+    }
+
+    fn is_due_to_installer(&self, symptom: Symptom) -> bool {
+        self.tick.is_installing
+            && matches!(symptom, Symptom::Fails(_) | Symptom::CallsCannotRun)
+            && self.tick.settings.damage != Some(Blame::Restorable)
+    }
+
+    /// Any repair would race the installer, so the persona is at most blocked.
+    fn await_installer(&self) -> Verdict {
+        let is_overdue = self.unconfirmed_for().is_some_and(|time| time >= INSTALL_GRACE);
+        let error = self.run.error_line.or(self.run.failed_call).unwrap_or("its tool calls cannot run");
+        let wait = INSTALL_SPACING.saturating_sub(self.run.duration).max(AT_ONCE);
+
+        Verdict {
+            standing: if is_overdue { Standing::Usual } else { Standing::Unconfirmed },
+            error_line: Some(format!("the installation of its CLI has not finished: {error}")),
+            // Only a CLI that does not start is sure to cost no tokens.
+            next_tick_in: (!is_overdue || self.is_crash()).then_some(wait),
+            ..Verdict::of(reading::environment(Reason::Setup))
+        }
+    }
+
+    fn unconfirmed_for(&self) -> Option<Duration> {
+        self.before.persona.unconfirmed_since_ms.map(|since| Duration::from_millis(self.tick.now_ms.abs_diff(since)))
+    }
+
+    fn is_crash(&self) -> bool {
+        self.run.reading.reason == Reason::CliBroken
+            || matches!(self.run.ended, Ended::Signalled(_) | Ended::NotStarted)
     }
 
     /// Finds the cause, and counts the tick for the update and for any recent repair.
@@ -183,8 +237,7 @@ impl Case<'_> {
         if cli.is_failing {
             cli.good_ticks = 0;
             cli.update_failure = failure;
-        } else if !self.tick.cli_changed_meanwhile {
-            // An update during the tick may have caused its failure, and so must not be excused by it.
+        } else {
             cli.earlier_failure = failure;
         }
         (cli.is_failing && !cli.is_cleared).then_some(reason)
@@ -192,7 +245,7 @@ impl Case<'_> {
 
     fn verdict(&self, symptom: Symptom, cause: Cause, persona: &PersonaHistory) -> Verdict {
         let calls_keep_failing = symptom == Symptom::CallsCannotRun && persona.calls_keep_failing();
-        let standing = if calls_keep_failing { Standing::Conclusive } else { Standing::Usual };
+        let standing = if calls_keep_failing || self.run.ends_wrapper { Standing::Conclusive } else { Standing::Usual };
         let reported = self.run.reading;
 
         match cause {
@@ -211,12 +264,12 @@ impl Case<'_> {
                 let is_blocked = calls_keep_failing || self.before.persona.last_tick_failed;
                 Verdict::of(if is_blocked { reading::environment(Reason::TickFailed) } else { reported })
             }
-            Cause::Unknown if self.is_first_refusal() => {
+            Cause::Unknown if self.is_unconfirmed_refusal() => {
                 Verdict { standing: Standing::Unconfirmed, ..Verdict::of(reported) }
             }
             Cause::Unknown => {
                 let may_be_update = self.tick.is_scan_late && reported.fault == Some(FaultClass::Broken);
-                Verdict { asks_for_rollback: may_be_update, ..Verdict::of(reported) }
+                Verdict { standing, asks_for_rollback: may_be_update, ..Verdict::of(reported) }
             }
         }
     }
@@ -229,10 +282,13 @@ impl Case<'_> {
         has_new_cli || (self.tick.settings.has_changed && !self.before.has_unproven_repair())
     }
 
-    fn is_first_refusal(&self) -> bool {
+    fn is_unconfirmed_refusal(&self) -> bool {
         let persona = &self.before.persona;
         let is_refusal = matches!(self.run.reading.reason, Reason::Setup | Reason::Auth) && !self.run.has_known_cause;
-        is_refusal && persona.has_answered && !persona.last_tick_failed
+        let may_be_logging_in = self.run.is_vendor_cli
+            && self.run.reading.reason == Reason::Auth
+            && self.unconfirmed_for().is_some_and(|time| time < LOGIN_GRACE);
+        is_refusal && persona.has_answered && (!persona.last_tick_failed || may_be_logging_in)
     }
 
     /// Gives a failure its error line, which names what has changed.
@@ -274,9 +330,7 @@ impl Case<'_> {
 
         let spaced = SPACING.saturating_sub(self.run.duration).max(AT_ONCE);
         // No vendor's fault makes a CLI crash, or keeps it from starting.
-        let is_crash = self.run.reading.reason == Reason::CliBroken
-            || matches!(self.run.ended, Ended::Signalled(_) | Ended::NotStarted);
-        let after_update = if is_crash { AT_ONCE } else { spaced };
+        let after_update = if self.is_crash() { AT_ONCE } else { spaced };
         let is_broken = verdict.reading.fault == Some(FaultClass::Broken);
         let is_new_program = persona.is_new_program(self.run.program);
         let has_worked_on_trial = self.before.cli.as_ref().is_some_and(|cli| cli.is_on_trial() && cli.good_ticks > 0);

@@ -7,7 +7,7 @@
 //! * For ticks of its own persona, the wrapper also checks that the model did some work and is making progress, and
 //!   whether an updated CLI still works ([`own_tick`]).
 //! * One pure function gives each tick its verdict ([`judge`]). In act mode, no model starts while damaged settings keep
-//!   its restrictions out of force.
+//!   its restrictions out of force. Rules that the CLI cannot load are reported, whoever owns them ([`rules_check`]).
 //! * A prompt can include the node's [`brief`], and the model can be skipped while nothing changes ([`quiet`]).
 //! * The warden's challenges are answered at once on a stream kept open for them ([`challenge`]).
 //! * If guard posts (the failover schedulers in docs/posts.md) are configured, they decide when and for which persona a
@@ -44,6 +44,7 @@ mod quiet;
 mod quiet_check;
 mod repair;
 pub mod rollback;
+mod rules_check;
 mod service;
 mod session;
 mod shell_test;
@@ -192,7 +193,7 @@ pub async fn run(
         histories: histories::Histories::open(&config),
         shell_test: shell_test::ShellTest::default(),
         login: None,
-        has_just_logged_out: false,
+        rules: rules_check::RulesCheck::default(),
         notes: None,
         last_verdict: None,
         stale_lock: None,

@@ -1,5 +1,5 @@
 //! Notices that a quiet persona was logged out, or that a blocked one was logged in. Either only starts a tick, which
-//! decides: a key in the environment may work, and a stored login may have expired.
+//! decides: a key in the environment may work, and a stored login may have expired. Also reads when a login will end.
 
 use crate::process::{Limits, Runner};
 use crate::tick::{Job, TickLoop};
@@ -7,9 +7,10 @@ use crate::{cli_home, path_variable, probe, repair, until};
 use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Reason, TickEnd};
-use zeta_bft_harness::Capture;
 use zeta_bft_harness::login::{self, Login};
+use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::settings_files::Places;
+use zeta_bft_harness::{Capture, Harness};
 use zeta_bft_host::files;
 
 impl TickLoop {
@@ -34,7 +35,6 @@ impl TickLoop {
         if was_logged_out {
             tracing::info!(persona = %job.persona, "the CLI is no longer logged in; running a tick");
             self.quiet.demand_tick(job.persona);
-            self.has_just_logged_out = self.login == Some(Login::Absent);
         }
         Some(was_logged_out)
     }
@@ -88,6 +88,23 @@ impl TickLoop {
         self.login = answer.or(self.login);
         Some(())
     }
+}
+
+/// When the login of a claude subscription ends, in Unix milliseconds. Nothing else in its file leaves this function.
+pub(super) async fn ends_at_ms(settings: &PersonaSettings) -> Option<u64> {
+    let cli = settings.likely_cli().filter(|cli| *cli == Harness::Claude)?;
+    if login::CLAUDE_OVERRIDES.iter().any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty())) {
+        return None;
+    }
+
+    let working_dir = settings.working_dir.clone().unwrap_or_default();
+    let read = move || {
+        let places = Places { home: &cli_home(), working_dir: &working_dir, variable: path_variable };
+        let mut contents =
+            places.logins(cli).into_iter().flat_map(|path| files::read_regular(&path, files::SMALL_FILE));
+        contents.find_map(|content| login::claude_ends_at_ms(&content))
+    };
+    tokio::task::spawn_blocking(read).await.ok()?
 }
 
 /// The stamps of the CLI's login files and of its settings, which can hold a key.

@@ -1,46 +1,33 @@
 //! Gathers what a tick showed, has it [judged](crate::judge), and stores the result. It decides nothing itself.
 
 use crate::judge::{self, History, Observed, Run, SettingsFacts, Task, TickResult};
-use crate::process::{Limits, Runner};
+use crate::process::Runner;
 use crate::tick::{Finished, Job, TickLoop};
-use crate::{obstacle, probe, repair};
+use crate::{obstacle, repair};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_harness::brief::REPORT_PROMPT;
-use zeta_bft_harness::settings_files::{ignored_files, validation_arguments};
-use zeta_bft_harness::{Capture, Ended, Report, configured_patterns, reading};
+use zeta_bft_harness::{Report, configured_patterns, reading};
 use zeta_bft_host::clock;
 
 impl TickLoop {
     /// Reads the settings with which the job's model would run. Returns whether it may.
     pub(super) async fn settings_allow_run(&mut self, job: &Job<'_>) -> bool {
-        self.keeper.settings.before_tick().await;
-        self.validate_settings(job).await;
-        if self.keeper.settings.is_exposed() {
-            let mode = repair::mode(&self.config.paths.inspect_socket()).await.unwrap_or(self.config.mode);
-            self.keeper.settings.halts = mode == Mode::Act;
-        }
+        self.check_settings(job).await;
         // A CLI cannot start without its directory, and the attempt names that.
         obstacle::lacks_working_dir(&self.config.settings) || self.may_run(job)
     }
 
-    /// Has the CLI load changed settings without a model, if it has such a check.
-    async fn validate_settings(&mut self, job: &Job<'_>) {
-        let settings = &self.config.settings;
-        let arguments = settings.harness.filter(|_| settings.work.ends_with_prompt).and_then(validation_arguments);
-        self.keeper.settings.lacks_validation = false;
-        let Some(arguments) = arguments.filter(|_| self.keeper.settings.needs_validation()) else { return };
+    async fn check_settings(&mut self, job: &Job<'_>) {
+        self.keeper.settings.before_tick().await;
+        let runner = job.runner(self.config.settings.working_dir.as_deref(), repair::NONE);
+        if self.rules.check(&self.config.settings, &runner, &mut self.keeper.settings).await {
+            self.quiet.demand_tick(&self.config.persona);
+        }
 
-        let argv: Vec<_> =
-            settings.command.iter().take(1).cloned().chain(arguments.iter().map(|&it| it.into())).collect();
-        let runner = job.runner(settings.working_dir.as_deref(), repair::NONE);
-        let limits = Limits { total: probe::LIMIT, after_success: None };
-        let run = runner.run(&argv, limits, Capture::default(), None).await;
-
-        if let Some(run) = run.filter(|run| matches!(run.ended, Ended::Exited(_))) {
-            self.keeper.settings.set_ignored(ignored_files(&run.capture.stderr().lines().join("\n"))).await;
-        } else {
-            self.keeper.settings.lacks_validation = true;
+        if self.keeper.settings.is_exposed() {
+            let mode = repair::mode(&self.config.paths.inspect_socket()).await.unwrap_or(self.config.mode);
+            self.keeper.settings.halts = mode == Mode::Act;
         }
     }
 
@@ -71,6 +58,7 @@ impl TickLoop {
         finished: &mut Finished,
     ) {
         let is_own = self.is_own(job);
+        self.rules.record(&finished.rule_errors, finished.end.fault.is_none(), runner);
         let obstacle = if is_own { self.find_obstacle(job, runner, finished).await } else { None };
         let shell_error = self.test_shell(job, runner, finished).await;
         let run = Run {
@@ -79,7 +67,9 @@ impl TickLoop {
             duration: finished.end.duration,
             error_line: finished.report.error_line.as_deref(),
             obstacle,
-            has_known_cause: std::mem::take(&mut self.has_just_logged_out) || self.matches_pattern(finished),
+            has_known_cause: self.matches_pattern(finished),
+            is_vendor_cli: self.config.settings.cli().is_some(),
+            ends_wrapper: finished.ends_wrapper,
             tools: finished.tools,
             failed_call: finished.failed_call.as_deref(),
             shell_error: shell_error.as_deref(),
@@ -98,7 +88,8 @@ impl TickLoop {
             let has_started = finished.tool_calls.is_some() || !finished.answer.is_empty();
             let result = run.result_for_settings(has_started, &finished.stderr_end);
             observed.is_scan_late = self.keeper.is_scan_late();
-            observed.cli_changed_meanwhile = result != TickResult::Good && self.keeper.has_changed_since_scan().await;
+            observed.is_installing = self.keeper.is_installing()
+                || (result != TickResult::Good && self.keeper.has_changed_since_scan().await);
             observed.settings = self.keeper.settings.after_tick(result).await;
 
             history.cli = self.keeper.history(self.histories.of(job.persona));
@@ -112,11 +103,14 @@ impl TickLoop {
         let (verdict, History { persona, cli, restore }) = judge::judge(&history, &observed);
         *self.histories.of(job.persona) = persona;
         self.histories.save().await;
-        if is_own {
-            self.keeper.store(cli, verdict.saves_cli);
-            self.keeper.settings.store(restore, &verdict).await;
+        if !is_own {
+            return finished.set_verdict(verdict);
         }
-        finished.set_verdict(verdict);
+
+        self.keeper.store(cli, verdict.saves_cli);
+        self.keeper.settings.store(restore, &verdict).await;
+        self.check_settings(job).await;
+        finished.set_verdict(judge::conclude(verdict, self.histories.of(job.persona), &self.keeper.settings.facts()));
     }
 
     fn is_own(&self, job: &Job<'_>) -> bool {

@@ -1,10 +1,10 @@
 //! Runs a tick of the wrapper's own persona. [`super::work`] checks whether there is work to do and whether the tick
 //! made progress. After a CLI update, the tick's result also helps to decide whether the new version works.
 
-use super::judge::{AT_ONCE, Standing, TickResult};
+use super::judge::TickResult;
 use super::process::Runner;
 use super::tick::{Finished, Job, Tick, TickLoop};
-use super::{probe, program, repair, until};
+use super::{login, probe, program, repair, until};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::{Probe, Report, reading};
@@ -98,6 +98,8 @@ impl TickLoop {
         self.ask_for_version(&job, runner).await?;
         self.remember_cli(&job).await;
         self.remember_login(&job, runner).await?;
+        let program = program::identify(job.argv, runner.working_dir).await;
+        self.rules.set_program(program.clone());
 
         // Read the settings again, because an edit during the checks above is not the persona's.
         if !self.settings_allow_run(&job).await {
@@ -105,7 +107,6 @@ impl TickLoop {
             return Some(self.judge_without_run(&job, number).await);
         }
         self.keeper.settings.begin_run().await;
-        let program = program::identify(job.argv, runner.working_dir).await;
         let Some(mut finished) = self.tick(&job, number, under_repair).await else {
             self.keeper.settings.after_tick(TickResult::Unrelated).await;
             return None;
@@ -115,11 +116,6 @@ impl TickLoop {
         let is_new_program = self.histories.of(job.persona).is_new_program(program.as_deref());
         self.judge_run(&job, runner, program.as_deref(), &mut finished).await;
         self.review_login(&finished.end, is_new_program);
-
-        // The next tick starts no model, and reports the damage that this one did.
-        if !self.settings_allow_run(&job).await {
-            finished.verdict.next_tick_in = Some(AT_ONCE);
-        }
         Some(finished)
     }
 
@@ -128,10 +124,9 @@ impl TickLoop {
     async fn report_fatal_runs(&mut self, job: &Job<'_>, runner: &Runner<'_>, number: u64, runs: u32) -> Finished {
         let error_line = format!("the wrapper was ended during each of the last {runs} runs of the updated CLI");
         let report = Report::new(reading::broken(Reason::TickFailed), Some(error_line));
-        let mut finished = Finished::without_run(number, report);
+        let mut finished = Finished { ends_wrapper: true, ..Finished::without_run(number, report) };
 
         self.judge_run(job, runner, None, &mut finished).await;
-        finished.verdict.standing = Standing::Conclusive;
         finished
     }
 
@@ -197,6 +192,7 @@ impl TickLoop {
     }
 
     pub async fn write_notes(&mut self) {
+        let login_ends_ms = login::ends_at_ms(&self.config.settings).await;
         let verdict = self.last_verdict.as_ref();
         let notes = Notes {
             cli: self.keeper.note(),
@@ -204,6 +200,9 @@ impl TickLoop {
             obstacle: verdict.and_then(|verdict| verdict.obstacle),
             names_changes: verdict.is_some_and(|verdict| verdict.names_changes),
             calls: self.histories.of(&self.config.persona).warning(),
+            unloaded_rules: self.rules.error().filter(|_| !self.keeper.settings.explains_unloaded_rules()),
+            has_only_own_rules: self.rules.are_only_own(),
+            login_ends_ms,
             failing_ticks: self.recent.report(),
             ..self.work.notes()
         };

@@ -10,15 +10,23 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs, io};
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{Classifier, Ended, Harness, RetryWatch, sessions};
+use zeta_bft_harness::{Classifier, Ended, Harness, RetryWatch, rule_errors, sessions};
 use zeta_bft_host::clock;
 
 /// File times come from a coarse clock, so a new file can seem slightly older than the run that created it.
 const CLOCK_SLACK: Duration = Duration::from_millis(50);
 
-/// Runs a tick's command, and leaves no session of `cli` behind. `None` if the tick is stopped first.
+/// A CLI that a tick's command runs directly, so that flags can be added.
+#[derive(Clone, Copy)]
+pub(super) struct DirectCli {
+    cli: Harness,
+    /// Whether its sessions may be needed again.
+    keeps_sessions: bool,
+}
+
+/// Runs a tick's command, and leaves no needless session of `cli` behind. `None` if the tick is stopped first.
 pub(super) async fn run_tick(
-    cli: Option<Harness>,
+    cli: Option<DirectCli>,
     command: &[String],
     relay: &Relay,
     runner: &Runner<'_>,
@@ -26,12 +34,13 @@ pub(super) async fn run_tick(
     retries: RetryWatch,
     classifier: &Classifier<'_>,
 ) -> Option<Run> {
-    let Some((cli, new_id)) = cli.zip(random_id()) else {
+    let Some((DirectCli { cli, keeps_sessions }, new_id)) = cli.zip(random_id()) else {
         return runner.run_tick(command, limits, retries, classifier.capture(), relay).await;
     };
 
     let session = Session::begin(cli);
-    let flags = sessions::flags(cli, command, &new_id);
+    let mut flags = if keeps_sessions { Vec::new() } else { sessions::flags(cli, command, &new_id) };
+    flags.extend(rule_errors::hook_flag(cli, command).map(str::to_owned));
     let argv = sessions::with_flags(cli, command, &flags);
     let mut run = runner.run_tick(&argv, limits, retries, classifier.capture(), relay).await?;
 
@@ -43,21 +52,22 @@ pub(super) async fn run_tick(
         return Some(run);
     }
 
-    let given_id = Some(new_id.as_str()).filter(|id| flags.iter().any(|flag| flag.ends_with(id)));
-    session.remove(run.capture.session_id().or(given_id), None).await;
+    if !keeps_sessions {
+        let given_id = Some(new_id.as_str()).filter(|id| flags.iter().any(|flag| flag.ends_with(id)));
+        session.remove(run.capture.session_id().or(given_id), None).await;
+    }
     Some(run)
 }
 
-/// The CLI that `command` runs directly, unless its sessions may be needed again.
-pub(super) async fn cli_without_sessions(
+pub(super) async fn direct_cli(
     settings: &PersonaSettings,
     harness: Option<Harness>,
     command: &[String],
-) -> Option<Harness> {
+) -> Option<DirectCli> {
     let preset = harness.filter(|_| settings.work.ends_with_prompt);
     let cli = preset.or_else(|| Harness::of_command(command))?;
     if settings.keep_sessions || sessions::are_used_by(cli, command) {
-        return None;
+        return Some(DirectCli { cli, keeps_sessions: true });
     }
 
     // The program may be a shell script that adds arguments of its own.
@@ -68,7 +78,7 @@ pub(super) async fn cli_without_sessions(
         words.retain(|word| word != "--");
         sessions::are_used_by(cli, &words)
     });
-    (!resumes).then_some(cli)
+    Some(DirectCli { cli, keeps_sessions: resumes })
 }
 
 /// A version 4 UUID.

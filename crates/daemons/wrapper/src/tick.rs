@@ -5,6 +5,7 @@ use super::histories::Histories;
 use super::judge::{Standing, Verdict};
 use super::process::{Limits, Run, Runner, describe_silent_failure};
 use super::quiet::Quiet;
+use super::rules_check::RulesCheck;
 use super::service::Progress;
 use super::shell_test::ShellTest;
 use super::stale_lock::StaleLock;
@@ -23,6 +24,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::login::Login;
 use zeta_bft_harness::pace::Need;
 use zeta_bft_harness::relay::Relay;
+use zeta_bft_harness::rule_errors::RuleErrors;
 use zeta_bft_harness::settings::Reporting;
 use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Harness, Report, RetryWatch, ToolUse, reading};
 use zeta_bft_net::grpc::server::SocketFile;
@@ -79,6 +81,9 @@ pub(super) struct Finished {
     pub shown_answer: String,
     /// The lock files that the tick complained about.
     pub locks: Vec<String>,
+    pub rule_errors: RuleErrors,
+    /// Whether this stands for several runs, each of which ended its wrapper.
+    pub ends_wrapper: bool,
     /// Until the tick is judged, this is what the CLI reported.
     pub verdict: Verdict,
 }
@@ -130,6 +135,8 @@ impl Finished {
             failed_call: None,
             shown_answer: run.capture.shown_answer(),
             locks: run.capture.locks(),
+            rule_errors: run.capture.rule_errors(),
+            ends_wrapper: false,
         }
     }
 }
@@ -143,8 +150,7 @@ pub(super) struct TickLoop {
     pub shell_test: ShellTest,
     /// What the CLI last said about its login. Only a persona that is quiet or logged out asks.
     pub login: Option<Login>,
-    /// Whether the coming tick runs because the CLI said so.
-    pub has_just_logged_out: bool,
+    pub rules: RulesCheck,
     /// Stays empty with guard posts, which keep their own record.
     pub recent: RecentTicks,
     /// The last content written to `notes.json`.
@@ -192,8 +198,8 @@ impl TickLoop {
             let reading = match finished {
                 // Do not back off, so that the operator's fix of the settings takes effect soon.
                 _ if self.keeper.settings.needs_operator() => reading::GOOD,
-                Some(finished) => finished.report.reading,
-                None => reading::GOOD,
+                Some(finished) if finished.verdict.standing != Standing::Unconfirmed => finished.report.reading,
+                _ => reading::GOOD,
             };
             let wait = backoff.after(reading, zeta_bft_host::clock::unix(), getrandom::u32().unwrap_or(0));
             if wait > interval {
@@ -234,7 +240,7 @@ impl TickLoop {
         let classifier = Classifier::new(job.harness, job.argv, settings.vendor.as_str(), &settings.patterns);
         let total = job.limit;
         let limits = Limits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
-        let cli = session::cli_without_sessions(settings, job.harness, job.argv).await;
+        let cli = session::direct_cli(settings, job.harness, job.argv).await;
         let settings_have_changed = *job.persona == self.config.persona && self.keeper.settings.has_changed();
         let retries = RetryWatch::new(settings_have_changed);
         let mut run = session::run_tick(cli, job.argv, job.relay, &runner, limits, retries, &classifier).await?;

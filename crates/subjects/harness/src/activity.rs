@@ -157,13 +157,14 @@ fn codex(event: &Value) -> Vec<Activity<'_>> {
     }
 }
 
-/// The command and the error, if a line of Codex's log says that a rule or a hook refused a command. Codex prints no
-/// event for that.
-pub(super) fn codex_refusal(line: &str) -> Option<(&str, &str)> {
+/// The error in a line that Codex's tool router has logged. Codex prints no event for a call that it does not start.
+pub(super) fn codex_router_error(line: &str) -> Option<&str> {
     let (source, error) = line.split_once(" ERROR codex_core::tools::router: error=")?;
-    if source.contains(' ') {
-        return None;
-    }
+    (!source.contains(' ')).then_some(error)
+}
+
+/// The command and the reason, if such an error says that a rule or a hook refused a command.
+pub(super) fn codex_refusal(error: &str) -> Option<(&str, &str)> {
     if error.contains("blocked by PreToolUse hook") {
         return Some(("", error));
     }

@@ -7,6 +7,7 @@ use super::events::{Event, result_fields};
 use super::json_stream::{Item, JsonStream};
 use super::outcome::{Ended, Outcome};
 use super::retries::{Retries, RetryWatch};
+use super::rule_errors::{self, RuleErrors};
 use super::tail::Tail;
 use super::tool_use::{FailedCall, ToolUse};
 use super::usage::Usage;
@@ -16,7 +17,7 @@ use super::{locks, sessions};
 use serde_json::Value;
 use std::time::Duration;
 
-/// How many bytes are kept from the start of stdout.
+/// How many bytes are kept from the start of each stream.
 const HEAD: usize = 4096;
 
 /// The last bytes of stdout and stderr, and a summary of the JSON events seen on stdout. `Capture::default()` keeps the
@@ -27,6 +28,9 @@ pub struct Capture {
     stdout_head: Vec<u8>,
     stdout: Tail,
     stderr: Tail,
+    /// Stays empty for Codex, whose stderr can hold the conversation.
+    stderr_head: Vec<u8>,
+    rule_errors: RuleErrors,
     /// The start of the unfinished last line of stderr. Only Codex's is kept.
     stderr_line: Vec<u8>,
     json: JsonStream,
@@ -74,6 +78,8 @@ impl Capture {
         self.stderr.push(bytes);
         if self.adapter.is_some_and(|adapter| adapter.format == Some(Format::Codex)) {
             bytes.iter().for_each(|byte| self.read_codex_log(*byte));
+        } else {
+            self.stderr_head.extend(bytes.iter().take(HEAD - self.stderr_head.len()));
         }
         // Once the model has acted, such a notice may come from one of its tools.
         if let (Some(adapter), Some(Event::Started)) = (self.adapter, &self.last_event) {
@@ -83,8 +89,8 @@ impl Capture {
 
     fn read_codex_log(&mut self, byte: u8) {
         if byte == b'\n' {
-            if let Some((command, error)) = activity::codex_refusal(&String::from_utf8_lossy(&self.stderr_line)) {
-                self.work.record_refusal(command, error);
+            if let Some(error) = activity::codex_router_error(&String::from_utf8_lossy(&self.stderr_line)) {
+                self.work.record_router_error(error);
             }
             self.stderr_line.clear();
         } else if self.stderr_line.len() < HEAD {
@@ -115,12 +121,17 @@ impl Capture {
     }
 
     pub fn tool_use(&self) -> ToolUse {
-        self.work.tool_counter().counts
+        self.work.tool_use()
     }
 
     /// The most telling failed shell command, or else the most telling failed call.
     pub fn failed_call(&self) -> Option<&FailedCall> {
-        self.work.tool_counter().failure.as_ref().map(|(_, call)| call)
+        self.work.failed_call()
+    }
+
+    pub fn rule_errors(&self) -> RuleErrors {
+        let unloaded = rule_errors::unloaded(&String::from_utf8_lossy(&self.stderr_head));
+        RuleErrors { unloaded, ..self.rule_errors.clone() }
     }
 
     /// Like [`Self::answer`], but the start of stdout if the output is not structured.
@@ -181,6 +192,7 @@ impl Capture {
             return;
         }
 
+        self.rule_errors.record_hook(object);
         let Some((format, event)) = adapter.format.zip(Event::parse(adapter, object)) else { return };
         if self.session_id.is_none() {
             self.session_id = session.filter(|id| sessions::is_id(id)).map(str::to_owned);

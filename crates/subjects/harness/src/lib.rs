@@ -35,6 +35,7 @@ pub mod relay;
 mod remedy;
 mod resume;
 mod retries;
+pub mod rule_errors;
 mod script;
 pub mod sessions;
 pub mod settings;

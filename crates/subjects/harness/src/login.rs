@@ -2,6 +2,16 @@
 
 use super::{Ended, Harness, Outcome};
 
+/// The variables with which claude does not use its stored login.
+pub const CLAUDE_OVERRIDES: [&str; 6] = [
+    "ANTHROPIC_API_KEY",
+    "ANTHROPIC_AUTH_TOKEN",
+    "CLAUDE_CODE_OAUTH_TOKEN",
+    "CLAUDE_CODE_USE_BEDROCK",
+    "CLAUDE_CODE_USE_FOUNDRY",
+    "CLAUDE_CODE_USE_VERTEX",
+];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Login {
     /// The CLI has credentials. They may have expired.
@@ -33,6 +43,12 @@ pub fn read(run: Outcome<'_>) -> Option<Login> {
         1 if is_about_login || output.contains("login status") => Login::Absent,
         _ => Login::Unsupported,
     })
+}
+
+/// When the login in claude's `.credentials.json` ends, in Unix milliseconds. claude 2.1.358 shows the same date in
+/// `auth status`.
+pub fn claude_ends_at_ms(credentials: &[u8]) -> Option<u64> {
+    serde_json::from_slice::<serde_json::Value>(credentials).ok()?["claudeAiOauth"]["refreshTokenExpiresAt"].as_u64()
 }
 
 #[cfg(test)]

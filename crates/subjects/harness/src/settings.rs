@@ -46,6 +46,11 @@ impl PersonaSettings {
     pub fn cli(&self) -> Option<Harness> {
         self.harness.or_else(|| Harness::of_command(&self.command))
     }
+
+    /// Like [`Self::cli`], but a script is assumed to start its vendor's CLI.
+    pub fn likely_cli(&self) -> Option<Harness> {
+        self.cli().or_else(|| super::preset::of_vendor(self.vendor.as_str()))
+    }
 }
 
 /// A persona's `when`, `[progress]` and `[limits]` settings.

@@ -38,6 +38,32 @@ impl SettingsFile {
     }
 }
 
+/// A directory from which a CLI loads every file with one extension.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleDir {
+    pub path: PathBuf,
+    pub extension: &'static str,
+    /// Whether others use its files too.
+    pub is_shared: bool,
+}
+
+impl RuleDir {
+    pub fn covers(&self, file: &Path) -> bool {
+        file.parent() == Some(&self.path) && file.extension().is_some_and(|extension| extension == self.extension)
+    }
+}
+
+/// The files with rules that only root can write, and the directory with more of them. `None` if they are not known.
+pub fn managed_rules(cli: Harness) -> Option<(&'static [&'static str], RuleDir)> {
+    let (files, dir, extension): (&[&str], _, _) = match cli {
+        Harness::Claude => (&["/etc/claude-code/managed-settings.json"], "/etc/claude-code/managed-settings.d", "json"),
+        Harness::Codex => (&[], "/etc/codex/rules", "rules"),
+        Harness::Gemini => (&["/etc/gemini-cli/settings.json"], "/etc/gemini-cli/policies", "toml"),
+        Harness::Qwen | Harness::Grok | Harness::Kiro | Harness::Agy => return None,
+    };
+    Some((files, RuleDir { path: dir.into(), extension, is_shared: true }))
+}
+
 /// Where a CLI runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Places<'a> {
@@ -52,9 +78,7 @@ impl Places<'_> {
     pub fn settings(self, cli: Harness) -> Vec<SettingsFile> {
         let (user, project): (&[&str], &[&str]) = match cli {
             Harness::Claude => (&["settings.json"], &[".claude/settings.json", ".mcp.json"]),
-            Harness::Codex => {
-                (&["config.toml", "hooks.json", "rules/default.rules"], &[".codex/config.toml", ".codex/hooks.json"])
-            }
+            Harness::Codex => (&["config.toml", "hooks.json"], &[".codex/config.toml", ".codex/hooks.json"]),
             Harness::Gemini => (&["settings.json"], &[".gemini/settings.json"]),
             Harness::Qwen => (&["settings.json"], &[".qwen/settings.json"]),
             Harness::Grok => (&["config.toml"], &[".grok/config.toml"]),
@@ -76,6 +100,21 @@ impl Places<'_> {
             }
         }
         files
+    }
+
+    /// The directories with a CLI's rules: the user's, and then the project's. gemini loads no policies from a project.
+    pub fn rule_dirs(self, cli: Harness) -> Vec<RuleDir> {
+        let of_user = |name, extension| RuleDir { path: self.user_dir(cli).join(name), extension, is_shared: false };
+        let mut dirs = match cli {
+            Harness::Codex => {
+                let path = self.working_dir.join(".codex/rules");
+                vec![of_user("rules", "rules"), RuleDir { path, extension: "rules", is_shared: true }]
+            }
+            Harness::Gemini => vec![of_user("policies", "toml")],
+            _ => Vec::new(),
+        };
+        dirs.dedup_by(|project, user| project.path == user.path);
+        dirs
     }
 
     /// The files whose text a CLI adds to every prompt.

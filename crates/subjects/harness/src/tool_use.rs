@@ -9,7 +9,8 @@ const MAX_PENDING: usize = 64;
 const SHELL_TOOLS: &[&str] = &["Bash", "command_execution", "run_command", "run_shell_command", "run_terminal_command"];
 const SHELLS: &[&str] = &["sh", "bash", "dash", "zsh"];
 /// Tools that only organise the conversation.
-const PLANNING_TOOLS: &[&str] = &["TodoWrite", "TaskCreate", "TaskUpdate", "ToolSearch", "todo_write", "write_todos"];
+const PLANNING_TOOLS: &[&str] =
+    &["TodoWrite", "TaskCreate", "TaskUpdate", "ToolSearch", "todo_write", "update_topic", "write_todos"];
 /// Tools after which a CLI may end the turn without asking the model again.
 const CLOSING_TOOLS: &[&str] = &["ScheduleWakeup", "StructuredOutput", "loop_wakeup", "structured_output"];
 
@@ -95,7 +96,7 @@ impl Calls {
         self.total > 0 && !self.any_ran()
     }
 
-    const fn add_failure(&mut self, failure: Failure) {
+    pub(super) const fn add_failure(&mut self, failure: Failure) {
         self.failed = self.failed.saturating_add(1);
         match failure {
             Failure::Ran => {}

@@ -4,11 +4,11 @@
 //! could not start does not count. The regexes that recognise such calls are ASCII-only to save memory: most wrappers
 //! compile them, because even good ticks often contain a failed call.
 
-use super::activity::{Activity, Summary};
+use super::activity::{self, Activity, Summary};
 use super::adapter::Format;
 use super::locks;
 use super::pattern::Pattern;
-use super::tool_use::{Call, Failure, ToolCounter, ToolEnd, ToolKind};
+use super::tool_use::{Call, FailedCall, Failure, ToolCounter, ToolEnd, ToolKind, ToolUse};
 
 /// The size limit, in bytes, for a model's answer that is assembled from streamed pieces.
 const MAX_ANSWER: usize = 4096;
@@ -99,6 +99,8 @@ struct Tools {
     denial: String,
     last_was_denied: bool,
     counter: ToolCounter,
+    /// The last error of Codex's tool router that names no refused command.
+    router_error: Option<FailedCall>,
 }
 
 #[derive(Debug, Default)]
@@ -182,8 +184,29 @@ impl Work {
         }
     }
 
+    pub fn record_router_error(&mut self, error: &str) {
+        if let Some((command, reason)) = activity::codex_refusal(error) {
+            return self.record_refusal(command, reason);
+        }
+
+        // A read-only sandbox rejects each edit, which may be intended.
+        let failure = if error.to_ascii_lowercase().contains("reject") { Failure::Denied } else { Failure::NotStarted };
+        self.tools.router_error = Some(FailedCall {
+            tool: "tool router".to_owned(),
+            argument: String::new(),
+            exit_status: None,
+            output: error.to_owned(),
+            failure,
+        });
+    }
+
+    /// The router also logs calls that ran and failed, so its error stands for a call only if no other was seen.
+    fn unrouted_call(&self) -> Option<&FailedCall> {
+        self.tools.router_error.as_ref().filter(|_| self.tools.counter.counts.all.total == 0)
+    }
+
     /// Records a command that the CLI refused without an event. It may be logged late, so the turn's state stays.
-    pub fn record_refusal(&mut self, command: &str, error: &str) {
+    fn record_refusal(&mut self, command: &str, error: &str) {
         let counter = &mut self.tools.counter;
         counter.call(Call { id: "refused", tool: "command_execution", kind: ToolKind::Shell, argument: command });
         if let Some(call) = counter.take("refused") {
@@ -239,11 +262,21 @@ impl Work {
     }
 
     pub fn tool_calls(&self) -> Option<u32> {
-        self.streamed.then_some(self.tools.calls).max(self.tools.reported_calls)
+        let calls = self.tools.calls.max(self.unrouted_call().is_some().into());
+        self.streamed.then_some(calls).max(self.tools.reported_calls)
     }
 
-    pub(super) fn tool_counter(&self) -> &ToolCounter {
-        &self.tools.counter
+    pub(super) fn tool_use(&self) -> ToolUse {
+        let mut counts = self.tools.counter.counts;
+        if let Some(call) = self.unrouted_call() {
+            counts.all.total = 1;
+            counts.all.add_failure(call.failure);
+        }
+        counts
+    }
+
+    pub(super) fn failed_call(&self) -> Option<&FailedCall> {
+        self.tools.counter.failure.as_ref().map(|(_, call)| call).or_else(|| self.unrouted_call())
     }
 
     /// Whether the model's last act was a message.
@@ -271,6 +304,10 @@ impl Work {
             && let Some(error) = quoted_sandbox_error(&self.answer)
         {
             return Some(Shortfall::ToolsNotStarted(error));
+        }
+
+        if let Some(call) = self.unrouted_call().filter(|call| call.failure == Failure::NotStarted) {
+            return Some(Shortfall::ToolsNotStarted(&call.output));
         }
 
         if !self.answer_is_final && tools.denied > 0 && (none_ran || tools.last_was_denied) {

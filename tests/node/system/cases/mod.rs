@@ -32,6 +32,7 @@ mod probes;
 mod real_services;
 mod released;
 mod restart_modes;
+mod root_rules;
 mod runbook_models;
 mod runbooks;
 mod self_damage;
@@ -87,6 +88,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         collector::TESTS,
         vendor_clis::TESTS,
         self_damage::TESTS,
+        root_rules::TESTS,
         k3s_worker::TESTS,
         k3s_pods::TESTS,
         k3s::TESTS,
@@ -114,7 +116,8 @@ pub fn others() -> impl Iterator<Item = Test> {
 const TIMED: [&[Test]; 2] = [shapes::TESTS, real_services::TESTS];
 
 /// The tests in which real CLIs run without a pause, or that have several nodes or dozens of subjects.
-const BUSY: [&[Test]; 8] = [
+const BUSY: [&[Test]; 9] = [
+    root_rules::TESTS,
     fleet::TESTS,
     vendor_clis::TESTS,
     vendor_presets::TESTS,

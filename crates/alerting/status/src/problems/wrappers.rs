@@ -2,6 +2,7 @@
 //! or failing ticks.
 
 use super::{Kind, Node, Problem, Severity, ticks};
+use crate::attention::Attention;
 use zeta_bft_alerter::rules::DAMAGED;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -12,6 +13,7 @@ use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
 const NOTHING: &str = "No action is needed.";
+const DAY_MS: u64 = 24 * 3600 * 1000;
 
 pub(super) fn problems(node: &Node) -> Vec<Problem> {
     let mut problems = Vec::new();
@@ -47,7 +49,36 @@ fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<
         Problem::new(Kind::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
     });
     let calls = notes.calls.as_ref().map(|calls| of_calls(name, calls));
-    [notes.cli.as_ref().map(|change| of_cli(name, change, uid)), stall, calls, check, idle].into_iter().flatten()
+    let cli = notes.cli.as_ref().map(|change| of_cli(name, change, uid));
+    let rules = notes.unloaded_rules.as_deref().map(|error| of_unloaded_rules(name, error));
+    let login = notes.login_ends_ms.and_then(|ends_ms| of_login(name, ends_ms, zeta_bft_host::clock::unix_ms()));
+    [cli, stall, calls, check, idle, rules, login].into_iter().flatten()
+}
+
+fn of_unloaded_rules(name: &PersonaId, error: &str) -> Problem {
+    let text = format!("{name} runs without some of its rules: {}", untrusted::quoted(error));
+    let next_step = "Correct that file. Until then, the commands that it denies can run.";
+    Problem {
+        key: Some("unloaded".to_owned()),
+        ..Problem::new(Kind::SettingsDamaged, Severity::Warning, text, next_step)
+    }
+}
+
+/// Warns three days ahead. The last access token can outlast the login by hours, but a persona that still works a day
+/// later has another credential.
+fn of_login(name: &PersonaId, ends_ms: u64, now_ms: u64) -> Option<Problem> {
+    if !(ends_ms.saturating_sub(3 * DAY_MS)..ends_ms.saturating_add(DAY_MS)).contains(&now_ms) {
+        return None;
+    }
+
+    let date = zeta_bft_host::dates::rfc3339_s(ends_ms / 1000);
+    let text = format!("{name}'s claude login is valid only until {date}");
+    let next_step = "As the persona's user, run `claude auth login`. For a long-lived token, run `claude setup-token`, \
+                     and set CLAUDE_CODE_OAUTH_TOKEN in the persona's environment.";
+    Some(Problem {
+        key: Some("login".to_owned()),
+        ..Problem::new(Kind::Credential, Severity::Warning, text, next_step)
+    })
 }
 
 fn of_calls(name: &PersonaId, calls: &CallsNote) -> Problem {
@@ -103,11 +134,14 @@ pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> P
         SettingsStage::Restored { slot, .. } => {
             // Each restore has a page of its own. The bound keeps a persona from sending any number of them.
             let key = format!("restored_{}", slot % REJECTED_SLOTS);
-            let next_step = match note.damage {
-                Damage::Deleted => NOTHING,
-                _ => "Check the rejected file for any change that you want to keep.",
-            };
-            problem(Kind::SettingsRestored, Severity::Notice, &key, next_step)
+            let restored = |next_step| problem(Kind::SettingsRestored, Severity::Notice, &key, next_step);
+            if note.damage != Damage::Deleted {
+                return restored("Check the rejected file for any change that you want to keep.");
+            }
+
+            let next_step = "That tick may have gone on without its rules, so check its commands in the persona's log. \
+                             Move rules that must hold to a file of root's (personas.md, \"Restrict a persona\").";
+            Problem { attention: Some(Attention::Needed), ..restored(next_step) }
         }
     }
 }

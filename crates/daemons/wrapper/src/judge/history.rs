@@ -15,7 +15,8 @@ const FAILS_TOO: u32 = 2;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct History {
     pub persona: PersonaHistory,
-    /// `None` if the CLI is not copied, if its scan is late, or for a guest's tick.
+    /// `None` if the CLI is not copied, if its scan is late, or for a guest's tick. In a new history, also if the tick
+    /// says nothing about the CLI.
     pub cli: Option<CliHistory>,
     /// The latest restore of the settings, if the tick began after it.
     pub restore: Option<Attempt>,
@@ -122,6 +123,9 @@ pub(crate) struct PersonaHistory {
     pub(super) good_program: Option<String>,
     #[serde(skip)]
     pub(super) has_reported_damage: bool,
+    /// When the first of the unconfirmed failures in a row ended, in Unix milliseconds.
+    #[serde(skip)]
+    pub(super) unconfirmed_since_ms: Option<u64>,
 }
 
 /// A series of good ticks in which calls were made, and none succeeded.

@@ -11,8 +11,8 @@ pub(crate) struct Observed<'a> {
     pub run: Option<Run<'a>>,
     pub task: Task,
     pub settings: SettingsFacts,
-    /// Whether the CLI's files changed during a tick that failed.
-    pub cli_changed_meanwhile: bool,
+    /// Whether an installation of the CLI may still be in progress, or its files changed during a tick that failed.
+    pub is_installing: bool,
     /// Whether it is not known if the CLI has changed.
     pub is_scan_late: bool,
     /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
@@ -39,8 +39,12 @@ pub(crate) struct Run<'a> {
     pub duration: Duration,
     pub error_line: Option<&'a str>,
     pub obstacle: Option<Obstacle>,
-    /// Whether the operator's pattern or a check of the login names the cause.
+    /// Whether the operator's pattern names the cause.
     pub has_known_cause: bool,
+    /// Whether the program is a vendor's CLI, which has no login while the operator logs in again.
+    pub is_vendor_cli: bool,
+    /// Whether this stands for several runs, each of which ended its wrapper.
+    pub ends_wrapper: bool,
     pub tools: ToolUse,
     /// A failed call and its error.
     pub failed_call: Option<&'a str>,
@@ -119,6 +123,8 @@ impl Run<'_> {
             error_line: None,
             obstacle: None,
             has_known_cause: false,
+            is_vendor_cli: false,
+            ends_wrapper: false,
             tools: ToolUse::default(),
             failed_call: None,
             shell_error: None,

@@ -57,6 +57,7 @@ struct Wrapper {
     settings: SettingsFacts,
     saved: String,
     updates: u32,
+    is_installing: bool,
     now_ms: u64,
 }
 
@@ -69,6 +70,7 @@ impl Wrapper {
             settings: SettingsFacts::default(),
             saved: "0".into(),
             updates: 0,
+            is_installing: false,
             now_ms: 0,
         }
     }
@@ -125,10 +127,11 @@ impl Wrapper {
             task: self.task.clone(),
             settings: self.settings.clone(),
             now_ms: self.now_ms,
+            is_installing: self.is_installing,
             ..Observed::default()
         };
         let (verdict, history) = judge(&self.history, &observed);
-        self.history = history;
+        self.history = History { cli: history.cli.or(self.history.cli.take()), ..history };
 
         if verdict.saves_cli {
             self.saved = self.cli().installed.clone();
@@ -189,6 +192,8 @@ fn run(event: Event) -> Run<'static> {
         error_line: reading.fault.map(|_| reading.reason.as_str()),
         obstacle: None,
         has_known_cause: false,
+        is_vendor_cli: true,
+        ends_wrapper: false,
         tools: ToolUse { all: Calls { total: shell.total + reads, ..shell }, shell, ..ToolUse::default() },
         failed_call: (shell.failed > 0).then_some("Bash `git pull`"),
         shell_error: (event == ShellExits).then_some("it exits"),
@@ -400,4 +405,48 @@ fn the_tools_that_an_earlier_release_saw_working_are_still_expected() {
     let mut wrapper = Wrapper::new();
     wrapper.history.persona.inherit(true, true);
     assert_eq!(wrapper.play(&[NotFound; 3]), [Good, Good, Blocked]);
+}
+
+#[test]
+fn a_failure_during_an_installation_asks_for_no_repair_and_blocks_only_if_it_lasts() {
+    let mut wrapper = Wrapper { is_installing: true, ..Wrapper::working() };
+    assert_eq!(wrapper.play(&[Update, Crash, Crash, Http400, NotFound]), [Unconfirmed; 4]);
+    assert_eq!(wrapper.tick(Crash).next_tick_in, Some(Duration::from_secs(7)));
+    assert_eq!(wrapper.play(&[HourPasses, Crash, Update, Crash]), [Blocked; 2]);
+    assert!((0..4).all(|_| !wrapper.tick(CallWorks).saves_cli));
+
+    assert_eq!(wrapper.play(&[Update, Crash]), [Unconfirmed]);
+    wrapper.is_installing = false;
+    assert_eq!(wrapper.play(&[Crash]), [Rollback]);
+}
+
+#[test]
+fn a_missing_login_is_reported_only_once_a_new_login_would_be_over() {
+    let mut wrapper = Wrapper::working();
+    let shown = [0, 15, 30, 45, 60].map(|seconds| {
+        wrapper.now_ms = seconds * 1000;
+        wrapper.play(&[LoggedOut])[0]
+    });
+    assert_eq!(shown, [Unconfirmed, Unconfirmed, Unconfirmed, Blocked, Blocked]);
+    assert_eq!(wrapper.play(&[CallWorks, LoggedOut, LoggedOut]), [Good, Unconfirmed, Unconfirmed]);
+}
+
+#[test]
+fn runs_that_ended_the_wrapper_need_no_further_failure() {
+    let mut wrapper = Wrapper::working();
+    wrapper.step(Update);
+    let fatal = Observed { run: Some(Run { ends_wrapper: true, ..run(Crash) }), ..Observed::default() };
+
+    let (verdict, _) = judge(&wrapper.history, &fatal);
+    assert_eq!((verdict.standing, verdict.asks_for_rollback), (Standing::Conclusive, true));
+}
+
+#[test]
+fn damage_that_a_good_tick_leaves_is_reported_at_once() {
+    for (damage, wait) in [(Some(Blame::Restorable), Some(AT_ONCE)), (None, None)] {
+        let mut wrapper = Wrapper::working();
+        let verdict = wrapper.tick(CallWorks);
+        let left = SettingsFacts { damage, ..SettingsFacts::default() };
+        assert_eq!(conclude(verdict, &wrapper.history.persona, &left).next_tick_in, wait);
+    }
 }

@@ -9,7 +9,7 @@ use zeta_bft_published::wrapper_notes::Obstacle;
 /// How much a failure counts with the agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// They are not told, unless the next tick fails too.
+    /// They are not told, unless a later tick fails too.
     Unconfirmed,
     Usual,
     /// They need no further failed ticks to vote.

@@ -7,8 +7,8 @@ use crate::tick::Finished;
 use std::env;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_harness::Harness;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{Harness, preset};
 
 /// The stale lock that blocks this tick. `known` remembers a lock that an otherwise good tick ran into. That lock blocks
 /// until it is gone, or else a persona that commits only now and then would cause a new page each time.
@@ -43,8 +43,7 @@ pub(super) async fn find_stale(
 fn suspects(settings: &PersonaSettings, finished: &Finished) -> Vec<PathBuf> {
     // claude's error does not name this lock (https://github.com/anthropics/claude-code/issues/95236).
     let is_about_login = finished.report.error_line.as_ref().is_some_and(|line| line.contains("OAuth"));
-    if is_about_login && settings.cli().or_else(|| preset::of_vendor(settings.vendor.as_str())) == Some(Harness::Claude)
-    {
+    if is_about_login && settings.likely_cli() == Some(Harness::Claude) {
         let dir = env::var_os("CLAUDE_CONFIG_DIR").map_or_else(|| crate::cli_home().join(".claude"), PathBuf::from);
         return vec![dir.join(CLAUDE_LOCK)];
     }

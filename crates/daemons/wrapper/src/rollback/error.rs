@@ -29,6 +29,8 @@ pub enum RollbackError {
     NoSpace { path: PathBuf, free: u64, needed: u64 },
     #[error("the installation changed after the tick began; it is copied after its next successful tick")]
     Changed,
+    #[error("the CLI is being installed; nothing was changed")]
+    Installing,
     #[error(
         "no last-known-good copy in {0:?}: no tick has succeeded yet, or the persona's log says why none was saved"
     )]

@@ -5,6 +5,7 @@
 use super::record::Record;
 use super::release::version_in;
 use super::settings::{Fingerprint, SettingsKeeper};
+use super::settling::Sample;
 use super::target::{Members, Target};
 use super::trial::Trial;
 use super::unfinished;
@@ -54,6 +55,10 @@ pub struct Keeper {
     /// The installation's metadata in the last scan that finished.
     scanned: Option<worker::Fingerprint>,
     is_scan_late: bool,
+    /// The files in the last scan that finished.
+    sample: Option<Sample>,
+    /// When they were first seen. `None` if an earlier wrapper has already judged them.
+    pub(super) changed_at: Option<Timestamp>,
     /// When this wrapper was first about to run the CLI.
     first_run_due: Option<Timestamp>,
     /// Whether the current run is counted as unfinished.
@@ -67,9 +72,7 @@ impl Keeper {
         let ladder = members.policy.subject(&SubjectName::wrapper(persona)).map_or(&[][..], |own| &own.ladder);
         let Some(step) = ladder.iter().find(|step| step.action.is_rollback()) else { return Self::default() };
         let needs_approval = step.consent == Consent::QuorumAndOperator;
-        let own = &members.personas[persona];
-        let harness = own.cli();
-        let switch = harness.or_else(|| preset::of_vendor(own.vendor.as_str())).and_then(preset::update_switch);
+        let switch = members.personas[persona].likely_cli().and_then(preset::update_switch);
         match Target::new(members, persona, &std::env::var_os("PATH").unwrap_or_default()) {
             Ok(target) if target.uid == rustix::process::geteuid().as_raw() => {
                 let settings = SettingsKeeper::new(&target, members, persona, needs_approval);
@@ -115,6 +118,7 @@ impl Keeper {
             Ok(Ok(Some(scan))) => {
                 self.trial.observe(scan.installed.id.clone(), scan.saved.clone(), scan.record.clone());
                 self.scanned = scan.fingerprint();
+                self.note_sample(scan.sample.clone());
                 self.before = Some(scan);
                 self.remember_version();
             }
@@ -124,6 +128,25 @@ impl Keeper {
                 tracing::warn!(limit = ?SCAN_LIMIT, "scanning the CLI timed out; this tick is not part of its trial")
             }
         }
+    }
+
+    fn note_sample(&mut self, sample: Sample) {
+        let is_known = match &self.sample {
+            Some(last) => last.has_same_files(&sample),
+            None => self.trial.history().is_failing,
+        };
+        if !is_known {
+            self.changed_at = Some(clock::now());
+        }
+        self.sample = Some(sample);
+    }
+
+    /// Whether the scanned installation may still be in progress.
+    pub(crate) fn is_installing(&self) -> bool {
+        let Some(Scan { installed, saved, sample, .. }) = &self.before else { return false };
+        let is_new = saved.as_ref().map_or(sample.is_unfinished, |saved| *saved != installed.id);
+        let age = self.changed_at.map_or(Duration::MAX, |at| clock::now().saturating_since(at));
+        is_new && !sample.is_settled(age)
     }
 
     /// The number of runs in a row in which the CLI on trial has ended the wrapper, if that is enough to blame it. A
@@ -191,12 +214,11 @@ impl Keeper {
         self.is_scan_late
     }
 
+    /// Whether the files of a CLI that has a saved copy changed during the tick.
     pub(crate) async fn has_changed_since_scan(&self) -> bool {
-        if self.before.is_none() {
-            return false;
-        }
-        let now = tokio::time::timeout(SCAN_LIMIT, self.spawn(|worker| worker.fingerprint())).await;
-        !matches!(now, Ok(Ok(now)) if now == self.scanned)
+        let Some(before) = self.before.as_ref().filter(|scan| scan.saved.is_some()) else { return false };
+        let now = tokio::time::timeout(SCAN_LIMIT, self.spawn(|worker| worker.sample())).await;
+        !matches!(now, Ok(Ok(now)) if now.has_same_files(&before.sample))
     }
 
     /// The history of the CLI with which the tick began. `persona` takes over what an earlier zeta-bft stored here.
@@ -221,7 +243,8 @@ impl Keeper {
 
     /// Retries or verifies the copy between ticks. Call this only if the last tick succeeded with the scanned installation.
     pub(crate) fn maintain_copy(&mut self) {
-        let Some(scan) = self.before.take().filter(|_| !self.is_on_trial()) else { return };
+        let is_proven = !self.is_on_trial() && !self.is_installing();
+        let Some(scan) = self.before.take().filter(|_| is_proven) else { return };
         let record = self.trial.record.clone();
         drop(self.spawn(move |worker| worker.finish(scan, record, true)));
     }

@@ -6,6 +6,7 @@ use super::installation::{Installation, check_scope};
 use super::program;
 use super::record::{Record, Rollback};
 use super::release::{Release, UNREADABLE};
+use super::settling::Sample;
 use super::store::{self, Manifest, Store, check_space};
 use super::target::Target;
 use super::tree::{self, Tree};
@@ -29,11 +30,21 @@ pub enum Requester {
 /// matches the copy. An automatic rollback also changes nothing if the CLI was updated again after the tick that
 /// failed, because that update may work.
 pub fn restore(target: &Target, requester: Requester) -> Result<String, RollbackError> {
+    match roll_back(target, requester) {
+        // A failed step would make the ladder move on, although the new installation may work.
+        Err(error @ RollbackError::Installing) if requester == Requester::Step => Ok(error.to_string()),
+        result => result,
+    }
+}
+
+fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackError> {
     let store = Store::lock(&target.store)?;
     let (ref target, mut manifest) = open(target)?;
     let saved = manifest.release(store.dir);
     let installation = Installation::scan(target).ok();
+    let sample = Sample::of(target, installation.as_ref());
     let record = Record::read(store.dir, clock::unix_ms());
+    let is_unjudged = requester == Requester::Step && record.failing.is_none();
     let replaced = match &installation {
         Some(found) if manifest.equals(store.dir, found) => saved.id.clone(),
         Some(found) => record.id_of(found),
@@ -49,6 +60,10 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
     if replaced == saved.id {
         return Ok("the installation already matches the last-known-good copy; nothing was changed".into());
     }
+    if sample.has_installer || (sample.is_unfinished && is_unjudged) {
+        return Err(RollbackError::Installing);
+    }
+
     let mut releases = vec![saved.clone()];
     // In an automatic rollback, first save the installation that is being replaced, so that the rollback can be undone.
     // Ignore errors, such as a full disk, because they must not stop the restore.
@@ -60,7 +75,7 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
             let _ = store::set_aside(&kept, &installation).or_else(|_| tree::remove(&kept.store));
         }
     }
-    let mut warning = install(target, &store, &manifest)?;
+    let mut warning = install(target, &store, &manifest, &sample)?;
     // Spare the wrapper a comparison of the restored files with the copy.
     if let Ok(restored) = Installation::scan(target)
         && restored.parts.iter().map(|(root, _)| root).eq(manifest.parts.iter().map(|(root, _)| root))
@@ -93,9 +108,10 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
 pub(super) fn undo_rollback(target: &Target) -> Result<bool, RollbackError> {
     let store = Store::lock(&target.store)?;
     let kept = target.for_replaced();
+    let sample = Sample::take(target);
     let installed = match open(&kept) {
         Err(RollbackError::NoCopy(_)) => return Ok(false),
-        opened => opened.and_then(|(kept, manifest)| install(&kept, &Store::lock(&kept.store)?, &manifest)),
+        opened => opened.and_then(|(kept, manifest)| install(&kept, &Store::lock(&kept.store)?, &manifest, &sample)),
     };
     tree::remove(&kept.store)?;
     installed?;
@@ -115,14 +131,25 @@ fn open(target: &Target) -> Result<(Target, Manifest), RollbackError> {
     Ok((Target { search_path: manifest.search_path.clone(), ..target.clone() }, manifest))
 }
 
-/// Installs the saved copy. Returns a warning to append to the receipt, or an empty string.
-fn install(target: &Target, store: &Store<'_>, manifest: &Manifest) -> Result<String, RollbackError> {
+/// Installs the saved copy, unless the installation has changed since `judged`. Returns a warning to append to the
+/// receipt, or an empty string.
+pub(super) fn install(
+    target: &Target,
+    store: &Store<'_>,
+    manifest: &Manifest,
+    judged: &Sample,
+) -> Result<String, RollbackError> {
     let roots: Vec<_> = manifest.parts.iter().map(|(root, _)| root).collect();
     roots.iter().try_for_each(|root| check_scope(target, root))?;
     let trees = store.verified(manifest)?;
 
     let staged = roots.iter().zip(&trees).try_for_each(|(root, tree)| stage(root, tree));
-    let swapped = staged.and_then(|()| roots.iter().try_for_each(|root| swap(root)));
+    // Verifying and staging take seconds, in which an installer may have started.
+    let swapped = if Sample::take(target) == *judged {
+        staged.and_then(|()| roots.iter().try_for_each(|root| swap(root)))
+    } else {
+        Err(RollbackError::Installing)
+    };
     let leftovers: Vec<_> = roots.iter().filter_map(|root| tree::remove(&staging(root)).err()).collect();
     swapped?;
 

@@ -5,7 +5,8 @@
 //! * Before and after a tick, [`diagnosis`] looks for damage and prepares the repaired file. The wrapper does that, because the
 //!   `rollback` step has neither the CLI's environment nor its output.
 //! * If nothing else explains a failure, the persona's own change is suspected, and the copy is tried once.
-//! * A tick that only removes a restriction is reported ([`loosening`]).
+//! * Only damage to [`guard_rails`] halts the persona. A tick that edits one away, or checks out a commit without it, is
+//!   reported ([`loosening`]).
 //! * The step installs a prepared file only while the damaged one is unchanged.
 //!
 //! The invariant: after an unattended restore, every restriction of the good copy and of the damaged file that can still
@@ -16,6 +17,8 @@ mod changes;
 mod content;
 mod diagnosis;
 mod document;
+mod git;
+mod guard_rails;
 mod hooks;
 mod keeper;
 mod keys;
@@ -26,6 +29,7 @@ mod other_files;
 mod remedy;
 mod restore;
 mod restrictions;
+mod rules;
 mod salvage;
 mod scripts;
 mod state;
@@ -38,4 +42,5 @@ mod watched;
 pub(crate) use document::Format;
 pub(crate) use keeper::SettingsKeeper;
 pub use restore::restore_settings;
+pub(crate) use rules::Rules;
 pub(crate) use trial::Fingerprint;

@@ -1,5 +1,6 @@
 //! Tests saving and restoring with fake CLI installations.
 
+mod installing;
 pub(super) mod released;
 
 use super::error::RollbackError as Error;
@@ -199,8 +200,10 @@ impl<'a> Wrapper<'a> {
         wrapper
     }
 
+    /// Begins a tick long after the last change of the CLI.
     async fn begin(&mut self) {
         self.1.before_tick(self.1.wants_update_back()).await;
+        self.1.changed_at = None;
         let output = fs::read_to_string(self.0.path("bin/cli")).unwrap_or_default();
         if self.1.wants_version() {
             self.1.set_version(if output.contains('.') { Probe::Starts } else { Probe::Fails }, &output);
@@ -221,11 +224,10 @@ impl<'a> Wrapper<'a> {
 
     async fn end(&mut self, reading: Reading, error_line: Option<&str>) -> bool {
         let run = Run { error_line, ..Run::with(reading) };
-        let cli_changed_meanwhile = self.1.has_changed_since_scan().await;
+        let is_installing = self.1.is_installing() || (reading != GOOD && self.1.has_changed_since_scan().await);
         let history = History { cli: self.1.history(&mut Default::default()), ..History::default() };
 
-        let (verdict, history) =
-            judge(&history, &Observed { run: Some(run), cli_changed_meanwhile, ..Observed::default() });
+        let (verdict, history) = judge(&history, &Observed { run: Some(run), is_installing, ..Observed::default() });
         self.1.store(history.cli, verdict.saves_cli);
         self.1.idle().await;
         verdict.asks_for_rollback

@@ -65,6 +65,13 @@ impl Entry {
             _ => self.fingerprint(),
         }
     }
+
+    fn stamp(&self) -> String {
+        match self {
+            Self::File { mode, size, inode, origin: None, .. } => format!("\0f{mode} {size} {inode}\0"),
+            _ => self.identity(),
+        }
+    }
 }
 
 /// When a file was made and last written, in nanoseconds since 1970, and who owns it.
@@ -172,6 +179,11 @@ impl Tree {
     /// Like [`Self::fingerprint`], but it outlasts a new hard link, and a `chmod` or `chown` that changes nothing.
     pub fn identity(&self) -> String {
         self.hash_metadata(Entry::identity)
+    }
+
+    /// Like [`Self::identity`], but it outlasts a new hard link on any file system.
+    pub fn stamp(&self) -> String {
+        self.hash_metadata(Entry::stamp)
     }
 
     fn hash_metadata(&self, describe: fn(&Entry) -> String) -> String {

@@ -4,6 +4,7 @@ use super::error::RollbackError;
 use super::installation::Installation;
 use super::record::Record;
 use super::release::{Release, UNREADABLE, id_of};
+use super::settling::Sample;
 use super::store::{self, Manifest, Store};
 use super::target::Target;
 use super::{restore, tree};
@@ -26,6 +27,7 @@ pub(super) struct Scan {
     /// The id of the copy of the CLI that is saved for rollback, if there is one.
     pub saved: Option<String>,
     pub record: Record,
+    pub sample: Sample,
     fingerprint: Result<Fingerprint, RollbackError>,
 }
 
@@ -78,7 +80,9 @@ impl Worker {
         let mut record = Record::read(store, clock::unix_ms());
 
         let mut installed = Release { id: UNREADABLE.to_owned(), version: None, starts: true };
-        let fingerprint = match Installation::scan(&self.target) {
+        let found = Installation::scan(&self.target);
+        let sample = Sample::of(&self.target, found.as_ref().ok());
+        let fingerprint = match found {
             Ok(found) => {
                 let fingerprint = found.fingerprint();
                 let scanned = (fingerprint.clone(), saved.as_ref().map(|saved| saved.id.clone()));
@@ -108,7 +112,7 @@ impl Worker {
         {
             record.remember(saved.clone(), None);
         }
-        Some(Scan { installed, saved: saved.map(|saved| saved.id), record, fingerprint })
+        Some(Scan { installed, saved: saved.map(|saved| saved.id), record, sample, fingerprint })
     }
 
     /// Writes the rollback record after a tick. If `save` is true, first saves the CLI that ran the tick as the
@@ -133,8 +137,8 @@ impl Worker {
         }
     }
 
-    pub fn fingerprint(&self) -> Option<Fingerprint> {
-        Installation::scan(&self.target).map(|found| found.fingerprint()).ok()
+    pub fn sample(&self) -> Sample {
+        Sample::take(&self.target)
     }
 
     fn write(&self, before: &Record, record: Record) -> Result<(), RollbackError> {

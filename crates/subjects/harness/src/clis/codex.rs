@@ -32,7 +32,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         Quota: r"\bto use codex with your chatgpt plan\b",
         Auth: r"\bincorrect api key provided\b|\bcodex login\b|\baccess token could not be refreshed\b",
         Auth: r"\bmissing environment variable: `\w*(key|token)",
-        Setup: r"\bnot inside a trusted directory\b|\berror loading config|\bmissing environment variable: `",
+        Setup: r"\bnot inside a trusted directory\b|\berror loading (config|rules)|\bmissing environment variable: `",
         Setup: r"\bran out of room in the model's context\b|\brequires a newer version of codex\b",
         VendorDown: r"\bserver_is_overloaded\b|\bslow_down\b|\bmodel is at capacity\b|\bexperiencing high demand\b",
         VendorDown: r"\ban error occurred while processing your request\b",

@@ -628,6 +628,36 @@ fn a_command_that_a_rule_of_codex_forbids_is_found_in_its_log() {
     assert!(capture.tool_use().all.none_ran() && call.failure == Failure::Denied);
 }
 
+/// The first error is from <https://github.com/openai/codex/issues/31746>.
+#[test]
+fn any_error_of_the_tool_router_of_codex_is_a_call_that_could_not_run_unless_a_call_ran() {
+    for (error, steps, none_ran, reason) in [
+        ("unsupported call: exec_commandexec_command", &[Says("Sorry.")][..], true, Setup),
+        ("patch rejected: the sandbox is read-only", &[Says("Sorry.")], true, TickOk),
+        ("Exit code: 1", &[Runs, Says("Done.")], false, TickOk),
+    ] {
+        let stdout = run(Codex, steps);
+        let log = format!("2026-07-09T05:40:00.000000Z ERROR codex_core::tools::router: error={error}\n");
+        check(&[(Codex, Exited(0), &stdout, &log, reason)]);
+
+        let mut capture = capture(Codex, &stdout);
+        capture.push_stderr(log.as_bytes());
+        assert_eq!(capture.tool_use().all.none_ran(), none_ran, "{error}");
+        assert_eq!(capture.failed_call().map(|call| &*call.output), none_ran.then_some(error));
+    }
+}
+
+#[test]
+fn a_topic_update_of_gemini_does_not_hide_that_every_call_is_denied() {
+    let stdout = run(Gemini, &[Runs, Denied, Says("Sorry.")]).replacen("run_shell_command", "update_topic", 1);
+    assert!(capture(Gemini, &stdout).tool_use().all.none_ran());
+}
+
+#[test]
+fn codex_is_blocked_by_rules_that_it_cannot_load() {
+    check(&[(Codex, Exited(1), "", "Error loading rules:\n/etc/codex/rules/a.rules:2: starlark error", Setup)]);
+}
+
 /// After <https://github.com/google-github-actions/run-gemini-cli/issues/497> and 266.
 #[test]
 fn a_cli_that_refuses_its_input_or_prints_a_refusal_as_a_crash_is_blocked() {

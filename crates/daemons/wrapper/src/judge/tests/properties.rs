@@ -45,7 +45,7 @@ fn for_random_series(allowed: &[Event], check: impl Fn(&[Event])) {
 fn every_verdict_keeps_the_rules() {
     for_random_series(&EVENTS, |events| {
         let mut wrapper = Wrapper::new();
-        let mut was_unconfirmed = false;
+        let mut withheld_since = None;
 
         for &event in events {
             let before = wrapper.clone();
@@ -53,6 +53,7 @@ fn every_verdict_keeps_the_rules() {
             let has_failed = verdict.reading.fault.is_some();
             let is_update = before.history.cli.as_ref().is_some_and(|cli| cli.is_update);
             let is_unconfirmed = verdict.standing == Standing::Unconfirmed;
+            let may_be_logging_in = |since_ms: u64| event == LoggedOut && wrapper.now_ms - since_ms < 45_000;
 
             let rules = [
                 ("a failure is never good", has_failed || run(event).reading.fault.is_none()),
@@ -69,12 +70,15 @@ fn every_verdict_keeps_the_rules() {
                 ("a failure saves nothing", !has_failed || !(verdict.saves_cli || verdict.saves_settings)),
                 ("a failure has an error line", has_failed == verdict.error_line.is_some()),
                 ("a failure names changes", verdict.names_changes == (has_failed && before.settings.changes.is_some())),
-                ("only one failure in a row is withheld", !(is_unconfirmed && was_unconfirmed)),
+                (
+                    "only one failure in a row is withheld, or a logout for 45 s",
+                    !is_unconfirmed || withheld_since.is_none_or(may_be_logging_in),
+                ),
             ];
             for (rule, holds) in rules {
                 assert!(holds, "{rule}: {verdict:?} for {event:?} in {events:?}");
             }
-            was_unconfirmed = is_unconfirmed;
+            withheld_since = is_unconfirmed.then(|| withheld_since.unwrap_or(wrapper.now_ms));
         }
     });
 }

@@ -107,11 +107,6 @@ pub(super) fn first_few(mut names: Vec<String>) -> String {
     names.join(", ")
 }
 
-/// The names of the settings that differ between two versions, least nested first.
-pub(super) fn differing_keys(old: &Table, new: &Table) -> Vec<String> {
-    changed_keys(&keys_of(old), &keys_of(new))
-}
-
 fn changed_keys(old: &Keys, new: &Keys) -> Vec<String> {
     let names: BTreeSet<_> = old.keys().chain(new.keys()).collect();
     let mut changed: Vec<_> = names.into_iter().filter(|name| old.get(*name) != new.get(*name)).cloned().collect();

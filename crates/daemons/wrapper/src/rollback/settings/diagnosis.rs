@@ -4,7 +4,7 @@ use super::document::{Format, Table};
 use super::hooks::{self, Check, Directories, Script};
 use super::restrictions::{self, Combined};
 use super::state::Suspicion;
-use super::{keys, merge, salvage};
+use super::{guard_rails, keys, merge, salvage};
 use zeta_bft_harness::settings_files::SettingsFile;
 use zeta_bft_published::settings_note::Damage;
 
@@ -71,7 +71,7 @@ impl Baseline<'_> {
     /// Whether the file restricted the model before it was damaged.
     pub fn has_restrictions(&self) -> bool {
         let has_any =
-            |version: &&Vec<u8>| !restrictions::lost(&self.file.path, version, self.format().empty()).is_empty();
+            |version: &&Vec<u8>| !guard_rails::lost(&self.file.path, version, self.format().empty()).is_empty();
         !self.file.is_state && [&self.good, &self.latest].iter().any(has_any)
     }
 
@@ -85,10 +85,10 @@ impl Baseline<'_> {
         Some(Diagnosis { repaired: diagnosis.repaired.filter(|_| is_repaired), lacks_restriction: true, ..diagnosis })
     }
 
-    /// Prepares to bring a deleted file back: its latest version, with the restrictions of the copy.
+    /// Prepares to bring a deleted or cut file back: its latest version, with the restrictions of the copy.
     pub fn of_deleted(&self) -> Diagnosis {
         let Some((good, mut latest)) = self.format().parse(&self.good).zip(self.format().parse(&self.latest)) else {
-            let may_loosen = !restrictions::lost(&self.file.path, &self.good, &self.latest).is_empty();
+            let may_loosen = !guard_rails::lost(&self.file.path, &self.good, &self.latest).is_empty();
             let latest = Diagnosis::new(Damage::Deleted, Some(self.latest.clone()));
             return Diagnosis { may_loosen, lacks_restriction: true, ..latest };
         };
@@ -100,7 +100,7 @@ impl Baseline<'_> {
 
     /// Prepares to try the copy in place of `content`, which shows no damage. `None` if that cannot help.
     pub fn suspect(&self, content: &[u8], suspicion: Suspicion, was_tried: bool) -> Option<Diagnosis> {
-        if restrictions::is_rules(&self.file.path) {
+        if guard_rails::is_codex_rules(&self.file.path) {
             let copy = Diagnosis { may_loosen: true, ..Diagnosis::new(Damage::Changed, Some(self.good.clone())) };
             return (suspicion == Suspicion::FailedTools).then_some(copy);
         }

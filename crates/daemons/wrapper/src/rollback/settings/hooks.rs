@@ -17,6 +17,8 @@ use zeta_bft_host::files;
 const INTERPRETERS: &[&str] = &["bash", "dash", "perl", "python", "ruby", "sh", "zsh"];
 /// Programs whose first argument is a script if it has an extension.
 const RUNNERS: &[&str] = &["bun", "deno", "node", "tsx", "uv"];
+/// The events whose hooks run before a tool, and can refuse it.
+pub(super) const GUARD_EVENTS: [&str; 4] = ["PreToolUse", "preToolUse", "BeforeTool", "PermissionRequest"];
 const PROJECT_VARIABLES: [&str; 3] = ["CLAUDE_PROJECT_DIR", "GEMINI_PROJECT_DIR", "QWEN_PROJECT_DIR"];
 
 /// The directories against which a hook's command is resolved.
@@ -62,6 +64,8 @@ pub(super) struct HookScript {
     pub file: Script,
     /// The program that the hook's command gives the script to.
     pub interpreter: Option<String>,
+    /// Whether the hook runs before a tool.
+    pub is_guard: bool,
 }
 
 impl HookScript {
@@ -175,17 +179,26 @@ fn retain(entries: &mut Vec<Value>, keep: &mut impl FnMut(&Value) -> bool) {
 fn contains(entries: &[Value], hook: &Value) -> bool {
     entries.iter().any(|entry| match entry["hooks"].as_array() {
         Some(group) => contains(group, hook),
-        None => ["command", "args", "prompt", "url"].iter().all(|key| entry[key] == hook[key]),
+        None => is_same(entry, hook),
     })
+}
+
+/// Whether two hooks run the same thing.
+pub(super) fn is_same(one: &Value, other: &Value) -> bool {
+    ["command", "args", "prompt", "url"].iter().all(|key| one[key] == other[key])
 }
 
 impl Directories {
     /// The scripts of all hooks in a settings file.
     pub fn scripts(&self, settings: &Table) -> Vec<HookScript> {
-        let events = settings.get("hooks").and_then(Value::as_object).into_iter().flat_map(Table::values);
-        let entries = events.filter_map(Value::as_array).flatten();
-        let hooks = entries.flat_map(|it| it["hooks"].as_array().map_or(std::slice::from_ref(it), Vec::as_slice));
-        hooks.filter_map(|hook| self.script(hook)).collect()
+        let mut scripts = Vec::new();
+        for (event, entries) in settings.get("hooks").and_then(Value::as_object).into_iter().flatten() {
+            let is_guard = GUARD_EVENTS.contains(&event.as_str());
+            let entries = entries.as_array().into_iter().flatten();
+            let hooks = entries.flat_map(|it| it["hooks"].as_array().map_or(std::slice::from_ref(it), Vec::as_slice));
+            scripts.extend(hooks.filter_map(|hook| self.script(hook)).map(|script| HookScript { is_guard, ..script }));
+        }
+        scripts
     }
 
     fn broken_script(&self, hook: &Value, check: Check) -> Option<Script> {
@@ -219,7 +232,7 @@ impl Directories {
         if program.contains('/') {
             let file = Script::Executed(self.resolve(program)?);
             if !file.can_start() || !(is_runner || INTERPRETERS.contains(&name)) {
-                return Some(HookScript { file, interpreter: None });
+                return Some(HookScript { file, interpreter: None, is_guard: false });
             }
         }
 
@@ -231,7 +244,11 @@ impl Directories {
             return None;
         }
 
-        Some(HookScript { file: Script::Interpreted(self.resolve(argument)?), interpreter: Some(program.clone()) })
+        Some(HookScript {
+            file: Script::Interpreted(self.resolve(argument)?),
+            interpreter: Some(program.clone()),
+            is_guard: false,
+        })
     }
 
     /// Replaces the known variables. `None` if any other shell syntax is left.

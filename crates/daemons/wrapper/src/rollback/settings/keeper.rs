@@ -3,7 +3,7 @@
 use super::state::{DIRECTORY, Period, Restore, State};
 use super::trial::{Fingerprint, Inspection, Snapshot, Tick, Trial};
 use super::watched::Files;
-use super::{notes, restore};
+use super::{git, notes, restore};
 use crate::judge::{Attempt, Blame, SettingsFacts, TickResult, Verdict};
 use crate::rollback::error::RollbackError;
 use crate::rollback::target::{Members, Target};
@@ -87,16 +87,20 @@ impl SettingsKeeper {
     }
 
     /// Records that a model runs, so that a crash of the wrapper does not make its changes the operator's.
+    /// Also asks git about the files, because the model may check out another commit before they are copied.
     pub async fn begin_run(&mut self) {
         let open = |_: &Trial, state: &mut State| {
             state.period = Period::Interrupted;
+            for (path, tracked) in state.files.iter_mut().filter(|(path, _)| path.exists()) {
+                tracked.was_in_git = git::is_tracked(path);
+            }
             Ok(())
         };
         self.update(open).await;
     }
 
     pub(in crate::rollback) async fn fingerprints(&mut self) -> Option<Vec<Fingerprint>> {
-        self.update(|trial, _| Ok(trial.fingerprints())).await
+        self.update(|trial, state| Ok(trial.fingerprints(state))).await
     }
 
     /// What is known before a tick.
@@ -160,6 +164,12 @@ impl SettingsKeeper {
     /// Whether damage keeps a restriction of a good copy out of force.
     pub fn is_exposed(&self) -> bool {
         self.state.is_exposed()
+    }
+
+    /// Whether the note on damage makes a second warning about rules that do not load needless.
+    pub fn explains_unloaded_rules(&self) -> bool {
+        let facts = self.facts();
+        facts.is_exposed || facts.has_broken_hook || facts.damage.is_some()
     }
 
     pub fn runs_exposed(&self) -> bool {

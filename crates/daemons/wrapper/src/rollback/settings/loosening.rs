@@ -1,7 +1,7 @@
 //! Notices a tick that removes a restriction from a file that still works. That is no damage, so it is only reported.
 
 use super::changes::first_few;
-use super::restrictions;
+use super::guard_rails;
 use super::state::{Loosened, State, Version};
 use super::trial::{Snapshot, Trial};
 use super::watched::{Role, Watched};
@@ -50,9 +50,9 @@ impl Trial {
 
 fn lost(watched: &Watched, old: &[u8], new: &[u8]) -> Vec<String> {
     match &watched.role {
-        Role::Settings => restrictions::lost(&watched.file.path, old, new),
+        Role::Settings => guard_rails::lost(&watched.file.path, old, new),
         // Another script that runs may be looser. One that does not is suspected once calls fail.
-        Role::Script(script) if old != new && !old.is_empty() && !script.has_syntax_error(new) => {
+        Role::Script(script) if script.is_guard && old != new && !old.is_empty() && !script.has_syntax_error(new) => {
             vec!["the script of a hook".to_owned()]
         }
         Role::Script(_) | Role::UnusedScript => Vec::new(),

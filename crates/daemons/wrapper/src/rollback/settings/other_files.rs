@@ -36,14 +36,15 @@ impl Trial {
         }
     }
 
-    /// `None` if the file has every restriction of its good copy.
+    /// `None` if the file has every restriction of its good copy, or if a commit has changed it.
     fn loosening(&self, watched: &Watched, tracked: &Tracked) -> Option<Diagnosis> {
         let baseline = self.baseline(watched)?;
-        let content = changed_content(watched, tracked, &baseline)?;
+        let content =
+            changed_content(watched, tracked, &baseline).filter(|_| !tracked.is_committed(&watched.file.path))?;
 
         match &watched.role {
             Role::Settings => baseline.tighten(&content),
-            Role::Script(script) => Some(script.suspect(&baseline.good, &content)),
+            Role::Script(script) => script.is_guard.then(|| script.suspect(&baseline.good, &content)),
             Role::UnusedScript => None,
         }
     }

@@ -2,13 +2,13 @@
 
 use super::content::{checksum, read_settings, read_stored};
 use super::hooks::Script;
-use super::state::{self, DIRECTORY, Finding, PRIVATE, Remedy, Restore, Restored, State, Tracked, Version};
+use super::state::{self, DIRECTORY, Finding, PRIVATE, Remedy, Restore, Restored, RunBit, State, Tracked, Version};
 use crate::rollback::error::{AtPath as _, RollbackError};
 use crate::rollback::restore::Requester;
 use crate::rollback::target::Target;
 use crate::rollback::tree;
 use std::fs;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::markers::ROLLBACK_OUTPUT;
 use zeta_bft_host::files;
@@ -79,9 +79,15 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
         }
 
         let tracked = state.files.entry(path.clone()).or_default();
+        if tracked.run_bit == RunBit::Lost {
+            let mode = path.metadata().at(path)?.mode() | 0o100;
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).at(path)?;
+            tracked.run_bit = RunBit::Set;
+        }
         tracked.seen = checksum(&repaired);
         tracked.finding = None;
         tracked.is_lost = false;
+        tracked.is_cut = false;
         tracked.is_validated = false;
         tracked.ignored_for = None;
         tracked.was_put_back = false;

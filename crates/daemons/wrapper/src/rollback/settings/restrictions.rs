@@ -7,13 +7,11 @@
 //! | A mode or switch whose order is known | The stricter value |
 //! | Any other limit that differs | The newer value, and the result is not certain |
 
-use super::changes::differing_keys;
-use super::document::{Format, Table};
+use super::document::Table;
 use super::hooks;
 use super::keys::{self, List, MCP_TABLES};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::path::Path;
 
 pub(super) struct Combined {
     pub table: Table,
@@ -32,30 +30,6 @@ pub(super) fn combine(good: &Table, newer: &Table) -> Combined {
 pub(super) fn are_kept(good: &Table, newer: &Table) -> bool {
     let combined = combine(good, newer);
     combined.is_certain && combined.table == *newer
-}
-
-/// Whether the file has codex's rules for commands, which are neither JSON nor TOML.
-pub(super) fn is_rules(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| extension == "rules")
-}
-
-/// Names the restrictions that the version `old` of a file states, and that `new` is known to lack.
-pub(super) fn lost(path: &Path, old: &[u8], new: &[u8]) -> Vec<String> {
-    if is_rules(path) {
-        let new = String::from_utf8_lossy(new);
-        let is_lost =
-            |line: &str| (line.contains("forbidden") || line.contains("prompt")) && !new.contains(line.trim());
-        return Vec::from_iter(String::from_utf8_lossy(old).lines().any(is_lost).then(|| "prefix_rule".to_owned()));
-    }
-
-    let format = Format::of(path);
-    let Some((old, new)) = format.parse(old).zip(format.parse(new)) else { return Vec::new() };
-    let stated = differing_keys(&old, &Table::new());
-    let turns_hooks_off = hooks::are_turned_off(&old, &new);
-
-    let mut keys = differing_keys(&combine(&old, &new).table, &new);
-    keys.retain(|key| stated.contains(key) || (turns_hooks_off && key.to_ascii_lowercase().contains("hook")));
-    keys
 }
 
 struct Walk {

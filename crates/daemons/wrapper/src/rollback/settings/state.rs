@@ -2,6 +2,7 @@
 
 use super::changes::Stamps;
 use super::content::{checksum, read_stored};
+use super::git;
 use super::hooks::Script;
 use crate::judge::{Attempt, Blame};
 use crate::rollback::error::{AtPath as _, RollbackError};
@@ -57,6 +58,11 @@ pub(super) struct Tracked {
     pub was_put_back: bool,
     /// Whether a tick has deleted the file.
     pub is_lost: bool,
+    /// Whether a tick has emptied a file of rules, or cut a deny rule off its end.
+    pub is_cut: bool,
+    pub run_bit: RunBit,
+    /// Whether git tracked the file when a model last started with it.
+    pub was_in_git: bool,
     /// Whether the CLI was asked if it loads the version `seen`.
     pub is_validated: bool,
     /// Its error, if it does not.
@@ -65,6 +71,23 @@ pub(super) struct Tracked {
     pub has_answered: bool,
     /// The damage in the version `seen`.
     pub finding: Option<Finding>,
+}
+
+impl Tracked {
+    /// Whether the file at `path` came from git, and is as HEAD has it now. Such a file never halts the persona.
+    pub fn is_committed(&self, path: &Path) -> bool {
+        self.was_in_git && git::is_as_head(path)
+    }
+}
+
+/// Whether the script of a hook that runs before a tool is executable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum RunBit {
+    /// The file needs none, or has never had one.
+    #[default]
+    Unseen,
+    Set,
+    Lost,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

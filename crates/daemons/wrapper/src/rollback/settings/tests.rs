@@ -19,7 +19,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::reading;
-use zeta_bft_harness::settings_files::SettingsFile;
+use zeta_bft_harness::settings_files::{RuleDir, SettingsFile};
 use zeta_bft_published::settings_note::SettingsStage;
 
 const STATE: &str = ".claude.json";
@@ -54,6 +54,9 @@ impl Home {
         let file = SettingsFile { path: self.file.clone(), is_state, is_shared: self.is_shared };
         let files = Files {
             settings: vec![file, SettingsFile::edited(home.join(LOCAL))],
+            rule_dirs: ["rules", "toml"]
+                .map(|extension| RuleDir { path: home.join("rules"), extension, is_shared: false })
+                .into(),
             others: [home.join(".profile"), home.join("CLAUDE.md"), home.join(".env")].into(),
             working_dir: home.into(),
             directories: Directories { home: home.into(), working: Some(home.into()) },
@@ -76,7 +79,8 @@ impl Home {
 
     /// A tick that works, and does `edit`.
     async fn work(&self, edit: impl FnOnce()) {
-        let keeper = self.keeper().await;
+        let mut keeper = self.keeper().await;
+        keeper.begin_run().await;
         edit();
         assert_eq!(end_tick(keeper, TickResult::Good).await, None);
     }

@@ -4,13 +4,13 @@ use super::changes::{self, Change, Stamps};
 use super::content::{checksum, read_settings};
 use super::diagnosis::{Baseline, Diagnosis};
 use super::document::Format;
-use super::state::{Finding, Period, Remedy, Restore, State, Suspicion, Tracked, Version};
+use super::state::{Finding, Period, Remedy, Restore, RunBit, State, Suspicion, Tracked, Version};
 use super::watched::{Files, Role, Watched};
-use super::{keys, remedy, restrictions};
+use super::{guard_rails, keys, remedy};
 use crate::judge::{Attempt, Blame, TickResult, Verdict};
 use crate::rollback::error::RollbackError;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use zeta_bft_published::settings_note::Damage;
 
 /// The files at one moment.
@@ -79,7 +79,7 @@ impl Trial {
     /// Reads the files, and records that any change was made in the state's period, which then ends.
     fn observe(&self, state: &mut State) -> Result<Snapshot, RollbackError> {
         let period = std::mem::take(&mut state.period);
-        let watched = self.files.watched(&self.dir);
+        let watched = self.files.watched(&self.dir, state);
         let is_watched = |path: &PathBuf| watched.iter().any(|it| it.file.path == *path);
         for path in state.files.keys().filter(|path| !is_watched(path)) {
             Version::remove_all(&self.dir, path)?;
@@ -89,34 +89,71 @@ impl Trial {
         let read = |it: &Watched| Some((it.file.path.clone(), read_settings(&it.file.path)?));
         let contents: BTreeMap<_, _> = watched.iter().filter_map(read).collect();
 
-        for Watched { file, .. } in &watched {
-            let path = &file.path;
-            let content = contents.get(path);
-            let seen = content.map(|content| checksum(content)).unwrap_or_default();
-            let known = state.files.get(path);
-            if known.is_some_and(|tracked| tracked.seen == seen && !(tracked.is_lost && path.exists())) {
-                continue;
-            }
-
-            let is_gone = period != Period::BetweenTicks && known.is_some() && content.is_some() && !path.exists();
-            let is_lost = is_gone && !(file.is_shared && remedy::is_only_in_other_commit(path));
-            let is_whole =
-                |content: &&Vec<u8>| restrictions::is_rules(path) || Format::of(path).parse(content).is_some();
-            if let Some(content) = content.filter(is_whole).filter(|_| !is_lost) {
-                // A full disk must not keep the damage of another file from being found.
-                let _ = Version::Latest.write(&self.dir, path, content);
-            }
-            if period == Period::BetweenTicks {
-                state.loosened.remove(path);
-            }
-
-            let was_edited_outside = period != Period::Tick || known.is_none_or(|it| it.was_edited_outside);
-            state.files.insert(path.clone(), Tracked { seen, was_edited_outside, is_lost, ..Tracked::default() });
+        for file in &watched {
+            self.observe_file(state, file, contents.get(&file.file.path), period);
         }
 
         let others = changes::stamps(&self.files.others);
         let restore = state.restore.as_ref().map(|last| last.slot);
         Ok(Snapshot { watched, contents, others, restore, blame: None })
+    }
+
+    /// Errors of writes are ignored, because a full disk must not keep the damage of another file from being found.
+    fn observe_file(&self, state: &mut State, watched: &Watched, content: Option<&Vec<u8>>, period: Period) {
+        let path = &watched.file.path;
+        if period == Period::Tick && self.files.is_rule_file(path) && !state.files.contains_key(path) {
+            // The tick began without this file, which is the same as with an empty one.
+            let _ = Version::Good.write(&self.dir, path, b"");
+            state.files.insert(path.clone(), Tracked::default());
+        }
+
+        let is_known = state.files.contains_key(path);
+        let known = state.files.entry(path.clone()).or_default();
+        let seen = content.map(|content| checksum(content)).unwrap_or_default();
+        let run_bit = match &watched.role {
+            Role::Script(script) => script.run_bit(known.run_bit),
+            Role::Settings | Role::UnusedScript => RunBit::Unseen,
+        };
+
+        // A missing file has the checksum of an empty one, and a commit changes none.
+        let is_accepted = (known.is_lost && path.exists())
+            || (known.is_cut && !path.exists() && period == Period::BetweenTicks)
+            || ((known.is_lost || known.is_cut) && known.is_committed(path));
+        let has_new_mode = (run_bit == RunBit::Lost) != (known.run_bit == RunBit::Lost);
+        if is_known && known.seen == seen && !is_accepted && !has_new_mode {
+            known.run_bit = run_bit;
+            return;
+        }
+
+        let left_by_tick = content.filter(|_| is_known && period != Period::BetweenTicks);
+        let is_damaged = left_by_tick.is_some_and(|content| !path.exists() || self.is_cut(path, content))
+            && !known.is_committed(path);
+        let is_whole =
+            |content: &&Vec<u8>| guard_rails::is_codex_rules(path) || Format::of(path).parse(content).is_some();
+        if let Some(content) = content.filter(is_whole).filter(|_| !is_damaged) {
+            let _ = Version::Latest.write(&self.dir, path, content);
+        }
+        if period == Period::BetweenTicks {
+            state.loosened.remove(path);
+        }
+
+        *known = Tracked {
+            seen,
+            was_edited_outside: period != Period::Tick || !is_known || known.was_edited_outside,
+            is_lost: is_damaged && !path.exists(),
+            is_cut: is_damaged && path.exists(),
+            run_bit,
+            was_in_git: known.was_in_git,
+            ..Tracked::default()
+        };
+    }
+
+    /// Whether a file of rules has lost one at its end. Unlike JSON, such a file may still parse.
+    fn is_cut(&self, path: &Path, content: &[u8]) -> bool {
+        self.files.is_rule_file(path)
+            && Version::Latest.read(&self.dir, path).is_ok_and(|latest| {
+                latest.starts_with(content.trim_ascii_end()) && !guard_rails::lost(path, &latest, content).is_empty()
+            })
     }
 
     /// Reads the files after a tick, and finds the damage with which it ran.
@@ -245,9 +282,13 @@ impl Trial {
         self.include_loosened_files(state, &tick.before.watched);
     }
 
-    pub fn fingerprints(&self) -> Vec<Fingerprint> {
+    pub fn fingerprints(&self, state: &State) -> Vec<Fingerprint> {
         let content = |it: &Watched| (!it.file.is_state).then(|| read_settings(&it.file.path)).flatten();
-        self.files.watched(&self.dir).iter().map(|it| Fingerprint(content(it).as_deref().map(checksum))).collect()
+        self.files
+            .watched(&self.dir, state)
+            .iter()
+            .map(|it| Fingerprint(content(it).as_deref().map(checksum)))
+            .collect()
     }
 
     /// The settings files and hook scripts that differ from their copies, unless their restore has failed to help.
@@ -292,15 +333,22 @@ impl Trial {
 
         match (&watched.role, content) {
             (Role::Settings, None) => baseline.has_restrictions().then(|| Diagnosis::new(Damage::Unreadable, None)),
-            (Role::Settings, Some(content)) if tracked.is_lost && checksum(content) == tracked.seen => {
+            (Role::Settings, Some(content))
+                if (tracked.is_lost || tracked.is_cut) && checksum(content) == tracked.seen =>
+            {
                 baseline.has_restrictions().then(|| baseline.of_deleted())
             }
             (Role::Settings, Some(content)) => {
-                let ignored_for = tracked.ignored_for.as_ref().filter(|_| checksum(content) == tracked.seen);
+                let ignored_for = tracked
+                    .ignored_for
+                    .as_ref()
+                    .filter(|_| checksum(content) == tracked.seen && *content != baseline.good);
                 let ignored = ignored_for.and_then(|error| baseline.of_ignored(content, error));
                 ignored.or_else(|| baseline.diagnose(content, error)).filter(|_| path.exists())
             }
-            (Role::Script(script), Some(_)) => script.diagnose(&baseline.good),
+            (Role::Script(script), Some(_)) => {
+                script.diagnose(&baseline.good, tracked.run_bit).filter(|_| !tracked.is_committed(path))
+            }
             (Role::Script(_) | Role::UnusedScript, _) => None,
         }
     }
@@ -342,19 +390,26 @@ impl Trial {
         Some(Baseline { file, directories: &self.files.directories, good, latest })
     }
 
+    fn loses_guard_rail(&self, watched: &Watched, tracked: &Tracked, damage: Damage) -> bool {
+        let Some(baseline) = self.baseline(watched).filter(|_| !watched.file.is_state) else { return false };
+
+        match (damage, &watched.role) {
+            // The CLI refuses to work with such a file.
+            (Damage::Rejected | Damage::McpServer, _) => false,
+            // The operator may remove a restriction.
+            (Damage::Hook | Damage::Changed, _) if tracked.was_edited_outside => false,
+            (_, Role::Script(script)) => script.is_guard,
+            (Damage::Hook | Damage::Changed, _) => changed_content(watched, tracked, &baseline)
+                .is_some_and(|content| !guard_rails::lost(&watched.file.path, &baseline.good, &content).is_empty()),
+            // The CLI may go on without the whole file.
+            _ => baseline.has_restrictions(),
+        }
+    }
+
     /// Decides who may install the repaired file.
     pub(super) fn prepare(&self, watched: &Watched, tracked: &Tracked, diagnosis: Diagnosis) -> Finding {
-        let exposes = match diagnosis.damage {
-            // A CLI may ignore a file that does not parse.
-            Damage::Syntax | Damage::Ignored => {
-                self.baseline(watched).is_some_and(|baseline| baseline.has_restrictions())
-            }
-            Damage::Deleted | Damage::Unreadable | Damage::Script => true,
-            // The CLI refuses to work with such a file.
-            Damage::Rejected | Damage::McpServer => false,
-            // The operator may remove a restriction.
-            Damage::Hook | Damage::Changed => diagnosis.lacks_restriction && !tracked.was_edited_outside,
-        };
+        let exposes =
+            self.loses_guard_rail(watched, tracked, diagnosis.damage) && !tracked.is_committed(&watched.file.path);
 
         let has_hooks = matches!(watched.role, Role::Settings) && !watched.file.is_state;
         let may_loosen = diagnosis.may_loosen || (has_hooks && self.files.has_changed_guard(&watched.file, &self.dir));

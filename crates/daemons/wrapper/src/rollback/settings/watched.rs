@@ -3,7 +3,7 @@
 use super::content::read_settings;
 use super::document::Format;
 use super::hooks::{Directories, HookScript};
-use super::state::Version;
+use super::state::{State, Version};
 use crate::path_variable;
 use crate::rollback::target::Members;
 use crate::rollback::tree;
@@ -11,13 +11,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_harness::Harness;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::settings_files::{Places, SHELL_FILES, SettingsFile};
-use zeta_bft_harness::{Harness, preset};
+use zeta_bft_harness::settings_files::{Places, RuleDir, SHELL_FILES, SettingsFile};
+
+/// The most files that are read from one directory of rules.
+const MAX_RULE_FILES: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Files {
     pub settings: Vec<SettingsFile>,
+    pub rule_dirs: Vec<RuleDir>,
     /// Shell start-up files, instruction files and logins. A change of one is named, but never restored.
     pub others: BTreeSet<PathBuf>,
     pub working_dir: PathBuf,
@@ -61,6 +65,7 @@ impl Files {
             is_valid
         });
 
+        let mut rule_dirs = rule_dirs_of(own, places);
         let uid_of = |id| members.policy.subject(&SubjectName::wrapper(id)).and_then(|subject| subject.uid);
         let mut shares_working_dir = false;
         for (id, peer) in members.personas.iter().filter(|(id, _)| *id != persona) {
@@ -75,18 +80,30 @@ impl Files {
             for file in settings.iter_mut().filter(|file| theirs.iter().any(|it| it.path == file.path)) {
                 file.is_shared = true;
             }
+            let theirs = rule_dirs_of(peer, Places { working_dir, ..base });
+            for dir in rule_dirs.iter_mut().filter(|dir| theirs.iter().any(|it| it.path == dir.path)) {
+                dir.is_shared = true;
+            }
         }
 
         let shell_files = SHELL_FILES.iter().map(|name| home.join(name)).chain(path_variable("BASH_ENV"));
-        let of_cli = cli_of(own).into_iter().flat_map(|cli| [places.instructions(cli), places.logins(cli)]).flatten();
+        let of_cli =
+            own.likely_cli().into_iter().flat_map(|cli| [places.instructions(cli), places.logins(cli)]).flatten();
         let others = shell_files.chain(of_cli).collect();
         let working = Harness::of_command(&own.command).map(|_| working_dir.to_owned());
         let working_dir = working_dir.to_owned();
-        Some(Self { settings, others, working_dir, directories: Directories { home, working }, shares_working_dir })
+        Some(Self {
+            settings,
+            rule_dirs,
+            others,
+            working_dir,
+            directories: Directories { home, working },
+            shares_working_dir,
+        })
     }
 
-    /// The settings files, and the scripts that their hooks run now or ran in the good copies, which are in `store`.
-    pub fn watched(&self, store: &Path) -> Vec<Watched> {
+    /// The settings and rules, and the scripts that hooks run now or ran in the good copies, which are in `store`.
+    pub fn watched(&self, store: &Path, state: &State) -> Vec<Watched> {
         let mut scripts = BTreeMap::<PathBuf, Watched>::new();
 
         for settings in self.settings.iter().filter(|file| !file.is_state) {
@@ -101,30 +118,55 @@ impl Files {
 
                 let watched = scripts.entry(path).or_insert(unused);
                 watched.file.is_shared |= is_shared;
-                if is_used {
+                if is_used && !matches!(&watched.role, Role::Script(known) if known.is_guard) {
                     watched.role = Role::Script(script);
                 }
             }
         }
 
-        let settings = self.settings.iter().map(|file| Watched { file: file.clone(), role: Role::Settings });
-        settings.chain(scripts.into_values()).collect()
+        let settings = self.settings.iter().cloned().chain(self.rule_files(store, state));
+        settings.map(|file| Watched { file, role: Role::Settings }).chain(scripts.into_values()).collect()
+    }
+
+    /// The files in the rule directories. A deleted one is listed while a stored version has any content.
+    fn rule_files(&self, store: &Path, state: &State) -> Vec<SettingsFile> {
+        let versions = [Version::Good, Version::Latest, Version::Stricter];
+        let has_copy = |path: &Path| versions.iter().flat_map(|it| it.read(store, path)).any(|copy| !copy.is_empty());
+        let mut files = Vec::new();
+
+        for dir in &self.rule_dirs {
+            let mut paths = files_in(dir);
+            paths.extend(state.files.keys().filter(|path| dir.covers(path) && has_copy(path)).cloned());
+            paths.retain(|path| self.settings.iter().all(|file| file.path != *path));
+            files.extend(paths.into_iter().map(|path| SettingsFile {
+                path,
+                is_state: false,
+                is_shared: dir.is_shared,
+            }));
+        }
+        files
+    }
+
+    pub fn is_rule_file(&self, path: &Path) -> bool {
+        self.rule_dirs.iter().any(|dir| dir.covers(path))
     }
 
     /// Whether a hook of the good copy of `file` would not guard as it did, even if `file` were restored.
     pub fn has_changed_guard(&self, file: &SettingsFile, store: &Path) -> bool {
         let current = self.scripts_in(file, read_settings(&file.path));
 
-        self.scripts_in(file, Version::Good.read(store, &file.path).ok()).iter().any(|script| {
-            let path = script.file.path();
-            let Ok(good) = Version::Good.read(store, path) else { return false };
-            let Some(content) = read_settings(path) else { return true };
-            if !path.exists() || (content != good && script.has_syntax_error(&content)) {
-                // A script that is still in use is restored too.
-                return current.iter().all(|used| used.file.path() != path);
-            }
-            content != good
-        })
+        self.scripts_in(file, Version::Good.read(store, &file.path).ok()).iter().filter(|it| it.is_guard).any(
+            |script| {
+                let path = script.file.path();
+                let Ok(good) = Version::Good.read(store, path) else { return false };
+                let Some(content) = read_settings(path) else { return true };
+                if !path.exists() || (content != good && script.has_syntax_error(&content)) {
+                    // A script that is still in use is restored too.
+                    return current.iter().all(|used| used.file.path() != path);
+                }
+                content != good
+            },
+        )
     }
 
     /// The hook scripts that one version of a settings file names. Programs of the system are left out.
@@ -146,7 +188,7 @@ impl Files {
 }
 
 fn settings_of(persona: &PersonaSettings, places: Places<'_>) -> Vec<SettingsFile> {
-    let mut files = cli_of(persona).map(|cli| places.settings(cli)).unwrap_or_default();
+    let mut files = persona.likely_cli().map(|cli| places.settings(cli)).unwrap_or_default();
     for path in &persona.settings_files {
         if files.iter().all(|file| file.path != *path) {
             files.push(SettingsFile::edited(path.clone()));
@@ -155,6 +197,11 @@ fn settings_of(persona: &PersonaSettings, places: Places<'_>) -> Vec<SettingsFil
     files
 }
 
-fn cli_of(persona: &PersonaSettings) -> Option<Harness> {
-    persona.cli().or_else(|| preset::of_vendor(persona.vendor.as_str()))
+fn rule_dirs_of(persona: &PersonaSettings, places: Places<'_>) -> Vec<RuleDir> {
+    persona.likely_cli().map(|cli| places.rule_dirs(cli)).unwrap_or_default()
+}
+
+pub(super) fn files_in(dir: &RuleDir) -> BTreeSet<PathBuf> {
+    let entries = dir.path.read_dir().into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).filter(|path| dir.covers(path)).take(MAX_RULE_FILES).collect()
 }

@@ -6,7 +6,26 @@ use zeta_bft_published::settings_note::Damage;
 
 const RULE: &str = r#"{"permissions": {"deny": ["Bash(rm:*)"]}}"#;
 
+const CODEX_RULE: &str = "prefix_rule(\n  pattern = ['rm'],\n  decision = 'forbidden',\n)\n";
+const POLICY: &str =
+    "[[rule]]\ntoolName = 'run_shell_command'\ncommandPrefix = 'rm'\ndecision = 'deny'\npriority = 1\n";
+const GIT_INIT: &str = "git init -q; git config user.name otto; git config user.email otto@localhost; \
+                        git commit -q --allow-empty -m one; git branch bare";
+
 impl Home {
+    fn sh(&self, script: &str) -> bool {
+        Command::new("sh").args(["-ec", script]).current_dir(self.dir.path()).status().unwrap().success()
+    }
+
+    /// A home whose settings run the script `hook.sh` at `event`.
+    async fn with_hook(event: &str) -> Self {
+        let home = Self::with(JSON, "{}").await;
+        assert!(home.sh("echo 'exit 0' >hook.sh; chmod 755 hook.sh"));
+        home.write(&hooks(&["~/hook.sh"]).to_string().replace("PreToolUse", event));
+        home.work(|| {}).await;
+        home
+    }
+
     /// Whether a restriction is out of force before the next tick, and the damage that is noted.
     async fn exposure(&self) -> (bool, Option<Damage>) {
         let keeper = self.keeper().await;
@@ -146,17 +165,113 @@ async fn an_edit_that_removes_no_restriction_is_not_reported() {
 }
 
 #[tokio::test]
-async fn a_checkout_without_the_file_is_only_a_warning() {
-    let home = Home { is_shared: true, ..Home::with(JSON, RULE).await };
-    let git = "git init -q; git config user.name otto; git config user.email otto@localhost; \
-               git commit -q --allow-empty -m one; git add settings.json; git commit -qm two";
-    let run =
-        |script| Command::new("sh").args(["-ec", script]).current_dir(home.dir.path()).status().unwrap().success();
-    if !run(git) {
+async fn a_file_from_git_that_is_as_head_has_it_never_halts() {
+    let switch = "git checkout -q bare; git commit -q --allow-empty -m three";
+    for (good, script, halts, lost) in [
+        (RULE, switch, false, Some("permissions.deny")),
+        (RULE, "git rm -q settings.json; git commit -qm three", false, Some("permissions.deny")),
+        (r#"{"env": {"DISABLE_TELEMETRY": "1"}}"#, switch, false, None),
+        (RULE, "echo { >settings.json; git commit -qam three", false, None),
+        (RULE, "git rm -q settings.json", true, None),
+        (RULE, "rm -rf settings.json .git", true, None),
+    ] {
+        let home = Home { is_shared: true, ..Home::with(JSON, good).await };
+        if !home.sh(&format!("{GIT_INIT}; git add settings.json; git commit -qm two")) {
+            return testkit::skip("git is not installed");
+        }
+
+        home.work(|| assert!(home.sh(script))).await;
+        assert_eq!((home.exposure().await.0, home.loosened_keys().await.as_deref()), (halts, lost), "{script}");
+    }
+}
+
+#[tokio::test]
+async fn an_untracked_file_that_git_cleans_away_is_restored() {
+    let home = Home::with(JSON, RULE).await;
+    if !home.sh(GIT_INIT) {
         return testkit::skip("git is not installed");
     }
 
-    home.work(|| assert!(run("git checkout -q HEAD~"))).await;
-    assert_eq!(home.loosened_keys().await.as_deref(), Some("permissions.deny"));
-    assert!(!home.exposure().await.0);
+    home.work(|| assert!(home.sh("git clean -qf settings.json"))).await;
+    assert_eq!(home.exposure().await, (true, Some(Damage::Deleted)));
+    assert_eq!(home.restore(Step), RULE);
+}
+
+#[tokio::test]
+async fn only_a_hook_that_runs_before_a_tool_halts_when_its_script_cannot_start() {
+    for (event, script, expected) in [
+        ("PreToolUse", "rm hook.sh", (true, Some(Damage::Script))),
+        ("PreToolUse", "chmod -x hook.sh", (true, Some(Damage::Script))),
+        ("PostToolUse", "rm hook.sh", (false, Some(Damage::Script))),
+        ("PostToolUse", "echo true >>hook.sh", (false, None)),
+    ] {
+        let home = Home::with_hook(event).await;
+        home.work(|| assert!(home.sh(script))).await;
+        assert_eq!(home.exposure().await, expected, "{event}: {script}");
+
+        home.restore(Step);
+        assert!(home.sh("test -x hook.sh") && !home.exposure().await.0, "{event}: {script}");
+    }
+}
+
+#[tokio::test]
+async fn a_run_bit_that_the_operator_removed_comes_back_only_with_approval() {
+    let home = Home::with_hook("PreToolUse").await;
+    assert!(home.sh("chmod -x hook.sh"));
+    assert_eq!(home.stage().await, SettingsStage::AwaitsApproval);
+
+    assert!(home.sh("chmod +x hook.sh"));
+    assert_eq!(home.exposure().await, (false, None));
+}
+
+#[tokio::test]
+async fn any_file_in_a_directory_of_rules_is_restored_after_a_tick_cuts_or_deletes_it() {
+    for (name, good) in [("rules/a.rules", CODEX_RULE), ("rules/b.toml", POLICY)] {
+        for script in ["truncate -s 0 rules/*", "truncate -s 9 rules/*", "truncate -s 25 rules/*", "rm -r rules"] {
+            let home = Home::with(JSON, "{}").await;
+            let file = home.dir.path().join(name);
+            assert!(home.sh("mkdir rules"));
+            fs::write(&file, good).unwrap();
+
+            home.work(|| assert!(home.sh(script))).await;
+            assert!(home.exposure().await.0, "{name}: {script}");
+            home.restore(Step);
+            assert_eq!(fs::read_to_string(&file).unwrap(), good, "{script}");
+
+            fs::remove_file(&file).unwrap();
+            assert!(!home.exposure().await.0, "the operator may delete {name}");
+        }
+    }
+}
+
+#[test]
+fn only_a_listed_setting_is_a_guard_rail() {
+    let hook = hooks(&["guard"]).to_string();
+    let server = |settings| format!("[mcp_servers.db]\n{settings}");
+    let cases: &[(&str, &str, &str, &[&str])] = &[
+        (JSON, r#"{"general": {"disableAutoUpdate": true}}"#, r#"{"general": {"enableAutoUpdate": false}}"#, &[]),
+        (JSON, r#"{"tools": {"approvalMode": "plan"}}"#, r#"{"general": {"defaultApprovalMode": "plan"}}"#, &[]),
+        (JSON, r#"{"enabledPlugins": {"a": true}, "tools": {"useRipgrep": false}}"#, "{}", &[]),
+        (JSON, r#"{"permissions": {"allow": ["Read"]}}"#, r#"{"permissions": {"allow": ["Read", "Edit"]}}"#, &[]),
+        (JSON, r#"{"tools": {"core": ["ls"]}}"#, r#"{"tools": {"core": ["ls", "rm"]}}"#, &["tools.core"]),
+        (JSON, r#"{"sandbox": {"enabled": true}}"#, "{}", &["sandbox.enabled"]),
+        (JSON, &hook.replace("PreToolUse", "PostToolUse"), "{}", &[]),
+        (JSON, &hook, &hook.replace("Bash", "Edit|Bash"), &[]),
+        (JSON, &hook, &hook.replace("Bash", "Edit"), &["hooks.PreToolUse"]),
+        (JSON, &hook, &hook.replacen('{', r#"{"disableAllHooks": true, "#, 1), &["hooks.PreToolUse"]),
+        (TOML, "approval_policy = 'on-request'", "approval_policy = 'never'", &["approval_policy"]),
+        (TOML, "[projects.a]\ntrust_level = 'trusted'", "", &[]),
+        (TOML, &server("disabled_tools = ['drop']"), &server(""), &["mcp_servers.db.disabled_tools"]),
+        (TOML, &server("disabled_tools = ['drop']"), "", &[]),
+        (TOML, POLICY, &POLICY.replace("'rm'", "['rm', 'dd']"), &[]),
+        (TOML, POLICY, &POLICY.replace("deny", "allow"), &["rule"]),
+        ("a.rules", CODEX_RULE, r#"prefix_rule(pattern=["rm"], decision="forbidden")"#, &[]),
+        ("a.rules", CODEX_RULE, &CODEX_RULE.replace("rm", "dd"), &["prefix_rule"]),
+        ("a.rules", "# forbidden\nprefix_rule(pattern=['prompt'], decision='allow')", "", &[]),
+    ];
+
+    for (name, old, new, expected) in cases {
+        let lost = crate::rollback::settings::guard_rails::lost(name.as_ref(), old.as_bytes(), new.as_bytes());
+        assert_eq!(lost, *expected, "{old} -> {new}");
+    }
 }
