@@ -6,6 +6,7 @@
 //!
 //! [`outcomes`] runs the same world with default timings for hours or days. [`shown`] checks rule L5 over arbitrary states,
 //! and [`incidents`] rule L6 over sequences of faults. [`seal`] checks the kernel against random proposals.
+//! [`messages`] checks what the operator was last told about faults that come and go.
 //!
 //! Most seeds use cheap symbolic [`signatures`]; one in 16 of the first 10,000 uses Ed25519, and fewer after that.
 //! `--profile sim` optimises the simulator. Without it, the slow tests are ignored and fewer seeds run.
@@ -25,6 +26,7 @@ mod incidents;
 mod invariants;
 mod journal;
 mod k3s;
+mod messages;
 mod network;
 mod outcomes;
 mod probes;

@@ -8,7 +8,7 @@
 //! * `ZETA_BFT_SEED=123` runs one seed and prints its log.
 
 mod judge;
-mod node;
+pub mod node;
 mod operator;
 mod scenarios;
 mod status;

@@ -64,6 +64,7 @@ impl Probe {
             _ if unit.passes_probe() => (None, Reason::Running),
             0 => (Some(FaultClass::Unknown), Reason::Grace),
             1..FAILURES => (Some(FaultClass::Unknown), Reason::ProbeFailed),
+            _ if unit.causes.contains(&Cause::Unavailable) => (Some(FaultClass::Broken), Reason::WantsHuman),
             _ if self.has_passed => (Some(FaultClass::Broken), Reason::ProbeFailed),
             _ => (Some(FaultClass::Unknown), Reason::WantsHuman),
         }

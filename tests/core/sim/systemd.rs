@@ -44,6 +44,8 @@ pub enum Cause {
     FailsWork,
     /// A persona's quota is used up, or a service's disk is full.
     Exhausted,
+    /// A service answers its probe with 503.
+    Unavailable,
 }
 
 /// systemd's reaction when a unit's process exits by itself.
@@ -83,8 +85,9 @@ pub struct Unit {
 impl Unit {
     /// Whether a probe would pass now. A service answers until it exits or hangs, but k3s is too slow to get ready first.
     pub fn passes_probe(&self) -> bool {
-        let fails =
-            |cause: &Cause| self.kind == SubjectKind::K3s || matches!(cause, Cause::FailsWork | Cause::Exhausted);
+        let fails = |cause: &Cause| {
+            self.kind == SubjectKind::K3s || matches!(cause, Cause::FailsWork | Cause::Exhausted | Cause::Unavailable)
+        };
         self.state.main_pid.is_some() && self.breath == Responsiveness::Well && !self.causes.iter().any(fails)
     }
 

@@ -22,17 +22,17 @@ mod test_page;
 #[cfg(test)]
 mod tests;
 
+pub use dispatch::Dispatch;
 pub use link::{PageChange, Settings, WardenLink};
+pub use queue::Queue;
+pub use sent::Sent;
+pub use spool::Spool;
 pub use survey::Survey;
 
 use crate::courier::Routes;
 use crate::destination::Destination;
 use crate::notice::{Notice, Topic, Undelivered};
-use dispatch::Dispatch;
 use heartbeat::Heartbeat;
-use queue::Queue;
-use sent::Sent;
-use spool::Spool;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -249,10 +249,9 @@ impl<W: WardenLink> Task<W> {
 
         let now = now();
         let memory = spool.memory_of_this_boot();
-        self.sent.restore(now.boot, spool.alerts);
+        spool.restore(now.boot, &mut self.sent, &mut self.queue);
         self.alerter = Alerter::resume(self.settings.alerter.clone(), now, self.sent.for_alerter(now.unix_ms), memory);
 
-        self.queue.restore(spool.queue);
         self.queue.keep_only(&self.routes.all);
         self.announce_open_pages();
         self.announce_starts();
@@ -371,8 +370,12 @@ impl<W: WardenLink> Task<W> {
         self.warden.set_undelivered(undelivered.count);
         self.pager.undelivered.send_replace(undelivered);
         if self.loaded {
-            let alerts = if self.routes.all.is_empty() { Vec::new() } else { self.sent.open().cloned().collect() };
-            let bytes = Spool::new(alerts, self.queue.saved()).with_memory(self.alerter.memory()).to_bytes();
+            let mut spool = Spool::of(&self.sent, &self.queue).with_memory(self.alerter.memory());
+            if self.routes.all.is_empty() {
+                spool.alerts.clear();
+            }
+
+            let bytes = spool.to_bytes();
             if *self.saved.borrow() != bytes {
                 self.saved.send_replace(bytes);
             }

@@ -9,7 +9,7 @@ mod services;
 #[cfg(test)]
 mod tests;
 
-pub use services::Origin;
+pub use services::{Origin, alertmanager, pagerduty};
 
 use crate::destination::Destination;
 use crate::notice::{Notice, Undelivered};

@@ -40,7 +40,7 @@ fn default_policy(mode: Mode) -> Policy {
     policy
 }
 
-fn plan(seed: u64, mode: Mode) -> Plan {
+pub fn plan(seed: u64, mode: Mode) -> Plan {
     let mut plan = Plan {
         policy: default_policy(mode),
         pace: Pace::Real,

@@ -62,7 +62,7 @@ impl World {
             _ if !self.systemd.unit(subject).causes.contains(&cause) => {}
             Cause::Exits { .. } => self.crash(subject, LastExit::Code(1)),
             Cause::Hangs { .. } => self.silence(subject, Responsiveness::Silent),
-            Cause::FailsWork | Cause::Exhausted => {}
+            Cause::FailsWork | Cause::Exhausted | Cause::Unavailable => {}
         }
     }
 

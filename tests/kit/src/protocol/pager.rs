@@ -61,6 +61,8 @@ pub struct Pager {
     open: Vec<Sent>,
     /// The last page of each recently resolved problem, and when that was resolved.
     resolved: Vec<(Sent, Duration)>,
+    /// The notices since a test last took them, if it has set this.
+    pub notices: Option<Vec<Notice>>,
     pub resolutions: u64,
     pub violation: Option<String>,
 }
@@ -69,7 +71,15 @@ impl Pager {
     pub fn new(timing: Timing, fleet_wait: Duration, now: Now) -> Self {
         let settings = Settings { timing, fleet_wait, ..Settings::default() };
         let alerter = Alerter::new(settings.clone(), now);
-        Self { settings, alerter, open: Vec::new(), resolved: Vec::new(), resolutions: 0, violation: None }
+        Self {
+            settings,
+            alerter,
+            open: Vec::new(),
+            resolved: Vec::new(),
+            notices: None,
+            resolutions: 0,
+            violation: None,
+        }
     }
 
     /// Starts a new alerter from what the daemon would have saved.
@@ -108,6 +118,7 @@ impl Pager {
     pub fn poll(&mut self, now: Now, elapsed: Duration, warden: &facts::Facts) -> Vec<Sent> {
         let mut pages = Vec::new();
         for notice in self.alerter.step(now, Facts { warden, node: &NodeFacts::default() }) {
+            self.notices.iter_mut().for_each(|all| all.push(notice.clone()));
             let checked = match notice {
                 Notice::Page(page) => self.receive(page, now, elapsed, warden).map(|sent| pages.push(sent)),
                 Notice::Resolved { topics, .. } => self.resolve(&topics, elapsed, warden),

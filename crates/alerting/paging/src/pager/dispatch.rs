@@ -9,15 +9,15 @@ use zeta_bft_alerter::{Now, Page, Severity, Why};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_status::page_text::PageText;
 
-pub(super) struct Dispatch<'a> {
-    pub(super) now: Now,
-    pub(super) routes: &'a Routes,
-    pub(super) sent: &'a mut Sent,
-    pub(super) queue: &'a mut Queue,
+pub struct Dispatch<'a> {
+    pub now: Now,
+    pub routes: &'a Routes,
+    pub sent: &'a mut Sent,
+    pub queue: &'a mut Queue,
 }
 
 impl Dispatch<'_> {
-    pub(super) fn page(&mut self, page: &Page, text: PageText) {
+    pub fn page(&mut self, page: &Page, text: PageText) {
         let now_ms = self.now.unix_ms;
         let is_warning = self.routes.severities && page.severity == Severity::Warning;
 
@@ -42,7 +42,7 @@ impl Dispatch<'_> {
     }
 
     /// People get one notice, for the newest alert. A destination that tracks alerts gets one for each.
-    pub(super) fn resolved(&mut self, topics: &[Topic], ended_ms: u64) {
+    pub fn resolved(&mut self, topics: &[Topic], ended_ms: u64) {
         let trackers: Vec<_> = self.routes.resolving.iter().copied().filter(|to| to.tracks_alerts()).collect();
         for topic in topics {
             let Some(message) = self.sent.resolve(self.now.boot, topic, ended_ms) else { continue };
@@ -53,7 +53,7 @@ impl Dispatch<'_> {
         }
     }
 
-    pub(super) fn refresh_alertmanagers(&mut self) {
+    pub fn refresh_alertmanagers(&mut self) {
         for message in self.sent.take_refreshes(self.now.boot) {
             for to in receivers(&message, &self.alertmanagers()) {
                 self.queue.push_refresh(self.now.unix_ms, &message, to);

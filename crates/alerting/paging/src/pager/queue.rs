@@ -56,7 +56,7 @@ impl Delivery {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub struct Queue {
     /// All queued deliveries, oldest first.
     all: Vec<Delivery>,
     last_id: u64,
@@ -183,12 +183,12 @@ impl Queue {
         self.paused.get(&notice.destination).map_or(*due, |until| *until.max(due))
     }
 
-    pub(super) fn next_attempt(&self) -> Option<Timestamp> {
+    pub fn next_attempt(&self) -> Option<Timestamp> {
         self.ready().map(|at| self.due(at)).min()
     }
 
     /// Returns a due notice and marks it as being sent. Updates come last, and first attempts before retries.
-    pub(super) fn take_due(&mut self, now: Timestamp) -> Option<Notice> {
+    pub fn take_due(&mut self, now: Timestamp) -> Option<Notice> {
         let rank = |at: &usize| (self.all[*at].notice.is_update, self.all[*at].failures);
         let at = self.ready().filter(|at| self.due(*at) <= now).min_by_key(rank)?;
         self.all[at].sending = true;
@@ -213,7 +213,7 @@ impl Queue {
         !is_refresh && !notice.is_update && notice.ended_ms.is_none()
     }
 
-    pub(super) fn finish(&mut self, now: Timestamp, wall_ms: u64, notice: &Notice, result: Result<(), Undelivered>) {
+    pub fn finish(&mut self, now: Timestamp, wall_ms: u64, notice: &Notice, result: Result<(), Undelivered>) {
         let Some(at) = self.all.iter().position(|old| old.sending && old.shares_lane(notice)) else { return };
         let destination = notice.destination;
         let cause = &notice.topic.cause;

@@ -80,7 +80,7 @@ impl Alert {
 
 /// Sorted by the time of their last page, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Sent(Vec<Alert>);
+pub struct Sent(Vec<Alert>);
 
 impl Sent {
     pub(super) fn open(&self) -> impl Iterator<Item = &Message> {

@@ -4,8 +4,8 @@
 //! A separate task rewrites the whole file. If the file cannot be read or written, paging continues from memory.
 //! A spool that cannot be written goes to the runtime directory instead, where it survives a restart of the warden.
 
-use super::queue::Delivery;
-use super::sent::Message;
+use super::queue::{Delivery, Queue};
+use super::sent::{Message, Sent};
 use super::{Event, Pager};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{error, info};
 use zeta_bft_alerter::Memory;
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
 
@@ -24,7 +25,7 @@ const MAX_BYTES: u64 = 32 * 1024 * 1024;
 const WRITE_RETRY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Spool {
+pub struct Spool {
     version: u32,
     pub(super) alerts: Vec<Message>,
     pub(super) queue: Vec<Delivery>,
@@ -43,6 +44,15 @@ fn this_boot() -> Option<String> {
 impl Spool {
     pub(super) fn new(alerts: Vec<Message>, queue: Vec<Delivery>) -> Self {
         Self { version: VERSION, alerts, queue, memory: Memory::default(), boot: None }
+    }
+
+    pub fn of(sent: &Sent, queue: &Queue) -> Self {
+        Self::new(sent.open().cloned().collect(), queue.saved())
+    }
+
+    pub fn restore(self, now: Timestamp, sent: &mut Sent, queue: &mut Queue) {
+        sent.restore(now, self.alerts);
+        queue.restore(self.queue);
     }
 
     pub(super) fn with_memory(self, memory: Memory) -> Self {

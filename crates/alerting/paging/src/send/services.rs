@@ -104,7 +104,7 @@ pub(super) fn request(
     Ok(Request { url, headers, body })
 }
 
-fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
+pub fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
     let topic = &notice.topic;
     let mut labels = json!({
         "alertname": "ZetaBftPage",
@@ -188,7 +188,7 @@ fn telegram(notice: &Notice, url: &Url) -> Option<Value> {
 }
 
 /// Builds a PagerDuty event (Events API v2). `dedup_key` ties repeats and the resolved notice to the same alert.
-fn pagerduty(origin: Origin<'_>, notice: &Notice, routing_key: &str) -> Value {
+pub fn pagerduty(origin: Origin<'_>, notice: &Notice, routing_key: &str) -> Value {
     let topic = &notice.topic;
     // Make each test page unique, or PagerDuty would add it to the previous test's open alert.
     let test = (topic.cause == TEST).then_some(notice.id);
