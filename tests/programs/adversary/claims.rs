@@ -19,7 +19,7 @@ macro_rules! claims {
 claims![
     a_flood_grows_neither_memory_nor_the_journal_and_stops_no_repair,
     false_accusations_cause_no_repair_and_leave_no_lasting_state,
-    votes_for_both_sides_of_a_dispute_cause_a_page_and_no_repair,
+    votes_for_both_sides_of_a_dispute_cause_a_freeze_and_no_repair,
     replayed_and_mismatched_votes_are_rejected_with_the_right_reason,
     an_agent_that_reuses_a_sequence_number_loses_its_vote_until_readmitted,
     equivocation_between_warden_and_peer_is_proven_to_every_daemon,
@@ -60,11 +60,11 @@ async fn false_accusations_cause_no_repair_and_leave_no_lasting_state() {
     assert_eq!(stage.intents(), 1);
 }
 
-async fn votes_for_both_sides_of_a_dispute_cause_a_page_and_no_repair() {
+async fn votes_for_both_sides_of_a_dispute_cause_a_freeze_and_no_repair() {
     let stage = Stage::set("200ms", false).await;
     let runs = stage.runs().await;
     stage.ticks_fail(true);
-    until("otto and vera are in dispute", async || stage.pages("mutual_accusation") == 1).await;
+    until("otto and vera are in dispute", async || stage.state("otto").await == "frozen").await;
     stage.accuse(&["otto", "vera"], "BROKEN", false).await;
     for subject in ["otto", "vera"] {
         until("lior's vote has arrived", async || {
@@ -76,7 +76,7 @@ async fn votes_for_both_sides_of_a_dispute_cause_a_page_and_no_repair() {
         until("it is frozen", async || stage.state(subject).await == "frozen").await;
     }
     all_along(6, "nothing moves", async || stage.runs().await == runs).await;
-    assert_eq!((stage.intents(), stage.pages("mutual_accusation")), (0, 1));
+    assert_eq!((stage.intents(), stage.pages("mutual_accusation")), (0, 0));
     stage.ticks_fail(false);
     stage.accuse_nobody().await;
     stage.all_is_well().await;

@@ -47,6 +47,31 @@ fn each_alert_keeps_firing_in_alertmanager_until_it_is_resolved() {
     });
 }
 
+#[test]
+fn alertmanager_forwards_a_new_request_under_the_same_cause_and_resolves_nothing_early() {
+    let receiver = Webhook::new(None);
+    let alertmanager = Server::alertmanager(&receiver.url("/"));
+    let labels = |status: &str| {
+        let notified = receiver.accepted().into_iter().filter(|body| body["status"] == status);
+        notified.map(|body| body["commonLabels"].clone()).collect::<Vec<_>>()
+    };
+
+    let ladder = "[[personas.otto.ladder]]\naction = 'restart'\n";
+    let node = start(&format!("alertmanager = 'http://{}/'\n{ladder}", alertmanager.address));
+    write(&node, "error", "Error: Cannot find module");
+    wait_until("a person is asked", || labels("firing").len() == 1);
+
+    node.ask(&["release", "otto", "--reason", "test"]);
+    wait_until("the next repair fails, and a person is asked again", || labels("firing").len() == 2);
+    let mut expected = labels("firing").remove(0);
+    expected["update"] = json!("1");
+    assert_eq!(labels("firing")[1], expected);
+    stays_true(3, "nothing is resolved", || labels("resolved").is_empty());
+
+    write(&node, "error", "");
+    wait_until("both are resolved", || labels("resolved").len() == 2);
+}
+
 /// This test uses mock Alertmanagers, so that it can inspect each request.
 #[test]
 fn each_alertmanager_gets_the_resolved_notice_repeatedly_even_if_another_is_down() {

@@ -59,7 +59,7 @@ fn an_undelivered_page_survives_restarts_and_reaches_only_the_destination_that_m
     write(&node, "error", "");
     wait_until("otto works", || node.run(&["explain", "otto", "--json"]).text.contains("\"health\":\"ok\""));
     node.ask(&["release", "otto", "--reason", "test"]);
-    wait_until("it is resolved", || webhook.accepted().len() == 2 && !node.file(SPOOL).exists());
+    wait_until("it is resolved", || webhook.accepted().len() == 2 && !node.read(SPOOL).contains("topic"));
     let end = webhook.accepted().remove(1);
     assert!(
         end["status"] == "resolved" && end["started_at"] == page["started_at"] && end["ended_at"].is_string(),

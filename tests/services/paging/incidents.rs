@@ -81,3 +81,17 @@ fn a_page_whose_fault_ended_before_delivery_says_so() {
     assert!(page.starts_with("a: ended before this page was delivered: otto is blocked: not logged in"), "{page}");
     assert!(page.contains(" | Ended: 2") && page.ends_with(" | Action: none needed"), "{page}");
 }
+
+#[test]
+fn a_personas_second_fault_pages_although_only_its_error_line_differs() {
+    let webhook = Webhook::new(None);
+    let node = start(&format!("webhook = '{}'\n", webhook.url("/")));
+    for file in ["first", "second"] {
+        write(&node, "error", &format!("Error loading config {file}.json"));
+        let is_named = || texts(&webhook, "firing").last().is_some_and(|page| page.contains(&format!("{file}.json")));
+        wait_until("the last page names the file", is_named);
+    }
+
+    let reasons: Vec<_> = webhook.accepted().iter().map(|page| page["reason"].clone()).collect();
+    assert_eq!(reasons, ["setup", "setup"]);
+}

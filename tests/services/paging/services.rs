@@ -50,6 +50,7 @@ fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
     let page = message("a: otto is failing", "a: otto is failing");
     assert_eq!(page["title"], page["message"].as_str().unwrap().split(" | ").next().unwrap());
     assert!(page["message"].as_str().unwrap().contains("in observe mode"), "{page}");
+    assert!(page["message"].as_str().unwrap().ends_with(" | Cause: failing"), "{page}");
     assert!(page["message"].as_str().unwrap().contains("**größe**"), "{page}");
     assert_eq!(
         (&page["priority"], &page["content_type"], &page["attachment"]),

@@ -12,7 +12,7 @@ use zeta_bft_host::paths::with_fallback;
 use zeta_bft_host::systemd::BackendError;
 use zeta_bft_paging::courier::Courier;
 use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, Seen, Watch};
-use zeta_bft_report::client;
+use zeta_bft_report::{client, error_watch};
 
 pub(super) async fn run(pid1: &Pid1, settings: &Settings, dir: &Path) -> Infallible {
     let paths = with_fallback(settings.paths.clone());
@@ -22,7 +22,7 @@ pub(super) async fn run(pid1: &Pid1, settings: &Settings, dir: &Path) -> Infalli
     });
 
     loop {
-        tokio::time::sleep(watch.interval()).await;
+        tokio::join!(tokio::time::sleep(watch.interval()), error_watch::run(settings, watch.interval()));
         if let Ok(current) = config::load(&paths) {
             watch.set_routes(current.page.routes());
         }

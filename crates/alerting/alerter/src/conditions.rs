@@ -11,6 +11,7 @@ use super::notice::Topic;
 use super::rules::Rule;
 use super::time::Moment;
 use std::time::Duration;
+use zeta_bft_core::protocol::warden::facts::SubjectFacts;
 
 /// Everything that one step knows.
 #[derive(Clone, Copy)]
@@ -25,6 +26,11 @@ pub(super) struct Context<'a> {
 impl Context<'_> {
     pub(super) fn interval(self) -> Duration {
         self.settings.timing.page_interval
+    }
+
+    /// Whether a subject that works has run this long without a crash.
+    pub(super) fn has_run_for(self, subject: &SubjectFacts, time: Duration) -> bool {
+        subject.runs.since().is_none_or(|since| self.now.since_boot_time(since) >= time)
     }
 
     /// Limits a wait to `page_interval`, so that a first page never takes longer than a repeat.

@@ -33,7 +33,7 @@ pub struct NodeFacts {
     pub is_starting: bool,
     /// The open alerts about warnings that no quorum of agents has ruled out.
     pub unchecked: BTreeSet<Topic>,
-    /// The latest error line of each crashed unit, by subject.
+    /// The latest error line of each crashed unit or failing persona, by subject.
     pub error_lines: BTreeMap<String, ErrorDigest>,
     /// A digest of the models' answers, for each open alert that has any.
     pub diagnoses: BTreeMap<Topic, u64>,
@@ -46,6 +46,8 @@ pub struct Listed {
     pub subject: Option<String>,
     /// Tells it from other problems of its cause.
     pub key: Option<String>,
+    /// What it is about now, such as a file. Another is a change.
+    pub part: Option<String>,
     pub is_error: bool,
     /// In Unix milliseconds.
     pub since_ms: Option<u64>,

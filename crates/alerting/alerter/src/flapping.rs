@@ -2,16 +2,39 @@
 //!
 //! Each return of a fault within `page_interval` multiplies that time by [`FACTOR`], up to `page_interval`. A flapping
 //! problem thus pages at most five times in its first hour, and then hourly. Another fault starts over.
+//!
+//! A subject that came and went before its page, or was in a crash loop, must also stay up [`MARGIN`] times as long as
+//! it did then.
 
 use super::conditions::Context;
 use super::rules::CALM;
 use super::time::Moment;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use zeta_bft_core::protocol::warden::facts::Fault;
+use zeta_bft_core::protocol::warden::facts::{Fault, SubjectFacts};
 
 const FACTOR: u32 = 6;
+const MARGIN: u32 = 2;
 /// After this many resolutions within `page_interval`, every fault counts as a return.
 const MAX_DISTINCT: usize = 12;
+
+/// What the end of an open problem must outlast. It is saved, because the next warden has seen none of it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Calm {
+    /// The result of [`Flapping::calm`].
+    pub(super) for_returns: Duration,
+    pub(super) good_spell: Duration,
+    pub(super) loop_run: Duration,
+}
+
+impl Calm {
+    pub(super) fn has_passed(self, context: Context<'_>, over_since: Moment, subject: Option<&SubjectFacts>) -> bool {
+        let for_spells = context.limit(self.good_spell.saturating_mul(MARGIN));
+        context.now.since(over_since) >= self.for_returns.max(for_spells)
+            && subject.is_none_or(|subject| context.has_run_for(subject, self.loop_run.saturating_mul(MARGIN)))
+    }
+}
 
 #[derive(Clone, Debug)]
 struct Resolution {
@@ -27,7 +50,7 @@ pub(super) struct Flapping(Vec<Resolution>);
 impl Flapping {
     pub(super) fn note(&mut self, context: Context<'_>, fault: Option<Fault>, calm: Duration) {
         self.0.retain(|earlier| context.now.since(earlier.at) < context.interval());
-        self.0.push(Resolution { at: context.now, fault, calm });
+        self.0.push(Resolution { at: context.now, fault, calm: calm.max(CALM) });
     }
 
     /// The calm time for a problem that pages now.
@@ -40,6 +63,6 @@ impl Flapping {
         };
 
         let before = recent().filter(is_return).map(|earlier| earlier.calm).max();
-        before.map_or(CALM, |calm| (calm * FACTOR).min(context.interval().max(CALM)))
+        before.map_or(CALM, |calm| calm.saturating_mul(FACTOR).min(context.interval().max(CALM)))
     }
 }

@@ -1,22 +1,19 @@
 //! One problem from its first sign to its resolved notice.
 
 use super::conditions::{self, Condition, Context, Readiness};
-use super::flapping::Flapping;
+use super::downtime::{CATCH_UP, Downtime};
+use super::flapping::{Calm, Flapping};
 use super::notice::{Notice, Page, Severity, Topic, Why};
 use super::rules::{CALM, Case, End};
-use super::time::{Moment, Now};
+use super::time::Moment;
 use super::told::{MIN_FAULT, Told, Trouble};
 use super::waits::Waits;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use zeta_bft_core::protocol::policy::page_after;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{Health, Next, SubjectFacts};
-
-/// How long agents get to report, after the warden has started or the missing voters have returned.
-const CATCH_UP: Duration = Duration::from_secs(60);
-/// The same if the voters were missing too briefly for a page.
-const SHORT_CATCH_UP: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -51,43 +48,29 @@ pub(super) struct Alert {
 pub(super) struct Group {
     /// When the problem began. While an alert is open, neither a hold nor a stop changes it.
     pub(super) since: Option<Moment>,
-    /// When it began according to an earlier warden, until this one has seen it end.
-    pub(super) inherited: Option<Moment>,
-    /// Whether the subject has only been [`Health::Unseen`] since then, so that it may have worked all along.
-    pub(super) was_only_unseen: bool,
-    /// When the page's wait began, in Unix milliseconds, if `inherited` now shows the time of a later crash.
-    pub(super) waiting_since_ms: Option<u64>,
+    /// Empty unless the group is a subject's.
+    pub(super) downtime: Downtime,
     /// The newest page comes last.
     pub(super) alerts: Vec<Alert>,
     pub(super) told: Told,
     /// When the last alerts were resolved, and their topics.
     pub(super) resolved: Option<(Moment, Vec<Topic>)>,
     waits: Waits,
-    /// How long the problem must be over before it is resolved.
-    calm: Duration,
+    pub(super) calm: Calm,
     flapping: Flapping,
-    /// When the subject was last [`Health::Unseen`], or working after a page, and how long the agents then get to report.
-    unseen: Option<(Moment, Duration)>,
-    working_since: Option<Moment>,
-    recoveries: Option<u32>,
 }
 
 impl Group {
     pub(super) fn new(now: Moment) -> Self {
         Self {
             since: None,
-            inherited: None,
-            was_only_unseen: false,
-            waiting_since_ms: None,
+            downtime: Downtime::default(),
             alerts: Vec::new(),
             told: Told::default(),
             resolved: None,
             waits: Waits::new(now),
-            calm: CALM,
+            calm: Calm::default(),
             flapping: Flapping::default(),
-            unseen: None,
-            working_since: None,
-            recoveries: None,
         }
     }
 
@@ -120,26 +103,12 @@ impl Group {
 
     pub(super) fn is_worth_keeping(&self, context: Context<'_>) -> bool {
         let may_flap = self.resolved.as_ref().is_some_and(|(at, _)| context.now.since(*at) < context.interval());
-        self.is_open() || self.since.is_some() || !self.waits.is_empty() || may_flap
+        self.is_open() || self.since.is_some() || !self.waits.is_empty() || !self.downtime.past.is_empty() || may_flap
     }
 
-    /// The start of the subject's present outage.
-    pub(super) fn outage_start(&self, subject: &SubjectFacts) -> Option<Moment> {
-        let outage = subject.outage?;
-        let start = Now { boot: outage.since, unix_ms: outage.since_ms }.into();
-        Some(self.inherited.filter(|_| outage.is_inherited).unwrap_or(start))
-    }
-
-    /// Whether the subject's page no longer waits for anything (rule L5). A longer `grace` that the operator wrote
-    /// extends the time while the subject starts.
-    pub(super) fn is_overdue(&self, context: Context<'_>, subject: &SubjectFacts) -> bool {
-        let Some(start) = self.outage_start(subject) else { return false };
-        let patience = page_after(&context.settings.timing).max(subject.start_grace.unwrap_or_default());
-
-        let has_passed = |(since, time): (Moment, Duration)| context.now.since(since) >= context.limit(time);
-        let have_agents_reported = has_passed((context.started, CATCH_UP)) && self.unseen.is_none_or(has_passed);
-        let is_failing = subject.health == Health::Down || (subject.health == Health::Unproven && have_agents_reported);
-        is_failing && context.now.since(start) >= patience
+    /// When the problem began, if that was before this warden started.
+    fn inherited(&self, context: Context<'_>) -> Option<Moment> {
+        self.since.filter(|since| since.is_before(context.started))
     }
 
     pub(super) fn step(
@@ -150,7 +119,7 @@ impl Group {
         notices: &mut Vec<Notice>,
     ) {
         // An earlier warden may have done most of a problem's wait. Some is left, because much is amiss after a start.
-        let inherited = self.inherited.filter(|_| subject.is_none());
+        let inherited = self.inherited(context).filter(|_| subject.is_none());
         let waited = inherited.map_or(Duration::ZERO, |since| context.now.since(since));
         self.waits.count(context, conditions, |condition| waited.min(condition.rule.wait.saturating_sub(CATCH_UP)));
         match subject {
@@ -158,64 +127,50 @@ impl Group {
             None => self.follow_problem(context, conditions),
         }
 
-        let is_outage = subject.is_some_and(|it| it.health == Health::Down || self.is_overdue(context, it));
+        let is_outage = subject.is_some_and(|it| it.health == Health::Down || self.downtime.is_overdue(context, it));
         let trouble = Trouble { is_outage, fault: subject.and_then(|subject| subject.fault) };
-        let line = subject.and_then(|subject| context.facts.node.error_lines.get(subject.name.as_str()));
         let needs_person = conditions.iter().any(|condition| self.told.would_ask(condition));
-        self.told.observe(context.now, trouble, needs_person, line.copied().filter(|_| is_outage));
+        self.told.observe(context.now, trouble, needs_person);
+        if let Some(subject) = subject.filter(|_| is_outage) {
+            self.follow_error_line(context, subject);
+        }
 
         notices.extend(self.resolve(context, conditions, subject));
-        notices.extend(self.page(context, conditions).map(Notice::Page));
+        notices.extend(self.page(context, conditions, subject).map(Notice::Page));
         notices.extend(self.update(context));
     }
 
     fn follow_subject(&mut self, context: Context<'_>, subject: &SubjectFacts) {
-        let now = context.now;
-        self.follow_blindness(context, subject);
-
-        let start = self.outage_start(subject);
-        let is_working = matches!(subject.health, Health::Works | Health::Recovering);
-        if subject.health == Health::Unseen {
-            let was_paged = start.is_some_and(|start| now.since(start) >= page_after(&context.settings.timing));
-            self.unseen = Some((now, if was_paged { CATCH_UP } else { SHORT_CATCH_UP }));
-        } else if is_working && self.is_open() {
-            // A fix often ends with a reload of systemd, which hides every unit for a moment.
-            self.unseen = Some((now, CATCH_UP));
-        }
-
         // After a boot, a broken unit may run for a moment before the core has seen any fault.
-        self.working_since = is_working.then(|| self.working_since.unwrap_or(now));
-        let has_worked = subject.health == Health::Works && self.working_since.is_some_and(|at| now.since(at) >= CALM);
-        let has_recovered = self.recoveries.replace(subject.recoveries).is_some_and(|it| it != subject.recoveries);
-
-        if self.since.is_some() && (has_worked || has_recovered) {
-            self.since = None;
+        let has_worked = subject.recoveries > 0 || context.has_run_for(subject, CALM);
+        if subject.health == Health::Works && has_worked && self.since.take().is_some() {
             self.told.end_outage();
         }
+        self.calm.loop_run = subject.runs.loop_run().unwrap_or(self.calm.loop_run);
+
+        let start = self.downtime.start();
         let is_stopped_by_repair = matches!(subject.health, Health::Stopped { .. }) && subject.next != Next::Nothing;
         self.since = if self.is_open() || is_stopped_by_repair { self.since.or(start) } else { start };
-        self.inherited.take_if(|_| subject.outage.is_none_or(|outage| !outage.is_inherited));
     }
 
-    /// The core dates a crash that follows mere blindness from the crash, and lets the page's wait go on. It cannot do
-    /// that for an inherited start, because it does not know whether the earlier warden saw a fault.
-    fn follow_blindness(&mut self, context: Context<'_>, subject: &SubjectFacts) {
-        let has_crashed = subject.health == Health::Down && context.facts.warden.blindness.is_some();
-        let crash = subject.outage.filter(|_| has_crashed && self.was_only_unseen);
-        if let Some((inherited, crash)) = self.inherited.as_mut().zip(crash) {
-            self.waiting_since_ms = Some(std::mem::replace(&mut inherited.unix_ms, crash.since_ms));
-        }
+    /// A CLI words one fault in many ways. Its line shows another only after a recovery, or if it names a setting.
+    fn follow_error_line(&mut self, context: Context<'_>, subject: &SubjectFacts) {
+        let Some(line) = context.facts.node.error_lines.get(subject.name.as_str()) else { return };
+        let has_returned = self.paged_at().is_some_and(|at| at.is_before(self.began()));
+        let names_setting = subject.fault.is_some_and(|fault| fault.reason == Reason::Setup);
 
-        self.was_only_unseen = subject.health == Health::Unseen && (self.was_only_unseen || self.since.is_none());
+        self.told.lines.observe(*line, subject.kind == SubjectKind::Unit || has_returned || names_setting);
     }
 
     fn follow_problem(&mut self, context: Context<'_>, conditions: &[Condition]) {
+        // The group may be that of a subject which is no longer configured.
+        self.downtime = Downtime::default();
+
         let Some(condition) = conditions.first() else {
             // What an earlier warden saw may take a while to be listed again.
-            let may_return = self.inherited.is_some() && context.now.since(context.started) < CATCH_UP;
+            let may_return = self.inherited(context).is_some() && context.now.since(context.started) < CATCH_UP;
             if !self.is_open() && self.waits.is_empty() && !may_return {
                 self.since = None;
-                self.inherited = None;
             }
             return;
         };
@@ -223,7 +178,6 @@ impl Group {
         let has_returned = self.has_ended_alert();
         let known = self.since.filter(|_| !has_returned).unwrap_or(context.now);
         self.since = Some(condition.since.map_or(known, |stated| known.earlier(stated)));
-        self.inherited = None;
     }
 
     /// Resolves the alerts that are over, once all of them have been so for long enough.
@@ -242,7 +196,8 @@ impl Group {
 
         let over = || self.alerts.iter().filter_map(|alert| Some((alert.over_since?, &alert.topic)));
         let is_calm = |(since, topic): (Moment, &Topic)| {
-            now.since(since) >= self.calm.max(case_of(topic).rule(context.settings).calm)
+            now.since(since) >= case_of(topic).rule(context.settings).calm
+                && self.calm.has_passed(context, since, subject)
         };
         let ended_ms = over().map(|(since, _)| since.unix_ms).max()?;
         if !over().all(is_calm) || subject.is_some_and(|subject| subject.health != Health::Works) {
@@ -254,7 +209,7 @@ impl Group {
         if !self.is_open() {
             self.since = None;
             self.waits.forget(&topics);
-            self.flapping.note(context, self.told.trouble.fault, self.calm);
+            self.flapping.note(context, self.told.trouble.fault, std::mem::take(&mut self.calm).for_returns);
             self.told.close(conditions);
         }
         Some(Notice::Resolved { topics, ended_ms })
@@ -269,12 +224,15 @@ impl Group {
         is_ready && !condition.is_silenced && (!condition.is_event || self.told.is_new_request(condition))
     }
 
-    fn page(&mut self, context: Context<'_>, conditions: &[Condition]) -> Option<Page> {
+    fn page(&mut self, context: Context<'_>, conditions: &[Condition], subject: Option<&SubjectFacts>) -> Option<Page> {
         let now = context.now;
         let (why, condition) = self.choose(context, conditions)?;
         self.told.note(context, why, condition, conditions);
         if matches!(why, Why::First | Why::Changed) {
-            self.calm = self.flapping.calm(context, self.told.trouble.fault);
+            self.calm.for_returns = self.flapping.calm(context, self.told.trouble.fault);
+        }
+        if why == Why::First {
+            self.calm.good_spell = self.downtime.longest_good_spell();
         }
 
         // Without news there is no new alert either, whatever has become of the repair.
@@ -289,7 +247,7 @@ impl Group {
 
         // A subject that a step has stopped or held has no outage, but its later pages must give the same start.
         let since = self.began();
-        if self.working_since.is_none() {
+        if subject.is_none_or(|subject| !matches!(subject.health, Health::Works | Health::Recovering)) {
             self.since = Some(since);
         }
         Some(Page { topic, why, severity, since_ms: since.unix_ms, needs_person: condition.needs_person })

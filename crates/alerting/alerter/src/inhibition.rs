@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::Runs;
 
 /// The kubelet keeps `DiskPressure` for 5 minutes after space is freed, and a persona stays blocked until its next tick.
 const DISK_AFTERMATH: Duration = Duration::from_mins(10);
@@ -87,6 +88,7 @@ fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condi
         (PageCause::NoQuorum, PageCause::NoVote) if source.subject.is_none() => {}
         (_, PageCause::TicksFail | PageCause::Credential | PageCause::CheckFails) if is_outage => {}
         (PageCause::Environment, PageCause::Settings) if is_outage && is_about_damage => {}
+        (_, PageCause::CrashesOften) if is_outage => return Some(Runs::WINDOW),
         _ if is_outage && is_node_warning => return Some(K3S_AFTERMATH),
         // The request quotes the warnings that were listed when it was sent.
         (PageCause::RunbookApproval, _) if is_same_subject && is_node_warning => {

@@ -5,18 +5,19 @@
 //! form one *group*, and any other problem is a group by itself. The rules for a group are:
 //!
 //! 1. The first condition that has lasted for its [wait](waits) pages, unless another group's page
-//!    [inhibits](inhibition) it. A subject that is not shown to work has such a condition after 5 minutes (rule L5 in
-//!    docs/protocol.md).
+//!    [inhibits](inhibition) it. A subject that is not shown to work has such a condition after 5 minutes of
+//!    [downtime] (rule L5 in docs/protocol.md).
 //! 2. A further page needs [news](told): the fault's cause has changed, the severity has risen, or a person is asked
 //!    for something new. Changed causes are bounded (rule L6).
 //! 3. Without news, the last page is repeated at its interval.
 //! 4. Once there is evidence that the problem is over, and a [calm time](flapping) has passed, one notice resolves all its alerts.
-//!    Silence, a hold, a stop or a restart of the warden is no such evidence.
+//!    Silence, a hold, a stop, a reboot or a restart of the warden is no such evidence.
 //!
 //! What the operator was told outlasts a restart: see [`Memory`].
 
 pub mod compat;
 mod conditions;
+mod downtime;
 mod facts;
 mod flapping;
 mod group;
@@ -57,7 +58,7 @@ impl Alerter {
     pub fn step(&mut self, now: Now, facts: Facts<'_>) -> Vec<Notice> {
         let now = Moment::from(now);
         let context = conditions::Context { now, started: self.started, settings: &self.settings, facts };
-        let mut observations = observation::observe(context, &self.groups);
+        let mut observations = observation::observe(context, &mut self.groups);
         observations.sort_by_key(inhibition::rank);
         inhibition::share_waits(context, &mut observations, &self.groups);
 
@@ -102,11 +103,5 @@ impl Alerter {
             _ => None,
         };
         self.groups.iter().filter_map(start).collect()
-    }
-
-    /// When the problem behind an open alert ended, in Unix milliseconds. `None` while it may last.
-    pub fn ended_ms(&self, topic: &Topic) -> Option<u64> {
-        let alert = self.groups.get(&Key::of(topic))?.alerts.iter().find(|alert| alert.topic == *topic)?;
-        Some(alert.over_since?.unix_ms)
     }
 }

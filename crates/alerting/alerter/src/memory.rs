@@ -3,7 +3,9 @@
 //! The open alerts are saved with their texts, as every release has done. [`Memory`] adds the rest, and may be missing.
 
 use super::Alerter;
+use super::downtime::{PastSpell, Spell};
 use super::facts::Settings;
+use super::flapping::Calm;
 use super::group::{Alert, Group, Key};
 use super::notice::{Severity, Topic};
 use super::time::{Moment, Now};
@@ -41,10 +43,20 @@ struct Saved {
     since_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     was_only_unseen: bool,
+    /// When the page's wait began, if `since_ms` is the time of a later crash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     waiting_since_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    spells: Vec<SavedSpell>,
     /// `None` until the problem has paged.
     told: Option<SavedPages>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct SavedSpell {
+    began_ms: u64,
+    ended_ms: u64,
+    has_paged: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +73,7 @@ struct SavedPages {
     changes_in_outage: usize,
     quoted_lines: BTreeSet<u64>,
     line_pages: usize,
+    calm: Calm,
 }
 
 impl Memory {
@@ -71,15 +84,21 @@ impl Memory {
     /// Call this after a reboot, which gives each problem that has not paged its whole wait again.
     pub fn forget_waits(&mut self) {
         self.0.retain(|saved| saved.told.is_some());
+        self.0.iter_mut().for_each(|saved| saved.spells.clear());
     }
 }
 
 impl Alerter {
     pub fn memory(&self) -> Memory {
         let is_saved = |group: &Group| {
-            group.is_open() || group.inherited.is_some() || group.age().is_some_and(|age| age >= MIN_SAVED)
+            group.is_open() || !group.downtime.past.is_empty() || group.age().is_some_and(|age| age >= MIN_SAVED)
         };
         let save_change = |(fault, at): &(Option<Fault>, Moment)| (fault.map(|fault| fault.to_string()), at.unix_ms);
+        let save_spell = |it: &PastSpell| SavedSpell {
+            began_ms: it.began.unix_ms,
+            ended_ms: it.ended.unix_ms,
+            has_paged: it.has_paged,
+        };
         let save = |(key, group): (&Key, &Group)| {
             let told = group.is_open().then(|| SavedPages {
                 is_outage: group.told.trouble.is_outage,
@@ -92,10 +111,18 @@ impl Alerter {
                 changes_in_outage: group.told.changes_in_outage,
                 quoted_lines: group.told.lines.quoted.clone(),
                 line_pages: group.told.lines.pages,
+                calm: group.calm,
             });
             let since_ms = group.since.map(|since| since.unix_ms);
-            let waiting_since_ms = group.waiting_since_ms.filter(|_| group.inherited.is_some());
-            Saved { group: key.clone(), since_ms, was_only_unseen: group.was_only_unseen, waiting_since_ms, told }
+            let spell = group.downtime.present;
+            Saved {
+                group: key.clone(),
+                since_ms,
+                was_only_unseen: spell.is_some_and(|spell| spell.was_only_unseen),
+                waiting_since_ms: spell.map(|spell| spell.began.unix_ms).filter(|began_ms| Some(*began_ms) < since_ms),
+                spells: group.downtime.past.iter().map(save_spell).collect(),
+                told,
+            }
         };
         Memory(self.groups.iter().filter(|(_, group)| is_saved(group)).map(save).collect())
     }
@@ -117,7 +144,7 @@ impl Alerter {
 impl Group {
     fn inherit_start(&mut self, now: Moment, since_ms: Option<u64>) {
         self.since = since_ms.map(|since_ms| now.at_unix_ms(since_ms));
-        self.inherited = self.since;
+        self.downtime.present = self.since.map(|since| Spell::new(since, since.unix_ms, false));
     }
 
     fn adopt(&mut self, now: Moment, open: OpenAlert) {
@@ -134,15 +161,22 @@ impl Group {
 
     fn recall(&mut self, now: Moment, saved: Saved) {
         self.inherit_start(now, saved.since_ms);
-        self.was_only_unseen = saved.was_only_unseen;
-        self.waiting_since_ms = saved.waiting_since_ms;
-        if let Some((since, waiting_since_ms)) = self.since.zip(saved.waiting_since_ms) {
-            self.since = Some(now.at_unix_ms(waiting_since_ms).shown_as(since.unix_ms));
-            self.inherited = self.since;
+        if let Some(spell) = &mut self.downtime.present {
+            spell.was_only_unseen = saved.was_only_unseen;
+            spell.began = saved.waiting_since_ms.map_or(spell.began, |began_ms| now.at_unix_ms(began_ms));
+            self.since = self.downtime.start();
         }
+
+        let spell = |SavedSpell { began_ms, ended_ms, has_paged }| PastSpell {
+            began: now.at_unix_ms(began_ms),
+            ended: now.at_unix_ms(ended_ms),
+            has_paged,
+        };
+        self.downtime.past = saved.spells.into_iter().map(spell).collect();
 
         let Some(told) = saved.told.filter(|_| self.is_open()) else { return };
 
+        self.calm = told.calm;
         self.told.trouble = Trouble { is_outage: told.is_outage, fault: told.fault.as_deref().and_then(Fault::parse) };
         self.told.asked_in = told.needs_person.then_some(0);
         self.told.was_repairing = told.was_repairing;

@@ -23,17 +23,31 @@ impl Topic {
         PageCause::from_word(&self.cause)
     }
 
+    pub fn has_same_subject(&self, other: &Self) -> bool {
+        self.subject.is_some() && self.subject == other.subject
+    }
+
     pub fn subject_or_node(&self) -> &str {
         self.subject.as_deref().unwrap_or("node")
     }
 }
 
 /// A page's severity, on a node that has `page_severities` on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Severity {
     /// It can wait for working hours.
     Warning,
     Critical,
+}
+
+impl Severity {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +78,7 @@ pub enum Why {
     First,
     /// The fault has another cause, or a further node of the fleet is missing.
     Changed,
-    /// A crashed unit has another error line.
+    /// A crashed unit or a failing persona has another error line.
     ErrorLine,
     Worse,
     /// A person must act, or is asked for something new.

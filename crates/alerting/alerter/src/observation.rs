@@ -1,9 +1,10 @@
 //! Sorts the conditions into groups.
 
 use super::conditions::{Condition, Context, of_node, of_subject};
+use super::downtime::Downtime;
 use super::group::{Group, Key};
 use std::collections::BTreeMap;
-use zeta_bft_core::protocol::warden::facts::{Health, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::SubjectFacts;
 
 /// One group's part of the facts.
 pub(super) struct Observation<'a> {
@@ -14,8 +15,8 @@ pub(super) struct Observation<'a> {
     pub(super) subject: Option<&'a SubjectFacts>,
 }
 
-/// One observation for each group that exists, or that the facts begin.
-pub(super) fn observe<'a>(context: Context<'a>, groups: &BTreeMap<Key, Group>) -> Vec<Observation<'a>> {
+/// One observation for each group that exists, or that the facts begin. It brings each subject's downtime up to date.
+pub(super) fn observe<'a>(context: Context<'a>, groups: &mut BTreeMap<Key, Group>) -> Vec<Observation<'a>> {
     let mut all: BTreeMap<_, _> = groups.keys().map(|key| (key.clone(), (Vec::new(), None))).collect();
     for condition in of_node(context) {
         let (conditions, _) = all.entry(Key::Problem(condition.topic.clone())).or_default();
@@ -26,13 +27,17 @@ pub(super) fn observe<'a>(context: Context<'a>, groups: &BTreeMap<Key, Group>) -
 
     for subject in &context.facts.warden.subjects {
         let key = Key::Subject(subject.name.to_string());
-        let group = groups.get(&key);
-        let is_overdue = group.is_some_and(|group| group.is_overdue(context, subject));
+        if subject.outage.is_some() {
+            groups.entry(key.clone()).or_insert_with(|| Group::new(context.now));
+        }
+        if let Some(group) = groups.get_mut(&key) {
+            group.downtime.follow(context, subject, !group.alerts.is_empty());
+        }
 
-        let start = group.and_then(|group| group.outage_start(subject));
-        let conditions = of_subject(context, subject, start, is_overdue);
-        let is_quiet = conditions.is_empty() && (subject.outage.is_none() || subject.health == Health::Works);
-        if group.is_some() || !is_quiet {
+        let downtime = groups.get(&key).map(|group| &group.downtime);
+        let is_overdue = downtime.is_some_and(|downtime| downtime.is_overdue(context, subject));
+        let conditions = of_subject(context, subject, downtime.and_then(Downtime::start), is_overdue);
+        if downtime.is_some() || !conditions.is_empty() {
             all.insert(key, (conditions, Some(subject)));
         }
     }

@@ -7,6 +7,7 @@ use super::notice::Severity;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::Runs;
 
 /// No error waits longer than this for its page.
 pub const ERROR_WAIT: Duration = Duration::from_mins(5);
@@ -16,6 +17,8 @@ pub const CALM: Duration = Duration::from_secs(10);
 const VENDOR_WAIT: Duration = Duration::from_mins(4);
 /// How long voters may disagree. One may probe later than the others, or may have just started.
 pub(crate) const MAX_DISAGREEMENT: Duration = Duration::from_secs(60);
+/// Longer than the default `pair_freeze`, which ends by itself.
+const FREEZE_WAIT: Duration = Duration::from_secs(70);
 /// How long an operator's stop explains a subject.
 const STOP_LIFE: Duration = Duration::from_hours(1);
 
@@ -100,6 +103,8 @@ impl Case<'_> {
         match self.cause {
             PageCause::TooSlow => Duration::from_mins(3),
             PageCause::PostsUnstaffed => Duration::from_mins(1),
+            // A new warden needs this long to count them again.
+            PageCause::CrashesOften => Runs::WINDOW,
             _ => CALM,
         }
     }
@@ -133,7 +138,8 @@ impl Case<'_> {
             PageCause::PagesUndelivered | PageCause::Other => Row(Critical, ERROR_WAIT, Hourly, Unlisted),
             PageCause::TooSlow => Row(Warning, minutes(3), Daily, Unlisted),
             PageCause::Journal | PageCause::JournalWaits => Row(Critical, AT_ONCE, Hourly, Warden),
-            PageCause::MassAccusation | PageCause::MutualAccusation => Row(Warning, AT_ONCE, Hourly, Warden),
+            PageCause::MassAccusation | PageCause::MutualAccusation => Row(Warning, FREEZE_WAIT, Hourly, Warden),
+            PageCause::Dissent => Row(Warning, MAX_DISAGREEMENT, Daily, Warden),
 
             // What the agents find on a node that still works.
             PageCause::Credential | PageCause::K3sConfig => Row(Warning, minutes(1), Daily, Checked),
@@ -195,6 +201,7 @@ impl Case<'_> {
             PageCause::NoVote => of_subject(Critical, ERROR_WAIT),
             // The agents cannot see any unit while systemd reloads.
             PageCause::Unconfirmed => of_subject(Warning, minutes(1)),
+            PageCause::CrashesOften => Row(Warning, AT_ONCE, Daily, Unlisted),
             PageCause::StillStopped => Row(Warning, STOP_LIFE, Daily, Warden),
 
             // Runbooks.

@@ -39,12 +39,30 @@ impl Moment {
         Self { boot_ns: self.boot_ns - i128::from(age_ms) * 1_000_000, unix_ms: self.unix_ms - age_ms }
     }
 
+    /// The earlier moment that had this time of the boot.
+    pub(super) fn at_boot_time(self, boot: Timestamp) -> Self {
+        Now { boot, unix_ms: self.unix_ms.saturating_sub(millis(self.since_boot_time(boot))) }.into()
+    }
+
+    pub(super) fn plus(self, time: Duration) -> Self {
+        let ms = millis(time);
+        Self { boot_ns: self.boot_ns + i128::from(ms) * 1_000_000, unix_ms: self.unix_ms.saturating_add(ms) }
+    }
+
+    pub(super) const fn is_before(self, other: Self) -> bool {
+        self.boot_ns < other.boot_ns
+    }
+
     /// The same moment for waits, with another time for display.
     pub(super) const fn shown_as(self, unix_ms: u64) -> Self {
         Self { unix_ms, ..self }
     }
 
     pub(super) fn earlier(self, other: Self) -> Self {
-        if other.boot_ns < self.boot_ns { other } else { self }
+        if other.is_before(self) { other } else { self }
     }
+}
+
+pub(super) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

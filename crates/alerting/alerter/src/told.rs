@@ -46,8 +46,6 @@ impl Trouble {
 pub(super) struct Told {
     /// What the last page was about.
     pub(super) trouble: Trouble,
-    /// Whether the subject has recovered since that page.
-    is_over: bool,
     /// The round in which the last page said that a person must act, if it did.
     pub(super) asked_in: Option<u32>,
     /// Whether the last page said that zeta-bft is repairing the subject.
@@ -64,7 +62,7 @@ pub(super) struct Told {
     needs_person_since: Option<Moment>,
 }
 
-/// The error lines of one outage. Most programs exit with 1 whatever the cause, so only these tell their faults apart.
+/// The error lines of one open page. Most programs exit with 1 whatever the cause, so only these tell their faults apart.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lines {
     /// When the last page went out that was not a repeat. The first line that is read after it is the one it quoted.
@@ -84,17 +82,17 @@ impl Lines {
         self.pages = pages;
     }
 
-    fn observe(&mut self, read: ErrorDigest) {
+    pub(super) fn observe(&mut self, read: ErrorDigest, may_be_news: bool) {
         let is_after_page = |at: Moment| at.since_boot_time(Timestamp::from_nanos(read.read_ns)).is_zero();
         if self.latest == Some(read) || !self.paged_at.is_some_and(is_after_page) {
             return;
         }
 
         let is_steady = self.latest.replace(read).is_some_and(|previous| previous.digest == read.digest);
-        if !std::mem::replace(&mut self.has_first, true) {
+        if !std::mem::replace(&mut self.has_first, true) || (!may_be_news && self.quoted.len() < MAX_REMEMBERED) {
             self.quoted.insert(read.digest);
         }
-        self.unquoted = Some(read.digest).filter(|digest| is_steady && !self.quoted.contains(digest));
+        self.unquoted = Some(read.digest).filter(|digest| may_be_news && is_steady && !self.quoted.contains(digest));
     }
 }
 
@@ -104,7 +102,7 @@ impl Told {
         self.lines.paged_at = Some(now);
     }
 
-    pub(super) fn observe(&mut self, now: Moment, trouble: Trouble, needs_person: bool, line: Option<ErrorDigest>) {
+    pub(super) fn observe(&mut self, now: Moment, trouble: Trouble, needs_person: bool) {
         let same = self
             .seen
             .filter(|(seen, _)| !trouble.is_news_after(*seen) && seen.fault.is_some() == trouble.fault.is_some());
@@ -114,28 +112,26 @@ impl Told {
         // A fault, or its detail, may be learned after its page.
         if trouble.is_outage && !self.has_changed(trouble) {
             self.trouble.fault = trouble.fault.or(self.trouble.fault);
-            self.is_over = false;
         }
-        line.into_iter().for_each(|read| self.lines.observe(read));
     }
 
+    /// The quoted lines stay, because the next fault may come while the page is still open.
     pub(super) fn end_outage(&mut self) {
-        self.is_over = self.trouble.is_outage;
         self.changes_in_outage = 0;
-        self.lines = Lines::default();
+        self.lines.unquoted = None;
     }
 
     /// Forgets what matters only while an alert is open. An event stays told, because the facts may still have it.
     pub(super) fn close(&mut self, present: &[Condition]) {
         self.end_outage();
+        self.lines = Lines::default();
         self.requests.retain(|request| present.iter().any(|it| it.is_event && it.request.as_ref() == Some(request)));
         self.parts.clear();
         self.diagnosis = None;
     }
 
-    /// After a recovery, a fault counts as the same only if all that is known of it is.
     fn has_changed(&self, trouble: Trouble) -> bool {
-        if self.is_over { trouble != self.trouble } else { trouble.is_news_after(self.trouble) }
+        trouble.is_news_after(self.trouble)
     }
 
     pub(super) fn is_new_request(&self, condition: &Condition) -> bool {
@@ -156,7 +152,7 @@ impl Told {
         let has_lasted = |since, time| context.now.since(since) >= context.limit(time);
         let (trouble, since) = self.seen?;
         let is_other_fault = self.has_changed(trouble) && has_lasted(since, MIN_FAULT);
-        let has_new_part = condition.parts.iter().any(|part| !self.parts.contains(part));
+        let has_new_part = !self.parts.is_empty() && condition.parts.iter().any(|part| !self.parts.contains(part));
         // While no subject can be judged, the node's own page asks for a person.
         let is_new_need = self.would_ask(condition)
             && context.facts.warden.blindness.is_none()
@@ -192,7 +188,6 @@ impl Told {
             self.changes.push((trouble.fault, now));
             self.changes_in_outage = self.changes_in_outage.saturating_add(1);
             self.trouble = trouble;
-            self.is_over = false;
         }
         self.asked_in = paged.needs_person.then_some(paged.round);
         self.was_repairing = paged.repair == Repair::UnderWay && !paged.needs_person;

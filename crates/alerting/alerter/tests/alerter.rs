@@ -3,16 +3,16 @@
 use std::time::Duration;
 use zeta_bft_alerter::rules::AWAITS_APPLY;
 use zeta_bft_alerter::{Alerter, ErrorDigest, Facts, Listed, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Topic};
-use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitContext, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::fixture::{persona, subject};
 use zeta_bft_core::protocol::statement::{ActionKind, Outcome};
-use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{
-    self as core, Blindness, Fault, Fleet, Health, JournalFault, Next, Obstacle, Outage, Outlook, Restarts, Setback,
-    SetbackKind, SubjectFacts, Vote,
+    self as core, Blindness, Fault, Fleet, Health, JournalFault, Next, Obstacle, Outage, Outlook, Restarts, Runs,
+    Setback, SetbackKind, SubjectFacts, Vote,
 };
 use zeta_bft_core::protocol::warden::gate::{Absence, FleetAlert};
 
@@ -56,6 +56,7 @@ fn working(name: &str, kind: SubjectKind) -> SubjectFacts {
         setbacks: Vec::new(),
         orders: 0,
         restarts: None,
+        runs: Runs::default(),
         start_grace: None,
         needs_runbook: false,
     }
@@ -78,6 +79,7 @@ fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> Listed {
         },
         subject,
         key,
+        part: None,
         is_error: false,
         since_ms: None,
         is_due_to_hold: false,
@@ -188,7 +190,11 @@ impl Bench {
     }
 
     fn reads_line(&mut self, digest: u64) -> &mut Self {
-        self.node.error_lines.insert("db".into(), ErrorDigest { digest, read_ns: at(self.second).boot.as_nanos() });
+        self.reads_line_of("db", digest)
+    }
+
+    fn reads_line_of(&mut self, name: &str, digest: u64) -> &mut Self {
+        self.node.error_lines.insert(name.into(), ErrorDigest { digest, read_ns: at(self.second).boot.as_nanos() });
         self.run(15)
     }
 
@@ -298,9 +304,9 @@ fn a_blocked_subject_pages_once_the_agents_agree_on_the_cause_or_after_a_minute(
 #[test]
 fn a_vendors_outage_pages_only_if_it_lasts_and_is_not_held() {
     let mut bench = Bench::new();
-    bench.is_blocked("otto", Reason::VendorDown).run(239).recovers("otto").run(1);
+    bench.is_blocked("otto", Reason::VendorDown).run(239).recovers("otto").run(241);
     bench.is_blocked("otto", Reason::VendorDown).run(241);
-    assert_eq!((bench.last_since(), &bench.sent[..]), (240, &["480 environment".to_owned()][..]));
+    assert_eq!((bench.last_since(), &bench.sent[..]), (480, &["720 environment".to_owned()][..]));
 
     let mut bench = Bench::new();
     bench.is_blocked("otto", Reason::VendorDown).run(100).with("otto", |otto| otto.is_held = true).run(HOUR);
@@ -691,4 +697,68 @@ fn a_further_node_of_the_fleet_pages_once_it_has_been_missing_as_long() {
     bench.misses(&[("a", 0, 1)]).run(400).misses(&[("a", 0, 1), ("b", 400, 1)]).run(100);
     bench.misses(&[("a", 0, 1), ("c", 500, 1)]).run(400).restart_warden().run(400);
     assert_eq!(bench.sent, ["300 fleet_stale", "800 fleet_stale"]);
+}
+
+#[test]
+fn the_wait_runs_backwards_in_a_good_spell_and_the_end_must_outlast_it_although_the_warden_restarts() {
+    let mut bench = Bench::new();
+    for _ in 0..5 {
+        bench.fails("db", EXIT_1, Next::Step).run(150).recovers("db").run(5).restart_warden().run(25);
+    }
+    assert_eq!(bench.run(600).sent, ["450 still_down", "955 end of still_down"]);
+}
+
+#[test]
+fn after_a_long_outage_a_restart_does_not_page_but_a_relapse_soon_does() {
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, Next::Step).run(1000).recovers("db").run(100);
+    bench.fails("db", EXIT_1, Next::Step).run(15).recovers("db").run(85).fails("db", EXIT_2, Next::Step).run(100);
+    bench.recovers("db").run(20);
+    assert_eq!(bench.sent, ["300 still_down", "1010 end of still_down", "1290 still_down", "1310 end of still_down"]);
+}
+
+#[test]
+fn a_failed_job_works_again_only_after_a_good_run() {
+    let run = |number, activity, has_finished_run| {
+        let incarnation = Incarnation { invocation: InvocationId([number; 16]), ..Incarnation::default() };
+        let unit = UnitState { activity, ..UnitState::never_started(incarnation) };
+        let context = UnitContext { is_job: true, has_finished_run, ..UnitContext::default() };
+        move |db: &mut SubjectFacts| db.runs.observe(Timestamp::ZERO, &unit, &context)
+    };
+
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, GIVEN_UP).run(100).recovers("db");
+    // A reboot, and then a failure that is reset.
+    bench.restart_warden().with("db", run(0, Activity::Active, false)).run(100);
+    bench.with("db", run(1, Activity::Failed, true)).with("db", run(1, Activity::Active, true)).run(100);
+
+    bench.with("db", run(2, Activity::Active, true)).run(20);
+    assert_eq!(bench.sent, ["0 ladder_spent", "310 end of ladder_spent"]);
+}
+
+#[test]
+fn a_personas_other_error_line_is_news_after_a_recovery_or_about_its_settings() {
+    let cases = [(Reason::Auth, 0, 2, 1), (Reason::Auth, 5, 2, 2), (Reason::Setup, 0, 2, 2), (Reason::Setup, 5, 1, 1)];
+    for (reason, worked, line, pages) in cases {
+        let mut bench = Bench::new();
+        bench.is_blocked("otto", reason).run(1).reads_line_of("otto", 1).recovers("otto").run(worked);
+        bench.is_blocked("otto", reason).reads_line_of("otto", line).reads_line_of("otto", line);
+        assert_eq!(bench.sent.len(), pages, "{reason}, {worked} s, line {line}");
+    }
+}
+
+#[test]
+fn another_damaged_file_is_news_while_the_first_page_waits_to_resolve() {
+    let damaged =
+        |file: &str| [Listed { part: Some(file.into()), ..listed("settings", Some("otto"), Some("damaged")) }];
+    let mut bench = Bench::new();
+    bench.list(damaged("a")).run(100).list([]).run(5).list(damaged("b")).run(100);
+    assert_eq!(bench.sent, ["10 settings", "109 settings"]);
+}
+
+#[test]
+fn frequent_crashes_are_no_second_page_for_an_outage() {
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, RETRYING).list([listed("crashes_often", Some("db"), None)]).run(100).recovers("db");
+    assert_eq!(bench.run(HOUR).sent, ["0 ladder_spent", "110 end of ladder_spent"]);
 }

@@ -58,7 +58,7 @@ pub(crate) fn target_of(page: &Topic, node: &Overview) -> Option<Target> {
         | PageCause::TicksFail => true,
         PageCause::CopiedAside | PageCause::LeftStopped => true,
         // These are about the means of watching the subject.
-        PageCause::Credential | PageCause::CheckFails | PageCause::Equivocation => false,
+        PageCause::Credential | PageCause::CheckFails | PageCause::Equivocation | PageCause::Dissent => false,
         _ => matches!(found.health, Health::Failing | Health::Blocked),
     };
     is_failing.then(|| Target { subject: subject.name.clone(), workload: None })

@@ -1,4 +1,4 @@
-//! The file in which the page unit leaves a digest of each crashed unit's error line for the warden.
+//! The file in which the page unit leaves a digest of each failing subject's error line for the warden.
 //!
 //! The warden thus sees no log text and opens no connection. The page command can write the file too, but could cause
 //! only the few pages that a changed line may.
@@ -25,5 +25,8 @@ pub(crate) fn load(paths: &Paths) -> BTreeMap<String, ErrorDigest> {
 pub fn save(paths: &Paths, subject: &str, digest: ErrorDigest) -> io::Result<()> {
     let mut all = load(paths);
     all.insert(subject.to_owned(), digest);
+
+    // Under `up`, nothing else makes this directory.
+    std::fs::create_dir_all(paths.run().join("page"))?;
     file(paths).write(&all)
 }

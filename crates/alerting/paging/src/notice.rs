@@ -7,6 +7,7 @@
 use crate::destination::Destination;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use zeta_bft_alerter::Severity;
 use zeta_bft_backend::page::Page;
 use zeta_bft_status::outage::Outage;
 use zeta_bft_status::page_text::Field;
@@ -47,6 +48,13 @@ pub struct Notice {
     /// Whether the page's severity is `warning` instead of `critical`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_warning: bool,
+    /// The severity of each earlier page of this alert that news has replaced, oldest first. Alertmanager and PagerDuty
+    /// notify only of a new alert, so they have one for each. All stay open until the problem ends.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaced: Vec<Severity>,
+    /// The headline of another page about the subject, which this resolved notice leaves open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub still_open: Option<String>,
     /// The models' answers, as further fields of the text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diagnosis: Option<String>,
@@ -73,6 +81,8 @@ impl Notice {
             started_ms: now_ms,
             ended_ms: None,
             is_warning: false,
+            replaced: Vec::new(),
+            still_open: None,
             diagnosis: None,
             is_update: false,
         }
@@ -85,7 +95,7 @@ impl Notice {
     }
 
     pub fn severity(&self) -> &'static str {
-        if self.is_warning { "warning" } else { "critical" }
+        if self.is_warning { Severity::Warning } else { Severity::Critical }.as_str()
     }
 
     pub fn status(&self) -> &'static str {

@@ -346,10 +346,7 @@ impl<W: WardenLink> Task<W> {
         if self.heartbeat.take_due(clock::now(), self.routes.heartbeat_interval) {
             self.start_heartbeat();
         }
-        while let Some(mut notice) = self.queue.take_due(clock::now()) {
-            let over_ms = notice.over_ms.or_else(|| self.alerter.ended_ms(&notice.topic));
-            notice.over_ms = over_ms.filter(|_| self.queue.is_news(&notice));
-
+        while let Some(notice) = self.queue.take_due(clock::now()) {
             let pager = self.pager.clone();
             let courier = self.settings.courier.clone();
             tokio::spawn(async move {

@@ -57,7 +57,7 @@ pub fn for_obstacle(obstacle: Obstacle, persona: &str, site: &Site) -> String {
     format!("{fix} Ticks are retried; to get one right after the fix, {}.", systemctl("restart", persona, site))
 }
 
-fn log(subject: &str, site: &Site) -> String {
+pub(crate) fn log(subject: &str, site: &Site) -> String {
     match site.unit(subject) {
         Some(unit) => format!("`journalctl -u {unit}`"),
         None if site.on_systemd => "the journal of its unit".to_owned(),

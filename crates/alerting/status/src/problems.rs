@@ -24,6 +24,7 @@
 
 pub mod collectors;
 pub mod committee;
+pub(crate) mod crashes;
 pub mod disk;
 pub mod executor;
 pub mod fleet;
@@ -97,6 +98,8 @@ closed_set!(
         NoGoodTick = "no_good_tick",
         /// Most of the persona's recent ticks failed, but never enough in a row for a repair.
         TicksFail = "ticks_fail",
+        /// The unit has often crashed, but never stayed down.
+        CrashesOften = "crashes_often",
         /// A configured credential fails, or a certificate expires soon.
         Credential = "credential",
         /// The persona's ticks have failed since its CLI or its settings changed.
@@ -197,6 +200,8 @@ pub struct Problem {
     /// Distinguishes this problem from others of the same kind and subject, so that each has its own start time and
     /// page.
     pub key: Option<String>,
+    /// What the problem is about now, such as a file. Another is news for an open page. Only the warden has it.
+    pub part: Option<String>,
     /// Whether the workload that `key` names is in a crash loop.
     pub is_crash_loop: bool,
 }
@@ -220,6 +225,7 @@ impl Problem {
             is_due_to_hold: false,
             is_normal_at_start: false,
             key: None,
+            part: None,
             is_crash_loop: false,
         }
     }

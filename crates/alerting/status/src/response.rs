@@ -46,6 +46,9 @@ impl Response {
         let Some(facts) = facts else { return shown };
 
         let mut response = Self { attention: Some(attention(scene, facts)), ..shown.with_next(scene, facts) };
+        if facts.runs.awaits_good_run() && facts.outage.is_some() && facts.needs_person() {
+            response = response.adding_step("Only a successful run of the job closes its page; a reboot does not.");
+        }
         facts.setbacks.iter().for_each(|setback| response.add_setback(facts, &setback.kind));
 
         if facts.setbacks.iter().any(|setback| matches!(setback.kind, SetbackKind::RunbookFailed { .. })) {
@@ -93,7 +96,7 @@ impl Response {
                     .with_step(progress::wait_for_result(name.as_str()))
             }
             Next::RunbookApproval { names, because } => self.with_offer(scene, names, because.as_deref()),
-            Next::Paused { by, outlook } => self.with_pause(*by, *outlook),
+            Next::Paused { by, outlook } => self.with_pause(scene, *by, *outlook),
             Next::NoRepair(obstacle) => obstacles::describe(self, scene, obstacle),
         }
     }
@@ -122,7 +125,7 @@ impl Response {
     }
 
     /// The view shows when the next attempt is due, but not whose it is, or why there is none.
-    fn with_pause(self, by: HeldBy, outlook: Outlook) -> Self {
+    fn with_pause(self, scene: Scene<'_>, by: HeldBy, outlook: Outlook) -> Self {
         let why = if by == HeldBy::Budget { "the budget is spent" } else { "no repair step is left" };
         match outlook {
             Outlook::SystemdRestarts(_) => {
@@ -130,6 +133,13 @@ impl Response {
             }
             Outlook::NoBudget(limit) => {
                 self.with_repair(format!("repairs paused: {why}. No restart is retried: {limit}"))
+            }
+            Outlook::Retry(_) if scene.subject.state != StateName::Held && scene.found.health != Health::Ok => {
+                self.with_repair("restarts have not helped so far; another is being tried")
+            }
+            // The next step says what a person must do.
+            Outlook::NeedsOperator if scene.found.health == Health::Failing => {
+                self.with_repair(format!("repairs paused: {why}"))
             }
             Outlook::Retry(_) | Outlook::Refill(_) | Outlook::NeedsOperator => self,
         }

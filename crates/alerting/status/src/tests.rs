@@ -434,6 +434,7 @@ fn facts_with(next: Next) -> Facts {
         setbacks: Vec::new(),
         orders: 0,
         restarts: None,
+        runs: Default::default(),
         start_grace: None,
         needs_runbook: false,
         vote: None,

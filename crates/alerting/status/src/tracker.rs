@@ -3,7 +3,7 @@
 
 use super::Background;
 use super::overview::Overview;
-use super::problems::{Kind, Problem, Severity, committee, fleet, slowness, unchecked};
+use super::problems::{Kind, Problem, Severity, committee, crashes, fleet, slowness, unchecked};
 use super::results::Results;
 use super::site::Site;
 use std::collections::BTreeMap;
@@ -127,6 +127,7 @@ impl Tracker {
         let surveyed = state.surveyed.as_deref().unwrap_or_default();
         problems.extend_from_slice(surveyed);
         problems.extend(fleet::of_reports(&state.facts, surveyed, state.site.on_systemd));
+        problems.extend(crashes::problems(&state.facts, &state.site));
         problems.extend(state.warnings.iter().chain(&state.unchecked).cloned());
         for subject in &view.subjects {
             let spent = spent_budget(subject, at).or_else(|| state.daily_limits.get(&subject.name).copied());

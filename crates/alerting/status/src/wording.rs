@@ -204,7 +204,7 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
         _ if progress::is_under_way(subject) => "a runbook is in progress. See `zeta-bft runbooks`".to_owned(),
         StateName::Healthy | StateName::Operator => return None,
         StateName::Suspect => format!("collecting votes for {class}: {} cast, {threshold} needed", subject.votes.len()),
-        StateName::Challenged => format!("checking {class} again before a repair{left}"),
+        StateName::Challenged => format!("checking {class} again before a repair"),
         StateName::Certified if subject.reason.as_deref() == Some(WAITS_FOR_SLOT) => {
             format!("{class} confirmed; waiting for a fleet slot. See `zeta-bft fleet`")
         }
@@ -215,10 +215,10 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
         StateName::Settling | StateName::Unconfirmed if observing => {
             format!("{step} would have run for {class}, but the mode is observe")
         }
-        StateName::Acting => format!("running {step} for {class}{left}"),
-        StateName::Settling => format!("{step} ran for {class}; checking whether it helped{left}"),
+        StateName::Acting => format!("running {step} for {class}"),
+        StateName::Settling => format!("{step} ran for {class}; it is not yet known to have helped"),
         StateName::Unconfirmed => format!("{step} ran for {class}; no quorum has confirmed the result yet"),
-        StateName::Reconciling => format!("the warden restarted during a repair and is checking its result{left}"),
+        StateName::Reconciling => "the warden restarted during a repair and is checking its result".to_owned(),
         StateName::Frozen => "only crashes are repaired for now, because the host itself may be at fault".to_owned(),
         StateName::Held => match subject.held_by {
             Some(Known(HeldBy::Ladder)) => format!("repairs paused: no repair step is left. {outlook}"),

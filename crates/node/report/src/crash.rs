@@ -5,11 +5,13 @@
 mod port;
 mod quote;
 pub mod service;
+mod usual;
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_host::clock;
 use zeta_bft_host::tools::{Limits, journalctl, systemctl};
 
 /// How many of a run's last log entries are searched for its error line.
@@ -27,8 +29,10 @@ const SIGTERM: i32 = 15;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Run {
     pub(crate) subject: String,
-    /// systemd's invocation id, for a unit that is down. `None` selects the last run that failed.
+    /// systemd's invocation id. `None` selects the last run that failed.
     pub(crate) invocation: Option<String>,
+    /// When the subject's outage began, in Unix milliseconds.
+    pub(crate) since_ms: Option<u64>,
 }
 
 /// All text is masked.
@@ -61,7 +65,10 @@ pub(crate) async fn read(settings: &Settings, run: &Run) -> Option<Crash> {
 
     let (failed, crash) = last_failure(unit, run.invocation.as_deref()).await.unzip();
     let invocation = run.invocation.clone().or(failed)?;
-    let log = log(unit, &invocation).await;
+    let mut log = log(unit, &invocation).await;
+    if policy.kind == SubjectKind::Unit && !log.text.is_empty() {
+        log.usual = usual::lines(unit, run.since_ms.unwrap_or_else(clock::unix_ms)).await;
+    }
 
     let crash = crash.unwrap_or_default();
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
@@ -113,6 +120,8 @@ struct Log {
     text: String,
     /// systemd's warnings about the run, without those that it logs for every failure.
     warnings: Vec<String>,
+    /// What the unit also logged while it last worked.
+    usual: String,
 }
 
 /// Matching the unit too keeps a caller from reading any other unit's log.
@@ -135,7 +144,7 @@ async fn log(unit: &str, invocation: &str) -> Log {
             [format!("--since={}", at(began.saturating_sub(SLACK_US))), format!("--until={}", at(ended + SLACK_US))];
         text = own_lines(unit, &span).await;
     }
-    Log { text, warnings }
+    Log { text, warnings, ..Log::default() }
 }
 
 async fn own_lines(unit: &str, filters: &[String]) -> String {
@@ -146,7 +155,7 @@ async fn own_lines(unit: &str, filters: &[String]) -> String {
 /// The run's own errors, or else systemd's reason, or else the last line of a run that failed.
 fn error_line(log: &Log, crash: &Crash, kind: &SubjectKind) -> Option<String> {
     // A killed process had no chance to log the cause.
-    let text = if crash.signal == Some(SIGKILL) { "" } else { &log.text };
+    let text = if crash.signal == Some(SIGKILL) { "" } else { &usual::without(&log.text, &log.usual) };
     // k3s and our own daemons log errors that they survive, and end with the one that they do not.
     let errors = if *kind == SubjectKind::Unit { quote::first_errors(text) } else { quote::last_error(text) };
 

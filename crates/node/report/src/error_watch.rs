@@ -1,21 +1,22 @@
-//! Reads the error lines of crashed plain units between their pages, so that the pager notices a change of cause.
+//! Reads the error lines of crashed plain units and failing personas between their pages, so that the pager notices a
+//! change of cause.
 
 use crate::{Reader, client, sources};
 use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::policy::{KindName, SubjectKind};
+use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_status::health::{self, Health};
 
 const READ_INTERVAL: Duration = Duration::from_secs(15);
+const TICKS_LIMIT: Duration = Duration::from_secs(2);
 
-/// Reads at intervals for at most `period`, and returns as soon as no crashed unit has an error line. Each read leaves
-/// its digest for the warden. Only the page unit may call this.
+/// Reads at intervals for at most `period`, and returns as soon as no such subject has an error line. Each read leaves
+/// its digest for the warden. Only the page unit and `up` may call this.
 pub async fn run(settings: &Settings, period: Duration) {
-    let has_units = settings.policy.subjects.values().any(|subject| subject.kind == SubjectKind::Unit);
-    if !has_units || settings.page.destinations().is_empty() {
+    if settings.page.destinations().is_empty() {
         return;
     }
 
@@ -32,21 +33,35 @@ pub async fn run(settings: &Settings, period: Duration) {
     let _ = tokio::time::timeout(period, rounds).await;
 }
 
-/// Whether [`run`] would have a unit to read.
+/// Whether [`run`] would have a subject to read.
 pub fn is_due(view: &QuorumView) -> bool {
-    view.subjects.iter().any(|subject| may_have_crashed(view, subject))
+    view.subjects.iter().any(|subject| may_have_crashed(view, subject) || has_unnamed_fault(view, subject))
 }
 
 /// Returns whether any error line was found.
 async fn read_all(settings: &Settings) -> bool {
-    let Some(view) = client::quorum(&settings.paths).await else { return false };
+    let Some(overview) = client::overview(&settings.paths).await else { return false };
 
     let mut has_found = false;
-    for subject in view.subjects.iter().filter(|subject| may_have_crashed(&view, subject)) {
-        let crash = sources::crash(Reader::Page { since_ms: None }, settings, subject, READ_INTERVAL).await;
-        has_found |= crash.is_some_and(|crash| crash.error_line.is_some());
+    for subject in &overview.view.subjects {
+        let reader = Reader::Page { since_ms: overview.of_subject(&subject.name).and_then(|problem| problem.since_ms) };
+        if may_have_crashed(&overview.view, subject) {
+            let crash = sources::crash(reader, settings, subject, READ_INTERVAL).await;
+            has_found |= crash.is_some_and(|crash| crash.error_line.is_some());
+        } else if has_unnamed_fault(&overview.view, subject) {
+            let ticks = sources::ticks(reader, &settings.paths, subject, TICKS_LIMIT).await;
+            has_found |= ticks.is_some_and(|ticks| ticks.error_line.is_some());
+        }
     }
     has_found
+}
+
+/// Whether a persona's ticks fail with a reason that many faults share.
+fn has_unnamed_fault(view: &QuorumView, subject: &SubjectView) -> bool {
+    let found = health::assess(view, subject);
+    subject.kind == KindName::Persona
+        && matches!(found.health, Health::Failing | Health::Blocked)
+        && matches!(found.reason, Some(Reason::Setup | Reason::TickFailed | Reason::CliBroken))
 }
 
 /// Whether a plain unit has crashed, or has not worked since it was started again.

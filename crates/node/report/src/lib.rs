@@ -43,6 +43,7 @@ closed_set!(
         WayBack = "Way back",
         Since = "Since",
         Error = "Error",
+        Log = "Log",
         Exit = "Exit",
         Port = "Port",
         Ticks = "Ticks",
@@ -61,6 +62,8 @@ closed_set!(
 /// How long a crash explains a unit that runs again, but is not seen to work.
 const CRASH_LIFE_MS: u64 = 60_000;
 
+const NO_LINE: &str = "no new error in the journal; the service may have a log file of its own";
+
 /// The reader of a report, which decides what it may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
@@ -71,6 +74,12 @@ pub enum Reader {
     },
     /// A brief goes to the vendors, so it gets nothing from the log of a crashed unit.
     Brief,
+}
+
+impl Reader {
+    const fn since_ms(self) -> Option<u64> {
+        if let Self::Page { since_ms } = self { since_ms } else { None }
+    }
 }
 
 /// A subject's health with its details. The serialised fields are part of `explain --json`.
@@ -86,6 +95,9 @@ pub struct Report {
     /// The subject's last error line. The text is untrusted, and has already passed through
     /// [`zeta_bft_untrusted::line`].
     pub error_line: Option<String>,
+    /// For a page: what the journal adds to a failing probe, or that it has no error.
+    #[serde(skip)]
+    pub log: Option<String>,
     /// The exit code of the last failed tick or of the crashed process.
     pub exit_code: Option<i32>,
     pub signal: Option<i32>,
@@ -141,7 +153,7 @@ impl Report {
         let found = health::assess(view, subject);
         let settings = zeta_bft_config::load(paths).ok();
         let policy = settings.as_ref().map(|settings| Arc::clone(&settings.policy));
-        let paged_since_ms = if let Reader::Page { since_ms } = reader { since_ms } else { None };
+        let paged_since_ms = reader.since_ms();
 
         let has_exited = subject.pid.is_none() && !found.is_from_probe(subject);
         let is_down = has_exited && matches!(found.health, Health::Failing | Health::Blocked);
@@ -178,7 +190,7 @@ impl Report {
         let (overview, receipts, ticks, observations, exit, crash, is_frozen, down_since) = tokio::join!(
             client::within(limit, client::overview(paths)),
             receipts,
-            sources::ticks(paths, subject, limit),
+            sources::ticks(reader, paths, subject, limit),
             sources::observations(paths, subject, limit),
             exit,
             crash,
@@ -195,6 +207,7 @@ impl Report {
             report.since_ms = ticks.failing_since_ms.filter(|_| has_fault);
             report.add_ticks(&ticks.state, ticks.error_line, zeta_bft_host::clock::now());
         }
+        let has_no_line = crash.as_ref().is_some_and(|it| it.error_line.is_none());
         report.add_crash(
             exit,
             if is_down || is_looping { crash } else { crash.and_then(|it| of_earlier_run(it, subject)) },
@@ -237,6 +250,17 @@ impl Report {
         };
         if has_finding || findings::is_datastore_damaged(view, &report.looks) {
             report.add_agreed_finding(view);
+        }
+
+        if let Some((settings, since_ms)) = settings.as_ref().zip(paged_since_ms)
+            && subject.kind == KindName::Unit
+        {
+            report.log = if has_finding && !is_down {
+                let run = sources::running(settings, subject, since_ms).await;
+                run.map(|run| run.error_line.map_or(NO_LINE.to_owned(), |line| zeta_bft_untrusted::quoted(&line)))
+            } else {
+                (has_no_line && report.exit_code.is_some_and(|code| code != 0)).then(|| NO_LINE.to_owned())
+            };
         }
 
         report.add_listed(found, &problems);
@@ -392,6 +416,7 @@ impl Report {
             (Label::WayBack, self.changes.as_ref().map(|changes| changes.way_back.clone())),
             (Label::Since, self.since_ms.map(|ms| wording::since(ms, zeta_bft_host::clock::unix_ms()))),
             (Label::Error, error),
+            (Label::Log, self.log.clone()),
             (Label::Exit, exit),
             (Label::Port, self.port_holder.clone()),
             (Label::Ticks, self.ticks()),

@@ -44,6 +44,11 @@ pub fn headline(notice: &Notice) -> String {
 /// What a resolved notice says. For an outage it names no cause, because the page got its own only at delivery.
 /// `is_guarded` says whether the subject is still configured: removing it resolves its pages too.
 pub fn resolution(notice: &Notice, ended_ms: u64, is_guarded: bool) -> String {
+    let still_open = notice.still_open.as_ref().map(|open| format!("{SEPARATOR}Still open: {}", masked(open)));
+    what_ended(notice, ended_ms, is_guarded) + &still_open.unwrap_or_default()
+}
+
+fn what_ended(notice: &Notice, ended_ms: u64, is_guarded: bool) -> String {
     let lasted = span(Duration::from_secs(ended_ms.saturating_sub(since_ms(notice)).div_ceil(1000)));
     let Some((name, outage)) = notice.topic.subject.as_ref().zip(notice.outage.as_ref()) else {
         return format!("ended after {lasted}. Was: {}", headline(notice));
@@ -182,7 +187,9 @@ impl Report {
     /// The details, as fields of a page. Text from the subject or from a single agent is untrusted, so it is put in
     /// quotes.
     fn page_fields(&self) -> impl Iterator<Item = Field> {
-        self.lines().into_iter().map(|(label, text)| {
+        // These describe a persona that works.
+        let lines = self.lines().into_iter().filter(|(label, _)| !matches!(label, Label::Idle | Label::Hint));
+        lines.map(|(label, text)| {
             let text = match (label, &self.error_line) {
                 (Label::Error, Some(line)) => quoted(line),
                 (Label::Check, _) => quoted(&text),

@@ -40,13 +40,22 @@ pub(super) struct TickReport {
     pub failing_since_ms: Option<u64>,
 }
 
-pub(super) async fn ticks(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<TickReport> {
+pub(super) async fn ticks(reader: Reader, paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<TickReport> {
     let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == KindName::Persona)?;
+    let read_ns = clock::now().as_nanos();
     let response = within(limit, client::ticks(paths, &persona)).await?;
 
     // Mask secrets again: the wrapper runs as the persona's user and is not trusted.
     let error_line = response.error_line.as_deref().map(untrusted::line);
+    if let Some(line) = error_line.as_deref().filter(|_| matches!(reader, Reader::Page { .. })) {
+        leave_digest(paths, subject, line, read_ns);
+    }
     Some(TickReport { error_line, failing_since_ms: response.failing_since_ms, state: response.try_into().ok()? })
+}
+
+fn leave_digest(paths: &Paths, subject: &SubjectView, line: &str, read_ns: u64) {
+    // A page must go out even if this fails. The next read tries again.
+    let _ = error_digests::save(paths, &subject.name, ErrorDigest { digest: fingerprint::of(line), read_ns });
 }
 
 /// Asks the agents about k3s or another watched service. The answers are sorted by persona.
@@ -97,7 +106,7 @@ pub(super) async fn crash(
         return None;
     }
     let invocation = subject.pid.is_none().then(|| subject.incarnation.clone());
-    let run = Run { subject: subject.name.clone(), invocation };
+    let run = Run { subject: subject.name.clone(), invocation, since_ms: reader.since_ms() };
 
     match reader {
         Reader::Operator => within(limit, crash::read(settings, &run)).await,
@@ -106,14 +115,19 @@ pub(super) async fn crash(
             let crash = within(CRASH_READER_LIMIT, crash::service::ask(&settings.paths, &run)).await?;
 
             if let Some(line) = crash.error_line.as_deref().filter(|_| subject.kind == KindName::Unit) {
-                // A page must go out even if this fails. The next read tries again.
-                let digest = ErrorDigest { digest: fingerprint::of(line), read_ns };
-                let _ = error_digests::save(&settings.paths, &subject.name, digest);
+                leave_digest(&settings.paths, subject, line, read_ns);
             }
             Some(crash)
         }
         Reader::Brief => None,
     }
+}
+
+/// For a page: what a service has logged that runs, and has failed its probe since `since_ms`.
+pub(super) async fn running(settings: &Settings, subject: &SubjectView, since_ms: u64) -> Option<Crash> {
+    let invocation = Some(subject.incarnation.clone());
+    let run = Run { subject: subject.name.clone(), invocation, since_ms: Some(since_ms) };
+    within(CRASH_READER_LIMIT, crash::service::ask(&settings.paths, &run)).await
 }
 
 /// When the unit of a subject without a process went down, in Unix milliseconds.

@@ -59,6 +59,8 @@ struct History {
     needed_rollback: bool,
     up: Streak,
     down: Streak,
+    /// The longest good spell of a subject that has come and gone without a page.
+    good_spell: Duration,
     repairable: Streak,
     /// The time since the subject last worked for [`RESOLVE_WITHIN`].
     troubled: Streak,
@@ -117,13 +119,17 @@ impl History {
 
     fn check_pages(&mut self, world: &World, subject: &SubjectName) -> Result<(), String> {
         let is_guarded = self.is_guarded(world);
+        if !world.works(subject) && world.pager.open(subject).next().is_none() {
+            self.good_spell = if self.up.0 < PAGE_WITHIN { self.good_spell.max(self.up.0) } else { Duration::ZERO };
+        }
+
         let up = self.up.count(is_guarded && world.works(subject));
         let down = self.down.count(is_guarded && !world.works(subject));
 
         if down > detection(world, subject) + PAGE_WITHIN && world.pager.open(subject).next().is_none() {
             return Err(format!("has been down for {down:?}, and no page is open"));
         }
-        match world.pager.open(subject).find(|alert| up > alert.calm + RESOLVE_WITHIN) {
+        match world.pager.open(subject).find(|alert| up > alert.calm.max(2 * self.good_spell) + RESOLVE_WITHIN) {
             Some(alert) => Err(format!("has been back for {up:?}, and `{}` is still open", alert.cause)),
             None => Ok(()),
         }

@@ -24,6 +24,7 @@ mod k3s_worker;
 mod limits;
 mod logs;
 mod machines;
+mod messages;
 mod nixos;
 mod operator;
 mod outcomes;
@@ -80,6 +81,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         crashes::TESTS,
         faults::TESTS,
         probes::TESTS,
+        messages::TESTS,
         changes::TESTS,
         steps::TESTS,
         executor::TESTS,

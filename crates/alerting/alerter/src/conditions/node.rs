@@ -3,10 +3,12 @@
 use super::super::facts::Listed;
 use super::super::notice::Topic;
 use super::super::rules::{Case, End};
+use super::super::time::millis;
 use super::{Condition, Context, Readiness};
 use std::time::Duration;
+use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{Blindness, Fleet, Health, JournalFault, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{Blindness, Fleet, Health, JournalFault, SubjectFacts, Vote};
 use zeta_bft_core::protocol::warden::gate::{Absence, FleetAlert};
 
 /// How long the fleet process may be silent. After that, its last report no longer counts.
@@ -21,6 +23,9 @@ pub(in super::super) fn of_node(context: Context<'_>) -> Vec<Condition> {
     let warden = context.facts.warden;
     let mut all = of_warden(context);
     all.extend(warden.subjects.iter().filter_map(|subject| of_stop(context, subject)));
+    all.extend(
+        warden.dissents.iter().map(|(persona, _)| about(context, PageCause::Dissent, &SubjectName::agent(persona))),
+    );
     all.extend(warden.fleet.iter().flat_map(|fleet| of_fleet(context, fleet)));
     all.extend(context.facts.node.listed.iter().map(|listed| of_listed(context, listed)));
     all
@@ -28,6 +33,12 @@ pub(in super::super) fn of_node(context: Context<'_>) -> Vec<Condition> {
 
 fn plain(context: Context<'_>, cause: PageCause) -> Condition {
     Condition::new(Topic::of_node(cause.as_str()), Case::of(cause, false).rule(context.settings))
+}
+
+fn about(context: Context<'_>, cause: PageCause, subject: &SubjectName) -> Condition {
+    let topic = Topic { subject: Some(subject.to_string()), ..Topic::of_node(cause.as_str()) };
+    let is_silenced = subject_of(context, &topic).is_some_and(|subject| subject.is_held);
+    Condition { is_silenced, ..Condition::new(topic, Case::of(cause, true).rule(context.settings)) }
 }
 
 fn is_booting(context: Context<'_>) -> bool {
@@ -39,8 +50,7 @@ fn of_warden(context: Context<'_>) -> Vec<Condition> {
     let journal = warden.journal.as_ref().map(|fault| match fault {
         JournalFault::Damaged(_) => plain(context, PageCause::Journal),
         JournalFault::Stalled(pending_for) => {
-            let pending_ms = u64::try_from(pending_for.as_millis()).unwrap_or(u64::MAX);
-            let since = context.now.at_unix_ms(context.now.unix_ms.saturating_sub(pending_ms));
+            let since = context.now.at_unix_ms(context.now.unix_ms.saturating_sub(millis(*pending_for)));
             Condition { since: Some(since), ..plain(context, PageCause::JournalWaits) }
         }
     });
@@ -62,11 +72,7 @@ fn is_left_stopped(subject: &SubjectFacts) -> bool {
 }
 
 fn of_stop(context: Context<'_>, subject: &SubjectFacts) -> Option<Condition> {
-    is_left_stopped(subject).then(|| {
-        let cause = PageCause::StillStopped;
-        let topic = Topic { subject: Some(subject.name.to_string()), ..Topic::of_node(cause.as_str()) };
-        Condition::new(topic, Case::of(cause, true).rule(context.settings))
-    })
+    is_left_stopped(subject).then(|| about(context, PageCause::StillStopped, &subject.name))
 }
 
 fn is_silent(context: Context<'_>, fleet: &Fleet) -> bool {
@@ -78,8 +84,7 @@ fn of_fleet(context: Context<'_>, fleet: &Fleet) -> Vec<Condition> {
         return fleet.alerts.iter().filter_map(|alert| of_fleet_alert(context, alert)).collect();
     }
 
-    let silent_ms = u64::try_from(context.now.since_boot_time(fleet.reported_at).as_millis()).unwrap_or(u64::MAX);
-    let since = Some(context.now.at_unix_ms(context.now.unix_ms.saturating_sub(silent_ms)));
+    let since = Some(context.now.at_boot_time(fleet.reported_at));
     vec![Condition { since, is_silenced: context.facts.warden.is_all_held, ..plain(context, PageCause::FleetProcess) }]
 }
 
@@ -118,6 +123,7 @@ fn of_listed(context: Context<'_>, listed: &Listed) -> Condition {
             Readiness::AfterWait
         },
         about: subject.clone(),
+        parts: listed.part.iter().cloned().collect(),
         since: listed.since_ms.map(|unix_ms| context.now.at_unix_ms(unix_ms)),
         is_silenced: listed.is_due_to_hold || is_held,
         ..Condition::new(topic.clone(), rule)
@@ -152,7 +158,7 @@ fn works_again(subject: &SubjectFacts, cause: PageCause) -> bool {
         PageCause::RunbookApproval | PageCause::RunbookFailed => subject.needs_runbook,
         _ => false,
     };
-    !lasts && matches!(subject.health, Health::Works | Health::Recovering)
+    !lasts && !subject.runs.awaits_good_run() && matches!(subject.health, Health::Works | Health::Recovering)
 }
 
 fn is_ruled_out(context: Context<'_>, cause: PageCause, subject: Option<&SubjectFacts>) -> bool {
@@ -162,6 +168,9 @@ fn is_ruled_out(context: Context<'_>, cause: PageCause, subject: Option<&Subject
             warden.journal.is_none() && warden.blindness != Some(Blindness::Starting)
         }
         PageCause::MassAccusation | PageCause::MutualAccusation => warden.blindness.is_none() && !warden.is_in_grace,
+        PageCause::Dissent => {
+            warden.blindness.is_none() && !warden.is_in_grace && subject.is_none_or(|it| it.vote == Some(Vote::Counts))
+        }
         // A unit's state is unknown for a moment whenever systemd reloads.
         PageCause::StillStopped => {
             subject.is_none_or(|it| it.is_held || !matches!(it.health, Health::Unseen | Health::Unproven))

@@ -6,6 +6,7 @@ use super::super::time::Moment;
 use super::{Condition, Context, Readiness, Repair};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::meaning::Meaning;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::view::HeldBy;
@@ -97,6 +98,8 @@ impl Reader<'_> {
         let subject = self.subject;
         match &subject.next {
             Next::Nothing | Next::Step | Next::Runbook => None,
+            // That is a warning about the agent.
+            Next::Votes { .. } if subject.has_dissent() => None,
             Next::Votes { delay, .. } => {
                 let mut condition = self.plain(PageCause::NoQuorum);
                 condition.rule.wait += *delay;
@@ -193,8 +196,7 @@ impl Reader<'_> {
         }
 
         // The restart of a k3s that is broken for an unknown reason is only a guess.
-        let is_unexplained = |class, reason| class == Some(FaultClass::Broken) && reason == Reason::CannotSee;
-        if subject.kind == SubjectKind::K3s && subject.fault.is_some_and(|it| is_unexplained(it.class, it.reason)) {
+        if subject.fault.is_some_and(|fault| fault.meaning(&subject.kind) == Meaning::Unexplained) {
             return Some(self.condition(PageCause::WantsHuman, Some(Reason::WantsHuman)));
         }
 

@@ -9,6 +9,9 @@ use zeta_bft_alerter::{Now, Page, Severity, Why};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_status::page_text::PageText;
 
+/// After this many pages with news on one topic, further ones only change the text of the last alert.
+const MAX_REPLACED: usize = 16;
+
 pub struct Dispatch<'a> {
     pub now: Now,
     pub routes: &'a Routes,
@@ -20,19 +23,26 @@ impl Dispatch<'_> {
     pub fn page(&mut self, page: &Page, text: PageText) {
         let now_ms = self.now.unix_ms;
         let is_warning = self.routes.severities && page.severity == Severity::Warning;
-
-        // To Alertmanager, a warning that turns critical is a new alert, so end the old one there.
-        if let Some(mut old) = self.sent.find(&page.topic).filter(|old| old.is_warning && !is_warning).cloned() {
-            // The outage goes on, so this notice must not say that the subject works again.
-            old.text.outage = None;
-            self.push(&Message { ended_ms: Some(now_ms), ..old }, &self.alertmanagers());
-        }
+        let replaced = self.replaced_by(page, &text, is_warning);
 
         let new = Message::new(page.topic.clone(), text.shortened(), now_ms);
-        let mut message = self.sent.raise(self.now.boot, Message { is_warning, raised_ms: Some(now_ms), ..new });
+        let mut message =
+            self.sent.raise(self.now.boot, Message { is_warning, replaced, raised_ms: Some(now_ms), ..new });
         // The models' answers know nothing of the news.
         message.diagnosis.take_if(|_| page.why != Why::Repeat);
         self.push(&message, &self.routes.all);
+    }
+
+    /// The earlier pages of the alert that this page continues. The last is one of them only if this one has news.
+    fn replaced_by(&self, page: &Page, text: &PageText, is_warning: bool) -> Vec<Severity> {
+        let Some(open) = self.sent.find(&page.topic) else { return Vec::new() };
+        let needs_person = |text: &PageText| text.outage.as_ref().map(|outage| outage.needs_person);
+        let has_other_need = needs_person(text).zip(needs_person(&open.text)).is_some_and(|(new, old)| new != old);
+
+        let has_news = (page.why != Why::Repeat || has_other_need) && open.replaced.len() < MAX_REPLACED;
+        // The severity is a label, so another is always another alert.
+        let is_worse = open.is_warning && !is_warning;
+        open.replaced.iter().copied().chain((has_news || is_worse).then(|| open.severity())).collect()
     }
 
     pub(super) fn diagnosis(&mut self, topic: &Topic) {
@@ -47,6 +57,18 @@ impl Dispatch<'_> {
         for topic in topics {
             let Some(message) = self.sent.resolve(self.now.boot, topic, ended_ms) else { continue };
             self.queue.mark_over(topic, ended_ms);
+
+            // A request to Alertmanager has all the alerts of a topic, but an event for PagerDuty has only one.
+            if trackers.contains(&Destination::PagerDuty) {
+                for count in 0..message.replaced.len() {
+                    let replaced = message.replaced[..count].to_vec();
+                    self.push(&Message { replaced, ..message.clone() }, &[Destination::PagerDuty]);
+                }
+            }
+
+            let is_left = |open: &&Message| open.topic.has_same_subject(topic) && !topics.contains(&open.topic);
+            let still_open = self.sent.open().filter(is_left).last().map(|open| open.text.headline.clone());
+            let message = Message { still_open, ..message };
 
             let is_newest = topics.last() == Some(topic);
             self.push(&message, if is_newest { &self.routes.resolving } else { &trackers });

@@ -1,7 +1,7 @@
 //! The queue of undelivered pages and other notices, with their retry times.
 //!
-//! Destinations do not affect each other. Notices with the same topic and destination go out in order. A failing notice
-//! does not delay notices on other topics.
+//! Destinations do not affect each other. Notices about one subject, or one problem of the node, go out in order, so that
+//! the last to arrive is true. Only a notice that its destination rejects is overtaken, because it may never be taken.
 
 use super::sent::Message;
 use crate::destination::Destination;
@@ -50,8 +50,16 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    fn shares_lane(&self, other: &Notice) -> bool {
+    fn is_same_alert(&self, other: &Notice) -> bool {
         self.notice.destination == other.destination && self.notice.topic == other.topic
+    }
+
+    fn is_same_subject(&self, other: &Notice) -> bool {
+        self.notice.destination == other.destination && self.notice.topic.has_same_subject(&other.topic)
+    }
+
+    fn holds_up(&self, later: &Notice) -> bool {
+        self.is_same_alert(later) || (self.is_same_subject(later) && self.rejections == 0)
     }
 }
 
@@ -72,20 +80,19 @@ impl Queue {
             let new = self.delivery(wall_ms, message, *destination);
             // An update must not hold up a later notice. A repeated page has the diagnosis too.
             self.drop_waiting_update(&new.notice);
-            // Notices on one topic go out in order, and one that the destination rejected may wait hours for its retry.
-            // Retry it now, so that it does not hold up the new notice.
-            for old in self.all.iter_mut().filter(|old| old.rejections > 0 && old.shares_lane(&new.notice)) {
-                old.due = Timestamp::ZERO;
-            }
-            let last = self.all.iter_mut().rfind(|old| old.shares_lane(&new.notice));
-            match last.filter(|old| !old.sending && old.notice.ended_ms.is_none() && new.notice.ended_ms.is_none()) {
-                Some(old) => {
-                    old.notice = Notice { id: old.notice.id, ..new.notice };
-                    old.due = new.due;
-                    old.is_refresh = false;
+            // An earlier notice may wait hours for its retry. Retry it now, so that it does not hold up the new one.
+            self.all.iter_mut().filter(|old| old.holds_up(&new.notice)).for_each(|old| old.due = Timestamp::ZERO);
+
+            let is_waiting_page = |it: &Delivery| !it.sending && it.notice.ended_ms.is_none();
+            let last = self.all.iter().rposition(|old| old.is_same_alert(&new.notice));
+            match last.filter(|at| is_waiting_page(&self.all[*at]) && is_waiting_page(&new)) {
+                Some(at) => {
+                    let old = self.all.remove(at);
                     // The same page was raised again, so the problem persists. The queue drops a page that its
                     // destination has rejected too often; cap the count to keep this one queued.
-                    old.rejections = old.rejections.min(REJECTED_WAITS.len() - 1);
+                    let rejections = old.rejections.min(REJECTED_WAITS.len() - 1);
+                    let notice = Notice { id: old.notice.id, ..new.notice };
+                    self.all.push(Delivery { notice, rejections, is_refresh: false, ..old });
                 }
                 None => self.add(new),
             }
@@ -104,19 +111,21 @@ impl Queue {
     }
 
     fn drop_waiting_update(&mut self, successor: &Notice) {
-        self.all.retain(|old| old.sending || !old.notice.is_update || !old.shares_lane(successor));
+        self.all.retain(|old| old.sending || !old.notice.is_update || !old.is_same_alert(successor));
     }
 
     pub(super) fn push_refresh(&mut self, wall_ms: u64, message: &Message, destination: Destination) {
         self.last_id = wall_ms.max(self.last_id.saturating_add(1));
         let new = Delivery { is_refresh: true, ..self.delivery(wall_ms, message, destination) };
-        if self.to(destination).count() < MAX_WAITING && !self.all.iter().any(|old| old.shares_lane(&new.notice)) {
+        if self.to(destination).count() < MAX_WAITING && !self.all.iter().any(|old| old.is_same_alert(&new.notice)) {
             self.all.push(new);
         }
     }
 
     fn delivery(&self, wall_ms: u64, message: &Message, destination: Destination) -> Delivery {
-        let Message { topic, text, started_ms, ended_ms, is_warning, diagnosis, raised_ms, .. } = message.clone();
+        let Message {
+            topic, text, started_ms, ended_ms, is_warning, replaced, still_open, diagnosis, raised_ms, ..
+        } = message.clone();
         let PageText { headline, fields, outage, since_ms } = text;
         let diagnosis = diagnosis.filter(|_| ended_ms.is_none());
         let notice = Notice {
@@ -132,6 +141,8 @@ impl Queue {
             started_ms,
             ended_ms,
             is_warning,
+            replaced,
+            still_open: still_open.filter(|_| !destination.tracks_alerts()),
             diagnosis,
             is_update: false,
         };
@@ -167,13 +178,13 @@ impl Queue {
         self.all.iter().filter(move |delivery| delivery.notice.destination == destination)
     }
 
-    /// The indices of the deliveries that can be sent once due: not already being sent, first in line for their topic
-    /// and destination, and within [`MAX_SENDING`].
+    /// The indices of the deliveries that can be sent once due: not already being sent, first in line, and
+    /// within [`MAX_SENDING`].
     fn ready(&self) -> impl Iterator<Item = usize> {
         (0..self.all.len()).filter(|at| {
             let Delivery { notice, sending, .. } = &self.all[*at];
             !sending
-                && !self.all[..*at].iter().any(|earlier| earlier.shares_lane(notice))
+                && !self.all[..*at].iter().any(|earlier| earlier.holds_up(notice))
                 && self.to(notice.destination).filter(|other| other.sending).count() < MAX_SENDING
         })
     }
@@ -195,9 +206,10 @@ impl Queue {
 
         // A resolved notice that is waiting behind a page also shows that the page's problem has ended.
         let notice = self.all[at].notice.clone();
-        let mut later = self.all[at + 1..].iter().filter(|later| later.shares_lane(&notice));
+        let mut later = self.all[at + 1..].iter().filter(|later| later.is_same_alert(&notice));
         let over_ms = notice.over_ms.or_else(|| later.find_map(|later| later.notice.ended_ms));
-        Some(Notice { over_ms, ..notice })
+        let is_page = !self.all[at].is_refresh && !notice.is_update && notice.ended_ms.is_none();
+        Some(Notice { over_ms: over_ms.filter(|_| is_page), ..notice })
     }
 
     /// Records in the waiting pages on `topic` when their problem ended, so that a late delivery says so.
@@ -207,14 +219,8 @@ impl Queue {
         pages.for_each(|page| page.over_ms = page.over_ms.or(Some(ended_ms)));
     }
 
-    /// Whether a notice that is being sent is a page that its destination has not had yet.
-    pub(super) fn is_news(&self, notice: &Notice) -> bool {
-        let is_refresh = self.all.iter().any(|it| it.sending && it.is_refresh && it.shares_lane(notice));
-        !is_refresh && !notice.is_update && notice.ended_ms.is_none()
-    }
-
     pub fn finish(&mut self, now: Timestamp, wall_ms: u64, notice: &Notice, result: Result<(), Undelivered>) {
-        let Some(at) = self.all.iter().position(|old| old.sending && old.shares_lane(notice)) else { return };
+        let Some(at) = self.all.iter().position(|old| old.sending && old.is_same_alert(notice)) else { return };
         let destination = notice.destination;
         let cause = &notice.topic.cause;
         let subject = notice.topic.subject_or_node();
@@ -226,12 +232,14 @@ impl Queue {
             *until = (*until).max(now + pause);
         }
 
-        let has_successor = self.all[at + 1..].iter().any(|later| later.shares_lane(notice) && !later.notice.is_update);
+        let has_successor =
+            self.all[at + 1..].iter().any(|later| later.is_same_alert(notice) && !later.notice.is_update);
         let delivery = &mut self.all[at];
         delivery.rejections = if retry == Retry::Rejected { delivery.rejections + 1 } else { 0 };
         match result.map_err(|failure| failure.why) {
             Ok(()) => {
                 let done = self.all.remove(at);
+                self.drop_overtaken(at, notice);
                 if done.error.is_some() {
                     info!(cause, subject, %destination, "page delivered after a retry");
                 }
@@ -263,6 +271,17 @@ impl Queue {
                 delivery.sending = false;
                 delivery.error = Some(error);
             }
+        }
+    }
+
+    /// A person must not read that a problem has ended after a newer message. `at` was the place of `delivered`.
+    fn drop_overtaken(&mut self, at: usize, delivered: &Notice) {
+        let is_outdated = |old: &mut Delivery| {
+            let is_over = old.notice.ended_ms.or(old.notice.over_ms).is_some();
+            is_over && !old.sending && old.is_same_subject(delivered) && !delivered.destination.tracks_alerts()
+        };
+        for old in self.all.extract_if(..at, is_outdated) {
+            log_dropped(&old, "the destination rejected it, and has taken a newer one");
         }
     }
 
@@ -300,7 +319,7 @@ impl Queue {
         for (destination, error) in failing.collect::<BTreeMap<_, _>>() {
             let waiting: Vec<_> = self.to(destination).filter(|old| !old.is_refresh).collect();
             ids.extend(waiting.iter().map(|old| old.notice.id));
-            destinations.extend(waiting.first().map(|oldest| PageBacklog {
+            destinations.extend(waiting.iter().min_by_key(|old| old.queued_ms).map(|oldest| PageBacklog {
                 destination: destination.to_string(),
                 count: u32::try_from(waiting.len()).unwrap_or(u32::MAX),
                 since: time(oldest.queued_ms / 1000 * 1000),

@@ -26,6 +26,11 @@ pub(crate) struct Message {
     pub(super) ended_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_warning: bool,
+    /// This and the next are as in [`crate::notice::Notice`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) replaced: Vec<Severity>,
+    #[serde(skip)]
+    pub(super) still_open: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) diagnosis: Option<String>,
     /// When the page was last raised, in Unix milliseconds.
@@ -45,10 +50,16 @@ impl Message {
             started_ms,
             ended_ms: None,
             is_warning: false,
+            replaced: Vec::new(),
+            still_open: None,
             diagnosis: None,
             raised_ms: None,
             is_covered: false,
         }
+    }
+
+    pub(super) fn severity(&self) -> Severity {
+        if self.is_warning { Severity::Warning } else { Severity::Critical }
     }
 
     fn outage_since_ms(&self) -> Option<u64> {
@@ -149,7 +160,7 @@ impl Sent {
     pub(super) fn for_alerter(&self, now_ms: u64) -> Vec<OpenAlert> {
         let describe = |message: &Message| OpenAlert {
             topic: message.topic.clone(),
-            severity: if message.is_warning { Severity::Warning } else { Severity::Critical },
+            severity: message.severity(),
             paged_ms: message.raised_ms.unwrap_or(now_ms),
             since_ms: message.outage_since_ms().or(message.text.since_ms).or(Some(message.started_ms)),
             is_outage: message.text.outage.as_ref().is_none_or(|outage| outage.since_ms.is_some()),

@@ -104,11 +104,18 @@ pub(super) fn request(
     Ok(Request { url, headers, body })
 }
 
+/// The page's alert, and then those of the pages that it has replaced. All have the present text.
 pub fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
+    let earlier = notice.replaced.iter().map(|severity| severity.as_str()).enumerate();
+    let all = earlier.chain([(notice.replaced.len(), notice.severity())]).rev();
+    all.map(|(update, severity)| alert(origin, notice, update, severity)).collect()
+}
+
+fn alert(origin: Origin<'_>, notice: &Notice, update: usize, severity: &str) -> Value {
     let topic = &notice.topic;
     let mut labels = json!({
         "alertname": "ZetaBftPage",
-        "severity": notice.severity(),
+        "severity": severity,
         "cluster": origin.cluster,
         "node": origin.node,
         "cause": topic.cause,
@@ -116,6 +123,9 @@ pub fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
     });
     if let Some(reason) = &topic.reason {
         labels["reason"] = json!(reason);
+    }
+    if update > 0 {
+        labels["update"] = json!(update.to_string());
     }
 
     let is_test = topic.cause == TEST;
@@ -126,7 +136,7 @@ pub fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
 
     let expires =
         clock::unix_ms().max(notice.started_ms).saturating_add(if is_test { TEST_LIFE_MS } else { ALERT_LIFE_MS });
-    json!([{
+    json!({
         "labels": labels,
         "annotations": {
             "summary": title(origin, notice),
@@ -134,7 +144,7 @@ pub fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
         },
         "startsAt": time(notice.started_ms),
         "endsAt": time(notice.ended_ms.unwrap_or(expires)),
-    }])
+    })
 }
 
 fn webhook(origin: Origin<'_>, notice: &Notice) -> Value {
@@ -190,9 +200,10 @@ fn telegram(notice: &Notice, url: &Url) -> Option<Value> {
 /// Builds a PagerDuty event (Events API v2). `dedup_key` ties repeats and the resolved notice to the same alert.
 pub fn pagerduty(origin: Origin<'_>, notice: &Notice, routing_key: &str) -> Value {
     let topic = &notice.topic;
-    // Make each test page unique, or PagerDuty would add it to the previous test's open alert.
-    let test = (topic.cause == TEST).then_some(notice.id);
-    let identity = json!([origin.cluster, origin.node, topic.cause, topic.subject_or_node(), topic.reason, test]);
+    // Make each test page and each page with news unique, or PagerDuty would only log it in the open alert.
+    let update = Some(notice.replaced.len() as u64).filter(|update| *update > 0);
+    let serial = if topic.cause == TEST { Some(notice.id) } else { update };
+    let identity = json!([origin.cluster, origin.node, topic.cause, topic.subject_or_node(), topic.reason, serial]);
     let dedup_key = data_encoding::HEXLOWER.encode(&Sha256::digest(identity.to_string()));
     let mut event = json!({ "routing_key": routing_key, "dedup_key": dedup_key, "event_action": "resolve" });
     if notice.ended_ms.is_none() {
@@ -225,9 +236,16 @@ fn title(origin: Origin<'_>, notice: &Notice) -> String {
     format!("{}: {} ({})", origin.node, notice.topic.cause, notice.topic.subject_or_node())
 }
 
+/// A message for a person, in at most `max` bytes. A page ends with its cause, under which the manual explains it.
+fn fit(notice: &Notice, max: usize, disarm: fn(&str) -> String) -> String {
+    let cause = notice.topic.known_cause().filter(|_| notice.ended_ms.is_none() && !notice.is_update);
+    let cause = cause.map(|cause| format!("{SEPARATOR}Cause: {cause}")).unwrap_or_default();
+    fit_text(notice, max - cause.len(), disarm) + &cause
+}
+
 /// The text and the diagnosis in at most `max` bytes, after `disarm` has made them safe for the service. If they do not
 /// both fit, an update shortens the text, and a repeated page leaves out the diagnosis.
-fn fit(notice: &Notice, max: usize, disarm: fn(&str) -> String) -> String {
+fn fit_text(notice: &Notice, max: usize, disarm: fn(&str) -> String) -> String {
     let whole = disarm(&notice.full_text());
     let text = disarm(&notice.text);
     match &notice.diagnosis {

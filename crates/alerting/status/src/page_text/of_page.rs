@@ -26,6 +26,7 @@ impl PageText {
                 let lasted = Duration::from_millis(now_ms.saturating_sub(page.since_ms));
                 dated(of_agent(name, cause, lasted, overview))
             }
+            (None, Some(name), PageCause::Dissent) => dated(of_dissent(name, facts)),
             (None, Some(name), PageCause::StillStopped) => {
                 let text = format!("{name} stays stopped, although its unit is enabled and it has no hold");
                 dated(Problem { text, ..of_subject(overview, name) })
@@ -83,6 +84,20 @@ fn of_agent(name: &str, cause: PageCause, lasted: Duration, overview: &Overview)
     Problem { text, attention: Some(Attention::Needed), ..listed }
 }
 
+fn of_dissent(agent: &str, facts: &Facts) -> Problem {
+    let persona = agent.strip_suffix("/agent").unwrap_or(agent);
+    let own = facts.dissents.iter().filter(|(accuser, _)| accuser.as_str() == persona);
+    let subjects: Vec<_> = own.map(|(_, subject)| subject.as_str()).collect();
+
+    let text =
+        format!("the agent of {persona} reports a fault in {}, which the other agents see up", subjects.join(", "));
+    let next_step = format!(
+        "Compare the reports in `zeta-bft explain {}`, and check that agent with `zeta-bft doctor`.",
+        subjects.first().unwrap_or(&agent)
+    );
+    Problem::new(Kind::Agent, Severity::Warning, text, next_step)
+}
+
 /// A problem of the node that only the protocol core's facts show.
 fn of_node(cause: PageCause, facts: &Facts) -> Problem {
     let problem = |text: String, next_step: &str| Problem::new(Kind::Other, Severity::Error, text, next_step);
@@ -103,7 +118,7 @@ fn of_node(cause: PageCause, facts: &Facts) -> Problem {
         PageCause::MutualAccusation => {
             let pairs: Vec<_> = facts.disputes.iter().map(|(one, other)| format!("{one} and {other}")).collect();
             let text = format!("{} report each other as BROKEN; their repairs are delayed", pairs.join(", "));
-            problem(text, committee::CHECK_HOST)
+            problem(text, "Run `zeta-bft explain` for a persona of each.")
         }
         PageCause::FleetProcess => problem(fleet::SILENT_PROCESS.to_owned(), "Check zeta-bft-fleet.service."),
         PageCause::NoQuorum => problem("no quorum: nothing is repaired".to_owned(), "See `zeta-bft quorum`."),

@@ -19,6 +19,7 @@ impl Problem {
             topic,
             subject: self.subject.clone(),
             key: self.key.clone(),
+            part: self.part.clone(),
             is_error: self.severity == Severity::Error,
             since_ms: self.since_ms,
             is_due_to_hold: self.is_due_to_hold,
@@ -40,6 +41,7 @@ impl Problem {
             Kind::PagesUndelivered => Some(PageCause::PagesUndelivered),
             Kind::SettingsDamaged | Kind::SettingsLoosened | Kind::SettingsRestored => Some(PageCause::Settings),
             Kind::Stalled => Some(PageCause::Stalled),
+            Kind::CrashesOften => Some(PageCause::CrashesOften),
             Kind::TooSlow => Some(PageCause::TooSlow),
             Kind::CheckFails => degrades.then_some(PageCause::CheckFails),
             Kind::Credential => degrades.then_some(PageCause::Credential),
@@ -76,7 +78,9 @@ impl Attention {
             (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::Idle, _) => Self::NotNeeded,
             (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked, _) => Self::Needed,
             (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes, _) => Self::IfItLasts,
-            (Kind::Budget | Kind::BadUpdate, _) | (Kind::Post, Severity::Warning) => Self::IfItLasts,
+            (Kind::Budget | Kind::BadUpdate | Kind::CrashesOften, _) | (Kind::Post, Severity::Warning) => {
+                Self::IfItLasts
+            }
             (_, Severity::Notice) => Self::IfItLasts,
             _ => Self::Needed,
         }

@@ -7,6 +7,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_k3s::classify::NO_ROW;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
+use zeta_bft_published::settings_note::Exposure;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, FirstTick, Health};
 use zeta_bft_status::outage::Outage;
@@ -22,6 +23,7 @@ pub(super) fn update(
     subject: &SubjectView,
 ) {
     let Some(raised) = text.outage.clone() else { return };
+    let needed_person = raised.needs_person;
     let found = health::assess(view, subject);
     let needs_attention = found.reason.is_some_and(Reason::calls_human);
     let runs_after_loop = found.reason == Some(Reason::AutoRestart) && subject.pid.is_some();
@@ -45,18 +47,43 @@ pub(super) fn update(
             outage.why = answer.into_iter().chain(outage.why).reduce(|answer, why| format!("{answer}; {why}"));
         }
         _ if is_explained => {}
-        Some(look) if subject.kind == KindName::K3s => outage.why = Some(findings::cause(look)),
+        Some(look) if subject.kind == KindName::K3s => {
+            let cause = findings::cause(look);
+            report.next_step = report.next_step.take().and_then(|step| without_sentence(&step, &cause));
+            outage.why = Some(cause);
+        }
+        _ if found.reason == Some(Reason::Setup) && is_halted(report) => outage.why = Some(take_halt(report)),
         _ => outage.why = with_evidence(outage.why, report, subject),
     }
     text.headline = outage.headline(Some(clock::unix_ms()));
 
+    // If it fails again, no further page follows. So only the resolved notice may say that all is well.
     if is_up && cause != PageCause::CrashLoop {
-        text.headline = format!("{} is up again, but has not worked long enough to count as recovered", subject.name);
-        text.fields.insert(0, Field::new("Fault", outage.headline(None)));
+        text.fields.insert(0, Field::new("Now", "up, but not long enough to count as recovered"));
     }
     if is_up && report.next_step.is_none() {
-        report.attention = Some(Attention::IfItLasts);
+        report.attention = Some(if needed_person { Attention::Needed } else { Attention::IfItLasts });
     }
+}
+
+/// `None` if `text` has nothing but that first sentence.
+fn without_sentence(text: &str, first: &str) -> Option<String> {
+    let rest = text.strip_prefix(first).and_then(|rest| rest.strip_prefix('.')).unwrap_or(text).trim_start();
+    (!rest.is_empty()).then(|| rest.to_owned())
+}
+
+fn is_halted(report: &Report) -> bool {
+    report.notes.settings.first().is_some_and(|note| note.exposure == Some(Exposure::Halted))
+}
+
+/// The note on a halted persona's settings. No CLI has run, so its ticks only repeat that.
+fn take_halt(report: &mut Report) -> String {
+    report.error_line = None;
+    report.exit_code = None;
+    report.last_tick_failed = None;
+    report.last_good_tick_age_ms = None;
+    report.running_tick_age_ms = None;
+    report.notes.settings.remove(0).to_string()
 }
 
 /// Adds the exit status of a crash and the error line to the agents' reason.
@@ -72,6 +99,34 @@ fn with_evidence(reason: Option<String>, report: &mut Report, subject: &SubjectV
         report.signal = None;
     }
 
+    report.notes.settings.retain(|note| report.error_line != Some(untrusted::line(&note.to_string())));
     let error = report.error_line.take().map(|line| untrusted::quoted(&line));
     exit.or(reason).into_iter().chain(error).reduce(|all, next| format!("{all}, {next}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zeta_bft_published::settings_note::{Damage, SettingsNote, SettingsStage};
+
+    #[test]
+    fn the_next_step_does_not_repeat_the_headline() {
+        let step = |text| without_sentence(text, "etcd is slow");
+        assert_eq!(step("etcd is slow. Check the disk.").as_deref(), Some("Check the disk."));
+        assert_eq!(step("etcd is slower now.").as_deref(), Some("etcd is slower now."));
+        assert_eq!(step("etcd is slow."), None);
+    }
+
+    #[test]
+    fn a_halt_is_said_once() {
+        let exposure = Some(Exposure::Halted);
+        let note =
+            SettingsNote { files: "a.json".into(), damage: Damage::Syntax, stage: SettingsStage::MayLoosen, exposure };
+        let mut report =
+            Report { error_line: Some(note.to_string()), last_tick_failed: Some(true), ..Report::default() };
+        report.notes.settings.push(note);
+
+        assert!(is_halted(&report) && take_halt(&mut report).contains("\"a.json\" has a syntax error"));
+        assert_eq!(report.lines(), []);
+    }
 }

@@ -7,10 +7,15 @@ use crate::types::SubjectName;
 pub struct UnitContext {
     /// Why the unit is down, unless it simply crashed or the operator stopped it.
     pub cause: Option<DownCause>,
-    /// The unit starts at boot, and is down because this very unit was stopped.
+    /// The unit starts at boot, and is down because it was stopped: directly, or along with a unit that is neither a
+    /// subject nor disabled.
     pub is_own_stop: bool,
     /// A timer or a path unit starts the unit, and each run ends by itself.
     pub is_job: bool,
+    /// A run of this boot has ended or was skipped by a condition, and no other has begun.
+    pub has_finished_run: bool,
+    /// systemd ended the last run because of `RuntimeMaxSec=`.
+    pub ran_out_of_time: bool,
     /// Nothing starts the unit, so systemd may unload it once it is down. A stop of it then leaves no trace.
     pub is_forgotten: bool,
     /// The unit is active without a process, so it stays active whatever happens.

@@ -76,6 +76,9 @@ struct State {
     upgrade: Option<(String, Duration)>,
     open_pages: Vec<Page>,
     resolved_pages: Vec<Page>,
+    /// When the subject was last down, and its longest good spell since it began to come and go without a page.
+    down_at: Option<Duration>,
+    good_spell: Duration,
     is_reported: bool,
     /// Since when nothing but the operator's answer to a page has been missing.
     waiting_since: Option<Duration>,
@@ -142,6 +145,11 @@ impl Judge {
         ];
         self.state.waiting_since = (can_recover && needs_person).then_some(state.waiting_since.unwrap_or(now));
 
+        if is_down && let Some(before) = self.state.down_at.replace(now).filter(|_| !is_paged) {
+            let spell = now.saturating_sub(before);
+            self.state.good_spell = if spell < 5 * MINUTE { self.state.good_spell.max(spell) } else { Duration::ZERO };
+        }
+
         for (duty, is_owed) in duties {
             if is_owed {
                 self.check_deadline(duty, now);
@@ -180,12 +188,14 @@ impl Judge {
                 let outage = now.saturating_sub(state.down_since.unwrap_or(now));
                 self.detection_time() + HOUR.min(5 * MINUTE + 2 * outage)
             }
-            // A resolved notice waits 10 s, and six times longer with each recurrence (docs/metrics.md).
+            // A resolved notice waits 10 s, and six times longer with each recurrence, or twice the longest good spell
+            // (docs/metrics.md).
             Duty::Resolve => {
                 let recurrences =
                     |page: &Page| state.resolved_pages.iter().filter(|old| old.cause == page.cause).count();
                 let most = state.open_pages.iter().map(recurrences).max().unwrap_or(0);
-                2 * MINUTE + HOUR.min(Duration::from_secs(10) * 6_u32.saturating_pow(most as u32))
+                2 * MINUTE
+                    + HOUR.min(Duration::from_secs(10) * 6_u32.saturating_pow(most as u32)).max(2 * state.good_spell)
             }
         }
     }

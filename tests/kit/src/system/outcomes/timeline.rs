@@ -95,7 +95,8 @@ impl Page {
     /// Whether the page tells of a finished repair or a lost restriction. It then stands for no outage, and may outlast one.
     pub fn reports_no_outage(&self) -> bool {
         let is_about_an_edit = self.reason.starts_with("restored") || self.reason.starts_with("loosened");
-        (self.cause == "settings" && is_about_an_edit) || self.cause == "k3s_config_rolled_back"
+        (self.cause == "settings" && is_about_an_edit)
+            || matches!(&*self.cause, "k3s_config_rolled_back" | "crashes_often")
     }
 
     pub fn is_same_alert(&self, other: &Self) -> bool {

@@ -4,6 +4,8 @@ use super::*;
 use crate::courier::Routes;
 use crate::destination::Destination::{Ntfy, PagerDuty};
 use crate::pager::dispatch::Dispatch;
+use crate::send;
+use serde_json::json;
 use zeta_bft_alerter::{self as alerter, Alerter, Facts, NodeFacts, Now, Page, Settings, Why};
 use zeta_bft_published::staffing::Summary;
 use zeta_bft_status::outage::Outage;
@@ -82,14 +84,58 @@ fn an_alert_keeps_its_start_within_an_outage_and_only_its_repeat_has_the_diagnos
 }
 
 #[test]
-fn a_warning_that_turns_critical_is_ended_at_alertmanager_alone() {
+fn news_is_a_new_alert_and_all_alerts_stay_open_until_the_end() {
+    let origin = send::Origin { cluster: "zeta", node: "a" };
     let mut bench = Bench::new();
-    bench.page(1, "credential", Why::First, alerter::Severity::Warning, 0);
-    bench.deliver();
-    bench.page(2, "credential", Why::Worse, alerter::Severity::Critical, 0);
+    bench.page(1, "environment", Why::First, alerter::Severity::Warning, 0);
+    let mut notices = bench.deliver();
+    for why in [Why::Worse, Why::Repeat, Why::Request] {
+        bench.page(2, "environment", why, alerter::Severity::Critical, 0);
+        notices.extend(bench.deliver());
+    }
+    assert!(notices.iter().all(|notice| notice.ended_ms.is_none()));
 
-    let ended = bench.deliver().into_iter().filter(|notice| notice.ended_ms.is_some());
-    assert_eq!(Vec::from_iter(ended.map(|notice| (notice.destination, notice.is_warning))), [(Alertmanager(0), true)]);
+    bench.at(9).resolved(&[of_db("environment")], 5000);
+    notices.extend(bench.deliver());
+
+    let events = notices.iter().filter(|it| it.destination == PagerDuty).map(|it| send::pagerduty(origin, it, "key"));
+    let keys: Vec<_> = events.map(|event| event["dedup_key"].clone()).collect();
+    let first_uses = keys.iter().filter_map(|key| keys.iter().position(|other| other == key));
+    assert_eq!(Vec::from_iter(first_uses), [0, 1, 1, 3, 0, 1, 3]);
+
+    let ended = send::alertmanager(origin, notices.iter().rfind(|it| it.destination == Alertmanager(0)).unwrap());
+    let labels = ended.as_array().unwrap().iter().map(|it| [&it["labels"]["update"], &it["labels"]["severity"]]);
+    assert_eq!(json!(Vec::from_iter(labels)), json!([["2", "critical"], ["1", "critical"], [null, "warning"]]));
+}
+
+#[test]
+fn the_last_message_about_a_subject_is_the_newest_although_its_destination_was_down() {
+    for failure in [Err("down".into()), rejected()] {
+        let mut bench = Bench::new();
+        bench.page(1, "ladder_spent", Why::First, alerter::Severity::Critical, 0);
+        bench.deliver();
+        bench.at(2).resolved(&[of_db("ladder_spent")], 2000);
+        while let Some(notice) = bench.queue.take_due(at(0)) {
+            bench.queue.finish(at(0), 0, &notice, failure.clone());
+        }
+
+        bench.page(3, "budget_spent", Why::First, alerter::Severity::Critical, 3000);
+        let last = bench.deliver().into_iter().rfind(|notice| notice.destination == Ntfy).unwrap();
+        assert_eq!((last.topic, last.over_ms, bench.queue.next_attempt()), (of_db("budget_spent"), None, None));
+    }
+}
+
+#[test]
+fn a_resolved_notice_tells_a_person_of_the_subjects_page_that_stays_open() {
+    let mut bench = Bench::new();
+    bench.page(1, "ladder_spent", Why::First, alerter::Severity::Critical, 0);
+    bench.page(2, "still_stopped", Why::First, alerter::Severity::Warning, 0);
+
+    for (cause, expected) in [("still_stopped", Some("db is down")), ("ladder_spent", None)] {
+        bench.at(3).resolved(&[of_db(cause)], 3000);
+        let last = bench.deliver().into_iter().rfind(|notice| notice.destination == Ntfy).unwrap();
+        assert_eq!(last.still_open.as_deref(), expected);
+    }
 }
 
 #[test]

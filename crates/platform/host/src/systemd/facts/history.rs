@@ -95,7 +95,7 @@ impl Facts {
     }
 
     /// Whether systemd ended the last run because of `RuntimeMaxSec=`.
-    pub(super) fn ran_out_of_time(&self) -> bool {
+    pub(in crate::systemd) fn ran_out_of_time(&self) -> bool {
         let ran = self.active_exit_at.saturating_sub(self.active_enter_at);
         let has_exceeded = self.runtime_limit.is_some_and(|limit| ran >= limit);
         self.result == "timeout" && (has_exceeded || self.timed_out_at == Some(self.active_exit_at))
@@ -125,6 +125,10 @@ impl Facts {
             Some("mount" | "swap" | "device" | "scope") => false,
             _ => left_cleanly,
         }
+    }
+
+    pub(in crate::systemd) fn has_finished_run(&self) -> bool {
+        self.is_down() && (self.main_code != 0 || self.condition_failed())
     }
 
     pub(in crate::systemd) fn has_restarted(&self) -> bool {

@@ -69,7 +69,7 @@ impl Graph {
         let is_down = matches!(state.activity, Activity::Inactive | Activity::Failed);
         if is_down && !state.job_pending {
             let ending = self.ending(name);
-            let is_own_stop = ending.map_or(state.stop_requested, |it| it.origin == name && it.event == Event::Stopped);
+            let is_own_stop = ending.map_or(state.stop_requested, |it| self.is_own_stop(name, it));
             reading.context.is_own_stop = is_own_stop && !is_triggered && !reading.context.is_forgotten;
 
             match ending {
@@ -87,6 +87,13 @@ impl Graph {
             self.judge_triggered(name, unit, expected.job_patience, clocks, &mut reading);
         }
         reading
+    }
+
+    /// The stop of another unit stands for this one only if that has a warning of its own, or is meant to stay down.
+    fn is_own_stop(&self, name: &str, ending: &Ending) -> bool {
+        let stands_for_it = |it: &Unit| it.subject.is_some() || it.facts.is_disabled() || it.facts.is_masked();
+        let is_explained = ending.origin != name && self.units.get(&ending.origin).is_some_and(stands_for_it);
+        ending.event == Event::Stopped && !is_explained
     }
 
     fn judge_by_other_unit(&self, unit: &Unit, ending: &Ending, clocks: Clocks, reading: &mut Reading) {
@@ -221,6 +228,8 @@ impl Graph {
             has_no_process: unit.facts.remains_without_process() || is_group,
             parts,
             is_job: self.is_job(name, unit),
+            has_finished_run: unit.facts.has_finished_run(),
+            ran_out_of_time: unit.facts.ran_out_of_time(),
             is_forgotten: unit.facts.links.wanted_by.is_empty() && self.triggers(name, unit).next().is_none(),
             would_start: would_start.collect(),
             would_stop: rivals.filter(is_running).cloned().collect(),

@@ -512,3 +512,18 @@ fn a_repair_does_not_start_a_daemon_that_shut_itself_down() {
         assert_eq!(systemd.judge().context.side_effect().is_some(), is_left_down, "{kind} {status}");
     }
 }
+
+#[test]
+fn the_stop_of_an_umbrella_stands_for_its_part_only_if_it_is_a_subject_or_disabled() {
+    for (is_subject, file_state, is_own_stop) in
+        [(false, "enabled", true), (true, "enabled", false), (false, "disabled", false)]
+    {
+        let mut systemd = Systemd::with("PartOf");
+        systemd.signal(APP, vec![("WantedBy", vec![DB].into())]);
+        systemd.signal(DB, vec![("UnitFileState", file_state.into())]);
+        systemd.graph.units.get_mut(DB).unwrap().subject = is_subject.then(|| SubjectName::new("db").unwrap());
+
+        systemd.stop_db_and_app();
+        assert_eq!((systemd.read().0, systemd.judge().context.is_own_stop), (STOPPED, is_own_stop));
+    }
+}

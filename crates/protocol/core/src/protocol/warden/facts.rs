@@ -6,23 +6,26 @@
 //! * [`health`] computes each subject's [`Health`] once in each step, and dates its [`Outage`].
 //! * [`next`] says what will happen to the subject.
 //! * [`setbacks`] keeps what has gone wrong during its repair.
+//! * [`runs`] keeps how its unit's runs have ended.
 //! * [`node`] adds the facts about the whole node.
 
 pub(super) mod health;
 mod next;
 mod node;
+mod runs;
 mod setbacks;
 
 pub use super::fault::Fault;
 pub use super::gate::Fleet;
 pub use super::restraints::Restraint;
 pub use super::retries::Outlook;
+pub use runs::Runs;
 
 use crate::protocol::cpu::Kept;
 use crate::protocol::evidence::{DownCause, FaultClass, LastExit, Reason};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::statement::{ActionKind, Outcome};
-use crate::protocol::types::{Rung, SubjectName, Timestamp, VendorId, WardenInstance};
+use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp, VendorId, WardenInstance};
 use crate::protocol::view::HeldBy;
 use std::time::Duration;
 
@@ -37,10 +40,12 @@ pub struct Facts {
     pub blindness: Option<Blindness>,
     /// Whether HANG and BROKEN reports are still ignored after a start or a resume.
     pub is_in_grace: bool,
-    /// Whether a quorum has recently reported most subjects down at once.
+    /// Whether a quorum reports most subjects down at once.
     pub is_mass_accused: bool,
-    /// The pairs of vendors that report each other as BROKEN, or whose repairs are still delayed for that.
+    /// The pairs of vendors whose repairs are delayed, because they have reported each other as BROKEN.
     pub disputes: Vec<(VendorId, VendorId)>,
+    /// Each agent that reports a fault in a subject which a quorum sees up.
+    pub dissents: Vec<(PersonaId, SubjectName)>,
     /// Whether the operator holds every subject of this node.
     pub is_all_held: bool,
     pub fleet: Option<Fleet>,
@@ -88,6 +93,7 @@ pub struct SubjectFacts {
     pub orders: u32,
     /// systemd's own restarts during this outage.
     pub restarts: Option<Restarts>,
+    pub runs: Runs,
     /// The `grace` that the operator wrote, while the unit is within it.
     pub start_grace: Option<Duration>,
     /// Whether a preventive runbook's problem may still exist, such as a disk that fills up.
@@ -97,6 +103,11 @@ pub struct SubjectFacts {
 }
 
 impl SubjectFacts {
+    /// Whether some agent reports a fault, although a quorum sees the subject up.
+    pub const fn has_dissent(&self) -> bool {
+        matches!(self.next, Next::Votes { .. }) && self.health.is_up() && self.fault.is_none()
+    }
+
     /// Whether nothing will get better without a person. Every "a person must act" rests on this.
     pub fn needs_person(&self) -> bool {
         self.next.needs_person() || self.setbacks.iter().any(|setback| setback.needs_person(self))
@@ -120,7 +131,7 @@ pub enum Health {
     Unseen,
     /// Its unit shows that it is meant to be stopped, disabled, masked or frozen.
     Stopped {
-        /// Whether the unit starts at boot, and the stop was of this very unit.
+        /// Whether the unit starts at boot, and no stop of another subject or of a disabled unit explains this one.
         is_own_stop: bool,
     },
 }

@@ -120,6 +120,9 @@ impl Subject {
     fn exit(&self) -> Option<Detail> {
         let unit = self.unit.filter(|unit| !matches!(unit.activity, Activity::Active | Activity::Activating))?;
         match unit.last_exit {
+            // A restart ends the run with a signal of its own, and resets the result, which then reads as status 0.
+            _ if unit.job_pending => None,
+            LastExit::Code(0) => None,
             LastExit::Signal(signal) => Some(Detail::Signal(signal)),
             LastExit::Code(code) => (self.policy.kind != SubjectKind::K3s).then_some(Detail::ExitCode(code)),
             LastExit::None | LastExit::StartLimit | LastExit::Dependency => None,

@@ -39,6 +39,8 @@ closed_set!(
         K3sConfigRolledBack = "k3s_config_rolled_back",
         Equivocation = "equivocation",
         NoVote = "no_vote",
+        /// An agent keeps reporting a fault in a subject that a quorum sees up.
+        Dissent = "dissent",
         MassAccusation = "mass_accusation",
         MutualAccusation = "mutual_accusation",
         CpuTimeUnknown = "cpu_time_unknown",
@@ -52,6 +54,8 @@ closed_set!(
         LadderPage = "ladder_page",
         LadderSpent = "ladder_spent",
         CrashLoop = "crash_loop",
+        /// The unit works, but systemd has often had to restart it.
+        CrashesOften = "crashes_often",
         StillDown = "still_down",
         /// An enabled unit stays stopped without a hold.
         StillStopped = "still_stopped",

@@ -23,7 +23,7 @@ use std::time::Duration;
 pub(super) struct MassAccusation {
     since: Timestamp,
     /// When a quorum last reported most subjects down.
-    seen: Timestamp,
+    pub(super) seen: Timestamp,
 }
 
 impl<C: StatementCodec> Warden<C> {

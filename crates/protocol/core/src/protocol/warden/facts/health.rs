@@ -4,7 +4,7 @@
 //! docs/protocol.md rests on.
 
 use super::super::{Subject, Warden};
-use super::{Blindness, Health, Obstacle, Outage, Setback};
+use super::{Blindness, Health, Obstacle, Outage, Runs, Setback};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, Reason, UnitReading, is_intended};
 use crate::protocol::health::Reported;
@@ -25,6 +25,7 @@ pub(in super::super) struct Observed {
     /// Whether it has been down since it last worked.
     was_down: bool,
     pub(super) recoveries: u32,
+    pub(super) runs: Runs,
     pub(super) orders: u32,
     /// What stopped the last attempt at a repair.
     pub(super) obstacle: Option<Obstacle>,
@@ -75,6 +76,10 @@ impl<C: StatementCodec> Warden<C> {
         let is_shown = observed.health.is_up() && !self.is_recovering(subject);
         let is_stopped = matches!(observed.health, Health::Stopped { .. });
         observed.outage = (!is_shown && !is_stopped).then_some(outage);
+
+        if let Some(unit) = &subject.unit {
+            observed.runs.observe(self.now(), unit, subject.context());
+        }
 
         observed.was_down |= observed.health == Health::Down;
         if observed.health == Health::Works {

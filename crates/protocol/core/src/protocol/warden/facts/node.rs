@@ -3,25 +3,29 @@
 use super::super::{Subject, Warden};
 use super::{Blindness, Facts, Health, JournalFault, Restarts, SubjectFacts, Vote};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{FaultClass, Part};
+use crate::protocol::evidence::{Attestation, Part};
 use crate::protocol::policy::SubjectKind;
-use crate::protocol::types::{SubjectName, VendorId};
+use crate::protocol::types::{PersonaId, SubjectName, VendorId};
 use std::time::Duration;
 
 impl<C: StatementCodec> Warden<C> {
     /// The facts as of the last step.
     pub fn facts(&self) -> Facts {
+        let subjects: Vec<_> = self.subjects().map(|subject| self.subject_facts(subject)).collect();
         Facts {
             at: self.now(),
             instance: self.kernel.instance(),
             journal: self.journal_fault(),
             blindness: self.blindness(),
             is_in_grace: self.now() < self.soft_from,
-            is_mass_accused: self.mass_accusation.is_some(),
+            is_mass_accused: self
+                .mass_accusation
+                .is_some_and(|mass| self.now() <= mass.seen + self.kernel.verdict_ttl()),
             disputes: self.open_disputes(),
             is_all_held: self.kernel.hold_of(None).is_some(),
             fleet: self.fleet_facts(),
-            subjects: self.subjects().map(|subject| self.subject_facts(subject)).collect(),
+            dissents: subjects.iter().filter(|it| it.has_dissent()).flat_map(|it| self.accusers(&it.name)).collect(),
+            subjects,
         }
     }
 
@@ -43,6 +47,7 @@ impl<C: StatementCodec> Warden<C> {
             setbacks: observed.setbacks.clone(),
             orders: observed.orders,
             restarts: self.restarts(subject),
+            runs: observed.runs.clone(),
             start_grace: self.start_grace(subject),
             needs_runbook: self.needs_preventive_runbook(name),
             vote: self.vote_of(subject),
@@ -82,18 +87,18 @@ impl<C: StatementCodec> Warden<C> {
 
     /// `disputes` also keeps ended ones, so that the same vendors cannot cause another pause at once.
     fn open_disputes(&self) -> Vec<(VendorId, VendorId)> {
-        let accuses = |accuser: &VendorId, accused: &VendorId| {
-            self.subjects().filter(|subject| subject.policy.vendor.as_ref() == Some(accused)).any(|subject| {
-                let mut broken =
-                    self.others_reporting(subject, |verdict| verdict.repairable_fault() == Some(FaultClass::Broken));
-                broken.any(|vendor| vendor == accuser)
-            })
-        };
-
-        let open = self.disputes.iter().filter(|((one, other), since)| {
-            self.now() < **since + self.policy.timing.pair_freeze || (accuses(one, other) && accuses(other, one))
-        });
+        let open = self.disputes.iter().filter(|(_, since)| self.now() < **since + self.policy.timing.pair_freeze);
         open.map(|(pair, _)| pair.clone()).collect()
+    }
+
+    fn accusers(&self, name: &SubjectName) -> Vec<(PersonaId, SubjectName)> {
+        let subject = self.subject(name);
+        let is_fault = |verdict: &Attestation| verdict.repairable_fault().is_some();
+        let vendors: Vec<_> = self.kernel.reporters(subject, is_fault).collect();
+
+        let accusing =
+            subject.words.iter().filter(|(_, it)| is_fault(&it.attestation) && vendors.contains(&&it.vendor));
+        accusing.map(|(persona, _)| (persona.clone(), name.clone())).collect()
     }
 
     fn journal_fault(&self) -> Option<JournalFault> {

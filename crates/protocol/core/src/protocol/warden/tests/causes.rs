@@ -114,16 +114,8 @@ fn pages_about_disputed_down_reports_resolve_after_recovery() {
         bench.heartbeat("vera", &[("otto", FaultClass::Broken)]);
         bench.heartbeat("otto", &[("vera", FaultClass::Broken)]);
     };
-    let outlast_the_freeze = |bench: &mut Bench| {
-        for _ in 0..70 {
-            bench.tick(S);
-            quarrel(bench);
-        }
-        assert!(!has_ended(bench, "mutual_accusation", None), "they still accuse each other");
-        bench.tick(5 * S);
-        assert!(!has_ended(bench, "mutual_accusation", None), "silence is no evidence");
-    };
-    resolves(Bench::new(), "mutual_accusation", None, quarrel, outlast_the_freeze);
+    let long_freeze = Bench::with(|policy| policy.timing.pair_freeze = 120 * S);
+    resolves(long_freeze, "mutual_accusation", None, quarrel, no_fix);
     let hang = FaultClass::Hang;
     let accuse_all = |bench: &mut Bench| {
         bench.heartbeat("lior", &[("otto", hang), ("otto/agent", hang), ("vera", hang), ("vera/agent", hang)]);
@@ -289,4 +281,34 @@ fn the_warden_reports_an_outage_if_it_loses_the_journal_the_quorum_or_systemd() 
         bench.step(WardenInput::UnitChanged { subject, state: None });
     }
     assert_eq!(bench.warden.outage(), Some("the service manager reports no unit state"));
+}
+
+#[test]
+fn one_dissenting_agent_is_a_warning_about_that_agent_and_no_outage() {
+    let dissent = |bench: &mut Bench| {
+        bench.heartbeat("lior", &[("tunnel", FaultClass::Broken)]);
+        ["otto", "vera"].iter().for_each(|agent| bench.heartbeat(agent, &[]));
+    };
+    let outlast_every_wait = |bench: &mut Bench| {
+        for _ in 0..800 {
+            bench.tick(500 * MS);
+            dissent(bench);
+        }
+        assert_eq!(bench.pages, ["dissent"]);
+    };
+    resolves(Bench::new(), "dissent", Some("lior/agent"), dissent, outlast_every_wait);
+}
+
+#[test]
+fn the_exit_status_that_a_restart_leaves_behind_is_no_new_fault() {
+    for (last_exit, job_pending) in [(LastExit::Code(0), false), (LastExit::Signal(15), true)] {
+        let mut bench = observing();
+        bench.crash_and_certify("tunnel");
+        let fault = bench.facts("tunnel").fault.unwrap();
+
+        bench.set("tunnel", |unit| {
+            *unit = UnitState { activity: Activity::Deactivating, last_exit, job_pending, ..*unit }
+        });
+        assert_eq!(bench.facts("tunnel").fault, Some(fault));
+    }
 }

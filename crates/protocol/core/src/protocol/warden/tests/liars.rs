@@ -76,12 +76,12 @@ fn quarrel_for_longer_than_a_minute(mut bench: Bench) {
     }
     assert!(bench.acts.is_empty());
     assert_eq!(bench.state("otto"), StateName::Frozen);
-    assert!(bench.pages.contains(&"mutual_accusation"));
     for _ in 0..20 {
         quarrel(&mut bench);
         bench.tick(S);
     }
     assert!(!bench.acts.is_empty(), "the freeze ends by itself");
+    assert!(!bench.pages.contains(&"mutual_accusation"));
 }
 
 /// Two agents report HANG for every subject but their own.
@@ -98,7 +98,7 @@ fn repairs_pause_when_a_quorum_reports_most_subjects_down() {
     bench.accuse("otto", FaultClass::Hang);
     bench.tick(200 * MS);
     assert!(bench.acts.is_empty() && bench.challenges.is_empty());
-    assert_eq!((bench.state("otto"), bench.pages.as_slice()), (StateName::Frozen, ["mass_accusation"].as_slice()));
+    assert_eq!((bench.state("otto"), bench.pages.as_slice()), (StateName::Frozen, [].as_slice()));
     assert_eq!(bench.facts("otto").next, Next::NoRepair(Obstacle::Freeze));
     bench.pass(S);
     assert_eq!(bench.state("otto"), StateName::Healthy, "it ends by itself");

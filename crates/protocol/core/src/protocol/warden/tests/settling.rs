@@ -536,7 +536,7 @@ fn one_vendor_cannot_suppress_the_no_quorum_page() {
 fn the_no_quorum_page_is_not_sent_when_most_subjects_are_reported_down() {
     let mut bench = Bench::new();
     let all = ["otto", "otto/agent", "lior", "lior/agent", "vera", "vera/agent"];
-    for _ in 0..121 {
+    for _ in 0..141 {
         for (voter, _) in PERSONAS {
             bench.heartbeat(voter, &all.map(|name| (name, FaultClass::Hang)));
         }

@@ -1,0 +1,106 @@
+//! Finds the lines that a service also logged while it last worked. However they sound, they are not why it fails.
+
+use super::{LIMITS, field, time_us};
+use std::collections::BTreeSet;
+use zeta_bft_diagnosis::fingerprint;
+use zeta_bft_host::tools::journalctl;
+use zeta_bft_untrusted::mask::mask_lines;
+
+/// Times are Unix microseconds, as in the journal.
+const SECOND: u64 = 1_000_000;
+/// How long a run must have lasted to count as having worked, and how long if it then failed.
+const MIN_RUN: u64 = 10 * SECOND;
+const MIN_FAILED_RUN: u64 = 150 * SECOND;
+/// A line from this long before the end of a good run may be the cause of that end.
+const LEAD: u64 = 60 * SECOND;
+/// How much later than its event an entry may be dated.
+const LAG: u64 = SECOND;
+const ENTRIES: &str = "--lines=400";
+
+#[derive(Debug, PartialEq, Eq)]
+struct GoodRun<'a> {
+    invocation: &'a str,
+    started_us: u64,
+    ended_us: u64,
+}
+
+/// The first and the last lines of the unit's last good run before `since_ms`.
+pub(super) async fn lines(unit: &str, since_ms: u64) -> String {
+    let since_us = since_ms.saturating_mul(1000);
+    let fields = "--output-fields=INVOCATION_ID,JOB_TYPE,JOB_RESULT,UNIT_RESULT";
+    let events = last_until(since_us, &["--output=export", fields, "_PID=1", &format!("UNIT={unit}")]).await;
+    let Some(run) = last_good_run(&events, since_us) else { return String::new() };
+
+    let of_run =
+        ["--output=cat", &format!("_SYSTEMD_UNIT={unit}"), &format!("_SYSTEMD_INVOCATION_ID={}", run.invocation)];
+    let (first, last) =
+        tokio::join!(last_until(run.started_us, &of_run), last_until(run.ended_us.saturating_sub(LEAD), &of_run));
+    Vec::from_iter(last.into_iter().chain(first).rev()).join("\n")
+}
+
+/// The last entries until that time, newest first. Without `--reverse`, `--lines` counts from the journal's end.
+async fn last_until(us: u64, filters: &[&str]) -> Vec<String> {
+    let us = us.saturating_add(LAG);
+    let until = format!("--until=@{}.{:06}", us / SECOND, us % SECOND);
+    let arguments: Vec<_> = ["--reverse", ENTRIES, &until].iter().chain(filters).map(|it| (*it).to_owned()).collect();
+    journalctl::query(&arguments, LIMITS).await.unwrap_or_default()
+}
+
+/// `events` are systemd's entries about the unit in the export format, newest first.
+fn last_good_run(events: &[String], since_us: u64) -> Option<GoodRun<'_>> {
+    let mut ended_us = since_us;
+    let mut needed = MIN_RUN;
+
+    for entry in events.split(String::is_empty) {
+        let Some(at) = time_us(entry) else { continue };
+        match (field(entry, "JOB_TYPE"), field(entry, "JOB_RESULT")) {
+            (Some("start"), Some("done")) if ended_us.saturating_sub(at) >= needed => {
+                return Some(GoodRun { invocation: field(entry, "INVOCATION_ID")?, started_us: at, ended_us });
+            }
+            (Some("start"), _) => needed = MIN_RUN,
+            (Some("stop" | "restart"), _) => {}
+            _ if field(entry, "UNIT_RESULT").is_some() => needed = MIN_FAILED_RUN,
+            _ => continue,
+        }
+        ended_us = ended_us.min(at);
+    }
+    None
+}
+
+/// The masked lines of `log` that are not in `usual`, whatever their times and ids.
+pub(super) fn without(log: &str, usual: &str) -> String {
+    let usual: BTreeSet<_> = mask_lines(usual).lines().map(fingerprint::of).collect();
+    // Mask the whole log, because a line of a private key is recognised only beside the others.
+    Vec::from_iter(mask_lines(log).lines().filter(|line| !usual.contains(&fingerprint::of(line)))).join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STARTED: &str = "JOB_TYPE=start JOB_RESULT=done";
+    const FAILED: &str = "UNIT_RESULT=exit-code";
+
+    /// The start and end of the good run among these constructed events, in seconds.
+    fn good_run(events: &[(u64, &str)], since: u64) -> Option<(u64, u64)> {
+        let entry =
+            |(at, fields): &(u64, &str)| format!("__REALTIME_TIMESTAMP={} INVOCATION_ID=a {fields}  ", at * SECOND);
+        let lines: Vec<_> = String::from_iter(events.iter().rev().map(entry)).split(' ').map(str::to_owned).collect();
+        last_good_run(&lines, since * SECOND).map(|run| (run.started_us / SECOND, run.ended_us / SECOND))
+    }
+
+    #[test]
+    fn no_run_of_a_crash_loop_is_a_good_one() {
+        let events =
+            [(0, STARTED), (5, "JOB_TYPE=reload"), (30, "JOB_TYPE=stop"), (31, STARTED), (71, FAILED), (72, STARTED)];
+        assert_eq!(good_run(&events, 75), Some((0, 30)));
+        assert_eq!(good_run(&events[3..], 75), None);
+        assert_eq!(good_run(&events, 500), Some((72, 500)));
+    }
+
+    #[test]
+    fn a_warning_of_every_good_start_is_left_out() {
+        let warning = |pid| format!("web[{pid}]: Could not determine the server's name\n");
+        assert_eq!(without(&(warning(9) + "fatal: no such file"), &warning(7)), "fatal: no such file");
+    }
+}

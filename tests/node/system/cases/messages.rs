@@ -1,0 +1,87 @@
+//! What pages say about real units: forgotten failures, hidden crashes, and the lines of their journal.
+
+use std::time::Duration;
+use testkit::system::lab::Unavailable;
+use testkit::system::node::{Config, Node};
+use testkit::system::stage::Stage;
+
+super::tests! {
+    a_failed_job_stays_paged_across_a_reboot_until_it_has_run,
+    pages_report_hidden_crashes_and_quote_only_new_errors,
+}
+
+const PAGE: &str = r#"[page]
+command = ["/bin/sh", "-c", 'printf "%s\n" "$0" >>/var/lib/zeta-bft-page/sent']
+command_resolved = true
+"#;
+
+/// Warns at every start. It exits without a word if `/srv/typo` exists, and logs an error once `/srv/ok` is gone.
+const SERVER: &str = r#"[Service]
+ExecStart=/bin/sh -c 'echo "Could not determine my name"; sleep 0.3; test -e /srv/typo && exit 1; \
+    while test -e /srv/ok; do sleep 0.2; done; echo "fatal: no alias table"; exec sleep infinity'
+"#;
+
+fn sent(node: &Node, part: &str) -> Option<String> {
+    node.sh("cat /var/lib/zeta-bft-page/sent").out.lines().find(|line| line.contains(part)).map(str::to_owned)
+}
+
+fn await_sent(node: &Node, part: &str) -> String {
+    node.await_until(&format!("a message says `{part}`"), || sent(node, part).is_some());
+    sent(node, part).inspect(|message| println!("{message}")).expect("it was just there")
+}
+
+fn a_failed_job_stays_paged_across_a_reboot_until_it_has_run(stage: &'static Stage) -> Result<(), Unavailable> {
+    let machine = stage.with_committee()?;
+    machine.prepare("/etc/systemd/system/backup.service", "[Service]\nType=oneshot\nExecStart=test -e /srv/ok\n")?;
+    machine
+        .prepare("/etc/systemd/system/backup.timer", "[Timer]\nOnActiveSec=1d\n[Install]\nWantedBy=timers.target\n")?;
+    let config = Config::acting().with(PAGE).with("[subjects.backup]\nkind = 'unit'\nunit = 'backup.service'\n");
+    let node = Node::set_up(machine, &config)?;
+    node.sh("systemctl enable --now backup.timer").expect_ok();
+    node.await_healthy();
+
+    node.sh("systemctl start backup");
+    let page = await_sent(&node, "backup is down");
+    assert!(page.contains("`systemctl start backup.service`. Only a successful run"), "{page}");
+
+    node.off()?;
+    node.boot()?;
+    node.await_healthy();
+    node.holds_for(Duration::from_secs(25), "the page stays open", || sent(&node, "resolved").is_none());
+
+    node.sh("touch /srv/ok && systemctl start backup").expect_ok();
+    await_sent(&node, "backup works again");
+    Ok(())
+}
+
+fn pages_report_hidden_crashes_and_quote_only_new_errors(stage: &'static Stage) -> Result<(), Unavailable> {
+    let machine = stage.with_committee()?;
+    machine.prepare("/srv/ok", "")?;
+    machine
+        .prepare("/etc/systemd/system/zeta-bft-agent@.service.d/probe.conf", "[Service]\nExecPaths=/usr/bin/test\n")?;
+    let probe = "probe = { exec = ['/usr/bin/test', '-e', '/srv/ok'], interval = '1s', failures = 2, grace = '0s' }";
+    let config = Config::observing()
+        .with(PAGE)
+        .service("cache", "[Service]\nExecStart=/bin/sleep infinity\nRestart=always\n", "")
+        .service("web", SERVER, "")
+        .service("mail", SERVER, probe);
+    let node = Node::set_up(machine, &config)?;
+    node.await_healthy();
+
+    for _ in 0..5 {
+        node.holds_for(Duration::from_secs(11), "nothing is paged", || sent(&node, "").is_none());
+        let old = node.unit("cache.service");
+        node.signal("cache.service", "KILL");
+        node.await_replaced("cache.service", &old);
+    }
+    await_sent(&node, "cache has crashed at least 5 times");
+
+    node.sh("touch /srv/typo && systemctl restart web");
+    let page = await_sent(&node, "web is down");
+    assert!(!page.contains("my name") && page.contains("a log file of its own"), "{page}");
+
+    node.sh("rm /srv/ok").expect_ok();
+    let page = await_sent(&node, "mail is failing");
+    assert!(page.contains(r#"| Log: "fatal: no alias table" |"#), "{page}");
+    Ok(())
+}
