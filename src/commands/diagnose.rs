@@ -12,13 +12,12 @@ use std::io::{BufReader, IsTerminal as _};
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::Role;
-use zeta_bft_k3s::classify;
-use zeta_bft_k3s::datastore;
-use zeta_bft_k3s::diagnose::{Scene, State, diagnose, is_k3s_log};
-use zeta_bft_k3s::log::input::{self, Obstacle};
-use zeta_bft_k3s::log::order;
-use zeta_bft_k3s::options::K3sConfig;
-use zeta_bft_k3s::table::Act;
+use zeta_bft_k3s::advice::datastore;
+use zeta_bft_k3s::decision::classify;
+use zeta_bft_k3s::diagnose::input::{self, Obstacle};
+use zeta_bft_k3s::diagnose::{Scene, State, diagnose, is_k3s_log, order};
+use zeta_bft_k3s::settings::config::K3sConfig;
+use zeta_bft_k3s::settings::rules::Act;
 use zeta_bft_published::opinion::{self, Opinion};
 use zeta_bft_report as report;
 use zeta_bft_untrusted as untrusted;
@@ -224,7 +223,7 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
 
     if let Some(Obstacle::Refusal(line)) = log.obstacle {
         return Ok(Diagnosis {
-            rule: classify::NO_ROW.to_owned(),
+            rule: classify::NO_RULE.to_owned(),
             action: Act::None.as_str(),
             page: true,
             cause,

@@ -23,8 +23,8 @@ pub mod faults {
     pub use zeta_bft_k3s::compat::read_rules as read;
 }
 pub mod k3s {
-    pub use zeta_bft_k3s::options::{FAILED_LOOKS, GRACE, K3sConfig};
-    pub use zeta_bft_k3s::schedule::{Turn, Window};
+    pub use zeta_bft_k3s::settings::config::{FAILED_LOOKS, GRACE, K3sConfig};
+    pub use zeta_bft_k3s::settings::schedule::{Turn, Window};
 }
 pub mod never {
     pub use zeta_bft_policy::never::{Aside, Grounds, Never, check_command, check_normal, check_path};

@@ -16,30 +16,35 @@ where
 }
 
 released! {
-    check = zeta_bft_k3s::check::{Check};
-    collected = zeta_bft_k3s::collected::{CollectedFile, CollectedFile as Lookout, Disbelief, FRESH, RootFacts, SeenRun,
+    check = zeta_bft_k3s::probes::sample::check::{Check};
+    collected = zeta_bft_k3s::collector::report::{CollectedFile, CollectedFile as Lookout, Disbelief, FRESH, RootFacts, SeenRun,
         publish};
-    fatal = zeta_bft_k3s::fatal::{FATAL_MAX, Fatal, arguments, is_fatal, last_fatal};
-    history = zeta_bft_k3s::history::{Cause, FORGET, History, Noted, Streak, signature};
-    words = zeta_bft_k3s::words::{Answer, ClockWord, Port, UnitWord};
+    fatal = zeta_bft_k3s::log::fatal::{FATAL_MAX, Fatal, arguments, is_fatal, last_fatal};
+    words = zeta_bft_k3s::settings::rules::words::{Answer, ClockWord, Port, UnitWord};
+}
+
+pub mod history {
+    pub use zeta_bft_k3s::decision::history::{Cause, History, Noted, Streak};
+    pub use zeta_bft_k3s::log::FORGET;
+    pub use zeta_bft_k3s::log::signature::signature;
 }
 
 pub mod classify {
-    pub use zeta_bft_k3s::classify::{Finding, NO_ROW, Unit, Withheld};
+    pub use zeta_bft_k3s::decision::classify::{Finding, NO_RULE as NO_ROW, Unit, Withheld};
 
     use zeta_bft_core::protocol::types::Timestamp;
     use zeta_bft_k3s::compat::{Look, sample};
-    use zeta_bft_k3s::history::History;
-    use zeta_bft_k3s::options::K3sConfig;
-    use zeta_bft_k3s::table::Table;
+    use zeta_bft_k3s::decision::history::History;
+    use zeta_bft_k3s::settings::config::K3sConfig;
+    use zeta_bft_k3s::settings::rules::Table;
 
     /// Classifies samples of k3s by a table of rules.
     #[derive(Clone, Debug)]
-    pub struct Judge(zeta_bft_k3s::classify::Judge);
+    pub struct Judge(zeta_bft_k3s::decision::classify::Judge);
 
     impl Judge {
         pub fn new(config: &K3sConfig) -> Self {
-            Self(zeta_bft_k3s::classify::Judge::new(config))
+            Self(zeta_bft_k3s::decision::classify::Judge::new(config))
         }
 
         pub fn table(&self) -> &Table {
@@ -55,8 +60,8 @@ pub mod classify {
 pub mod reading {
     use zeta_bft_core::protocol::evidence::{ExitZero, ServiceReading, UnitState};
     use zeta_bft_core::protocol::types::{Digest, Timestamp};
-    use zeta_bft_k3s::classify::Finding;
     use zeta_bft_k3s::compat::{Look, sample};
+    use zeta_bft_k3s::decision::classify::Finding;
 
     /// Converts a finding into the fault class and reason that an agent signs.
     pub fn reading(
@@ -67,19 +72,27 @@ pub mod reading {
         now: Timestamp,
     ) -> ServiceReading {
         let digest = Digest::of(format!("{look:?} {unit:?}").as_bytes());
-        ServiceReading { digest, ..zeta_bft_k3s::reading::reading(finding, &sample(look), unit, exit_zero, now) }
+        ServiceReading {
+            digest,
+            ..zeta_bft_k3s::decision::verdict::reading(finding, &sample(look), unit, exit_zero, now)
+        }
     }
 }
 pub mod table {
     pub use crate::compat::config::faults as parse;
-    pub use zeta_bft_k3s::table::{Act, BUILT_IN, Row, Table};
+    pub use zeta_bft_k3s::settings::rules::{Act, BUILT_IN, Rule as Row, Table};
 }
 pub mod when {
     pub use zeta_bft_k3s::compat::Facts;
-    pub use zeta_bft_k3s::when::{Answer, Checks, ClockWord, LinePattern, Port, UnitWord, When};
+    pub use zeta_bft_k3s::settings::rules::pattern::LinePattern;
+    pub use zeta_bft_k3s::settings::rules::when::{Checks, When};
+    pub use zeta_bft_k3s::settings::rules::words::{Answer, ClockWord, Port, UnitWord};
 
     /// The names of the checks that `livez` and `readyz` report as failed, without duplicates.
     pub fn failed_checks(look: &super::Look) -> Vec<String> {
-        zeta_bft_k3s::when::failed_checks(&zeta_bft_k3s::compat::sample(look)).into_iter().map(str::to_owned).collect()
+        zeta_bft_k3s::decision::conditions::failed_checks(&zeta_bft_k3s::compat::sample(look))
+            .into_iter()
+            .map(str::to_owned)
+            .collect()
     }
 }

@@ -11,12 +11,13 @@ use zeta_bft::protocol::evidence::{
     Activity, Enablement, Evidence, ExitZero, FaultClass, LastExit, UnitReading, UnitState, Verdict, classify_unit,
 };
 use zeta_bft::protocol::types::{Incarnation, InvocationId};
-use zeta_bft_k3s::classify::{self, Finding, Judge, Unit};
-use zeta_bft_k3s::fatal::{FATAL_MAX, Fatal, is_fatal, last_fatal};
-use zeta_bft_k3s::history::{History, signature};
+use zeta_bft_k3s::decision::classify::{self, Finding, Judge, Unit};
+use zeta_bft_k3s::decision::history::History;
 use zeta_bft_k3s::log::Tally;
-use zeta_bft_k3s::options::K3sConfig;
-use zeta_bft_k3s::table::Act;
+use zeta_bft_k3s::log::fatal::{FATAL_MAX, Fatal, is_fatal, last_fatal};
+use zeta_bft_k3s::log::signature::signature;
+use zeta_bft_k3s::settings::config::K3sConfig;
+use zeta_bft_k3s::settings::rules::Act;
 use zeta_bft_k3s::{Certificate, Mount, Probe, Role, Sample, probe_over, ready_condition};
 
 /// Fuzzes the HTTP client. The input is everything that the server sends on the connection.

@@ -14,9 +14,9 @@ use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::ownership::{Look, Node, Unread, Writer, weaknesses_to_report};
-use zeta_bft_k3s::credential::renewal::{self, Holder};
-use zeta_bft_k3s::discovery::servers_read_by;
-use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_k3s::settings::config::K3sConfig;
+use zeta_bft_k3s::settings::discovery::servers_read_by;
+use zeta_bft_k3s::settings::renewal::{self, Holder};
 use zeta_bft_k3s::{Credential, K3sSettings, ends_of};
 use zeta_bft_settings::platform::platform;
 

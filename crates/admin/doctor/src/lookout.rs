@@ -3,7 +3,7 @@
 use super::finding::Section;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
-use zeta_bft_k3s::collected::{CollectedFile, Disbelief};
+use zeta_bft_k3s::collector::report::{CollectedFile, Disbelief};
 
 const UNIT: &str = "zeta-bft-lookout.service";
 
@@ -51,7 +51,7 @@ mod tests {
     use std::time::Duration;
     use zeta_bft_host::clock;
     use zeta_bft_k3s::FileFacts;
-    use zeta_bft_k3s::collected::{FRESH, RootFacts, owned_by, publish};
+    use zeta_bft_k3s::collector::report::{FRESH, RootFacts, owned_by, publish};
 
     fn found(lookout: &CollectedFile, subject: &SubjectName, now: Timestamp) -> Vec<(&'static str, Level)> {
         let mut section = Section::new(Group::Runtime);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_k3s::discovery::{DiscoveryError, Setup, discover, servers};
-use zeta_bft_k3s::options::GRACE;
+use zeta_bft_k3s::settings::config::GRACE;
+use zeta_bft_k3s::settings::discovery::{DiscoveryError, Setup, discover, servers};
 use zeta_bft_k3s::{K3sSettings, holders};
 use zeta_bft_settings::platform::platform;
 

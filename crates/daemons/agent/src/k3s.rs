@@ -8,8 +8,9 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::evidence::{ServiceReading, UnitState};
 use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
-use zeta_bft_k3s::observation::Observation;
-use zeta_bft_k3s::{Sample, pods, sampler};
+use zeta_bft_k3s::advice::observation::Observation;
+use zeta_bft_k3s::advice::pods;
+use zeta_bft_k3s::{Sample, sampler};
 use zeta_bft_published::warnings::Board;
 use zeta_bft_runbooks::diagnosis::Diagnosis;
 

@@ -7,10 +7,12 @@ use zeta_bft_core::protocol::guardian::GuardianEvent;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_k3s::check::Check;
-use zeta_bft_k3s::pods::{Fault, Report};
-use zeta_bft_k3s::pressure::Resource;
-use zeta_bft_k3s::{Sample, node};
+use zeta_bft_k3s::Sample;
+use zeta_bft_k3s::advice::conditions::PROBLEMS;
+use zeta_bft_k3s::advice::pods::{Fault, Report};
+use zeta_bft_k3s::probes::node;
+use zeta_bft_k3s::probes::sample::check::Check;
+use zeta_bft_k3s::settings::discovery::eviction::usage::Resource;
 use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::grpc::tls::{Material, Outcome};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, Meanings};
@@ -69,7 +71,7 @@ impl AgentMetrics {
             Closed::per_subject(&mut r, "zeta_bft_k3s_warnings", help, &k3s, "cause", PageCause::WARNINGS);
 
         let help = "A condition of the Node object that reports a problem: 1 true, 0 false, -1 unknown";
-        let conditions = node::PROBLEMS.map(|(kind, _)| kind);
+        let conditions = PROBLEMS.map(|(kind, _)| kind);
         let k3s_condition =
             Closed::per_subject(&mut r, "zeta_bft_k3s_node_condition", help, &k3s, "condition", &conditions);
 
@@ -158,7 +160,7 @@ impl AgentMetrics {
         }
         let containerd = sample.runtime.as_ref().and_then(|runtime| runtime.state.passes());
         self.k3s_probe.set([subject.as_str(), CONTAINERD], containerd.map_or(-1, i64::from));
-        for (kind, _) in node::PROBLEMS {
+        for (kind, _) in PROBLEMS {
             let status = sample.conditions.as_deref().and_then(|conditions| node::find(conditions, kind)?.status);
             self.k3s_condition.set([subject.as_str(), kind], status.map_or(-1, i64::from));
         }

@@ -18,9 +18,9 @@ use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_k3s::SettingsError;
-use zeta_bft_k3s::changes::record::Record;
-use zeta_bft_k3s::collected::CollectedFile;
-use zeta_bft_k3s::restart_trial;
+use zeta_bft_k3s::advice::changes::record::Record;
+use zeta_bft_k3s::collector::report::CollectedFile;
+use zeta_bft_k3s::decision::restart_trial;
 use zeta_bft_k3s::sampler::Sampler;
 use zeta_bft_published::warnings::Board;
 

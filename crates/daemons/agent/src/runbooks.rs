@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::evidence::Attestation;
 use zeta_bft_core::protocol::runbook::question::{Note, NoteKind};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_evidence::service::fetch_for_runbook;
-use zeta_bft_k3s::observation::Observation;
+use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_runbooks::diagnosis::Diagnosis;
 use zeta_bft_runbooks::voter::Observer;
 

@@ -24,7 +24,7 @@ use zeta_bft_harness::question::runs_without_tools;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::users::Users;
-use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_settings::duration::Length;
 use zeta_bft_settings::merged::{At, duration};
@@ -189,9 +189,9 @@ fn each_k3s(
         let keys = k3s::keys(inputs, name);
         if policy.kind == SubjectKind::K3s {
             let node = inputs.last(|file| file.node.as_ref()).map(|at| at.value.as_str());
-            let config = zeta_bft_k3s::config::read(&keys, node, k3s::data_dir(inputs, name)?, &header)?;
+            let config = zeta_bft_k3s::settings::keys::read(&keys, node, k3s::data_dir(inputs, name)?, &header)?;
             all.insert(subject.clone(), config);
-        } else if let Some((option, place)) = zeta_bft_k3s::config::first_key(&keys) {
+        } else if let Some((option, place)) = zeta_bft_k3s::settings::keys::first_key(&keys) {
             return place.refuse(format!("`{option}` belongs to a subject with kind = \"k3s\""));
         }
     }

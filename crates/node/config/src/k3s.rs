@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_k3s::collector::Watched;
-use zeta_bft_k3s::config::Keys;
+use zeta_bft_k3s::settings::keys::Keys;
 use zeta_bft_policy::never;
 use zeta_bft_settings::merged::{At, Merged};
 
@@ -27,7 +27,7 @@ pub(super) fn pod_namespaces<'a>(
 ) -> Result<BTreeMap<SubjectName, Vec<String>>, ConfigError> {
     let mut all = BTreeMap::new();
     for subject in subjects {
-        all.insert(subject.clone(), zeta_bft_k3s::config::pod_namespaces(&keys(inputs, subject.as_str()))?);
+        all.insert(subject.clone(), zeta_bft_k3s::settings::keys::pod_namespaces(&keys(inputs, subject.as_str()))?);
     }
     all.retain(|_, namespaces| !namespaces.is_empty());
     Ok(all)

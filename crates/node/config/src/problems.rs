@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::config_watch::Stamp;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_k3s::collected::CollectedFile;
+use zeta_bft_k3s::collector::report::CollectedFile;
 use zeta_bft_status::problems::AWAITS_APPLY;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity, collectors};
 

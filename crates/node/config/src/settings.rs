@@ -13,7 +13,7 @@ use zeta_bft_fleet::settings::FleetSettings;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::K3sSettings;
-use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_policy::never::Grounds;
 use zeta_bft_posts::settings::PostsConfig;

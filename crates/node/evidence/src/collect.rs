@@ -13,7 +13,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::question::Note;
 use zeta_bft_host::paths::Manager;
-use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_untrusted::mask::Secrets;
 
 /// A fault's first error can precede its detection by this long.

@@ -51,7 +51,7 @@ struct Record {
 
 impl Record {
     fn new(entry: &Entry, line: String) -> Self {
-        let severity = if zeta_bft_k3s::fatal::is_fatal(&line) || TRACE_START.is_match(&line) {
+        let severity = if zeta_bft_k3s::log::fatal::is_fatal(&line) || TRACE_START.is_match(&line) {
             Severity::Fatal
         } else if ERROR.is_match(&line) && !SETTINGS_DUMP.is_match(&line) {
             Severity::Error

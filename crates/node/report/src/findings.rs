@@ -5,10 +5,11 @@
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_k3s::changes::Changes;
-use zeta_bft_k3s::classify::NO_ROW;
-use zeta_bft_k3s::observation::Observation;
-use zeta_bft_k3s::{datastore, restart_trial};
+use zeta_bft_k3s::advice::changes::Changes;
+use zeta_bft_k3s::advice::observation::Observation;
+use zeta_bft_k3s::decision::classify::NO_RULE;
+use zeta_bft_k3s::decision::restart_trial;
+use zeta_bft_k3s::settings::rules;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
 use zeta_bft_status::agreement;
 use zeta_bft_status::health::{Assessment, Health};
@@ -39,7 +40,7 @@ pub(super) fn cause(look: &LookView) -> String {
 
 /// Whether a quorum reports a damaged datastore. It still does after k3s was stopped for that.
 pub(super) fn is_datastore_damaged(view: &QuorumView, looks: &[LookView]) -> bool {
-    agreed(view, looks, |one, other| one.row == other.row).is_some_and(|look| datastore::is_damage(&look.row))
+    agreed(view, looks, |one, other| one.row == other.row).is_some_and(|look| rules::is_damage(&look.row))
 }
 
 /// Whether a quorum finds that every probe of k3s passes. It counts as crash-looping for some minutes more.
@@ -65,7 +66,7 @@ pub(super) fn may_restart(
     let Some(look) = agreed(view, looks, |one, other| one.says == other.says) else { return false };
 
     let is_operators_rule = config.faults.iter().any(|rule| rule.name == look.row);
-    look.row != NO_ROW && !is_operators_rule && !restart_trial::is_ruled_out_by(&look.row)
+    look.row != NO_RULE && !is_operators_rule && !restart_trial::is_ruled_out_by(&look.row)
 }
 
 /// One of the reports that are `alike` and come from a quorum. It is the one whose evidence most vendors share.

@@ -25,7 +25,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::wire::Known;
 use zeta_bft_host::dates::unix_ms;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_k3s::changes::Changes;
+use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_settings::duration::span;

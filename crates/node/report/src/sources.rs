@@ -15,7 +15,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::systemd::sample_unit;
 use zeta_bft_host::tools::systemctl;
-use zeta_bft_k3s::observation::Observation;
+use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
 use zeta_bft_paging::error_digests::{self, ErrorDigest};

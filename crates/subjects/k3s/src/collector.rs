@@ -1,7 +1,7 @@
-//! The collector (`zeta-bft lookout`): a read-only root service that publishes facts about k3s.
+//! Stage 3: the collector (`zeta-bft lookout`), a read-only root service that publishes facts about k3s.
 //!
 //! Agents vote on k3s but cannot read its key directories or its log. The collector reads both as root, without
-//! capabilities, and publishes a world-readable report ([`crate::collected`]).
+//! capabilities, and publishes a world-readable report ([`crate::collector::report`]).
 //!
 //! * It classifies nothing, takes no requests, and writes only its report.
 //! * k3s's files are checked every [`LOOK_EVERY`], and when k3s starts or exits. If a disk hangs, their state is
@@ -14,27 +14,34 @@
 //! * The collector also follows the error lines in the journal or in k3s's `--log` file, and reads k3s's configuration
 //!   after each start ([`details`]).
 
+pub mod certificates;
 mod containerd;
 mod details;
 mod etcd;
+pub(crate) mod etcd_files;
+pub(crate) mod files;
 mod fingerprint;
+pub(crate) mod flannel;
 mod journal;
 mod log_file;
 mod pause_image;
+pub mod report;
 mod restartable;
 mod schedule;
 mod setup;
 mod snapshots;
 mod stale_mount;
+pub(crate) mod stamp;
 mod unit_events;
+pub(crate) mod worker;
 
-use crate::collected::{RootFacts, SeenRun, publish, publish_details};
-use crate::fatal::invocation;
-use crate::worker::Worker;
-use crate::{FileFacts, Files, K3sSettings};
+use crate::log::fatal::invocation;
+use crate::settings::K3sSettings;
 use details::DetailsWatch;
 use etcd::EtcdWatch;
+use files::{FileFacts, Files};
 use journal::Journal;
+use report::{RootFacts, SeenRun, publish, publish_details};
 use schedule::Schedule;
 use stale_mount::StaleMount;
 use std::io;
@@ -43,6 +50,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 use unit_events::UnitEvents;
+use worker::Worker;
 use zeta_bft_core::protocol::types::{BootId, InvocationId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_host::rate::Sparing;

@@ -3,15 +3,21 @@
 //! They are here instead of in `src/compat` because Rust allows inherent methods only in the crate that defines the
 //! type. [`Look`] and [`Facts`] are here because those methods use them.
 
-use crate::check::Check;
-use crate::collected::{CollectedFile, RootFacts};
-use crate::fatal::Fatal;
-use crate::history::{Cause, History, Noted};
-use crate::pattern::Pattern;
-use crate::schedule::Turn;
-use crate::table::{Row, parse};
-use crate::when::{self, LinePattern, Port, UnitWord, When};
-use crate::{Certificate, FileFacts, K3sSettings, Mount, Observer, Role, Sample, SettingsError, UnitRun};
+use crate::collector::certificates::Certificate;
+use crate::collector::files::{FileFacts, Mount};
+use crate::collector::report::{CollectedFile, RootFacts};
+use crate::decision::conditions;
+use crate::decision::history::{Cause, History, Noted};
+use crate::log::fatal::Fatal;
+use crate::probes::sample::Sample;
+use crate::probes::sample::check::Check;
+use crate::probes::{Observer, UnitRun};
+use crate::settings::rules::pattern::{LinePattern, Pattern};
+use crate::settings::rules::when::When;
+use crate::settings::rules::words::{Port, UnitWord};
+use crate::settings::rules::{Rule, parse};
+use crate::settings::schedule::Turn;
+use crate::settings::{K3sSettings, Role, SettingsError};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -188,12 +194,12 @@ pub struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    fn convert<T>(&self, then: impl FnOnce(when::Facts<'_>) -> T) -> T {
+    fn convert<T>(&self, then: impl FnOnce(conditions::Facts<'_>) -> T) -> T {
         let Self { look, unit, role, last_words, same_fatal, ended_runs, in_window, turn, answered } = *self;
         let sample = &sample(look);
         let same_last_error = 0;
         let crashes = 0;
-        then(when::Facts {
+        then(conditions::Facts {
             sample,
             unit,
             role,
@@ -235,7 +241,7 @@ impl When {
     pub fn holds(&self, facts: &Facts<'_>) -> Option<Vec<String>> {
         facts.convert(|facts| {
             let (why, quote) = self.matches(&facts)?;
-            Some(quote.map(|quote| when::quoted(quote.line())).into_iter().chain(why).collect())
+            Some(quote.map(|quote| conditions::quoted(quote.line())).into_iter().chain(why).collect())
         })
     }
 }
@@ -248,17 +254,17 @@ impl LinePattern {
 }
 
 /// Parses a file that contains only rules. `name` identifies it in errors.
-pub fn read_rules(text: &str, name: &str) -> Result<Vec<Row>, Complaint> {
-    Ok(parse::file(text, name)?.into_iter().map(|(row, _)| row).collect())
+pub fn read_rules(text: &str, name: &str) -> Result<Vec<Rule>, Complaint> {
+    Ok(parse::file(text, name)?.into_iter().map(|(rule, _)| rule).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::classify::tests::bench::{silent, unit, words};
-    use crate::classify::{Judge, Unit};
-    use crate::options::K3sConfig;
-    use crate::table::Act;
+    use crate::decision::classify::tests::bench::{silent, unit, words};
+    use crate::decision::classify::{Judge, Unit};
+    use crate::settings::config::K3sConfig;
+    use crate::settings::rules::Act;
     use zeta_bft_core::protocol::evidence::ExitZero;
 
     #[test]

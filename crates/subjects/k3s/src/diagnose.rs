@@ -3,20 +3,27 @@
 //! A log contains no probe results, so each [`State`] that k3s may have been in implies fixed results.
 //! Disks, clock and certificates are assumed to be fine.
 
+mod changes;
+pub mod input;
+mod lifecycle;
+pub mod order;
+mod pasted;
 mod scene;
 
 pub use scene::Scene;
 
-use super::classify::{self, Finding, Judge, Unit};
-use super::containerd::{self, Runtime};
-use super::fatal::Fatal;
-use super::flannel::LostLink;
-use super::history::{CRASH_LOOP, FORGET, History};
-use super::log::input::{Run, Runs};
-use super::options::K3sConfig;
-use super::sample::CutOff;
-use super::table::Table;
-use super::{Mount, Probe, Role, Sample};
+use crate::collector::files::Mount;
+use crate::collector::report::containerd::{self, Runtime};
+use crate::decision::classify::{self, Finding, Judge, Unit};
+use crate::decision::history::{CRASH_LOOP, History};
+use crate::log::FORGET;
+use crate::log::fatal::Fatal;
+use crate::probes::flannel::LostLink;
+use crate::probes::sample::{CutOff, Probe, Sample};
+use crate::settings::Role;
+use crate::settings::config::K3sConfig;
+use crate::settings::rules::Table;
+use input::{Run, Runs};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Activity, ExitZero, LastExit, UnitState};
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};

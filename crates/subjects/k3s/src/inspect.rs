@@ -1,11 +1,13 @@
 //! Single requests to the API server and etcd, for the evidence document. The caller masks the lines.
 
-pub use crate::etcd_files::members;
+pub use crate::collector::etcd_files::members;
 
-use crate::endpoint::{Endpoint, Get, Response};
-use crate::pods::{self, PodDescription, Target};
-use crate::tls::{Identity, Pins};
-use crate::{K3sSettings, node, when};
+use crate::advice::pods::{self, PodDescription};
+use crate::probes::endpoint::{Endpoint, Get, Response};
+use crate::probes::sample::shown;
+use crate::probes::tls::{Identity, Pins};
+use crate::probes::{Target, node};
+use crate::settings::K3sSettings;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +74,7 @@ pub async fn metrics(address: SocketAddr) -> Result<String, String> {
 
 async fn get(address: SocketAddr, identity: Option<&Arc<Identity>>, path: &str) -> Result<Response, String> {
     let request = Get { path, keep: MAX_BODY, limit: LIMIT };
-    Endpoint::new(address, None, LIMIT).get(identity, request).await.map_err(|probe| when::shown(&probe))
+    Endpoint::new(address, None, LIMIT).get(identity, request).await.map_err(|probe| shown(&probe))
 }
 
 fn body_of(response: Response) -> Result<Vec<u8>, String> {

@@ -1,74 +1,32 @@
-//! Probes and classifies k3s. Each agent takes its own samples ([`Sample`]), without privileges.
+//! Watches k3s, in six stages. Each stage uses only those before it.
 //!
-//! Facts that only root can read (files and the log) come from the collector's report ([`collected`]).
+//! Suppose that the CNI configuration of k3s's flannel is deleted:
 //!
-//! * A probe passes or fails by its HTTP status; the body only says which checks failed. A 401 shows that the server
-//!   responds, but not whether it is healthy.
-//! * A response counts only if the pinned CA verifies the server. Any other listener is [`Probe::Stranger`], which is
-//!   unknown and never a fault.
-//! * Anything that could not be checked is `None` or [`Probe::Off`], and is not a fault either.
+//! 1. [`settings`] has found k3s's ports and data directory, and has read the rules.
+//! 2. [`log`] picks the kubelet's "cni plugin not initialized" from k3s's log.
+//! 3. [`collector`] runs as root. It publishes that line in its report, and that the file is gone.
+//! 4. [`probes`] runs in each agent, without privileges. It finds the Node not Ready, and adds the report to its [`Sample`].
+//! 5. [`decision`] matches the rule `cni-not-ready`, and plans a restart in a minute. When that is due, its verdict asks for it.
+//! 6. [`advice`] adds what has changed since k3s last worked, and any warnings.
+//!
+//! [`sampler`] is the agent's loop over the last three. [`diagnose`] runs the decision on a saved log, and [`inspect`] makes
+//! single requests for the evidence document.
 
-mod blame;
-mod causes;
-pub mod certificates;
-pub mod changes;
-pub mod check;
-pub mod classify;
-mod clock_sync;
-pub mod collected;
+pub mod advice;
 pub mod collector;
 pub mod compat;
-pub mod config;
-pub mod containerd;
-pub mod credential;
-pub mod datastore;
-mod detected;
+pub mod decision;
 pub mod diagnose;
-pub mod discovery;
-mod endpoint;
-mod etcd_files;
-pub mod fatal;
-mod files;
-mod flannel;
-pub mod history;
 pub mod inspect;
-mod listener;
 pub mod log;
-mod network;
-pub mod node;
-pub mod observation;
-mod observer;
-pub mod options;
-mod panic;
-mod pattern;
-pub mod pods;
-pub mod pressure;
-mod probe;
-pub mod reading;
-mod renamed;
-pub mod restart_trial;
-mod sample;
+pub mod probes;
 pub mod sampler;
-pub mod schedule;
-pub mod service;
-mod service_outage;
-mod settings;
-mod stamp;
-pub mod table;
-mod tls;
-mod unreadable;
-pub mod when;
-pub mod words;
-mod worker;
+pub mod settings;
 
-pub use certificates::ends_of;
-
-pub use files::{FileFacts, Files, is_key_or_certificate};
-pub use listener::holders;
-pub use observer::{Observer, UnitRun};
-pub use probe::{probe_over, ready_condition};
-pub use sample::{Certificate, Mount, Probe, ProbeError, Sample};
+pub use collector::certificates::{Certificate, ends_of};
+pub use collector::files::{FileFacts, Files, Mount, is_key_or_certificate};
+pub use probes::listener::holders;
+pub use probes::request::{probe_over, ready_condition};
+pub use probes::sample::{Probe, ProbeError, Sample};
+pub use probes::{Observer, UnitRun};
 pub use settings::{Credential, K3sSettings, Role, SettingsError};
-
-#[cfg(test)]
-mod tests;

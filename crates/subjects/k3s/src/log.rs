@@ -1,4 +1,4 @@
-//! Collects the error lines of one invocation of k3s (a *run*).
+//! Stage 2: reads the error lines of one invocation of k3s (a *run*).
 //!
 //! k3s mostly fails without a fatal line: it retries forever at info or error level, or exits after a klog `E` line. A [`Tally`]
 //! reads a run's log, oldest line first and in constant memory, and keeps each distinct error with its count and age.
@@ -6,30 +6,29 @@
 //! Pods can influence this text. It may therefore explain a fault, trigger a page or prevent a restart, but it never
 //! causes a repair.
 
-mod changes;
-pub mod input;
+pub mod fatal;
 pub(crate) mod journal;
-pub(crate) mod lifecycle;
 mod minor;
-pub mod order;
-mod pasted;
+mod panic;
 pub(crate) mod record;
+pub mod signature;
 
-use super::fatal::{AFTERWORDS, ends_in_order, publishable};
-use super::history::signature;
-use super::panic;
+use fatal::{AFTERWORDS, ends_in_order, publishable};
 use minor::MinorLines;
 use record::{Record, Severity};
 use serde::{Deserialize, Serialize};
+use signature::signature;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+/// How long k3s must stay healthy before earlier failures are forgotten.
+pub const FORGET: Duration = Duration::from_secs(30 * 60);
 /// Maximum number of distinct errors that are kept.
 const MAX_ERRORS: usize = 96;
 /// Maximum bytes of a line that are examined.
-const MAX_LINE: usize = 4096;
+pub(crate) const MAX_LINE: usize = 4096;
 /// An error counts as recurring after this many occurrences.
 const RECURRING: u32 = 3;
 /// How long an error that is not recurring still counts as current ([`ErrorLine::is_current`]).
@@ -46,7 +45,7 @@ const SHUTDOWN: Duration = Duration::from_secs(60);
 /// One distinct error. Lines that differ only in numbers and ids are the same error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorLine {
-    /// The latest occurrence, with secrets masked, at most [`super::fatal::FATAL_MAX`] bytes.
+    /// The latest occurrence, with secrets masked, at most [`crate::log::fatal::FATAL_MAX`] bytes.
     pub line: String,
     pub count: u32,
     /// Time since the latest occurrence.
@@ -240,7 +239,7 @@ impl Tally {
         self.lines == 0
     }
 
-    /// The fatal line or shutdown request that ends the log, by the rules of [`super::fatal`].
+    /// The fatal line or shutdown request that ends the log, by the rules of [`crate::log::fatal`].
     pub fn fatal(&self) -> Option<String> {
         let fatal = self.fatal.as_ref().filter(|fatal| fatal.is_last(AFTERWORDS, EXIT_DELAY));
         let shutdown = self.shutdown.as_ref().filter(|line| self.shutdowns == 1 && line.is_last(usize::MAX, SHUTDOWN));

@@ -1,6 +1,6 @@
 //! Samples k3s periodically and for each challenge, and passes each classified sample to the protocol core.
 //!
-//! * A sample is taken every [`crate::K3sSettings::interval`], when the unit's state changes, and when a challenge arrives. A
+//! * A sample is taken every [`crate::settings::K3sSettings::interval`], when the unit's state changes, and when a challenge arrives. A
 //!   challenge is answered from the sample that it triggered.
 //! * When the unit's state changes, the last sample is reclassified at once, so that no vote is based on an outdated
 //!   state.
@@ -9,25 +9,29 @@
 //! * Facts that only root can read come from the collector. If its report lags behind systemd, the sample counts as
 //!   unknown and is repeated soon.
 
-use crate::blame::Blame;
-use crate::changes::Changes;
-use crate::changes::record::{Experience, Record};
-use crate::classify::steady::SteadyCause;
-use crate::classify::{self, Finding, Judge, Unit};
-use crate::collected::CollectedFile;
-use crate::credential::{self, Monitor};
-use crate::datastore::{Adviser, suspect_external, weigh_changes};
-use crate::discovery::lint::Mistake;
-use crate::history::History;
-use crate::observation::Observation;
-use crate::options::K3sConfig;
-use crate::pods::{Target, Watcher};
-use crate::reading::reading;
-use crate::renamed::{self, Renames};
-use crate::restart_trial::{self, RestartTrial};
-use crate::service::{self, Round};
-use crate::unreadable::Unreadable;
-use crate::{Credential, Observer, Role, Sample, SettingsError, UnitRun, causes, node, pressure};
+use crate::advice::changes::Changes;
+use crate::advice::changes::record::Record;
+use crate::advice::credential::{self, Monitor};
+use crate::advice::datastore::{Adviser, suspect_external, weigh_changes};
+use crate::advice::observation::Observation;
+use crate::advice::pods::Watcher;
+use crate::advice::renamed::{self, Renames};
+use crate::advice::unreadable::Unreadable;
+use crate::advice::{conditions, eviction};
+use crate::collector::report::CollectedFile;
+use crate::decision::blame::Blame;
+use crate::decision::causes;
+use crate::decision::classify::steady::SteadyCause;
+use crate::decision::classify::{self, Finding, Judge, Unit};
+use crate::decision::history::History;
+use crate::decision::restart_trial::{self, RestartTrial};
+use crate::decision::verdict::reading;
+use crate::probes::sample::Sample;
+use crate::probes::service::{self, Round};
+use crate::probes::{Experience, Observer, Target, UnitRun};
+use crate::settings::config::K3sConfig;
+use crate::settings::discovery::lint::Mistake;
+use crate::settings::{Credential, Role, SettingsError};
 use std::mem::{Discriminant, discriminant};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -271,15 +275,15 @@ impl Sampler {
 
     fn publish_warnings(&mut self, board: &Board, sample: &Sample) {
         let is_starting = sample.age.is_none_or(|age| age < self.grace);
-        let unknown = node::unknown(sample.conditions.as_deref().unwrap_or_default(), is_starting);
+        let unknown = conditions::unknown(sample.conditions.as_deref().unwrap_or_default(), is_starting);
         board.set_unknown(PageCause::NodeCondition, unknown);
         board.set(
             PageCause::NodeCondition,
-            sample.conditions.as_deref().and_then(|all| node::warnings(all, is_starting)),
+            sample.conditions.as_deref().and_then(|all| conditions::warnings(all, is_starting)),
         );
         board.set(
             PageCause::EvictionNear,
-            sample.levels.as_deref().and_then(|all| pressure::warnings(all, self.has_credential)),
+            sample.levels.as_deref().and_then(|all| eviction::warnings(all, self.has_credential)),
         );
         board.set(PageCause::Credential, self.credential.credential_warnings(self.observer.target().node.as_deref()));
         self.publish_failing_checks(board, sample);

@@ -1,4 +1,14 @@
-//! The targets and credentials of the k3s probes.
+//! Stage 1: what to probe, and by which [`rules`] to judge it.
+//!
+//! [`keys`] reads `node.toml` into a [`config::K3sConfig`], and [`discovery`] reads k3s's own configuration. Together they
+//! give the [`K3sSettings`]: the targets and credentials of the probes.
+
+pub mod config;
+pub mod discovery;
+pub mod keys;
+pub mod renewal;
+pub mod rules;
+pub mod schedule;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -33,7 +43,7 @@ pub enum Credential {
     },
 }
 
-/// What an [`super::Observer`] probes, and the limits on its probes.
+/// What an [`crate::probes::Observer`] probes, and the limits on its probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct K3sSettings {
     /// Whether this node is a k3s server or a worker, which decides the probes that run.
@@ -110,7 +120,7 @@ impl K3sSettings {
     const OWN_CERTIFICATES: [&str; 4] =
         ["client-controller.crt", "client-scheduler.crt", "client-kube-apiserver.crt", "serving-kube-apiserver.crt"];
     /// How long to wait for file reads while taking a sample. After that, the sample reports them as timed out.
-    pub(super) const FILES_WAIT: Duration = Duration::from_millis(100);
+    pub(crate) const FILES_WAIT: Duration = Duration::from_millis(100);
 
     pub fn new(role: Role) -> Self {
         Self::with_data(role, Path::new(Self::DATA))
@@ -160,12 +170,12 @@ impl K3sSettings {
     }
 
     /// The time limit of the `/readyz` probe.
-    pub(super) fn readyz_limit(&self) -> Duration {
+    pub(crate) fn readyz_limit(&self) -> Duration {
         self.limit + self.limit / 4
     }
 
     /// How long a probe waits for the shared connection before it opens its own.
-    pub(super) fn patience(&self) -> Duration {
+    pub(crate) fn patience(&self) -> Duration {
         self.limit / 10
     }
 
@@ -190,7 +200,7 @@ impl K3sSettings {
 
 /// Whether `name` is 1 to 253 of the characters that Kubernetes allows in a node name. Such a name needs no escaping in
 /// a URL path.
-pub(super) fn is_node_name(name: &str) -> bool {
+pub(crate) fn is_node_name(name: &str) -> bool {
     (1..=253).contains(&name.len())
         && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'.'))
 }

@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_diagnosis::store;
 use zeta_bft_host::clock;
-use zeta_bft_k3s::changes::Changes;
+use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_net::v1::{HistoryEntry, SubjectView};
 use zeta_bft_posts::status::{self, Summary};
 use zeta_bft_posts::{diagnoses, layout};

@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_k3s::changes::Changes;
+use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::grpc::sizes::MAX_VIEW;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;

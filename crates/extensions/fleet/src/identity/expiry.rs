@@ -45,7 +45,7 @@ pub fn read(paths: &FleetPaths, settings: &FleetSettings) -> Vec<Expiry> {
     let member = Some(paths.public().join(MEMBER_CERTIFICATE)).filter(|file| file.exists());
     let expiry = |file: PathBuf| {
         let ends = files::read_regular(&file, MAX_BYTES).map_err(|error| error.to_string()).and_then(|pem| {
-            let ends = zeta_bft_k3s::certificates::ends_of(&pem).into_iter();
+            let ends = zeta_bft_k3s::collector::certificates::ends_of(&pem).into_iter();
             // For a CA file, use the latest expiry, because the file may still list a retired CA. For a certificate
             // chain, use the earliest, because every certificate in the chain must be valid.
             let end = if file.ends_with(CA_CERTIFICATE) { ends.max() } else { ends.min() };

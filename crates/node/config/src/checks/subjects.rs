@@ -120,11 +120,11 @@ impl Builder<'_> {
         };
         let mut default = plain_unit();
         if *kind.value == KindWord::K3s {
-            let role = zeta_bft_k3s::config::role(&k3s::keys(self.inputs, name));
+            let role = zeta_bft_k3s::settings::keys::role(&k3s::keys(self.inputs, name));
             let data = k3s::data_dir(self.inputs, name)?;
             let grounds = self.grounds(data.as_deref());
-            let ladder = zeta_bft_k3s::config::ladder(role, &grounds.agent(), &grounds.datastore());
-            let unit = zeta_bft_k3s::config::unit(role).to_owned();
+            let ladder = zeta_bft_k3s::settings::keys::ladder(role, &grounds.agent(), &grounds.datastore());
+            let unit = zeta_bft_k3s::settings::keys::unit(role).to_owned();
             default = SubjectPolicy { kind: SubjectKind::K3s, unit, ladder, budget: Policy::K3S_BUDGET, ..default };
         }
         self.written(subject, place, default)
@@ -213,7 +213,7 @@ impl Builder<'_> {
 
     /// The directories in which steps may move or copy files aside. `data` is the configured k3s data directory.
     fn grounds<'b>(&'b self, data: Option<&'b Path>) -> Grounds<'b> {
-        Grounds { state: self.paths.state(), k3s: zeta_bft_k3s::options::data(data) }
+        Grounds { state: self.paths.state(), k3s: zeta_bft_k3s::settings::config::data(data) }
     }
 
     fn ladder(

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_k3s::options::{GRACE, K3sConfig};
-use zeta_bft_k3s::schedule::{Turn, Window};
-use zeta_bft_k3s::table::Act;
+use zeta_bft_k3s::settings::config::{GRACE, K3sConfig};
+use zeta_bft_k3s::settings::rules::Act;
+use zeta_bft_k3s::settings::schedule::{Turn, Window};
 use zeta_bft_k3s::{Credential, K3sSettings, Role};
 
 fn k3s(lines: &str) -> String {

@@ -4,7 +4,7 @@ use super::{complaint, paths, with};
 use crate::parse;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_k3s::table::Table;
+use zeta_bft_k3s::settings::rules::Table;
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::hints::{hint_for_crash_loop, hint_for_fault, hint_for_warning};
 use zeta_bft_runbooks::settings::RunbookSettings;

@@ -2,7 +2,7 @@
 
 use super::files;
 use std::path::{Path, PathBuf};
-use zeta_bft_k3s::discovery::effective::{self, Setting};
+use zeta_bft_k3s::settings::discovery::effective::{self, Setting};
 use zeta_bft_untrusted::mask::Secrets;
 
 const HIDDEN: &str = "[not shown]";

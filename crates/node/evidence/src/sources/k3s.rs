@@ -7,9 +7,9 @@ use crate::limit;
 use crate::log::{Log, input};
 use futures_util::future::join_all;
 use std::path::{Path, PathBuf};
-use zeta_bft_k3s::discovery::discover;
 use zeta_bft_k3s::inspect::Api;
-use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_k3s::settings::config::K3sConfig;
+use zeta_bft_k3s::settings::discovery::discover;
 
 const CONTAINERD_LOG: &str = "agent/containerd/containerd.log";
 

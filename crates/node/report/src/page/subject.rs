@@ -5,7 +5,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
-use zeta_bft_k3s::classify::NO_ROW;
+use zeta_bft_k3s::decision::classify::NO_RULE;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_published::settings_note::Exposure;
 use zeta_bft_status::attention::Attention;
@@ -40,7 +40,7 @@ pub(super) fn update(
     };
 
     let finding = findings::agreed(view, &report.looks, |one, other| one.says == other.says).cloned();
-    let finding = finding.filter(|look| look.row != NO_ROW && (look.fault_class.is_some() || needs_attention));
+    let finding = finding.filter(|look| look.row != NO_RULE && (look.fault_class.is_some() || needs_attention));
     match &finding {
         Some(_) if is_explained && subject.kind == KindName::Unit => {
             let answer = report.error_line.take().map(|line| untrusted::quoted(&line));

@@ -3,9 +3,9 @@
 //! The probe is the CRI's `Version`, on a connection that stays open. containerd's log is read only while that request
 //! fails. After each start of k3s, the [`snapshots`] are checked too. So is the [`pause_image`], at every probe.
 
+use super::report::containerd::{Failure, Fault, Runtime, Scanner, State};
+use super::worker::Worker;
 use super::{pause_image, snapshots};
-use crate::containerd::{Failure, Fault, Runtime, Scanner, State};
-use crate::worker::Worker;
 use std::error::Error as _;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;

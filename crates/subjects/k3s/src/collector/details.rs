@@ -2,22 +2,21 @@
 //! of containerd.
 
 use super::containerd::ContainerdWatch;
+use super::flannel::Created;
 use super::journal::Journal;
 use super::log_file::LogFile;
 use super::pause_image::PullWatch;
+use super::report::fingerprint::Fingerprint;
+use super::report::{NODE_PASSWORD, Restartable, RootDetails};
 use super::restartable::RestartWatch;
 use super::setup::KeptSetup;
-use crate::changes::Fingerprint;
-use crate::collected::{NODE_PASSWORD, Restartable, RootDetails};
-use crate::discovery::eviction::{self, KubeletArguments, Threshold};
-use crate::discovery::lint::{self, Mistake};
-use crate::discovery::{Setup, servers};
-use crate::flannel::Created;
-use crate::history::FORGET;
-use crate::log::{RunLog, Tally};
-use crate::pressure::Usage;
-use crate::stamp::Stamp;
-use crate::worker::Worker;
+use super::stamp::Stamp;
+use super::worker::Worker;
+use crate::log::{FORGET, RunLog, Tally};
+use crate::settings::discovery::eviction::usage::Usage;
+use crate::settings::discovery::eviction::{self, KubeletArguments, Threshold};
+use crate::settings::discovery::lint::{self, Mistake};
+use crate::settings::discovery::{Setup, servers};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,8 +1,9 @@
 //! Surveys etcd's files after k3s has exited because they are damaged.
 
-use crate::datastore::{ETCD_DAMAGED, damage_rule};
-use crate::etcd_files::{EtcdOptions, Membership, Survey};
-use crate::worker::Worker;
+use super::etcd_files::{Membership, Survey};
+use super::worker::Worker;
+use crate::settings::discovery::EtcdOptions;
+use crate::settings::rules::{ETCD_DAMAGED, damage_rule};
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;

@@ -4,11 +4,10 @@
 //! offline. Content hashes are therefore keyed with the node password, which k3s generates and only root can read. If
 //! there is no usable password, only the files' metadata is hashed.
 
-use crate::changes::fingerprint::{FileHashes, Fingerprint, Generation, PROFILES};
-use crate::changes::host::{Host, Volume};
-use crate::collected::NODE_PASSWORD;
-use crate::discovery::inputs::inputs;
-use crate::files::mount_of;
+use super::files::mount_of;
+use super::report::NODE_PASSWORD;
+use super::report::fingerprint::{FileHashes, Fingerprint, Generation, Host, PROFILES, Volume};
+use crate::settings::discovery::inputs::inputs;
 use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 //! systemd can report an exit before journald has stored the last lines, so journald is synced first. Agents classify
 //! an exit within milliseconds, and would match the wrong rule if the fatal line were missing.
 
-use crate::fatal::{self, Fatal};
+use crate::log::fatal::{self, Fatal};
 use crate::log::journal::{NewEntries, read_back_to};
 use rustix::process::Signal;
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! Follows k3s's log file. With `--log FILE`, k3s logs there instead of to the journal.
 
-use crate::fatal::next_line;
+use crate::log::fatal::next_line;
 use crate::log::{RunLog, Tally};
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;

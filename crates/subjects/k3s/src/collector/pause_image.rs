@@ -1,6 +1,6 @@
 //! Asks containerd whether it has the pause image, which every pod needs to start.
 
-use crate::containerd::{Runtime, State};
+use super::report::containerd::{Runtime, State};
 use crate::log::RunLog;
 use std::path::Path;
 use tonic::Request;
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn a_missing_image_is_reported_from_a_failed_pull_until_it_is_back() {
         let line = r#"E0102 03:04:05.678901 1 log.go:32] "RunPodSandbox from runtime service failed" err="failed to get sandbox image""#;
-        let failed = crate::log::input::read(line.as_bytes()).unwrap().runs.remove(0).log;
+        let failed = crate::diagnose::input::read(line.as_bytes()).unwrap().runs.remove(0).log;
         let quiet = RunLog::default();
         let mut watch = PullWatch::default();
 

@@ -1,10 +1,10 @@
 //! Finds out whether a restart would start the same k3s again, and whether other servers may count on this one.
 
-use crate::collected::Restartable;
-use crate::discovery::Setup;
-use crate::discovery::inputs::inputs;
-use crate::etcd_files::is_sole_server;
-use crate::stamp::Stamp;
+use super::etcd_files::is_sole_server;
+use super::report::Restartable;
+use super::stamp::Stamp;
+use crate::settings::discovery::Setup;
+use crate::settings::discovery::inputs::inputs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl RestartWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::discovery::discover;
+    use crate::settings::discovery::discover;
 
     const CONFIG: &str = "etc/rancher/k3s/config.yaml";
     const SQLITE: (&str, &str) = ("data/server/db/state.db", "");

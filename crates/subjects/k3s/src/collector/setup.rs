@@ -2,7 +2,7 @@
 //!
 //! A copy in the runtime directory outlasts a restart of the collector.
 
-use crate::discovery::{DiscoveryError, Setup, discover};
+use crate::settings::discovery::{DiscoveryError, Setup, discover};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use tracing::warn;

@@ -3,7 +3,7 @@
 //! containerd then starts and answers, but cannot create a container. Its list of snapshots leaves out the lost ones. So
 //! this takes the names of image layers from `meta.db`, and asks for each.
 
-use crate::containerd::DAMAGED_HEADER;
+use super::report::containerd::DAMAGED_HEADER;
 use regex::bytes::Regex;
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _};

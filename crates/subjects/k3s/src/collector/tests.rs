@@ -1,9 +1,8 @@
 //! Tests the collector with a scripted `journalctl`.
 
+use super::report::{CollectedFile, owned_by};
 use super::*;
-use crate::Role;
-use crate::collected::CollectedFile;
-use crate::collected::owned_by;
+use crate::settings::Role;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::mpsc;

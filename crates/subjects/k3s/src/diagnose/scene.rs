@@ -1,12 +1,12 @@
 //! Chooses the role and state for a diagnosis: the user's, or else those that the log shows.
 
+use super::input::{Run, Runs};
+use super::lifecycle::Phase;
 use super::{State, diagnose};
-use crate::Role;
 use crate::log::ErrorLine;
-use crate::log::input::{Run, Runs};
-use crate::log::lifecycle::Phase;
-use crate::options::K3sConfig;
-use crate::table::Table;
+use crate::settings::Role;
+use crate::settings::config::K3sConfig;
+use crate::settings::rules::Table;
 use clap::ValueEnum as _;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Reads entries in `journalctl --output=json` format.
 
 use super::MAX_LINE;
-use crate::fatal::{invocation, next_line, number, text};
+use super::fatal::{invocation, next_line, number, text};
 use serde_json::Value;
 use std::io::{self, BufRead};
 use std::time::Duration;

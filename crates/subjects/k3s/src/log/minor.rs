@@ -2,9 +2,9 @@
 //!
 //! No rule reads these lines. One is quoted if k3s fails and its log has nothing else.
 
+use super::fatal::publishable;
 use super::record::{Minor, Record};
 use super::{ErrorLine, RECENT, RECURRING, WINDOW};
-use crate::fatal::publishable;
 use std::sync::OnceLock;
 use std::time::Duration;
 

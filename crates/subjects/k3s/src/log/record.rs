@@ -1,6 +1,6 @@
 //! Recognises one log line of k3s: logrus (k3s, kine), klog (Kubernetes), zap and capnslog (etcd), and Go's panics.
 
-use crate::fatal::{ends_in_order, is_fatal, is_klog, reports_child_exit};
+use super::fatal::{ends_in_order, is_fatal, is_klog, reports_child_exit};
 use regex::{Regex, RegexBuilder};
 use std::sync::LazyLock;
 

@@ -1,6 +1,6 @@
+use super::fatal::FATAL_MAX;
 use super::record::message;
 use super::*;
-use crate::fatal::FATAL_MAX;
 use proptest::prelude::*;
 
 fn tally(lines: &[&str]) -> Tally {

@@ -1,0 +1,15 @@
+//! Stage 6: what the operator is told besides the finding. Nothing here changes a verdict.
+//!
+//! * Advice on a fault: what [changed](changes) before it, and how to recover a [`datastore`].
+//! * Warnings about a k3s that may still work: the Node's [`conditions`], a near [`eviction`], failing [`pods`], the
+//!   agents' [`credential`], a [`renamed`] host, and [`unreadable`] sources.
+
+pub mod changes;
+pub mod conditions;
+pub(crate) mod credential;
+pub mod datastore;
+pub(crate) mod eviction;
+pub mod observation;
+pub mod pods;
+pub(crate) mod renamed;
+pub(crate) mod unreadable;

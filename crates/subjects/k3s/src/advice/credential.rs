@@ -1,0 +1,214 @@
+//! Detects that the agents' configured credential fails, or that a probe of k3s cannot run.
+//!
+//! Neither is a fault of k3s, so neither causes or prevents a repair. While the credential fails, a k3s with no visible
+//! fault is reported as UP with the reason `cannot_see`. Its health is then unknown, but the warden can still confirm a
+//! repair and reset its steps, as on a node without a credential.
+
+#[cfg(test)]
+mod tests;
+
+use crate::decision::classify::{Finding, NO_RULE, Withheld};
+use crate::probes::sample::{Probe, ProbeError, Sample};
+use crate::settings::config::K3sConfig;
+use crate::settings::renewal::{self, Holder};
+use crate::settings::rules::words::Port;
+use crate::settings::{Credential, Role};
+use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitState, Verdict};
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::dates::rfc3339_s;
+use zeta_bft_published::warnings::Warning;
+
+/// The rule under which a k3s is shown while the credential fails.
+const READINESS_UNKNOWN: &str = "answers-readiness-unknown";
+/// The key of the warning about a probe that cannot run.
+pub(crate) const PROBES_KEY: &str = "probes";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Failure {
+    /// The credential or the CA cannot be loaded, for this reason.
+    Unreadable(String),
+    /// The certificate expired at this Unix time, in seconds.
+    Expired(u64),
+    /// HTTP 401, or a TLS alert.
+    Rejected,
+    /// HTTP 403 for the request that shows readiness.
+    Forbidden,
+}
+
+/// Follows the credential and the probes from sample to sample.
+pub(crate) struct Monitor {
+    config: K3sConfig,
+    failure: Option<Failure>,
+    /// Whether `failure` has lasted long enough to be reported.
+    is_confirmed: bool,
+    /// Since when every sample has been answered with HTTP 403, not counting the time while k3s starts.
+    forbidden_since: Option<Timestamp>,
+    /// Whether this is a worker on which no credential has been installed. The NixOS module configures one on every
+    /// node, and a worker can be judged without it.
+    awaits_installation: bool,
+    /// Consecutive samples in which a probe could not run.
+    unable_samples: u32,
+}
+
+impl Monitor {
+    pub(crate) fn new(config: &K3sConfig) -> Self {
+        let awaits_installation = config.role == Role::Agent;
+        Self {
+            config: config.clone(),
+            failure: None,
+            is_confirmed: false,
+            forbidden_since: None,
+            awaits_installation,
+            unable_samples: 0,
+        }
+    }
+
+    /// Records a sample. `loaded` is the client certificate's expiry, if any, or why the files cannot be loaded.
+    pub(crate) fn note(&mut self, sample: &Sample, unit: Option<&UnitState>, loaded: Result<Option<u64>, String>) {
+        self.awaits_installation = self.awaits_installation && loaded.is_err() && self.lacks_directory();
+
+        let failure = match loaded {
+            _ if self.config.credential == Credential::Nobody || self.awaits_installation => None,
+            Err(why) => Some(Failure::Unreadable(why)),
+            Ok(Some(end)) if end < sample.unix => Some(Failure::Expired(end)),
+            Ok(_) => self.refusal(sample),
+        };
+
+        // An API server answers 403 until it has loaded its RBAC rules, however long after the start of k3s that is. A
+        // worker also sees this when its server starts.
+        let is_starting = unit.is_none_or(|unit| unit.activity == Activity::Activating);
+        let is_forbidden = matches!(sample.readiness(), Some(Probe::Status { code: 403, .. })) && !is_starting;
+        self.forbidden_since = is_forbidden.then(|| self.forbidden_since.unwrap_or(sample.at));
+        let has_lasted =
+            self.forbidden_since.is_some_and(|since| sample.at.saturating_since(since) >= self.config.grace);
+
+        // One sample can catch a renewal between two files.
+        let has_started = sample.age.is_some_and(|age| age >= self.config.grace);
+        self.is_confirmed = match failure {
+            None => false,
+            Some(Failure::Expired(_)) => true,
+            Some(Failure::Forbidden) => self.is_confirmed || has_lasted,
+            Some(_) => self.is_confirmed || (self.failure.is_some() && has_started),
+        };
+        self.failure = failure;
+
+        let is_unable = self.failure.is_none() && unable_probe(sample).is_some();
+        self.unable_samples = if is_unable { self.unable_samples.saturating_add(1) } else { 0 };
+    }
+
+    /// Whether the certificate is expected from `mint-credential`, and not even its directory exists.
+    fn lacks_directory(&self) -> bool {
+        let Credential::Certificate { certificate, .. } = &self.config.credential else { return false };
+        *certificate == Holder::Agents.certificate()
+            && certificate.parent().is_some_and(|directory| !directory.exists())
+    }
+
+    /// How the API server refuses the credential. Without an answer, its last refusal stands.
+    fn refusal(&self, sample: &Sample) -> Option<Failure> {
+        match sample.readiness()? {
+            Probe::Status { code: 401, .. } => Some(Failure::Rejected),
+            Probe::Status { code: 403, .. } => Some(Failure::Forbidden),
+            Probe::Status { .. } => None,
+            Probe::Unable(ProbeError::CertificateRejected(_)) => Some(Failure::Rejected),
+            _ => self.failure.clone().filter(|last| matches!(last, Failure::Rejected | Failure::Forbidden)),
+        }
+    }
+
+    /// Marks the readiness in `finding` as unknown if the credential fails and k3s shows no fault. Returns whether it
+    /// did.
+    pub(crate) fn qualify(&self, finding: &mut Finding, sample: &Sample, unit: &UnitState) -> bool {
+        // No rule matches a running k3s whose only trouble is that it cannot be probed.
+        let is_unprobed = finding.row == NO_RULE
+            && matches!(finding.withheld, Some(Withheld::Doubt(_)))
+            && unit.is_running()
+            && !Port::probes(sample).any(|(_, probe)| probe.fails());
+        if self.failure.is_none() || (finding.verdict != Verdict::Up && !is_unprobed) {
+            return false;
+        }
+
+        let says = "k3s is running, but the agents' credential fails, so its readiness is unknown.";
+        finding.says = if finding.page { format!("{says} {}", finding.says) } else { says.to_owned() };
+        READINESS_UNKNOWN.clone_into(&mut finding.row);
+        finding.verdict = Verdict::Up;
+        finding.class = None;
+        finding.reason = Reason::CannotSee;
+        finding.page = false;
+        finding.withheld = None;
+        true
+    }
+
+    /// The warning about the credential, if it fails. `None` while a failure is not confirmed.
+    pub(crate) fn credential_warnings(&self, node: Option<&str>) -> Option<Vec<Warning>> {
+        if self.awaits_installation {
+            return Some(vec![Warning {
+                key: "agents".to_owned(),
+                text: "this worker has no k3s credential yet, so its Ready condition is not checked".into(),
+                next_step: Holder::Agents.mint_step(&self.config, node),
+                page: false,
+                ..Warning::default()
+            }]);
+        }
+
+        let Some(failure) = &self.failure else { return Some(Vec::new()) };
+        if !self.is_confirmed {
+            return None;
+        }
+
+        let (what, error) = match failure {
+            Failure::Unreadable(why) => ("cannot be loaded".to_owned(), Some(why.clone())),
+            Failure::Expired(end) => (format!("expired at {}", rfc3339_s(*end)), None),
+            Failure::Rejected => ("is rejected by the API server".to_owned(), None),
+            Failure::Forbidden => ("lacks its rights (HTTP 403)".to_owned(), None),
+        };
+        Some(vec![Warning {
+            key: "agents".to_owned(),
+            text: format!("the agents' k3s credential {what}, so they cannot tell whether k3s is ready").into(),
+            next_step: self.next_step(failure, node),
+            error,
+            page: true,
+            ..Warning::default()
+        }])
+    }
+
+    fn next_step(&self, failure: &Failure, node: Option<&str>) -> String {
+        let config = &self.config;
+        match (failure, &config.credential) {
+            (Failure::Forbidden, _) => renewal::grant_step(),
+            (_, Credential::Token { file }) => {
+                format!("Put a valid token into {}, and check that the agents can read it and `ca`.", file.display())
+            }
+            (_, Credential::Certificate { certificate, .. }) if *certificate != Holder::Agents.certificate() => {
+                renewal::replace_step(certificate)
+            }
+            (Failure::Expired(_), _) if config.role == Role::Server => renewal::RENEW_STEP.to_owned(),
+            _ => Holder::Agents.mint_step(config, node),
+        }
+    }
+
+    /// The warning about a probe that cannot run for another reason than the credential. `None` until it has lasted.
+    pub(crate) fn probe_warnings(&self, sample: &Sample) -> Option<Vec<Warning>> {
+        let Some((port, why)) = unable_probe(sample).filter(|_| self.unable_samples > 0) else {
+            return Some(Vec::new());
+        };
+        let warning = Warning {
+            key: PROBES_KEY.to_owned(),
+            text: format!("the agents cannot run the {port} probe of k3s, so a hang would not be repaired").into(),
+            next_step:
+                "Fix what the error names. The agents must be able to read the `ca` file that the configuration gives \
+                        for k3s, and to connect to loopback."
+                    .to_owned(),
+            error: Some(why.to_string()),
+            page: true,
+            ..Warning::default()
+        };
+        (self.unable_samples >= self.config.failed_looks).then(|| vec![warning])
+    }
+}
+
+/// The first probe that could not run, and why.
+fn unable_probe(sample: &Sample) -> Option<(Port, &ProbeError)> {
+    Port::probes(sample).find_map(|(port, probe)| match probe {
+        Probe::Unable(why) => Some((port, why)),
+        _ => None,
+    })
+}

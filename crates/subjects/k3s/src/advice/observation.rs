@@ -1,0 +1,107 @@
+//! What one agent tells `explain` about k3s or a probed unit, and its encoding.
+//!
+//! The released reply has only a list of findings, so changes and facts travel as entries with reserved rule names.
+//! Only this module knows them.
+
+use super::changes::Changes;
+use zeta_bft_core::wire::v1::LookView;
+
+const CHANGES_ROW: &str = "(changes)";
+const FACT_ROW: &str = "node-fact";
+
+/// [`Changes::has_new_binary`], in the entry's `held_back` field. Older clients ignore it.
+const NEW_BINARY: &str = "new-binary";
+const SAME_BINARY: &str = "same-binary";
+/// How older agents, which leave that field empty, describe a new binary. Do not reword these with the messages.
+const RELEASED_NEW_BINARY: [&str; 2] = ["k3s changed from ", "the k3s binary changed"];
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Observation {
+    /// The matching k3s rule or the probe's result. It also carries the observation's author and age.
+    pub finding: LookView,
+    /// What has changed since k3s was last stable.
+    pub changes: Option<Changes>,
+    /// Lines about the Node's conditions, containerd and the free resources.
+    pub facts: Vec<String>,
+}
+
+impl Observation {
+    pub fn encode(self) -> Vec<LookView> {
+        let entry = |row: &str, says| LookView {
+            persona: self.finding.persona.clone(),
+            age_ms: self.finding.age_ms,
+            row: row.to_owned(),
+            says,
+            ..LookView::default()
+        };
+
+        let mut entries = Vec::new();
+        if let Some(Changes { what, way_back, has_new_binary }) = self.changes {
+            let binary = if has_new_binary { NEW_BINARY } else { SAME_BINARY };
+            entries.push(LookView { seen: way_back, held_back: Some(binary.to_owned()), ..entry(CHANGES_ROW, what) });
+        }
+        entries.extend(self.facts.into_iter().map(|fact| entry(FACT_ROW, fact)));
+
+        // The finding must be last, because older clients read only the last entry.
+        entries.push(self.finding);
+        entries
+    }
+
+    /// `None` if the agent has no finding. All text is untrusted.
+    pub fn decode(mut entries: Vec<LookView>) -> Option<Self> {
+        let finding = entries.pop()?;
+        let changes = entries.iter().find(|entry| entry.row == CHANGES_ROW).map(decode_changes);
+        let facts = entries.into_iter().filter(|entry| entry.row == FACT_ROW).map(|entry| entry.says).collect();
+        Some(Self { finding, changes, facts })
+    }
+}
+
+fn decode_changes(entry: &LookView) -> Changes {
+    let has_new_binary = match &entry.held_back {
+        Some(binary) => binary == NEW_BINARY,
+        None => RELEASED_NEW_BINARY.iter().any(|words| entry.says.contains(words)),
+    };
+    Changes { what: entry.says.clone(), way_back: entry.seen.clone(), has_new_binary }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn observation(what: &str, has_new_binary: bool) -> Observation {
+        Observation {
+            finding: LookView { row: "crash-loop".into(), ..LookView::default() },
+            changes: Some(Changes { what: what.into(), way_back: "undo".into(), has_new_binary }),
+            facts: vec!["containerd answers".into()],
+        }
+    }
+
+    #[test]
+    fn an_observation_survives_its_encoding_whatever_its_wording() {
+        for sent in
+            [observation("upgraded", true), observation("the k3s binary changed", false), Observation::default()]
+        {
+            assert_eq!(Observation::decode(sent.clone().encode()), Some(sent));
+        }
+        assert_eq!(Observation::decode(Vec::new()), None);
+    }
+
+    #[test]
+    fn older_clients_find_the_entries_that_they_expect() {
+        let entries = observation("upgraded", true).encode();
+        let fields: Vec<_> = entries.iter().map(|entry| [&*entry.row, &*entry.says, &*entry.seen]).collect();
+        assert_eq!(
+            fields,
+            [["(changes)", "upgraded", "undo"], ["node-fact", "containerd answers", ""], ["crash-loop", "", ""]]
+        );
+    }
+
+    #[test]
+    fn an_older_agents_reply_decodes_to_the_same_changes() {
+        for sent in [observation("k3s changed from v1 to v2.", true), observation("config.yaml changed.", false)] {
+            let mut entries = sent.clone().encode();
+            entries[0].held_back = None;
+            assert_eq!(Observation::decode(entries), Some(sent));
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Watches this node's pods, and reports the failing ones by the workload that owns them.
+//!
+//! * The result is reported as warnings. It is not part of a [`crate::probes::sample::Sample`], so it cannot cause a repair of k3s.
+//!   Only a preventive runbook can act on it.
+//! * Each namespace is listed once and then watched, so a quiet node costs the API server almost nothing.
+//! * Unscheduled pods belong to no node. Only k3s servers watch them, so that one such pod does not make every worker
+//!   page.
+//! * A pod's specification can hold secrets. It is skipped while parsing, and only one pod is in memory as JSON at a time.
+//! * A namespace that cannot be read is reported as such, and its last known failures stay listed.
+
+mod client;
+mod namespace;
+mod splitter;
+mod status;
+mod warnings;
+
+pub(crate) use client::describe_failing;
+pub(crate) use status::describe::PodDescription;
+
+use crate::probes::Target;
+use crate::settings::Role;
+use futures_util::future::join_all;
+use namespace::Namespace;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+use tokio::sync::watch;
+use warnings::Pages;
+use zeta_bft_core::protocol::evidence::closed_set;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_host::clock;
+use zeta_bft_published::sentence::Sentence;
+use zeta_bft_published::warnings::Board;
+
+/// How often the report of failing pods is rebuilt and published.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+closed_set!(
+    /// Why a pod is failing.
+    Fault {
+        /// A container keeps exiting soon after it starts.
+        CrashLoop = "crash_loop",
+        ImagePull = "image_pull",
+        /// For too long, the pod has been unscheduled or one of its containers has been waiting to start. Waiting for
+        /// an image pull does not count.
+        Pending = "pending",
+        /// The kubelet recently evicted the pod, or refused it for lack of a resource.
+        Evicted = "evicted",
+    }
+);
+
+/// The controller that owns a pod, or the pod itself. Each part is a valid Kubernetes name, and so is safe in a command.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Workload {
+    pub namespace: String,
+    /// Such as `Deployment`, `DaemonSet` or `Pod`.
+    pub kind: String,
+    pub name: String,
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}/{}", self.namespace, self.kind, self.name)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailingPod {
+    pub name: String,
+    pub uid: String,
+    pub fault: Fault,
+    pub container: Option<String>,
+    /// A description of the fault. Unlike `message`, it contains no untrusted text: only numbers and validated names
+    /// are taken from the pod.
+    pub detail: Sentence,
+    /// The kubelet's or scheduler's message, as untrusted text. Omitted if it might contain a Secret's value.
+    pub message: Option<String>,
+}
+
+/// A workload with at least one failing pod that is on this node or not yet scheduled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failing {
+    pub workload: Workload,
+    /// Sorted by fault, then by name.
+    pub pods: Vec<FailingPod>,
+}
+
+/// Why pods cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    #[error("the agents' credential has no right to list and watch them (HTTP 403)")]
+    Forbidden,
+    /// The CA or the credential cannot be loaded, or the API server rejects the credential.
+    #[error("{0}")]
+    Credential(String),
+    #[error("the name of this node's Node object is unknown")]
+    NoNodeName,
+    #[error("the API server does not answer")]
+    Unreachable,
+    #[error("the API server is not ready")]
+    NotReady,
+    #[error("{0}")]
+    Response(String),
+}
+
+/// A namespace whose pods cannot be read now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unreadable {
+    pub namespace: String,
+    pub error: ReadError,
+    /// How long this kind of error has lasted.
+    pub lasted: Duration,
+}
+
+/// One agent's view of this node's pods.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// The failing workloads, sorted by workload. For a namespace that cannot be read now, the last known failures are
+    /// kept.
+    pub failing: Vec<Failing>,
+    pub unreadable: Vec<Unreadable>,
+    /// Whether every Kubernetes API watch is running.
+    pub is_complete: bool,
+    /// The number of this node's pods in the namespaces that are being watched right now.
+    pub watched: usize,
+}
+
+impl Report {
+    /// The number of workloads with this fault. `None` if none was found but some pods cannot be read.
+    pub fn count(&self, fault: Fault) -> Option<usize> {
+        let count = self.failing.iter().filter(|failing| failing.pods.iter().any(|pod| pod.fault == fault)).count();
+        (count > 0 || self.is_complete).then_some(count)
+    }
+
+    /// Builds a report from the known pods of `namespaces`. `now` is Unix time in seconds.
+    fn of(namespaces: &[Namespace], now: u64) -> Self {
+        let mut report = Self::default();
+        let mut failing = BTreeMap::new();
+        for namespace in namespaces {
+            namespace.add_to(&mut report, &mut failing, now);
+        }
+        report.is_complete = namespaces.iter().all(Namespace::is_watched);
+        for (workload, mut pods) in failing {
+            pods.sort_by(|a, b| (a.fault, &a.name).cmp(&(b.fault, &b.name)));
+            report.failing.push(Failing { workload, pods });
+        }
+        report
+    }
+}
+
+/// Watches the pods of one k3s subject. [`crate::sampler::Sampler::pod_watcher`] creates it.
+pub struct Watcher {
+    namespaces: Vec<Namespace>,
+    target: watch::Receiver<Option<Target>>,
+}
+
+impl Watcher {
+    pub(crate) fn new(namespaces: &[String], role: Role, target: watch::Receiver<Option<Target>>) -> Self {
+        let unscheduled = namespaces.iter().filter(|_| role == Role::Server).cloned().map(Namespace::unscheduled);
+        Self { namespaces: namespaces.iter().cloned().map(Namespace::new).chain(unscheduled).collect(), target }
+    }
+
+    /// Watches the pods until this future is dropped. Every two seconds it updates the pod warnings on `board` and
+    /// passes a new report to `publish`.
+    pub async fn run(self, board: Board, publish: impl Fn(Report)) {
+        board.set(PageCause::Workload, None);
+        board.set(PageCause::PodsUnreadable, None);
+        let reporting = async {
+            let mut pages = Pages::default();
+            loop {
+                tokio::time::sleep(INTERVAL).await;
+                let report = Report::of(&self.namespaces, clock::unix().as_secs());
+                board.set(PageCause::Workload, pages.of_workloads(&report, clock::now()));
+                board.set(PageCause::PodsUnreadable, warnings::of_unreadable(&report));
+                publish(report);
+            }
+        };
+        let following = join_all(self.namespaces.iter().map(|namespace| client::follow(namespace, &self.target)));
+        tokio::join!(reporting, following);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,216 @@
+//! Turns a report of failing pods into warnings, and decides which of them page.
+//!
+//! Each failing workload normally gets its own page. All evictions share one page, and workloads that begin to fail at
+//! about the same time share another.
+
+use super::status::{EVICTION_SHOWN, PENDING_GRACE};
+use super::{Failing, FailingPod, Fault, ReadError, Report, Unreadable, Workload};
+use crate::settings::config::ALL_NAMESPACES;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_published::sentence;
+use zeta_bft_published::sentence::{Figure, Sentence};
+use zeta_bft_published::warnings::Warning;
+use zeta_bft_settings::platform::platform;
+
+/// Within [`BURST_TIME`], at most this many workloads get a page of their own.
+const BURST_SIZE: usize = 3;
+const BURST_TIME: Duration = Duration::from_mins(10);
+/// How many workloads or namespaces a summary names.
+const MAX_NAMED: usize = 4;
+/// How long an access error must last before it pages. The probes take some seconds to notice that the API server restarts.
+const REFUSAL_GRACE: Duration = Duration::from_secs(20);
+/// How long a [`ReadError::Response`], such as an invalid or truncated reply, must last before it pages.
+const RESPONSE_GRACE: Duration = Duration::from_mins(5);
+
+/// Remembers when each workload began to fail.
+#[derive(Debug, Default)]
+pub(super) struct Pages(BTreeMap<Workload, Onset>);
+
+#[derive(Clone, Copy, Debug)]
+struct Onset {
+    at: Timestamp,
+    in_burst: bool,
+}
+
+impl Pages {
+    /// The warnings about workloads, most important first. `now` is the time since boot.
+    ///
+    /// Returns `None` (unknown) instead of an empty list if some pods cannot be read or the node has just booted.
+    /// Otherwise a reboot would resolve the page for a workload that is about to fail again.
+    pub(super) fn of_workloads(&mut self, report: &Report, now: Timestamp) -> Option<Vec<Warning>> {
+        // Skip workloads that have only evictions. Checking the first pod is enough, because evicted pods sort last.
+        let broken = report.failing.iter().filter_map(|failing| Some((failing, failing.pods.first()?)));
+        let broken: Vec<_> = broken.filter(|(_, pod)| pod.fault != Fault::Evicted).collect();
+        let is_recent = |onset: &Onset| now.saturating_since(onset.at) < BURST_TIME;
+        let recent = broken.iter().filter(|(failing, _)| self.0.get(&failing.workload).is_none_or(is_recent)).count();
+        let new = Onset { at: now, in_burst: recent > BURST_SIZE };
+        let onset = |workload: &Workload| (workload.clone(), self.0.get(workload).copied().unwrap_or(new));
+        self.0 = broken.iter().map(|(failing, _)| onset(&failing.workload)).collect();
+
+        let (burst, single): (Vec<_>, Vec<_>) =
+            broken.into_iter().partition(|(failing, _)| self.0[&failing.workload].in_burst);
+        let mut warnings = Vec::from_iter(evictions(report));
+        if !burst.is_empty() {
+            let names = some_of(burst.iter().map(|(failing, _)| failing.workload.to_string()));
+            warnings.push(Warning {
+                key: "several workloads".to_owned(),
+                text: sentence![
+                    count(burst.len(), "workload"),
+                    " failing, after several began to fail together: ",
+                    names
+                ],
+                next_step:
+                    "Run `zeta-bft explain k3s` and `kubectl get pods -A`. Look for a shared cause, such as the \
+                            network, storage or a registry."
+                        .to_owned(),
+                page: true,
+                ..Warning::default()
+            });
+        }
+        warnings.extend(single.iter().map(|(failing, pod)| of_workload(failing, pod, true)));
+        warnings.extend(burst.iter().map(|(failing, pod)| of_workload(failing, pod, false)));
+        let is_settled = now.saturating_since(Timestamp::ZERO) > Duration::from_secs(PENDING_GRACE);
+        ((report.is_complete && is_settled) || !warnings.is_empty()).then_some(warnings)
+    }
+}
+
+/// Builds the warning for a failing workload, with `pod` as the example.
+fn of_workload(Failing { workload, pods }: &Failing, pod: &FailingPod, page: bool) -> Warning {
+    let namespace = &workload.namespace;
+    let name = &pod.name;
+    let next_step = match (pod.fault, &pod.container) {
+        (Fault::CrashLoop, Some(container)) => {
+            format!("Run `kubectl -n {namespace} logs --previous {name} -c {container}`.")
+        }
+        _ => format!("Run `kubectl -n {namespace} describe pod {name}`, and read its events."),
+    };
+
+    let key = workload.to_string();
+    let alike = count(pods.iter().filter(|other| other.fault == pod.fault).count(), "pod");
+    let text = sentence![headline(&key, pod.fault), " (", alike, "): ", pod.detail.clone()];
+    Warning { key, text, next_step, error: pod.message.clone(), page, is_crash_loop: pod.fault == Fault::CrashLoop }
+}
+
+fn headline(workload: &str, fault: Fault) -> String {
+    match fault {
+        Fault::CrashLoop => format!("{workload} is in a crash loop"),
+        Fault::ImagePull => format!("{workload} cannot pull an image"),
+        Fault::Pending | Fault::Evicted => format!("{workload} does not start"),
+    }
+}
+
+fn evictions(report: &Report) -> Option<Warning> {
+    let is_evicted = |pod: &&FailingPod| pod.fault == Fault::Evicted;
+    let counts = report.failing.iter().map(|failing| (failing, failing.pods.iter().filter(is_evicted).count()));
+    let mut counts: Vec<_> = counts.filter(|(_, pods)| *pods > 0).collect();
+    counts.sort_by_key(|(_, pods)| std::cmp::Reverse(*pods));
+    let example = counts.first()?.0.pods.iter().find(is_evicted)?;
+    let pods = count(counts.iter().map(|(_, pods)| pods).sum(), "pod");
+    let names = some_of(
+        counts
+            .iter()
+            .map(|(failing, pods)| sentence![failing.workload.to_string(), " (", Figure::Count(*pods as u64), ")"]),
+    );
+    let workloads = count(counts.len(), "workload");
+    let minutes = EVICTION_SHOWN / 60;
+    Some(Warning {
+        key: "evictions".to_owned(),
+        text: sentence![pods, " of ", workloads, format!(" evicted in the last {minutes} min: "), names],
+        next_step: "Free the resource that the kubelet names, or raise the pod's limit. `kubectl describe node` shows \
+                    whether the node is still under pressure."
+            .to_owned(),
+        error: example.message.clone(),
+        page: true,
+        ..Warning::default()
+    })
+}
+
+/// Returns a single warning about namespaces whose pods cannot be read, or an empty list if there are none. `None` if
+/// no read has failed so far but some namespaces have not been tried yet.
+pub(super) fn of_unreadable(report: &Report) -> Option<Vec<Warning>> {
+    let pages = |unreadable: &Unreadable| match unreadable.error {
+        // Do not page for an unreachable API server or a failing credential. The health probes already report those,
+        // and they know whether the operator stopped k3s.
+        ReadError::Unreachable | ReadError::NotReady | ReadError::Credential(_) => false,
+        ReadError::Response(_) => unreadable.lasted >= RESPONSE_GRACE,
+        _ => unreadable.lasted >= REFUSAL_GRACE,
+    };
+    let Some(worst) = report.unreadable.iter().min_by_key(|unreadable| !pages(unreadable)) else {
+        return report.is_complete.then(Vec::new);
+    };
+    let alike = report.unreadable.iter().filter(|other| other.error == worst.error);
+    let names = some_of(alike.map(|other| other.namespace.replace(ALL_NAMESPACES, "all namespaces")));
+    let text = sentence!["pods in ", names, " are not watched: ", worst.error.to_string()];
+    Some(vec![Warning {
+        key: "pods".to_owned(),
+        text,
+        next_step: remedy(worst),
+        page: pages(worst),
+        ..Warning::default()
+    }])
+}
+
+fn remedy(Unreadable { namespace, error, .. }: &Unreadable) -> String {
+    const BINDING: &str = "zeta-bft-pods --clusterrole zeta-bft-pods --group zeta-bft";
+    let install = format!("On a server, {}", platform().grant_pod_rights());
+
+    match (error, namespace.as_str()) {
+        // The module binds every listed namespace.
+        (ReadError::Forbidden, _) if platform().is_nixos() => format!("{install}."),
+        (ReadError::Forbidden, "kube-system") => format!("{install}."),
+        (ReadError::Forbidden, ALL_NAMESPACES) => {
+            format!("{install}, then run `kubectl create clusterrolebinding {BINDING}`.")
+        }
+        (ReadError::Forbidden, _) => {
+            format!("Run `kubectl -n {namespace} create rolebinding {BINDING}`, or correct `pod_namespaces`.")
+        }
+        (ReadError::Credential(_), _) => "Replace the agents' credential; `zeta-bft status` says how.".to_owned(),
+        (ReadError::NoNodeName, _) => {
+            format!("Set `node_name` for k3s in {}, then {}.", platform().place_of("subjects.k3s"), platform().apply())
+        }
+        (ReadError::Unreachable | ReadError::NotReady | ReadError::Response(_), _) => {
+            "Run `zeta-bft explain k3s`.".to_owned()
+        }
+    }
+}
+
+fn count(number: usize, noun: &str) -> Sentence {
+    sentence![Figure::Count(number as u64), " ", noun, if number == 1 { "" } else { "s" }]
+}
+
+/// Joins the first `MAX_NAMED` names, and appends "and N more" for the rest.
+fn some_of(mut names: impl Iterator<Item = impl Into<Sentence>>) -> Sentence {
+    let named = names.by_ref().take(MAX_NAMED).map(Into::<Sentence>::into);
+    let first = named.reduce(|all, name| sentence![all, ", ", name]).unwrap_or_default();
+    match names.count() {
+        0 => first,
+        more => sentence![first, " and ", Figure::Count(more as u64), " more"],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_warning_about_a_crash_loop_is_recognised_as_one() {
+        let workload = Workload { namespace: "shop".into(), kind: "Deployment".into(), name: "web".into() };
+        let misleading = headline(&workload.to_string(), Fault::CrashLoop);
+        let failing = Failing { workload, pods: Vec::new() };
+
+        for &fault in Fault::ALL {
+            let pod = FailingPod {
+                name: "web-1".into(),
+                uid: String::new(),
+                fault,
+                container: None,
+                detail: misleading.clone().into(),
+                message: None,
+            };
+            let warning = of_workload(&failing, &pod, true);
+            assert_eq!(warning.is_crash_loop, fault == Fault::CrashLoop, "{fault}");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Warns about a source of facts that cannot be read. The rules that depend on it match nothing, which looks like health.
+
+use crate::probes::Source;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_published::warnings::Warning;
+
+/// How long a source must fail before it is listed. Its page waits longer.
+const WAIT: Duration = Duration::from_secs(60);
+
+impl Source {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Report => "the collector's report",
+            Self::Log => "k3s's log",
+            Self::Files => "k3s's files",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Unreadable {
+    wait: Duration,
+    since: BTreeMap<Source, Timestamp>,
+}
+
+impl Unreadable {
+    pub(crate) fn new(grace: Duration) -> Self {
+        Self { wait: grace.min(WAIT), since: BTreeMap::new() }
+    }
+
+    /// `errors` has the sources that fail now. Returns the warnings, and the keys of those that cannot be judged yet.
+    pub(crate) fn warnings(
+        &mut self,
+        now: Timestamp,
+        errors: &BTreeMap<Source, String>,
+    ) -> (Vec<Warning>, Vec<String>) {
+        self.since.retain(|source, _| errors.contains_key(source));
+        let mut warnings = Vec::new();
+        let mut undecided = Vec::new();
+
+        for (source, error) in errors {
+            let key = source.name().to_owned();
+            if now.saturating_since(*self.since.entry(*source).or_insert(now)) < self.wait {
+                undecided.push(key);
+                continue;
+            }
+            warnings.push(Warning {
+                text: format!("{key} cannot be read, so some faults of k3s would go unnoticed").into(),
+                key,
+                next_step:
+                    "Fix what the error names. After a time-out, look for load on the CPU or the disk with `top` \
+                            and `/proc/pressure`."
+                        .to_owned(),
+                error: Some(error.clone()),
+                page: true,
+                ..Warning::default()
+            });
+        }
+        (warnings, undecided)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_warns_after_a_minute_without_one_successful_read() {
+        let mut unreadable = Unreadable::new(Duration::from_secs(120));
+        let mut counts = |second, fails: bool| {
+            let errors = fails.then(|| (Source::Log, "journalctl timed out".to_owned())).into_iter().collect();
+            let (warnings, undecided) = unreadable.warnings(Timestamp::ZERO + Duration::from_secs(second), &errors);
+            (warnings.len(), undecided.len())
+        };
+
+        assert_eq!([counts(0, true), counts(55, false), counts(60, true)], [(0, 1), (0, 0), (0, 1)]);
+        assert_eq!([counts(120, true), counts(86_400, true), counts(86_405, false)], [(1, 0), (1, 0), (0, 0)]);
+    }
+}

@@ -1,0 +1,86 @@
+//! Reads the expiry times of certificates. Unreadable ones are skipped, and trust is not checked.
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use x509_cert::der::Decode as _;
+use x509_cert::ext::pkix::BasicConstraints;
+
+/// Maximum certificates read from one file.
+const MAX_CERTIFICATES: usize = 32;
+
+/// A certificate that k3s uses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Certificate {
+    /// The certificate's file, or the port that presented it.
+    pub place: String,
+    pub is_ca: bool,
+    /// Expiry, in seconds of Unix time.
+    pub not_after: u64,
+}
+
+pub(crate) fn read(der: &[u8], place: &str) -> Option<Certificate> {
+    let certificate = x509_cert::Certificate::from_der(der).ok()?;
+    let signed = certificate.tbs_certificate();
+    let constraints = signed.get_extension::<BasicConstraints>().ok()?;
+    Some(Certificate {
+        place: place.to_owned(),
+        is_ca: constraints.is_some_and(|(_, constraints)| constraints.ca),
+        not_after: signed.validity().not_after.to_unix_duration().as_secs(),
+    })
+}
+
+/// Parses the certificates of a PEM file and skips its other sections.
+pub(crate) fn read_pem(pem: &[u8], place: &str) -> Vec<Certificate> {
+    let sections = CertificateDer::pem_slice_iter(pem).take(MAX_CERTIFICATES);
+    sections.filter_map(|der| read(der.ok()?.as_ref(), place)).collect()
+}
+
+/// The expiry of each certificate in a PEM file, in seconds of Unix time and in file order.
+pub fn ends_of(pem: &[u8]) -> Vec<u64> {
+    read_pem(pem, "").iter().map(|certificate| certificate.not_after).collect()
+}
+
+/// When the first certificate of a PEM file is valid, in seconds of Unix time.
+pub fn validity_of(pem: &[u8]) -> Option<Range<u64>> {
+    let der = CertificateDer::from_pem_slice(pem).ok()?;
+    let certificate = x509_cert::Certificate::from_der(der.as_ref()).ok()?;
+    let validity = certificate.tbs_certificate().validity();
+    Some(validity.not_before.to_unix_duration().as_secs()..validity.not_after.to_unix_duration().as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::probes::tests::authority::{Authority, END};
+    use proptest::prelude::*;
+
+    #[test]
+    fn a_leaf_certificate_is_distinguished_from_its_ca() {
+        let authority = Authority::new();
+        let leaf = authority.leaf(&["127.0.0.1"]);
+        let pem = format!("{}some words\n{}", leaf.pem, authority.pem);
+        let read = read_pem(pem.as_bytes(), "here");
+        assert_eq!(read.iter().map(|certificate| certificate.is_ca).collect::<Vec<_>>(), [false, true]);
+        assert!(read.iter().all(|certificate| certificate.not_after == END && certificate.place == "here"));
+    }
+
+    proptest! {
+        #[test]
+        fn random_bytes_are_rejected_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..512)) {
+            prop_assert!(read(&bytes, "").is_none());
+            let pem = [b"-----BEGIN CERTIFICATE-----\n".as_slice(), &bytes, b"\n-----END CERTIFICATE-----\n"].concat();
+            prop_assert!(read_pem(&pem, "").is_empty());
+        }
+
+        #[test]
+        fn a_corrupted_certificate_never_panics(at in 0usize..400, byte in any::<u8>()) {
+            let mut der = Authority::fixed().der.clone();
+            let at = at % der.len();
+            der[at] = byte;
+            let _ = read(&der, "");
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! Checks free disk space, reads k3s's certificates, and looks for zero-length key files. Every function here can block
+//! on a disk.
+//!
+//! Anything that an unprivileged caller cannot read is listed in [`FileFacts::unseen`], and does not count as a fault.
+
+pub use zeta_bft_host::files::is_key_or_certificate;
+
+use super::certificates::{self, Certificate};
+use super::stamp::Stamp;
+use crate::settings::K3sSettings;
+use procfs_core::process::MountInfo;
+use rustix::fs::{AtFlags, CWD, StatxFlags};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use zeta_bft_host::files::read_regular;
+
+/// Maximum entries read from k3s's `agent` directory.
+const ENTRIES: usize = 1024;
+/// Maximum size of a certificate file, in bytes.
+const CERTIFICATE_MAX: u64 = 256 * 1024;
+const MOUNTS: &str = "/proc/self/mountinfo";
+/// Maximum number of certificate files that are read.
+const CERTIFICATE_FILES: usize = 128;
+
+/// A file system that k3s needs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Mount {
+    /// The configured path that is on this file system.
+    pub path: PathBuf,
+    /// Bytes available to unprivileged users.
+    pub free_bytes: u64,
+    /// Total size in bytes.
+    pub bytes: u64,
+    /// Inodes available to unprivileged users.
+    pub free_inodes: u64,
+    /// Total inodes; 0 if the file system does not count them.
+    pub inodes: u64,
+    /// Whether the file system is read-only. Omitted when false, so that an older agent can parse the report.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FileFacts {
+    /// One entry per file system.
+    pub mounts: Vec<Mount>,
+    pub certificates: Vec<Certificate>,
+    /// Keys, certificates and kubeconfigs in k3s's `agent` directory that were empty in this check and the previous
+    /// one.
+    pub empty_files: Vec<PathBuf>,
+    /// Whether `empty_files` is complete. That requires k3s's `agent` directory, which holds the keys, to have been
+    /// readable in both this check and the previous one.
+    pub keys_seen: bool,
+    /// One message for each thing that could not be read.
+    pub unseen: Vec<String>,
+}
+
+impl FileFacts {
+    /// An empty result, with `why` as the reason.
+    pub(crate) fn unavailable(why: String) -> Self {
+        Self { unseen: vec![why], ..Self::default() }
+    }
+
+    pub(crate) fn timed_out(limit: Duration) -> Self {
+        Self::unavailable(format!("reading files timed out after {limit:?}; check the disk"))
+    }
+}
+
+/// Checks k3s's files, and caches certificates whose files have not changed.
+pub struct Files {
+    settings: K3sSettings,
+    read: BTreeMap<PathBuf, (Stamp, Vec<Certificate>)>,
+    /// The files that were empty in the previous check; `None` if that check could not read the directory.
+    empty_before: Option<BTreeSet<PathBuf>>,
+}
+
+impl Files {
+    pub fn new(settings: &K3sSettings) -> Self {
+        Self { settings: settings.clone(), read: BTreeMap::new(), empty_before: None }
+    }
+
+    /// Checks k3s's file systems, keys and certificates once. This does blocking I/O.
+    pub fn look(&mut self) -> FileFacts {
+        let mut facts = FileFacts::default();
+        self.mounts(&mut facts);
+
+        let mut files: BTreeSet<PathBuf> = self.settings.certificates.iter().cloned().collect();
+        let before = self.empty_before.take();
+        match keys_and_certificates(&self.settings.agent_folder) {
+            Ok(found) => {
+                let mut empty = BTreeSet::new();
+                for (path, size) in found {
+                    if size == 0 {
+                        empty.insert(path);
+                    } else if path.extension() == Some(OsStr::new("crt")) {
+                        files.insert(path);
+                    }
+                }
+
+                // Report only files that were also empty in the previous check. k3s creates a file before filling it,
+                // so a single check may catch it mid-write.
+                facts.empty_files = before.iter().flat_map(|before| empty.intersection(before)).cloned().collect();
+                facts.keys_seen = before.is_some();
+                self.empty_before = Some(empty);
+            }
+            Err(error) => facts.unseen.push(unseen(&self.settings.agent_folder, &error)),
+        }
+
+        self.read_certificates(files, &mut facts);
+        facts
+    }
+
+    fn mounts(&self, facts: &mut FileFacts) {
+        let mut devices = BTreeSet::new();
+        // A mount point's name need not be UTF-8.
+        let read_only = read_only(&String::from_utf8_lossy(&std::fs::read(MOUNTS).unwrap_or_default()));
+        for path in &self.settings.mounts {
+            let looked = std::fs::metadata(path).and_then(|m| Ok((m.dev(), rustix::fs::statvfs(path)?)));
+            match looked {
+                Ok((device, fs)) if devices.insert(device) => facts.mounts.push(Mount {
+                    path: path.clone(),
+                    free_bytes: fs.f_bavail.saturating_mul(fs.f_frsize),
+                    bytes: fs.f_blocks.saturating_mul(fs.f_frsize),
+                    free_inodes: fs.f_favail,
+                    inodes: fs.f_files,
+                    read_only: mount_of(path).is_some_and(|mount| read_only.contains(&mount)),
+                }),
+                Ok(_) => {}
+                Err(error) => facts.unseen.push(unseen(path, &error)),
+            }
+        }
+    }
+
+    fn read_certificates(&mut self, files: BTreeSet<PathBuf>, facts: &mut FileFacts) {
+        let mut kept = BTreeMap::new();
+        for path in files.into_iter().take(CERTIFICATE_FILES) {
+            let read = Stamp::of(&path).and_then(|stamp| match self.read.remove(&path) {
+                Some((before, certificates)) if before == stamp => Ok((stamp, certificates)),
+                _ => {
+                    let pem = read_regular(&path, CERTIFICATE_MAX)?;
+                    Ok((stamp, certificates::read_pem(&pem, &path.display().to_string())))
+                }
+            });
+            match read {
+                Ok((stamp, certificates)) => {
+                    facts.certificates.extend(certificates.iter().cloned());
+                    kept.insert(path, (stamp, certificates));
+                }
+                // A missing certificate file is not an error, because it has no expiry to report.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => facts.unseen.push(unseen(&path, &error)),
+            }
+        }
+        self.read = kept;
+    }
+}
+
+/// The ids of the mounts whose file system is read-only.
+///
+/// This reads the superblock options (the last field), not the per-mount options, because the unit's sandbox makes
+/// every mount read-only for this process. Since Linux 6.15, ext4 shows `emergency_ro` after an error.
+fn read_only(mounts: &str) -> BTreeSet<u64> {
+    let is_read_only =
+        |mount: &MountInfo| ["ro", "emergency_ro"].iter().any(|it| mount.super_options.contains_key(*it));
+    let mounts = mounts.lines().filter_map(|line| MountInfo::from_line(line).ok());
+    mounts.filter(is_read_only).filter_map(|mount| mount.mnt_id.try_into().ok()).collect()
+}
+
+/// The id of the mount that contains `path`; `None` before Linux 5.8.
+pub(crate) fn mount_of(path: &Path) -> Option<u64> {
+    let seen = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
+    (seen.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(seen.stx_mnt_id)
+}
+
+fn unseen(path: &Path, error: &io::Error) -> String {
+    format!("{}: {error}", path.display())
+}
+
+/// The key and certificate files directly in `folder`, with their sizes. Symbolic links are not followed.
+fn keys_and_certificates(folder: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder)?.take(ENTRIES) {
+        let entry = entry?;
+        let path = entry.path();
+        if !is_key_or_certificate(&path) {
+            continue;
+        }
+        match entry.metadata() {
+            Ok(metadata) if metadata.is_file() => found.push((path, metadata.len())),
+            Ok(_) => {}
+            // The file was removed after the listing.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    // Also check the embedded registry's key (k3s `pkg/spegel/spegel.go`). The rest of `containerd/` is skipped,
+    // because it holds container data.
+    let peer_key = folder.join("containerd/peer.key");
+    if let Some(metadata) = std::fs::symlink_metadata(&peer_key).ok().filter(std::fs::Metadata::is_file) {
+        found.push((peer_key, metadata.len()));
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::probes::tests::authority::{Authority, END};
+    use crate::settings::{K3sSettings, Role};
+
+    fn looking_at(folder: &Path) -> Files {
+        let mut settings = K3sSettings::new(Role::Server);
+        settings.agent_folder = folder.into();
+        settings.mounts = vec![folder.into(), "/proc".into(), folder.into(), "/nowhere/at/all".into()];
+        Files::new(&settings)
+    }
+
+    #[test]
+    fn each_file_system_is_listed_once_and_a_missing_one_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let facts = looking_at(dir.path()).look();
+        let paths: Vec<_> = facts.mounts.iter().map(|mount| mount.path.as_path()).collect();
+        assert_eq!(paths, [dir.path(), Path::new("/proc")]);
+        assert!(facts.mounts[0].free_bytes <= facts.mounts[0].bytes && facts.mounts[0].bytes > 0);
+        assert!(facts.unseen.iter().any(|line| line.starts_with("/nowhere/at/all: ")), "{:?}", facts.unseen);
+    }
+
+    #[test]
+    fn a_read_only_file_system_is_distinguished_from_a_read_only_mount() {
+        let line = |number: u64, mount: &str, own: &str| {
+            format!("{number} 1 8:1 / /var/lib/rancher {mount},relatime shared:1 - ext4 /dev/sda1 {own}\n")
+        };
+        let mounts = [
+            line(21, "ro", "rw,errors=remount-ro"),
+            line(22, "ro", "ro,errors=remount-ro"),
+            line(23, "rw", "rw,emergency_ro"),
+            line(24, "rw", "rw"),
+        ];
+        assert_eq!(read_only(&mounts.concat()), [22, 23].into());
+        let here = std::fs::read_to_string(MOUNTS).unwrap();
+        let proc = here.lines().find(|line| line.split(' ').nth(4) == Some("/proc")).unwrap();
+        assert_eq!(mount_of("/proc".as_ref()), proc.split(' ').next().unwrap().parse().ok());
+    }
+
+    #[test]
+    fn a_key_file_is_reported_as_empty_only_after_two_consecutive_checks() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = dir.path().join("serving-kubelet.key");
+        let being_written = dir.path().join("client.crt");
+        let mut files = looking_at(dir.path());
+        for empty in [&key, &being_written, &dir.path().join("empty-by-right.lock")] {
+            std::fs::write(empty, "").unwrap();
+        }
+        std::os::unix::fs::symlink("/dev/null", dir.path().join("link.key")).unwrap();
+        std::fs::create_dir(dir.path().join("folder.key")).unwrap();
+        let first = files.look();
+        assert!(first.empty_files.is_empty() && !first.keys_seen, "one check is not enough");
+        std::fs::write(&being_written, "now it has text").unwrap();
+        assert_eq!(files.look().empty_files, std::slice::from_ref(&key));
+        std::fs::remove_file(&key).unwrap();
+        let gone = files.look();
+        assert!(gone.empty_files.is_empty() && gone.keys_seen);
+    }
+
+    #[test]
+    fn an_empty_key_of_the_embedded_registry_is_found() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = dir.path().join("containerd/peer.key");
+        std::fs::create_dir(key.parent().unwrap()).unwrap();
+        std::fs::write(&key, "").unwrap();
+        let mut files = looking_at(dir.path());
+        files.look();
+        assert_eq!(files.look().empty_files, [key]);
+    }
+
+    #[test]
+    fn certificates_are_read_once_and_again_when_they_change() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("client-kubelet.crt");
+        let authority = Authority::new();
+        std::fs::write(&file, authority.leaf(&["127.0.0.1"]).pem).unwrap();
+        let mut files = looking_at(dir.path());
+        let first = files.look().certificates;
+        assert_eq!(first.iter().map(|c| (c.is_ca, c.not_after)).collect::<Vec<_>>(), [(false, END)]);
+        assert_eq!(files.look().certificates, first);
+        let new = dir.path().join("new");
+        std::fs::write(&new, &authority.pem).unwrap();
+        std::fs::rename(&new, &file).unwrap();
+        assert!(files.look().certificates[0].is_ca);
+    }
+
+    #[test]
+    fn a_servers_own_component_certificates_are_checked() {
+        let dir = tempfile::tempdir().unwrap();
+        let tls = dir.path().join("server/tls");
+        std::fs::create_dir_all(&tls).unwrap();
+        let leaf = Authority::fixed().leaf(&["127.0.0.1"]).pem;
+        for name in ["client-controller.crt", "client-scheduler.crt", "client-kube-proxy.crt"] {
+            std::fs::write(tls.join(name), &leaf).unwrap();
+        }
+        let seen = |role| {
+            let facts = Files::new(&K3sSettings::with_data(role, dir.path())).look();
+            facts.certificates.into_iter().map(|c| (PathBuf::from(c.place), c.not_after)).collect::<Vec<_>>()
+        };
+        let own = ["client-controller.crt", "client-scheduler.crt"].map(|name| (tls.join(name), END));
+        assert_eq!(seen(Role::Server), own, "what an older k3s left there is never renewed");
+        assert_eq!(seen(Role::Agent), []);
+    }
+
+    #[test]
+    fn an_unreadable_directory_is_reported_but_is_not_a_fault() {
+        let dir = tempfile::tempdir().unwrap();
+        let facts = looking_at(&dir.path().join("missing")).look();
+        assert!(facts.empty_files.is_empty() && facts.certificates.is_empty() && !facts.keys_seen);
+        assert!(facts.unseen.iter().any(|line| line.contains("missing")));
+    }
+}

@@ -1,0 +1,337 @@
+//! The report in which the collector (`zeta-bft-lookout.service`) gives agents facts that only root can read.
+//!
+//! * The report is one world-readable JSON file per subject, replaced atomically. It holds paths, sizes, dates, and a
+//!   log line with secrets masked. It is accepted only if root alone can have written it, in this boot, within
+//!   [`FRESH`].
+//! * If a report is rejected, its facts are unknown and the reason is shown. The agent then uses the files that it can
+//!   read itself, and cannot learn why k3s exited.
+//! * The collector reports facts only. Each agent classifies them itself.
+
+pub mod containerd;
+pub mod fingerprint;
+pub(crate) mod network;
+
+use super::etcd_files::Survey;
+use super::files::FileFacts;
+use super::flannel::Created;
+use crate::log::RunLog;
+use crate::log::fatal::{FATAL_MAX, Fatal, invocation};
+use crate::settings::discovery::Setup;
+use crate::settings::discovery::eviction::usage::Usage;
+use crate::settings::discovery::lint::Mistake;
+use containerd::Runtime;
+use fingerprint::Fingerprint;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use zeta_bft_core::protocol::types::{BootId, InvocationId, SubjectName, Timestamp};
+use zeta_bft_host::clock;
+use zeta_bft_host::polled::{Dated, PolledFile, Rejected};
+
+const VERSION: u32 = 1;
+/// Maximum age of the collector's report: four of its sampling intervals.
+pub const FRESH: Duration = Duration::from_secs(20);
+/// Maximum size of a report, in bytes.
+const TEXT_MAX: u64 = 256 * 1024;
+
+/// An invocation of the k3s unit, as systemd records it in `/run/systemd/units`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SeenRun {
+    /// The id of the current invocation, or of the last one seen.
+    pub invocation: InvocationId,
+    /// Whether the invocation was still running.
+    pub goes_on: bool,
+}
+
+/// The facts that only root can read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RootFacts {
+    pub files: FileFacts,
+    /// The last fatal line of the current or previous invocation of k3s. If k3s is not running, only its last
+    /// invocation is searched.
+    pub fatal: Option<Fatal>,
+    /// The invocation of k3s whose lines were searched in systemd's journal. `None` if k3s was never seen running or
+    /// there was no search.
+    pub run: Option<SeenRun>,
+    /// Whether systemd's journal could be read.
+    pub journal: bool,
+}
+
+/// The file in which k3s keeps the password that it joined the cluster with.
+pub(crate) const NODE_PASSWORD: &str = "/etc/rancher/node/password";
+
+/// The facts in the collector's `.details` file. Unknown fields are ignored, so that an older agent can read a newer
+/// collector's file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RootDetails {
+    /// The invocation id of the k3s that wrote `log`, in hexadecimal.
+    pub(crate) run: Option<String>,
+    pub(crate) log: RunLog,
+    pub(crate) setup: Option<Setup>,
+    pub(crate) empty_password: bool,
+    pub(crate) fingerprint: Option<Fingerprint>,
+    pub(crate) runtime: Option<Runtime>,
+    /// The file systems that have an eviction threshold; `None` if unknown.
+    pub(crate) disks: Option<Vec<Usage>>,
+    /// Usage of memory and process IDs. This is a separate field because older agents reject unknown resource kinds in
+    /// `disks`.
+    pub(crate) memory_and_pids: Vec<Usage>,
+    /// The servers that a worker's load balancer knows.
+    pub(crate) servers: Vec<SocketAddr>,
+    /// The mistakes in k3s's configuration files; `None` if unknown.
+    pub(crate) mistakes: Option<Vec<Mistake>>,
+    pub(crate) flannel: Option<Created>,
+    pub(crate) etcd: Option<Survey>,
+    /// `None` unless k3s runs with a configuration that parses, and neither that nor its binary has changed.
+    pub(crate) restartable: Option<Restartable>,
+    /// Why the latest read of k3s's error lines failed.
+    pub(crate) log_error: Option<String>,
+    /// One message for each item that could not be read.
+    pub(crate) unseen: Vec<String>,
+}
+
+/// The facts about a k3s that would start again with the files that it has now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Restartable {
+    /// Whether the cluster may have other servers that count on this one. False for a worker and a sole server.
+    pub(crate) has_peers: bool,
+    pub(crate) is_server: bool,
+}
+
+/// Why a report from the collector is rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum Disbelief {
+    #[error("the collector has published nothing; see `systemctl status zeta-bft-lookout`")]
+    Missing,
+    #[error("cannot read the collector's file: {0}")]
+    Unreadable(#[source] io::Error),
+    /// The file is owned by this uid instead of root.
+    #[error("the collector's file is owned by uid {0}, not by root")]
+    NotRoots(u32),
+    /// The file has this mode, which lets other users write it.
+    #[error("the collector's file has mode {0:04o}, which lets other users write it")]
+    Writable(u32),
+    #[error("the collector's file is larger than {TEXT_MAX} bytes")]
+    TooLong,
+    #[error("the collector's file is malformed: {0}")]
+    Malformed(String),
+    /// The report is for a different subject, named in the field.
+    #[error("the collector's file is for subject `{0}`")]
+    OtherSubject(String),
+    /// The report was written before the last boot.
+    #[error("the collector's file is from another boot")]
+    OtherBoot,
+    #[error("the collector's file is {age:?} old (limit {FRESH:?}); see `systemctl status zeta-bft-lookout`")]
+    Stale { age: Duration },
+    /// The report's time is in the future.
+    #[error("the collector's file is dated {ahead:?} in the future")]
+    Ahead { ahead: Duration },
+}
+
+fn disbelief(rejected: Rejected) -> Disbelief {
+    match rejected {
+        Rejected::Missing => Disbelief::Missing,
+        Rejected::Unreadable(error) => Disbelief::Unreadable(error),
+        Rejected::WrongOwner { uid } => Disbelief::NotRoots(uid),
+        Rejected::WritableByOthers { mode } => Disbelief::Writable(mode),
+        Rejected::TooLarge => Disbelief::TooLong,
+        Rejected::Malformed(error) => Disbelief::Malformed(error.to_string()),
+        Rejected::Stale { age } => Disbelief::Stale { age },
+        Rejected::InFuture { ahead } => Disbelief::Ahead { ahead },
+    }
+}
+
+/// Checks the age of a file that was read after `now`, and so may also have been written a little after it.
+fn check_age(content: &impl Dated, now: Timestamp) -> Result<(), Disbelief> {
+    match content.check_age(now) {
+        Err(Rejected::InFuture { ahead }) if ahead <= FRESH => Ok(()),
+        checked => checked.map_err(disbelief),
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Published {
+    version: u32,
+    subject: String,
+    /// The kernel's boot id, in hexadecimal.
+    boot: String,
+    /// When the sample was taken, in nanoseconds of `CLOCK_BOOTTIME`.
+    taken_at: u64,
+    run: Option<PublishedRun>,
+    journal: bool,
+    files: FileFacts,
+    fatal: Option<PublishedFatal>,
+}
+
+impl Dated for Published {
+    const MAX_AGE: Duration = FRESH;
+
+    fn date(&self) -> Timestamp {
+        Timestamp::from_nanos(self.taken_at)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PublishedRun {
+    invocation: String,
+    goes_on: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PublishedFatal {
+    line: String,
+    run: String,
+}
+
+/// Writes the report for a [`CollectedFile`] to read. On an error the previous report remains.
+pub fn publish(
+    path: &Path,
+    subject: &SubjectName,
+    boot: BootId,
+    taken_at: Timestamp,
+    facts: &RootFacts,
+) -> io::Result<()> {
+    let mut published = Published {
+        version: VERSION,
+        subject: subject.to_string(),
+        boot: boot.to_string(),
+        taken_at: taken_at.as_nanos(),
+        run: facts.run.map(|run| PublishedRun { invocation: run.invocation.to_string(), goes_on: run.goes_on }),
+        journal: facts.journal,
+        files: facts.files.clone(),
+        fatal: facts
+            .fatal
+            .as_ref()
+            .map(|fatal| PublishedFatal { line: fatal.line.clone(), run: fatal.run.to_string() }),
+    };
+    let listed = &mut published.files;
+    // Report paths that are not UTF-8 as unreadable, because JSON cannot hold them. k3s itself creates no such files.
+    let not_utf8 = listed.empty_files.extract_if(.., |path| path.to_str().is_none());
+    listed.unseen.extend(not_utf8.map(|path| format!("{}: the file name is not UTF-8", path.display())));
+
+    let size = serde_json::to_vec(&published)?.len();
+    if size as u64 > TEXT_MAX {
+        let why = format!("the file report is too large: {size} bytes, limit {TEXT_MAX}");
+        published.files = FileFacts::unavailable(why);
+    }
+    report_file(path).write(&published)
+}
+
+fn report_file(path: &Path) -> PolledFile<Published> {
+    PolledFile::new(path, TEXT_MAX)
+}
+
+/// The content of the `.details` file beside the report. It is a separate file because older agents, which may run with
+/// a newer collector, reject unknown fields in the report itself.
+#[derive(Serialize, Deserialize)]
+struct PublishedDetails {
+    /// When the details were collected, in nanoseconds of `CLOCK_BOOTTIME`.
+    taken_at: u64,
+    details: RootDetails,
+}
+
+impl Dated for PublishedDetails {
+    const MAX_AGE: Duration = FRESH;
+
+    fn date(&self) -> Timestamp {
+        Timestamp::from_nanos(self.taken_at)
+    }
+}
+
+fn details_file(report: &Path) -> PolledFile<PublishedDetails> {
+    PolledFile::new(report.with_added_extension("details"), TEXT_MAX)
+}
+
+/// Writes the details file beside the report at `path`. Call before [`publish`], so the details are never older than
+/// the report.
+pub(crate) fn publish_details(path: &Path, taken_at: Timestamp, details: RootDetails) -> io::Result<()> {
+    details_file(path).write(&PublishedDetails { taken_at: taken_at.as_nanos(), details })
+}
+
+/// Reads the collector's report for one subject.
+#[derive(Clone, Debug)]
+pub struct CollectedFile {
+    path: PathBuf,
+    subject: SubjectName,
+    /// The uid that must own the file: root, except in tests.
+    owner: u32,
+}
+
+impl CollectedFile {
+    /// Creates a reader for the collector's report on `subject`. [`zeta_bft_host::paths::Paths::lookout`] gives its
+    /// `path`.
+    pub fn new(path: PathBuf, subject: SubjectName) -> Self {
+        Self { path, subject, owner: 0 }
+    }
+
+    /// Reads and validates the collector's report. Pass a fresh [`clock::now`] as `now`, because the report's age is
+    /// checked against it.
+    pub fn believed(&self, now: Timestamp) -> Result<RootFacts, Disbelief> {
+        let text = report_file(&self.path).owned_by(self.owner).read_bytes().map_err(disbelief)?;
+        self.understood(&text, || clock::boot_id().map_err(Disbelief::Unreadable), now)
+    }
+
+    /// Parses and validates the text of a report. The caller has checked the file's owner and mode.
+    pub fn understood(
+        &self,
+        text: &[u8],
+        boot: impl FnOnce() -> Result<BootId, Disbelief>,
+        now: Timestamp,
+    ) -> Result<RootFacts, Disbelief> {
+        let published: Published =
+            serde_json::from_slice(text).map_err(|error| Disbelief::Malformed(error.to_string()))?;
+        if published.version != VERSION {
+            return Err(Disbelief::Malformed(format!("version {}, not {VERSION}", published.version)));
+        }
+        if published.subject != self.subject.as_str() {
+            return Err(Disbelief::OtherSubject(published.subject.chars().take(80).collect()));
+        }
+        if published.boot != boot()?.to_string() {
+            return Err(Disbelief::OtherBoot);
+        }
+        check_age(&published, now)?;
+
+        let known = |text: String| {
+            invocation(&text)
+                .ok_or_else(|| Disbelief::Malformed("an invocation id must be 32 hexadecimal digits".to_owned()))
+        };
+        let run = published
+            .run
+            .map(|run| Ok(SeenRun { invocation: known(run.invocation)?, goes_on: run.goes_on }))
+            .transpose()?;
+        let fatal = published
+            .fatal
+            .map(|fatal| match fatal.line.len() {
+                0..=FATAL_MAX => Ok(Fatal { line: fatal.line, run: known(fatal.run)? }),
+                more => Err(Disbelief::Malformed(format!("the fatal line has {more} bytes, limit {FATAL_MAX}"))),
+            })
+            .transpose()?;
+        Ok(RootFacts { files: published.files, fatal, run, journal: published.journal })
+    }
+
+    /// Reads the details file. Returns `None` if it is missing, malformed, older than [`FRESH`] or writable by a user
+    /// other than root.
+    pub(crate) fn details(&self, now: Timestamp) -> Option<RootDetails> {
+        let published = details_file(&self.path).owned_by(self.owner).read().ok()?;
+        check_age(&published, now).ok()?;
+        Some(published.details)
+    }
+
+    pub(crate) fn why(&self, disbelief: &Disbelief) -> String {
+        format!("{}: {disbelief}", self.path.display())
+    }
+}
+
+/// For tests: makes `file` accept reports owned by the uid `owner` instead of root.
+pub fn owned_by(file: CollectedFile, owner: u32) -> CollectedFile {
+    CollectedFile { owner, ..file }
+}
+
+#[cfg(test)]
+mod tests;

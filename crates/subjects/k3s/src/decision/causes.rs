@@ -1,0 +1,189 @@
+//! Searches k3s's log for the cause of a fault when the matching diagnosis rule names only a symptom.
+//!
+//! The result changes the advice and the quoted line, never the class or the repair step. The first of these matches is
+//! used:
+//! 1. A specific rule, or an entry of `causes.toml`, matches a line that says why k3s exited or what it waits for.
+//! 2. An entry's `log` pattern matches any other current error.
+//! 3. A fallback entry matches the innermost error of a line from step 1, such as an errno or a DNS failure.
+
+use super::conditions::Facts;
+use crate::log::ErrorLine;
+use crate::settings::rules::pattern::Pattern;
+use crate::settings::rules::words::UnitWord;
+use crate::settings::rules::{Rule, Table};
+use serde::{Deserialize, Deserializer};
+use std::sync::OnceLock;
+
+/// Names of diagnosis rules that recognise only a symptom. When one of them matches, or a rule marked `general`, k3s's
+/// log is searched for the cause.
+const SYMPTOMS: [&str; 21] = [
+    "api-not-alive",
+    "api-not-alive-unexplained",
+    "api-not-ready",
+    "api-not-ready-unexplained",
+    "api-readiness-silent",
+    "api-silent",
+    "api-unreachable",
+    "containerd-cri-missing",
+    "containerd-start-fails",
+    "crash-loop",
+    "crashed-recently",
+    "datastore-fails-too",
+    "ended",
+    "ends-again-and-again",
+    "kube-proxy-fails",
+    "kubelet-fails",
+    "kubelet-refuses",
+    "node-not-ready",
+    "same-fatal-again",
+    "starts-for-ever",
+    "starts-long",
+];
+
+/// Phrases that mark a logged error as blocking: k3s either exits or retries forever.
+const BLOCKED_BY: [&str; 11] = [
+    "Shutdown request received",
+    " exited: ",
+    "Waiting to retrieve agent configuration",
+    "Failed to retrieve agent config",
+    "Failed to configure agent",
+    "Failed to validate connection",
+    "failed to ping",
+    "Remotedialer proxy error",
+    "Failed to start ContainerManager",
+    "Unable to register node",
+    "failed calling webhook",
+];
+
+/// Phrases that mark a fatal log line as the effect of an earlier error, so the cause must be sought in other lines.
+const AFTER_EFFECTS: [&str; 7] = [
+    "election lost",
+    "lost lease",
+    "finished without leader elect",
+    "PostStartHook",
+    "context canceled",
+    "context deadline exceeded",
+    "timed out waiting",
+];
+
+/// The contents of `causes.toml`, parsed when the first fault needs them.
+static CAUSES: OnceLock<File> = OnceLock::new();
+
+#[derive(Deserialize)]
+struct File {
+    cause: Vec<Entry>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Entry {
+    #[serde(deserialize_with = "pattern")]
+    fatal: Option<Pattern>,
+    #[serde(deserialize_with = "pattern")]
+    log: Option<Pattern>,
+    only_for: Vec<String>,
+    fallback: bool,
+    says: String,
+}
+
+impl Entry {
+    fn patterns(&self) -> impl Iterator<Item = &Pattern> {
+        self.fatal.iter().chain(&self.log)
+    }
+}
+
+fn pattern<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Pattern>, D::Error> {
+    Ok(Some(Pattern::lazy(&String::deserialize(deserializer)?)))
+}
+
+fn entries() -> &'static [Entry] {
+    &CAUSES.get_or_init(|| toml::from_str(include_str!("causes.toml")).expect("a test reads the causes")).cause
+}
+
+/// Frees the regexes that were compiled on demand to explain a fault.
+pub(crate) fn release_patterns() {
+    for pattern in CAUSES.get().into_iter().flat_map(|file| &file.cause).flat_map(Entry::patterns) {
+        pattern.release();
+    }
+}
+
+pub(crate) struct Explanation<'a> {
+    /// The first sentence of the rule's text, followed by the cause and its fix.
+    pub(crate) says: String,
+    /// The line that shows the cause.
+    pub(crate) line: &'a str,
+}
+
+/// Searches k3s's log for the root cause when the matched `rule` describes only a symptom. `line` is the log line that
+/// the rule matched, or the error with which k3s exited.
+pub(crate) fn explain<'a>(
+    table: &Table,
+    rule: &Rule,
+    line: Option<&'a str>,
+    facts: &Facts<'a>,
+) -> Option<Explanation<'a>> {
+    if !table.is_general(rule) && !SYMPTOMS.contains(&rule.name.as_str()) {
+        return None;
+    }
+    // Search the other logged errors only if there is no fatal line, or if it merely reports the effect of an earlier
+    // error. Otherwise they would distract from the cause that the fatal line states.
+    let is_effect = |fatal: &str| contains_any(fatal, &AFTER_EFFECTS);
+    let errors = if rule.class.is_some() && facts.fatal().is_none_or(is_effect) { facts.errors() } else { &[] };
+    let has_current = facts.current_errors().next().is_some();
+    let may_hold = |error: &ErrorLine| facts.unit == UnitWord::Activating && !(error.has_stopped() && has_current);
+    let errors = errors.iter().filter(|error| error.is_current() || may_hold(error));
+    let errors: Vec<_> = errors.map(|error| error.line.as_str()).collect();
+
+    search(table, rule, symptom(&rule.says), line, &errors)
+}
+
+/// Explains the errors that k3s logs now, after it got past the one that `rule` matched.
+pub(crate) fn explain_newer<'a>(table: &Table, rule: &Rule, facts: &Facts<'a>) -> Option<Explanation<'a>> {
+    const SYMPTOM: &str = "k3s still fails, but now logs another error";
+    let errors: Vec<_> = facts.current_errors().collect();
+    let unknown = Explanation { says: format!("{SYMPTOM}. Start from the log line."), line: errors.first().copied()? };
+    search(table, rule, SYMPTOM, None, &errors).or(Some(unknown))
+}
+
+/// The first sentence of a rule's text, without its full stop.
+pub(crate) fn symptom(says: &str) -> &str {
+    says.split(". ").next().unwrap_or_default().trim_end_matches('.')
+}
+
+fn search<'a>(
+    table: &Table,
+    rule: &Rule,
+    symptom: &str,
+    line: Option<&'a str>,
+    errors: &[&'a str],
+) -> Option<Explanation<'a>> {
+    let blocking: Vec<_> =
+        line.into_iter().chain(errors.iter().copied().filter(|line| contains_any(line, &BLOCKED_BY))).collect();
+
+    let applicable =
+        || entries().iter().filter(|entry| entry.only_for.is_empty() || entry.only_for.contains(&rule.name));
+    let by_entry = |line: &'a str, fallback: bool| {
+        let mut entries = applicable().filter(|entry| entry.fallback == fallback);
+        entries
+            .find(|entry| entry.patterns().any(|pattern| pattern.is_match(line)))
+            .map(|entry| (entry.says.as_str(), line))
+    };
+    let by_rule = |line: &'a str| table.specific_for(line).map(|rule| (table.as_cause(rule), line));
+    let by_any_error = |entry: &'static Entry| {
+        let pattern = entry.log.as_ref()?;
+        errors.iter().find(|line| pattern.is_match(line)).map(|line| (entry.says.as_str(), *line))
+    };
+    let (cause, line) = blocking
+        .iter()
+        .find_map(|line| by_rule(line).or_else(|| by_entry(line, false)))
+        .or_else(|| applicable().find_map(by_any_error))
+        .or_else(|| blocking.iter().find_map(|line| by_entry(line, true)))?;
+    Some(Explanation { says: format!("{symptom}. {cause}"), line })
+}
+
+fn contains_any(line: &str, phrases: &[&str]) -> bool {
+    phrases.iter().any(|phrase| line.contains(phrase))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,135 @@
+use super::*;
+use crate::decision::classify::Finding;
+use crate::diagnose::{State, diagnose, input};
+use crate::settings::Role;
+use crate::settings::config::K3sConfig;
+use crate::settings::rules::Act;
+
+const DNS: &str = "FATA[0001] new step: dial tcp: lookup db: no such host";
+const SLOW: &str = "INFO[0001] Slow SQL (started: 2026-01-02) (total time: 9s): INSERT INTO kine : [[104 117 110]]";
+
+fn found(state: State, log: &str) -> Finding {
+    let config = K3sConfig { failed_looks: 1, ..K3sConfig::new(Role::Server) };
+    diagnose(&config, state, &input::read(log.as_bytes()).unwrap().runs)
+}
+
+#[test]
+fn every_cause_is_named_for_its_example() {
+    let examples =
+        include_str!("../../../../../../tests/fixtures/k3s/causes.txt").lines().filter(|line| !line.starts_with('#'));
+    assert_eq!(examples.clone().count(), entries().len());
+    for (example, entry) in examples.zip(entries()) {
+        let finding = match entry.only_for.last().map(String::as_str) {
+            None => found(State::CrashLoop, &format!("FATA[0001] {example}")),
+            Some("node-not-ready") => found(State::Unready, &format!("ERRO[0001] {example}")),
+            Some(_) => found(State::Starting, &format!("ERRO[0001] {example}")),
+        };
+        assert!(finding.says.ends_with(&entry.says) && entry.says.len() <= 200, "{example}\n{finding}");
+    }
+}
+
+#[test]
+fn every_pattern_compiles_and_every_named_rule_exists() {
+    let file: toml::Table = include_str!("../causes.toml").parse().unwrap();
+    for text in
+        file["cause"].as_array().unwrap().iter().flat_map(|entry| [entry.get("fatal"), entry.get("log")]).flatten()
+    {
+        assert!(!Pattern::compile(text.as_str().unwrap()).unwrap().is_match(""));
+    }
+    for name in entries().iter().flat_map(|entry| &entry.only_for).map(String::as_str).chain(SYMPTOMS) {
+        assert!(Table::built_in().row(name).is_some(), "{name}");
+    }
+}
+
+#[test]
+fn a_first_exit_is_explained_and_still_restarted() {
+    let finding = found(State::Failed, "FATA[0001] listen tcp :6443: bind: address already in use");
+    assert!(finding.act == Act::Restart && finding.says.contains("ss -ltnp"), "{finding}");
+}
+
+#[test]
+fn a_known_fatal_error_is_also_recognised_in_a_retry_loop_but_not_in_an_unrelated_line() {
+    let names_it =
+        |start| found(State::Starting, &format!("INFO[0001] {start}: yaml: line 3: x")).says.contains("YAML");
+    assert!(names_it("Waiting to retrieve agent configuration; server is not ready"));
+    assert!(!names_it("Failed to process a manifest"));
+}
+
+#[test]
+fn a_slow_query_explains_only_a_related_exit_and_its_arguments_are_not_kept() {
+    let lost = found(State::CrashLoop, &format!("{SLOW}\nFATA[0002] leaderelection lost"));
+    assert!(lost.says.contains("slow queries") && !lost.detail.contains("104"), "{lost}");
+    assert!(found(State::CrashLoop, &format!("{SLOW}\n{DNS}")).says.contains("does not resolve"));
+}
+
+#[test]
+fn a_log_is_understood_behind_the_prefixes_of_other_tools() {
+    let prefixed = ["> ", "server_1  | ", "k3s[7]: ", "node-1 k3s[7]: ", "2026-01-02T03:04:05.678Z  "]
+        .map(|start| format!("{start}{DNS}"));
+    let others = [format!(r#"{{"log":"{DNS}\n","stream":"stderr"}}"#), r#"level=fatal msg="no such host""#.to_owned()];
+    for log in prefixed.iter().chain(&others) {
+        assert!(input::read(log.as_bytes()).unwrap().runs[0].fatal.is_some(), "{log}");
+    }
+}
+
+#[test]
+fn a_wrapped_line_is_joined_but_a_truncated_one_does_not_swallow_the_next() {
+    for log in [
+        "Aug 22 22:55:09  Error: failed to create listener:\n    bind: address already in use",
+        "E0428 11:27:41.067939 1 kubelet.go:1]\n\"Failed to listen\"\nerr=\"bind: address already in use\"",
+        "level=fatal msg=\"listen tcp: bind: address\nalready in use\"",
+        "level=info msg=\"cut off by the pager>\npanic: bind: address already in use",
+    ] {
+        assert_eq!(found(State::CrashLoop, log).row, "port-taken", "{log}");
+    }
+}
+
+#[test]
+fn a_rejected_flag_is_found_above_the_usage_text() {
+    let log = "Incorrect Usage: flag provided but not defined: -disable\nNAME:\n   k3s agent - Run node agent";
+    assert_eq!(found(State::CrashLoop, log).row, "configuration-refused");
+}
+
+fn all_advice() -> Vec<String> {
+    let table = Table::built_in();
+    table.rows().iter().map(|rule| &rule.says).chain(entries().iter().map(|entry| &entry.says)).cloned().collect()
+}
+
+#[test]
+fn advice_that_can_lose_data_first_gives_its_condition_and_says_what_to_copy() {
+    let pattern = |text| regex::RegexBuilder::new(text).case_insensitive(true).build().unwrap();
+    let loses_data = pattern(r"\bdelete\b|crictl rm|(server|,) --cluster-reset|restore a (snapshot|backup)");
+    let condition = pattern(r"\bif\b");
+    let copy = pattern(r"\b(copy|save|back up)\b");
+
+    for says in all_advice() {
+        assert!(!says.contains("join again") && !says.contains("--prune"), "{says}");
+        // A network link holds no data.
+        let says = says.replace("ip link delete", "");
+        let Some(step) = loses_data.find(&says) else { continue };
+        let before = &says[..step.start()];
+        assert!(condition.is_match(before) && copy.is_match(before), "{says}");
+    }
+}
+
+#[test]
+fn no_advice_is_shortened_or_masked_in_a_page() {
+    let table = Table::built_in();
+    let explained = table.rows().iter().filter(|rule| table.is_general(rule) || SYMPTOMS.contains(&rule.name.as_str()));
+    let longest = explained.map(|rule| symptom(&rule.says)).max_by_key(|symptom| symptom.len()).unwrap();
+
+    for says in all_advice() {
+        let text = format!("{longest}. {says}");
+        assert_eq!(zeta_bft_untrusted::line(&text), text);
+    }
+}
+
+#[test]
+fn a_rule_that_explains_another_gives_no_advice_on_restarting() {
+    let table = Table::built_in();
+    assert!(table.row("sqlite-damaged").unwrap().says.ends_with(". A restart will not help."));
+
+    for rule in table.rows().iter().filter(|rule| table.is_specific(rule)) {
+        assert!(!table.as_cause(rule).contains(" A restart "), "{}: use `restart_advice`", rule.name);
+    }
+}

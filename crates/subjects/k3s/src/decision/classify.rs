@@ -1,0 +1,506 @@
+//! Classifies a sample: a pure function from a [`Sample`], the unit's state and the rule table to one [`Finding`].
+//!
+//! The steps, in order. A *run* is one invocation of k3s, and its *fatal line* is the log line that explains its exit.
+//! 1. A sample is classified as unknown unless it belongs to the run that systemd reports.
+//! 2. If the operator stopped the unit, only OPERATOR rules are tried. `frozen` rules detect a host on which probe
+//!    results are unreliable. They are skipped if k3s has exited, because an exit is known without probes.
+//! 3. [`choice`] picks the rule that decides the response, and [`description`] words it.
+//! 4. A rule that requests a repair or depends on probes is [`Withheld`] unless its evidence is complete:
+//!    * CRASH needs systemd's report of the exit and a sample taken after it, which carries the fatal line. Any rule
+//!      that matches on the fatal line also needs such a sample.
+//!    * BROKEN needs a running or starting unit, results of all probes and disk checks, and no other pending job.
+//!    * Probe rules and BROKEN wait for the start-up grace and for enough consecutive samples.
+//!    * A page about the key files of a healthy k3s waits until they were read after its start.
+//!
+//!    A withheld finding is UNKNOWN and does not page.
+//! 5. The fatal line of an earlier run counts only within its crash loop, and never causes a vote, because its cause may
+//!    have been fixed.
+//! 6. If a fault returns after its repair step was tried, the fault class is unchanged, but the finding pages instead
+//!    of acting. If a fatal line merely repeats, restarts are no longer requested, but other steps are.
+//! 7. If a restart did not renew a certificate but k3s has no other fault, k3s counts as healthy. The finding pages,
+//!    and other faults are still repaired.
+//! 8. An error line that is not a fatal line may select a rule that pages or vetoes, but never causes an action.
+
+mod cause;
+mod choice;
+mod description;
+mod recency;
+pub(crate) mod steady;
+
+use super::conditions::Facts;
+use super::history::{Cause, History, Noted};
+use crate::collector::report::FRESH;
+use crate::log::signature::signature;
+use crate::probes::sample::{Probe, Sample};
+use crate::settings::Role;
+use crate::settings::config::K3sConfig;
+use crate::settings::rules::pattern::Quote;
+use crate::settings::rules::words::{Detected, Port, UnitWord};
+use crate::settings::rules::{Act, Rule, Table};
+use crate::settings::schedule::{Turn, Window};
+use choice::{Match, Matches};
+use description::Description;
+use std::fmt;
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::{
+    Activity, Evidence, ExitZero, FaultClass, Reason, UnitReading, UnitState, Verdict, classify_unit,
+};
+use zeta_bft_core::protocol::types::Timestamp;
+
+/// The value of [`Finding::row`] when no rule applies.
+pub const NO_RULE: &str = "none";
+
+/// Why a matching rule is not acted on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Withheld {
+    /// The sample is not from the current invocation of k3s.
+    OtherRun,
+    /// The sample predates the exit, so it lacks the last error line.
+    TooOld,
+    /// The matching rule is for a crash, but systemd does not report one.
+    NotEnded,
+    /// The unit is neither running nor starting.
+    NotRunning,
+    /// The sample is incomplete, for this reason.
+    Doubt(String),
+    /// systemd already has a job queued for the unit.
+    JobPending,
+    /// k3s is still within its start-up grace period.
+    Grace {
+        /// How long the unit has been starting or running.
+        age: Duration,
+        grace: Duration,
+    },
+    /// Too few consecutive samples have failed.
+    FewLooks {
+        /// Consecutive failed samples so far.
+        seen: u32,
+        /// How many consecutive samples must fail.
+        wanted: u32,
+    },
+    /// The fault returned after a restart.
+    CameBack { cause: String },
+}
+
+impl fmt::Display for Withheld {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OtherRun => {
+                f.write_str("the sample is from an earlier run, or the collector has not reported on this one")
+            }
+            Self::TooOld => f.write_str("waiting for a sample taken after the exit"),
+            Self::NotEnded => f.write_str("systemd does not report an exit"),
+            Self::NotRunning => f.write_str("the unit is neither running nor starting"),
+            Self::Doubt(what) => write!(f, "incomplete sample: {what}"),
+            Self::JobPending => f.write_str("a systemd job is queued for the unit"),
+            Self::Grace { age, grace } => {
+                write!(f, "it started {} s ago and its grace period is {} s", age.as_secs(), grace.as_secs())
+            }
+            Self::FewLooks { seen, wanted } => write!(f, "only {seen} of {wanted} failed samples in a row"),
+            Self::CameBack { cause } => write!(f, "the fault came back after a restart: {cause}"),
+        }
+    }
+}
+
+/// The classification of one sample.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// The name of the matching rule, or [`NO_RULE`].
+    pub row: String,
+    /// `None` if k3s is healthy.
+    pub class: Option<FaultClass>,
+    pub verdict: Verdict,
+    /// `Hard` if systemd reported the fault, `Soft` if probes found it.
+    pub evidence: Evidence,
+    pub reason: Reason,
+    /// The requested repair. With [`Act::None`] the agent does not vote, even if the fault class allows a vote.
+    pub act: Act,
+    pub page: bool,
+    /// Whether the host itself is unreliable (for example, its clock is unsynchronised). If so, failed probes must not
+    /// cause a repair.
+    pub frozen: bool,
+    /// The rule's explanation for the operator.
+    pub says: String,
+    /// The observations that matched the rule.
+    pub detail: String,
+    /// The reason, if the rule matched but is not acted on.
+    pub withheld: Option<Withheld>,
+    /// The [name](cause) that tells this fault from others, if it has one.
+    pub(crate) fault_name: Option<String>,
+    /// The signature of a crash loop's fatal line that only one run has logged. A rule may match once it repeats.
+    new_fatal: Option<String>,
+    /// Whether the rule names the cause, or finds it outside k3s.
+    pub(crate) is_explained: bool,
+    /// The cause that the repair step should remove, if known.
+    lasting: Option<Cause>,
+    /// Whether systemd reports that k3s exited.
+    ended: bool,
+    /// Whether the rule matched only because of how earlier runs ended.
+    pub(crate) is_inherited: bool,
+    /// Whether any rule with a veto matches. Set only for the class UNKNOWN.
+    pub(crate) is_vetoed: bool,
+    /// Consecutive failing samples are counted per fault class. This is the class that this sample counts towards, if
+    /// any.
+    counts: Option<FaultClass>,
+    /// The log line that the rule matched or, failing that, the most significant error line.
+    log_line: Option<String>,
+    /// The last fatal or error line that k3s logged before it exited.
+    exit_line: Option<String>,
+}
+
+impl Finding {
+    /// A finding with no rule, repair or page.
+    pub(crate) fn unknown() -> Self {
+        Self {
+            row: NO_RULE.into(),
+            class: Some(FaultClass::Unknown),
+            verdict: Verdict::Unknown,
+            evidence: Evidence::Soft,
+            reason: Reason::CannotSee,
+            act: Act::None,
+            page: false,
+            frozen: false,
+            says: "The state of k3s is unknown.".into(),
+            detail: String::new(),
+            withheld: None,
+            fault_name: None,
+            new_fatal: None,
+            is_explained: false,
+            lasting: None,
+            ended: false,
+            is_inherited: false,
+            is_vetoed: false,
+            counts: None,
+            log_line: None,
+            exit_line: None,
+        }
+    }
+
+    /// Whether an agent may vote for a repair based on this finding.
+    pub fn is_votable(&self) -> bool {
+        self.verdict == Verdict::Down && self.act != Act::None && self.class.is_some_and(FaultClass::is_votable)
+    }
+
+    /// The part of the finding that [`History`] keeps.
+    pub fn noted(&self) -> Noted<'_> {
+        let about_to_ask = matches!(self.withheld, Some(Withheld::FewLooks { .. }));
+        let asked = self.lasting.as_ref().filter(|_| self.act != Act::None || about_to_ask);
+        let in_vain = self.lasting.as_ref().filter(|_| self.class.is_none());
+        Noted { well: self.verdict == Verdict::Up, unwell: self.counts, ended: self.ended, asked, in_vain }
+    }
+}
+
+/// The whole log line that [`Finding::detail`] quotes. Untrusted text with secrets masked.
+pub fn log_line(finding: &Finding) -> Option<&str> {
+    finding.log_line.as_deref()
+}
+
+/// Adds a finding and its sample to `history`.
+pub fn record(finding: &Finding, history: &mut History, sample: &Sample, unit: &UnitState) {
+    history.count_restarts(unit, sample.at);
+    history.record(sample, finding.noted(), finding.exit_line.as_deref());
+}
+
+/// Formats the finding as one line: the rule, the fault class and the observations. If the finding is not acted on, the
+/// line ends with the reason.
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let class = self.class.map_or("healthy", FaultClass::as_str);
+        write!(f, "{} ({class}): {}", self.row, self.says)?;
+        if !self.detail.is_empty() {
+            write!(f, " [{}]", self.detail)?;
+        }
+        self.withheld.as_ref().map_or(Ok(()), |why| write!(f, "; held back: {why}"))
+    }
+}
+
+/// The unit as systemd reports it.
+#[derive(Clone, Copy, Debug)]
+pub struct Unit<'a> {
+    pub state: &'a UnitState,
+    /// When the unit entered its current activity state, such as active or failed.
+    pub since: Timestamp,
+    /// How to interpret exit status 0.
+    pub exit_zero: ExitZero,
+}
+
+/// Classifies the samples of one k3s subject.
+#[derive(Clone, Debug)]
+pub struct Judge {
+    table: Table,
+    role: Role,
+    grace: Duration,
+    required_samples: u32,
+    window: Option<Window>,
+    turn: Turn,
+    needs_mounts: bool,
+}
+
+/// The finding of the chosen rule. It may still be withheld if later checks find the evidence incomplete.
+struct Draft {
+    /// Whether the rule applies only after the grace period and several consecutive failed samples.
+    soft: bool,
+    /// Whether k3s has got past the rule's error, so that the rule no longer names the cause.
+    is_outdated: bool,
+    /// The draft finding. Its fault class stays `Unknown` until the checks have run. Its `act` is the rule's action, or
+    /// `Act::None` if the rule matched only a non-fatal error line.
+    finding: Finding,
+}
+
+impl Draft {
+    fn of<'f>(chosen: &Match<'_, 'f>, matches: &Matches<'_, 'f>) -> Self {
+        let Matches { table, facts, .. } = matches;
+        let Match { rule, quote, .. } = *chosen;
+        let Description { says, detail, log_line, exit_line, is_of_earlier_run, is_outdated } =
+            Description::of(chosen, matches);
+
+        let lasting = match rule.act {
+            Act::PlannedRestart => rule.when.lasting_cause(facts),
+            Act::MoveAside => Some(Cause::Empty(facts.sample.empty_files.clone())),
+            Act::None | Act::Restart | Act::CopyAside => None,
+        };
+        let evidence = cause::Evidence { quote, exit_line, lasting: lasting.as_ref() };
+        let fault_name = if is_outdated { Some(NO_RULE.to_owned()) } else { cause::name(table, rule, evidence) };
+
+        let detected = table.detected(rule);
+        let ended = facts.unit.has_exited();
+        let on_error_line = matches!(quote, Some(Quote::Error(_)));
+        let is_unknown = rule.class == Some(FaultClass::Unknown);
+        let may_repeat = facts.same_fatal == 1 && facts.unit != UnitWord::Failed;
+        let is_about_earlier_runs = detected == Some(Detected::CrashLoop) || rule.when.ended_runs.is_some();
+
+        let finding = Finding {
+            row: if is_outdated { NO_RULE.to_owned() } else { rule.name.clone() },
+            act: if on_error_line { Act::None } else { rule.act },
+            frozen: rule.frozen,
+            says,
+            detail,
+            fault_name,
+            new_fatal: facts
+                .fatal()
+                .filter(|_| is_unknown && may_repeat && cause::is_any_exit(table, rule))
+                .map(signature),
+            is_explained: rule.class == Some(FaultClass::Environment) || table.is_specific(rule),
+            lasting,
+            ended,
+            is_inherited: !ended && (is_of_earlier_run || is_about_earlier_runs),
+            is_vetoed: is_unknown && matches.veto().is_some(),
+            log_line: log_line.map(str::to_owned),
+            exit_line: matches.exit_line().map(str::to_owned),
+            ..Finding::unknown()
+        };
+        let soft = rule.when.is_soft() || detected.is_some_and(Detected::is_soft) || on_error_line && !ended;
+        Self { soft, is_outdated, finding }
+    }
+}
+
+impl Judge {
+    pub fn new(config: &K3sConfig) -> Self {
+        Self {
+            table: Table::new(config.faults.clone(), &config.ignored),
+            role: config.role,
+            grace: config.grace,
+            required_samples: config.failed_looks,
+            window: config.window,
+            turn: config.turn,
+            needs_mounts: config.mounts.as_ref().is_none_or(|mounts| !mounts.is_empty()),
+        }
+    }
+
+    pub fn table(&self) -> &Table {
+        &self.table
+    }
+
+    /// Classifies a sample. The same sample may be classified again when the unit's state changes.
+    pub fn finding(&self, now: Timestamp, sample: &Sample, unit: Unit<'_>, history: &History) -> Finding {
+        let reading = classify_unit(unit.state, unit.exit_zero, now);
+        let run = unit.state.incarnation;
+        if sample.run != Some(run) {
+            return unusable(reading, Withheld::OtherRun);
+        }
+
+        let word = UnitWord::of(unit.state, reading);
+        let last_error = sample.run_log().and_then(|log| log.last_error.as_deref());
+        let facts = Facts {
+            sample,
+            unit: word,
+            role: self.role,
+            last_words: history.applicable_fatal(sample),
+            same_fatal: history.fatal_repeats(sample),
+            ended_runs: history.runs_ended(sample),
+            in_window: self.window.is_none_or(|window| window.contains(sample.unix, self.turn)),
+            turn: self.turn,
+            answered: history.answered(),
+            same_last_error: last_error.map_or(0, |line| history.same_exit(sample, line)),
+            crashes: history.crashes(sample, word.has_exited()).0.try_into().unwrap_or(u32::MAX),
+        };
+        let exit = unit.state.last_exit;
+        let matches = Matches { table: &self.table, facts, history, reading, exit, grace: self.grace };
+        let Some(chosen) = matches.choose() else {
+            return unusable(reading, Withheld::Doubt("no rule matches".into()));
+        };
+        let rule = chosen.rule;
+        let Draft { soft, is_outdated, finding } = Draft::of(&chosen, &matches);
+
+        let tried = finding.lasting.as_ref().filter(|cause| {
+            history.step_took_effect(cause, sample)
+                || history.has_found(run) && began_when_due(rule, &facts, unit.state)
+        });
+        let in_vain = tried.is_some() && rule.act == Act::PlannedRestart && facts.is_well();
+        let class = rule.class.filter(|_| !in_vain);
+        let counts = class.filter(|class| soft || *class == FaultClass::Broken);
+        let samples = counts.map_or(0, |class| history.consecutive(sample, run, class));
+
+        let of_before = rule.when.asks_last_words() && facts.is_of_before();
+        let ended = matches!(reading, UnitReading::Crashed(_));
+        // The fatal line may yet name the cause of a fault that is paged as unknown.
+        let is_unexplained = class == Some(FaultClass::Unknown) && rule.page;
+        let asks_end = class == Some(FaultClass::Crash) || rule.when.asks_last_words() || is_unexplained;
+        let withheld = match class {
+            _ if ended && asks_end && sample.at < unit.since => Some(Withheld::TooOld),
+            Some(FaultClass::Crash) => (!ended).then_some(Withheld::NotEnded),
+            Some(FaultClass::Broken) if of_before => {
+                Some(Withheld::Doubt("the fatal line is from the previous run".into()))
+            }
+            Some(FaultClass::Broken) => {
+                self.incomplete(sample, unit.state, reading).or_else(|| self.too_soon(sample, samples))
+            }
+            _ if counts.is_some() => sample.age.and_then(|age| self.grace(age)),
+            // k3s rewrites these files as it starts, and the collector may have read them before that.
+            None if rule.class.is_none() && rule.page && rule.when.asks_key_files() => {
+                sample.age.filter(|age| *age < FRESH).map(|age| Withheld::Grace { age, grace: FRESH })
+            }
+            _ => None,
+        };
+        if let Some(withheld) = withheld {
+            return held_back(finding, reading, withheld, counts);
+        }
+
+        // A finding that asks for no repair is shown at once, but it may page only after enough consecutive samples
+        // agree.
+        let confirmed = counts.is_none() || samples >= self.required_samples;
+
+        // If k3s dies with the same fatal line again, restarting does not help, so stop requesting restarts. Keep
+        // requesting steps that deal with an empty key or a damaged datastore. Their fatal line repeats until the step
+        // has run, and only the warden knows whether it has.
+        let restarts = matches!(rule.act, Act::Restart | Act::PlannedRestart);
+        let again = facts.fatal().filter(|_| facts.same_fatal >= 2 && restarts).map(signature);
+        let came_back = tried.map(Cause::to_string).or(again).filter(|_| rule.moves());
+
+        // A fault that returns after its repair normally pages, but not during the start-up grace period. Just after a
+        // restart to renew k3s's certificates, the sample may still show the old ones.
+        let young = sample.age.is_some_and(|age| self.grace(age).is_some());
+        Finding {
+            class,
+            verdict: verdict(class),
+            evidence: match (class, reading) {
+                (Some(FaultClass::Crash), _) | (Some(FaultClass::Operator), UnitReading::Operator(_)) => Evidence::Hard,
+                _ => Evidence::Soft,
+            },
+            reason: rule.reason.filter(|_| !is_outdated).unwrap_or_else(|| default_reason(class, reading)),
+            act: if came_back.is_some() { Act::None } else { finding.act },
+            page: (rule.page && confirmed) || (came_back.is_some() && !young),
+            withheld: came_back.map(|cause| Withheld::CameBack { cause }),
+            counts,
+            ..finding
+        }
+    }
+
+    /// The reason, if any, why the sample cannot prove that k3s itself is at fault.
+    fn incomplete(&self, sample: &Sample, state: &UnitState, reading: UnitReading) -> Option<Withheld> {
+        let runs = reading == UnitReading::Running || state.activity == Activity::Activating;
+        if !runs || matches!(reading, UnitReading::Operator(_)) {
+            return Some(Withheld::NotRunning);
+        }
+        if state.job_pending && state.is_running() {
+            return Some(Withheld::JobPending);
+        }
+        let fails = Port::probes(sample).any(|(_, probe)| probe.fails());
+        for (port, probe) in Port::probes(sample) {
+            match probe {
+                // If another probe fails, ignore a listener on the kubelet or kube-proxy port that cannot be verified
+                // as k3s. Any process can bind those ports while k3s is down, and that must not block the repair.
+                Probe::Stranger if fails && matches!(port, Port::Kubelet | Port::KubeProxy) => {}
+                Probe::Stranger => return Some(Withheld::Doubt(format!("an unverified process answers for {port}"))),
+                Probe::Unable(why) => return Some(Withheld::Doubt(format!("{port} cannot be probed: {why}"))),
+                Probe::Off | Probe::Status { .. } | Probe::Refused | Probe::TimedOut => {}
+            }
+        }
+        if self.needs_mounts && sample.mounts.is_empty() {
+            return Some(Withheld::Doubt("free disk space is unknown".into()));
+        }
+        sample.age.is_none().then(|| Withheld::Doubt("the start time is unknown".into()))
+    }
+
+    fn too_soon(&self, sample: &Sample, samples: u32) -> Option<Withheld> {
+        let few = (samples < self.required_samples)
+            .then_some(Withheld::FewLooks { seen: samples, wanted: self.required_samples });
+        self.grace(sample.age.unwrap_or_default()).or(few)
+    }
+
+    fn grace(&self, age: Duration) -> Option<Withheld> {
+        (age < self.grace).then_some(Withheld::Grace { age, grace: self.grace })
+    }
+}
+
+/// Whether the rule `rule` plans a restart to renew certificates, and that restart was already due when k3s last
+/// started. k3s renews certificates at every start, so the renewal has then been tried, even if this agent did not see
+/// it.
+fn began_when_due(rule: &Rule, facts: &Facts<'_>, state: &UnitState) -> bool {
+    let age = state.began_at.map(|began| facts.sample.at.saturating_since(began));
+    rule.act == Act::PlannedRestart && age.is_some_and(|age| rule.when.was_due(facts, age))
+}
+
+const fn verdict(class: Option<FaultClass>) -> Verdict {
+    match class {
+        None => Verdict::Up,
+        Some(FaultClass::Operator | FaultClass::Unknown) => Verdict::Unknown,
+        Some(FaultClass::Crash | FaultClass::Hang | FaultClass::Broken | FaultClass::Environment) => Verdict::Down,
+    }
+}
+
+/// The reason code that systemd's unit state implies, without any probe results. `None` if the unit is running.
+const fn hard_reason(reading: UnitReading) -> Option<Reason> {
+    match reading {
+        UnitReading::Running => None,
+        UnitReading::Crashed(reason) | UnitReading::Operator(reason) | UnitReading::Unknown(reason) => Some(reason),
+    }
+}
+
+fn default_reason(class: Option<FaultClass>, reading: UnitReading) -> Reason {
+    match class {
+        None => Reason::Running,
+        Some(FaultClass::Broken | FaultClass::Hang | FaultClass::Environment) => Reason::ProbeFailed,
+        Some(FaultClass::Crash | FaultClass::Operator | FaultClass::Unknown) => {
+            hard_reason(reading).unwrap_or(Reason::CannotSee)
+        }
+    }
+}
+
+/// The finding for an unusable sample: unknown, unless the operator stopped the unit.
+fn unusable(reading: UnitReading, withheld: Withheld) -> Finding {
+    let unknown = Finding { withheld: Some(withheld), ..Finding::unknown() };
+    let UnitReading::Operator(reason) = reading else { return unknown };
+    let says = "An operator stopped or disabled k3s.".into();
+    Finding { class: Some(FaultClass::Operator), evidence: Evidence::Hard, reason, says, ..unknown }
+}
+
+fn held_back(matched: Finding, reading: UnitReading, withheld: Withheld, counts: Option<FaultClass>) -> Finding {
+    let reason = match &withheld {
+        Withheld::Grace { .. } => Reason::Grace,
+        Withheld::FewLooks { .. } => Reason::ProbeFailed,
+        Withheld::JobPending => Reason::JobPending,
+        _ => hard_reason(reading).filter(|_| !matches!(reading, UnitReading::Crashed(_))).unwrap_or(Reason::CannotSee),
+    };
+    // This sample extends the run of consecutive failures only if the repair is withheld because that run is still too
+    // short (`FewLooks`). An incomplete sample, or one within the grace period, does not.
+    let counts = counts.filter(|_| matches!(withheld, Withheld::FewLooks { .. }));
+    // This agent needs more samples before it reports the fault, but other agents may be a sample ahead and approve a
+    // restart. If that restart is to renew a certificate, this agent must record it as tried, so keep that cause in the
+    // finding.
+    let lasting = matched.lasting.filter(|cause| counts.is_some() && matches!(cause, Cause::Ends { .. }));
+    Finding { reason, act: Act::None, withheld: Some(withheld), lasting, counts, ..matched }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

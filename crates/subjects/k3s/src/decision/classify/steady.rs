@@ -1,0 +1,69 @@
+//! Keeps the cause of a crash loop in view between its exits.
+//!
+//! After each exit and each start, the last sample is out of date for a moment, and a new run has not failed yet. The
+//! finding of the last exit stands in for such findings. It never asks for a step, which needs a sample of the run.
+//!
+//! It also stands in for the first exit with a new fatal line that no rule explains yet. Many rules match only a line
+//! that repeats, and a page about a bare crash loop would be outdated by the next exit.
+
+use super::Finding;
+use crate::probes::COLLECTOR_WAIT;
+use crate::settings::rules::Act;
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
+use zeta_bft_core::protocol::types::Timestamp;
+
+#[derive(Debug)]
+pub(crate) struct SteadyCause {
+    /// How long a run may take to fail again.
+    patience: Duration,
+    last_exit: Option<(Finding, Timestamp)>,
+    /// The signature of the first new fatal line since `last_exit`.
+    new_fatal: Option<String>,
+}
+
+impl SteadyCause {
+    pub(crate) fn new(grace: Duration) -> Self {
+        Self { patience: grace.max(COLLECTOR_WAIT), last_exit: None, new_fatal: None }
+    }
+
+    /// Call this when the crash loop is broken.
+    pub(crate) fn forget(&mut self) {
+        self.last_exit = None;
+    }
+
+    /// The finding to show and to sign in place of `finding`. `is_outdated` says that its sample was taken before the
+    /// unit entered its present state.
+    pub(crate) fn apply(&mut self, now: Timestamp, finding: &Finding, is_outdated: bool) -> Finding {
+        let is_inconclusive = is_outdated
+            || (finding.verdict == Verdict::Unknown && !finding.page && !finding.ended)
+            || self.awaits_repeat(finding);
+        if !is_inconclusive || finding.class == Some(FaultClass::Operator) {
+            self.last_exit = finding.explains_exit().then(|| (finding.clone(), now));
+            self.new_fatal = None;
+            return finding.clone();
+        }
+
+        match &self.last_exit {
+            Some((exit, at)) if now < *at + self.patience => {
+                let reason = if exit.act == Act::CopyAside { Reason::Datastore } else { exit.reason };
+                Finding { act: Act::None, reason, ended: false, is_inherited: true, ..exit.clone() }
+            }
+            _ => finding.clone(),
+        }
+    }
+
+    /// Whether `finding` should wait for the next exit. Only one line is waited for, because every exit may log another.
+    fn awaits_repeat(&mut self, finding: &Finding) -> bool {
+        let (Some(line), Some((exit, _))) = (&finding.new_fatal, &self.last_exit) else { return false };
+        let has_changed = exit.new_fatal.is_none() && exit.fault_name.as_ref() != Some(line);
+        has_changed && self.new_fatal.get_or_insert_with(|| line.clone()) == line
+    }
+}
+
+impl Finding {
+    fn explains_exit(&self) -> bool {
+        let only_pages = self.page && matches!(self.class, Some(FaultClass::Environment | FaultClass::Unknown));
+        only_pages && (self.ended || self.is_inherited)
+    }
+}

@@ -1,0 +1,14 @@
+//! Tests the classifier with fixtures, sequences of samples and random input.
+
+pub(crate) mod bench;
+mod blame;
+mod bounds;
+mod causes;
+mod chance;
+mod incidents;
+mod logs;
+mod network;
+mod recency;
+mod rules;
+mod runtime;
+mod time;

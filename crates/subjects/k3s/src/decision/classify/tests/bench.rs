@@ -1,0 +1,155 @@
+//! Builders for samples and unit states, and a driver for the classifier.
+
+use super::super::*;
+use crate::collector::certificates::Certificate;
+use crate::collector::files::Mount;
+use crate::log::fatal::Fatal;
+use std::sync::{Arc, LazyLock};
+use zeta_bft_core::protocol::evidence::{Enablement, LastExit};
+use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId};
+
+/// Unix time of the first sample, at midnight UTC.
+pub(super) const UNIX: u64 = 1_790_035_200;
+pub(super) const DAY: u64 = 24 * 3600;
+
+pub(super) fn run(number: u8) -> Incarnation {
+    Incarnation { boot: BootId([1; 16]), invocation: InvocationId([number; 16]) }
+}
+
+pub(super) fn at(seconds: u64) -> Timestamp {
+    Timestamp::ZERO + Duration::from_secs(seconds)
+}
+
+pub(super) fn ok() -> Probe {
+    Probe::Status { code: 200, said: "ok".into() }
+}
+
+/// A sample of a healthy k3s server that has run for an hour.
+pub(crate) fn well() -> Sample {
+    Sample {
+        at: at(10_000),
+        run: Some(run(1)),
+        age: Some(Duration::from_secs(3600)),
+        ping: ok(),
+        livez: ok(),
+        readyz: ok(),
+        kubelet: ok(),
+        kube_proxy: ok(),
+        node_ready: Some(true),
+        certificates: vec![Certificate { place: "port 6443".into(), is_ca: false, not_after: UNIX + 300 * DAY }],
+        empty_files: Vec::new(),
+        keys_seen: true,
+        mounts: vec![Mount {
+            path: "/var/lib/rancher/k3s".into(),
+            free_bytes: 1 << 34,
+            bytes: 1 << 36,
+            free_inodes: 1_000_000,
+            inodes: 2_000_000,
+            read_only: false,
+        }],
+        clock_synchronised: Some(true),
+        unix: UNIX,
+        fatal: None,
+        others: (0, 0),
+        log: None,
+        api_query: None,
+        mismatches: Vec::new(),
+        empty_password: false,
+        conditions: None,
+        levels: None,
+        runtime: None,
+        cut_off: None,
+        lost_link: None,
+        service_outage: None,
+        starved: None,
+        etcd: None,
+    }
+}
+
+/// A fatal log line from the k3s invocation with this `number`.
+pub(crate) fn words(number: u8, line: impl Into<String>) -> Option<Fatal> {
+    Some(Fatal { line: line.into(), run: run(number).invocation })
+}
+
+/// A sample of a k3s server whose API probes all time out.
+pub(crate) fn silent() -> Sample {
+    Sample { ping: Probe::TimedOut, livez: Probe::TimedOut, readyz: Probe::TimedOut, ..well() }
+}
+
+pub(crate) fn unit(word: UnitWord) -> UnitState {
+    let active = UnitState { activity: Activity::Active, ..UnitState::never_started(run(1)) };
+    let ended = UnitState { activity: Activity::Failed, last_exit: LastExit::Signal(9), ..active };
+    let waiting = Activity::AutoRestart { due: at(20_000), wait: Duration::from_secs(5) };
+    match word {
+        UnitWord::Active => active,
+        UnitWord::Activating => UnitState { activity: Activity::Activating, job_pending: true, ..active },
+        UnitWord::AutoRestart => UnitState { activity: waiting, ..ended },
+        UnitWord::Stopping => UnitState { activity: Activity::Deactivating, ..active },
+        UnitWord::Failed => ended,
+        UnitWord::Stopped => UnitState { stop_requested: true, ..ended },
+        UnitWord::Disabled => UnitState { enablement: Enablement::Disabled, ..active },
+        UnitWord::Masked => UnitState { enablement: Enablement::Masked, ..active },
+        UnitWord::Missing => UnitState { enablement: Enablement::NotFound, ..ended },
+        UnitWord::Frozen => UnitState { frozen: true, ..active },
+        UnitWord::Dependency => UnitState { last_exit: LastExit::Dependency, ..ended },
+    }
+}
+
+/// A classifier for a k3s server, with only the built-in rules.
+pub(super) fn judge() -> Arc<Judge> {
+    judge_of(Role::Server)
+}
+
+/// A classifier with only the built-in rules. Cached, so that their patterns are compiled once.
+pub(super) fn judge_of(role: Role) -> Arc<Judge> {
+    static JUDGES: LazyLock<[Arc<Judge>; 2]> =
+        LazyLock::new(|| [Role::Server, Role::Agent].map(|role| Judge::new(&K3sConfig::new(role)).into()));
+    JUDGES[usize::from(role == Role::Agent)].clone()
+}
+
+/// A classifier for a k3s server, with the operator rules in `rows` added.
+pub(super) fn judge_with(rows: &str) -> Judge {
+    let faults = crate::settings::rules::parse::file(rows, "rows").unwrap().into_iter().map(|(rule, _)| rule).collect();
+    Judge::new(&K3sConfig { faults, ..K3sConfig::new(Role::Server) })
+}
+
+/// Feeds samples to a classifier 5 s apart and keeps their history.
+pub(super) struct Driver {
+    pub(super) judge: Arc<Judge>,
+    pub(super) history: History,
+    taken: u64,
+}
+
+impl Driver {
+    pub(super) fn new(judge: impl Into<Arc<Judge>>) -> Self {
+        Self { judge: judge.into(), history: History::default(), taken: 0 }
+    }
+
+    /// Classifies and records one sample.
+    pub(super) fn sample(&mut self, sample: &Sample, state: &UnitState) -> Finding {
+        self.taken += 1;
+        let sample = Sample { at: sample.at + Duration::from_secs(5 * self.taken), ..sample.clone() };
+        let unit = Unit { state, since: at(0), exit_zero: ExitZero::Operator };
+        let finding = self.judge.finding(sample.at, &sample, unit, &self.history);
+        let again = self.judge.finding(sample.at, &sample, unit, &self.history);
+        assert_eq!(finding, again, "classification is deterministic");
+        record(&finding, &mut self.history, &sample, state);
+        let noted = self.judge.finding(sample.at, &sample, unit, &self.history);
+        assert_eq!(finding.verdict, noted.verdict, "a reclassified sample is not counted twice");
+        finding
+    }
+
+    /// Repeats a sample `times` times and returns the last finding.
+    pub(super) fn samples(&mut self, times: u32, sample: &Sample, state: &UnitState) -> Finding {
+        let mut last = self.sample(sample, state);
+        for _ in 1..times {
+            last = self.sample(sample, state);
+        }
+        last
+    }
+}
+
+/// The finding after classifying `sample` four times for an active unit.
+pub(super) fn found(sample: &Sample) -> Finding {
+    Driver::new(judge()).samples(4, sample, &unit(UnitWord::Active))
+}

@@ -1,0 +1,128 @@
+//! Evaluates the `detected` condition of built-in rules. These faults need dedicated code, because no single probe or
+//! log line shows them.
+
+use super::conditions::quoted;
+use super::history::{CRASH_LOOP, History};
+use crate::collector::report::NODE_PASSWORD;
+use crate::probes::sample::{Probe, Sample, shown};
+use crate::settings::rules::words::{Detected, Port};
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::LastExit;
+
+/// A crash loop is over once k3s has run this long without exiting.
+const STABLE: Duration = Duration::from_secs(10 * 60);
+
+/// How long datastore compaction must have been failing to count as stuck. kine, k3s's SQL datastore layer, compacts
+/// every five minutes, so this covers at least two retries.
+const COMPACTION_OVERDUE: Duration = Duration::from_secs(15 * 60);
+
+impl Detected {
+    /// Whether the condition counts only after the grace period, and only if several consecutive samples show it.
+    pub(crate) const fn is_soft(self) -> bool {
+        matches!(
+            self,
+            Self::ConfigMismatch
+                | Self::ApiNeverAnswered
+                | Self::ApiQueryFailed
+                | Self::ContainerdNotStarted
+                | Self::ContainerdSilent
+                | Self::ContainerdNotAnswering
+                | Self::PauseImageMissing
+                | Self::Starved
+                | Self::CutOff
+                | Self::LinkLost
+                | Self::LinkRestorable
+                | Self::ServicesUnreachable
+                | Self::ServicesUnreachableWithoutKubeProxy
+        )
+    }
+
+    /// The log line that is the evidence for this condition, if any.
+    pub(crate) fn log_line(self, sample: &Sample) -> Option<&str> {
+        if self == Self::PauseImageMissing {
+            return sample.run_log()?.pause_pull_error();
+        }
+
+        let reads_log = matches!(self, Self::ContainerdDamaged | Self::ContainerdExited | Self::ContainerdNotStarted);
+        sample.containerd_failure().filter(|_| reads_log).map(|failure| &*failure.line)
+    }
+
+    /// If this condition holds for `sample`, returns a description of the evidence. `ended` is true if the sampled
+    /// invocation of k3s has crashed.
+    pub(crate) fn holds(
+        self,
+        sample: &Sample,
+        history: &History,
+        ended: bool,
+        exit: LastExit,
+        grace: Duration,
+    ) -> Option<String> {
+        let failing = sample.runtime.as_ref().filter(|runtime| runtime.state.passes() == Some(false));
+        let answered = |port: &Port| history.answered().get(port).is_some_and(|run| Some(*run) == sample.run);
+        let lost_link = sample.lost_link.as_ref().filter(|link| link.lasted >= grace);
+        let outage = sample.service_outage.as_ref();
+
+        match self {
+            Self::CrashLoop => {
+                let (crashes, span) = history.crashes(sample, ended);
+                let minutes = span.as_secs().div_ceil(60).max(1);
+                (crashes >= CRASH_LOOP && sample.age.is_none_or(|age| age < STABLE))
+                    .then(|| format!("crashed {crashes} times in {minutes} min"))
+            }
+            Self::ConfigMismatch => (!sample.mismatches.is_empty()).then(|| sample.mismatches.join("; ")),
+            Self::ApiNeverAnswered => (sample.livez == Probe::Refused
+                && ![Port::Ping, Port::Livez, Port::Readyz].iter().any(answered))
+            .then(|| "the API port has refused every connection in this run".to_owned()),
+            Self::ApiQueryFailed => sample.failed_query().map(|probe| format!("the API query {}", shown(probe))),
+            Self::CompactionStuck => {
+                let failed = sample.run_log()?.compaction.as_ref().filter(|failed| failed.age >= COMPACTION_OVERDUE)?;
+                Some(format!("no compaction for {} min; {}", failed.age.as_secs() / 60, quoted(&failed.line)))
+            }
+            Self::ContainerdDamaged => {
+                sample.containerd_database_damaged().then(|| "containerd is not ready".to_owned())
+            }
+            Self::ContainerdExited | Self::ContainerdNotStarted => {
+                sample.containerd_cannot_start().then(|| "containerd is not ready".to_owned())
+            }
+            Self::ContainerdSilent => failing
+                .filter(|runtime| runtime.was_ready && sample.node_ready != Some(true))
+                .filter(|runtime| runtime.failing_for >= grace)
+                .map(|runtime| format!("{}, for {} s now", runtime.state, runtime.failing_for.as_secs())),
+            Self::ContainerdNotAnswering => failing
+                .filter(|runtime| runtime.was_ready || sample.node_ready == Some(false))
+                .map(|runtime| runtime.state.to_string()),
+            Self::PauseImageMissing => {
+                sample.missing_pause_image().map(|image| format!("containerd does not have {image}"))
+            }
+            Self::Starved => sample.starved.map(|kept| format!("a probe timed out, and k3s {}", kept.text())),
+            Self::CutOff => {
+                sample.cut_off.filter(|cut_off| cut_off.lasted >= grace).map(|cut_off| match cut_off.server {
+                    Some(server) => {
+                        format!("the API query fails through the load balancer, but {server} answers directly")
+                    }
+                    None => "the API server answers, and has the node's Ready condition as Unknown".to_owned(),
+                })
+            }
+            Self::LinkLost => lost_link.map(ToString::to_string),
+            Self::LinkRestorable => lost_link
+                .filter(|link| link.obstacle.is_none() && sample.failed_query().is_none())
+                .map(ToString::to_string),
+            Self::ServicesUnreachable => outage.filter(|it| it.is_kube_proxys(sample)).map(ToString::to_string),
+            Self::ServicesUnreachableWithoutKubeProxy => {
+                outage.filter(|it| !it.is_kube_proxys(sample)).map(ToString::to_string)
+            }
+            Self::PodSupportIntact => {
+                let has_stopped =
+                    |port: &Port| port.of(sample).fails() && (*port.of(sample) != Probe::Refused || answered(port));
+                let is_broken = failing.is_some_and(|runtime| runtime.was_ready)
+                    || sample.lost_link.is_some()
+                    || sample.cut_off.is_some()
+                    || outage.is_some_and(|it| it.is_kube_proxys(sample))
+                    || [Port::Kubelet, Port::KubeProxy].iter().any(has_stopped);
+                (!is_broken).then(|| "no part of k3s has stopped".to_owned())
+            }
+            Self::ExecFailed => (exit == LastExit::Code(203)).then(|| "systemd reports status 203/EXEC".to_owned()),
+            Self::EmptyPassword => sample.empty_password.then(|| format!("{NODE_PASSWORD} is empty")),
+        }
+    }
+}

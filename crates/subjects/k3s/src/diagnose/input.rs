@@ -1,0 +1,379 @@
+//! Splits a saved log into runs (invocations of k3s), in constant memory. Accepts bare lines, journalctl's short
+//! formats or its JSON, oldest line first.
+
+use super::changes::LogChanges;
+use super::lifecycle::Lifecycle;
+use super::pasted;
+use crate::advice::changes::Changes;
+use crate::collector::report::containerd::{Failure, Scanner};
+use crate::log::fatal::next_line;
+use crate::log::journal::Entry;
+use crate::log::record::{Record, Severity};
+use crate::log::{RunLog, Tally};
+use crate::settings::schedule::DAY;
+use regex::Regex;
+use std::collections::VecDeque;
+use std::io::{self, BufRead};
+use std::sync::LazyLock;
+use std::time::Duration;
+use zeta_bft_core::protocol::types::InvocationId;
+use zeta_bft_untrusted::{self as untrusted, plain};
+
+/// How many ended invocations of k3s are kept.
+const MAX_RUNS: usize = 8;
+/// Maximum size of one `json-pretty` entry, in bytes.
+const MAX_PRETTY: usize = 256 * 1024;
+/// The time assumed to pass per line that has no journal timestamp, so that old errors still expire.
+const UNTIMED_LINE: Duration = Duration::from_millis(50);
+
+/// Matches the `TIME [HOST] IDENTIFIER[PID]: ` prefix of a line in syslog or in journalctl's short formats.
+static PREFIX: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern = concat!(
+        r"^(?:.{0,40}?(?:(?<clock>[0-9]{2}:[0-9]{2}:[0-9]{2})[^ ]*(?: [A-Z]{3,5}| [+-][0-9]{2,4})?|(?<seconds>[0-9]+)\.[0-9]{6}\]?)",
+        r" (?:[\w.-]+ )?(?<identifier>[\w.@/()-]+)(?:\[(?<pid>[0-9]+)\])?:(?: |$))"
+    );
+    Regex::new(pattern).expect("a fixed, valid pattern")
+});
+
+/// The prefix of a Markdown quotation, of `docker compose logs`, or of a journal line whose time or sender was cut off.
+static OTHER_PREFIX: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern =
+        r"^(?:> )*(?:[\w.-]+ +\| |\w{3} +[0-9]+ [0-9:]{8}  +|(?:[\w.-]+ )?(?<identifier>[a-z][\w.-]*)\[[0-9]+\]: )?";
+    Regex::new(pattern).expect("a fixed, valid pattern")
+});
+
+/// Matches systemd's own messages about the unit, in formats that do not name the sender.
+static MANAGER: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern = r"^([\w@.-]+\.service: |(Starting|Started|Stopping|Stopped|Failed to start) (Lightweight Kubernetes|k3s[\w-]*[. ]service))";
+    Regex::new(pattern).expect("a fixed, valid pattern")
+});
+
+/// How systemd and systemctl say that they will not even try to start a unit.
+const REFUSALS: [&str; 6] = [
+    ". Refusing.",
+    "has a bad unit file setting",
+    "Unit configuration has fatal error",
+    "Failed to load environment files",
+    ".service is masked",
+    ".service not found",
+];
+
+/// Why the last start did not get as far as running k3s.
+#[derive(Clone, Debug)]
+pub enum Obstacle {
+    /// This `ExecStartPre` command, as traced by `sh -x`, failed.
+    Command(String),
+    /// systemd refused the unit with this line.
+    Refusal(String),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum InputError {
+    #[error("cannot read the log: {0}")]
+    Read(#[from] io::Error),
+    #[error("the log is {0}, not UTF-8 text; convert it with `{1}`")]
+    Encoding(&'static str, &'static str),
+}
+
+/// The log summary and exit status of one invocation of k3s.
+#[derive(Clone, Debug, Default)]
+pub struct Run {
+    pub log: RunLog,
+    pub fatal: Option<String>,
+    /// Whether systemd reported that k3s exited.
+    pub exited: bool,
+    /// The exit status that systemd reported.
+    pub code: Option<i32>,
+    /// Time from this invocation's last line to the last line of the input.
+    pub ended_ago: Duration,
+    /// The failure of containerd's last start, if the input is containerd's own log.
+    pub containerd: Option<Failure>,
+    /// Whether flannel last reported that its link is gone.
+    pub(crate) has_lost_link: bool,
+}
+
+/// The last invocations of k3s in a saved log.
+#[derive(Debug, Default)]
+pub struct Runs {
+    /// Oldest first.
+    pub runs: Vec<Run>,
+    /// Whether any line had the format of a k3s log.
+    pub recognised: bool,
+    /// systemd's report of the latest exit, such as `code=killed, status=9/KILL`.
+    pub last_exit: Option<String>,
+    pub obstacle: Option<Obstacle>,
+    pub changes: Option<Changes>,
+    pub(crate) lifecycle: Lifecycle,
+}
+
+#[derive(Default)]
+struct Reader {
+    /// The invocations of k3s that have ended, each with the time of its last log line.
+    finished: VecDeque<(Run, Duration)>,
+    tally: Tally,
+    invocation: Option<InvocationId>,
+    now: Duration,
+    /// The timestamp of the last plain-text line that had one, in seconds since midnight.
+    time_of_day: Option<u64>,
+    /// Indentation of the first line. It is stripped from every line, because a pasted log may be indented as a whole.
+    indent: Option<usize>,
+    /// The `json-pretty` entry that is being read.
+    pretty: Option<String>,
+    last_exit: Option<String>,
+    /// The last command traced by `sh -x`. Cleared when other output follows.
+    traced: Option<String>,
+    obstacle: Option<Obstacle>,
+    recognised: bool,
+    /// The boot id of the last JSON entry.
+    boot: Option<String>,
+    changes: LogChanges,
+    lifecycle: Lifecycle,
+    /// Scans the input in case it is containerd's log. `None` until a line looks like the start of such a log.
+    containerd: Option<Scanner>,
+    /// Whether any line is known to come from k3s. If so, the input is not treated as containerd's log, because k3s's
+    /// etcd can log the same errors as containerd.
+    has_k3s_lines: bool,
+    has_lost_link: bool,
+}
+
+pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
+    match input.fill_buf()? {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => return Err(InputError::Encoding("UTF-16", "iconv -f UTF-16")),
+        [1..=255, 0, 1..=255, 0, ..] => return Err(InputError::Encoding("UTF-16", "iconv -f UTF-16LE")),
+        [0x1f, 0x8b, ..] => return Err(InputError::Encoding("gzip data", "zcat")),
+        [b'L', b'P', b'K', b'S', ..] => return Err(InputError::Encoding("a journal file", "journalctl -u k3s --file")),
+        _ => {}
+    }
+
+    let mut reader = Reader::default();
+    let mut bytes = Vec::new();
+    // Buffer each line until the next is read, because the next may be its continuation after line wrapping.
+    let mut held = String::new();
+    while next_line(&mut input, &mut bytes)?.is_some() {
+        for line in pasted::restore(&bytes).lines().filter(|line| !line.trim().is_empty()) {
+            if continues(&held, line) {
+                held = format!("{} {}", held.trim_end(), line.trim_start());
+            } else {
+                reader.line(&std::mem::replace(&mut held, line.to_owned()));
+            }
+        }
+    }
+
+    reader.line(&held);
+    reader.finish_run(false, false);
+
+    let end = reader.now;
+    let containerd = reader.containerd.filter(|_| !reader.has_k3s_lines).and_then(|scanner| scanner.failure);
+    reader.recognised |= containerd.is_some();
+    let runs = reader.finished.into_iter().map(|(run, at)| Run {
+        ended_ago: end.saturating_sub(at),
+        containerd: containerd.clone(),
+        ..run
+    });
+    Ok(Runs {
+        runs: runs.collect(),
+        recognised: reader.recognised,
+        last_exit: reader.last_exit,
+        obstacle: reader.obstacle,
+        changes: reader.changes.changes(),
+        lifecycle: reader.lifecycle,
+    })
+}
+
+/// Whether `next` is the rest of `line`, which was wrapped when it was pasted into a report.
+fn continues(line: &str, next: &str) -> bool {
+    let line = line.trim();
+    let rest = next.trim_start_matches(' ');
+    let has_open_quote = || line.contains("=\"") && line.replace("\\\"", "").matches('"').count() % 2 == 1;
+    let is_cut = line.ends_with(':') || line.ends_with(']') && rest.starts_with('"') || has_open_quote();
+    let starts_anew = || {
+        Record::parse(rest).is_none_or(|record| record.structured || record.severity >= Severity::Error)
+            || rest.starts_with(['{', '-'])
+            || PREFIX.is_match(rest)
+            || MANAGER.is_match(rest)
+            || OTHER_PREFIX.find(rest).is_some_and(|prefix| !prefix.is_empty())
+    };
+    let is_field = rest.starts_with("err=") || rest.starts_with("error=");
+    line.len() < crate::log::MAX_LINE && !line.starts_with("goroutine ") && (is_cut || is_field) && !starts_anew()
+}
+
+fn is_refusal(line: &str) -> bool {
+    let about = ["Failed to start ", "Failed to restart "].iter().find_map(|start| line.strip_prefix(start));
+    about.unwrap_or(line).starts_with("k3s") && REFUSALS.iter().any(|words| line.contains(words))
+}
+
+impl Reader {
+    fn line(&mut self, line: &str) {
+        if line.is_empty() {
+            return;
+        }
+        let indent = line.len() - line.trim_start_matches(' ').len();
+        let line = line[indent.min(*self.indent.get_or_insert(indent))..].trim_end();
+        if let Some(mut entry) = self.pretty.take() {
+            entry.push_str(line);
+            if line == "}" {
+                self.json(&entry);
+            } else if entry.len() < MAX_PRETTY {
+                self.pretty = Some(entry);
+            }
+        } else if line == "{" {
+            self.pretty = Some(line.to_owned());
+        } else if line.starts_with("-- Boot ") || line.starts_with("-- Reboot") {
+            self.changes.reboot();
+            self.finish_run(false, false);
+        } else if !(line.starts_with("-- ") || line.starts_with('░') || self.json(line)) {
+            self.text(line);
+        }
+    }
+
+    /// Handles a log entry in JSON. Returns false if `text` is not one.
+    fn json(&mut self, text: &str) -> bool {
+        // Unwrap a line from Docker's JSON log format.
+        if text.starts_with(r#"{"log":"#)
+            && let Ok(entry) = serde_json::from_str::<serde_json::Value>(text)
+        {
+            plain(entry["log"].as_str().unwrap_or_default())
+                .split(['\n', '\r'])
+                .take(1)
+                .for_each(|line| self.text(line));
+            return true;
+        }
+
+        let is_entry = text.starts_with('{') && text.contains("\"MESSAGE\"");
+        let Some(entry) = is_entry.then(|| Entry::parse(text.as_bytes())).flatten() else { return false };
+        let identifier = entry.identifier.as_deref();
+
+        if entry.boot.is_some() && std::mem::replace(&mut self.boot, entry.boot.clone()) != entry.boot {
+            self.changes.reboot();
+        }
+        if entry.run.is_some() && entry.run != self.invocation && identifier != Some("systemd") {
+            if self.invocation.is_some() {
+                self.finish_run(false, false);
+            }
+            self.invocation = entry.run;
+        }
+
+        self.now = entry.time.unwrap_or(self.now + UNTIMED_LINE).max(self.now);
+        self.message(&entry.line, identifier, entry.pid);
+        true
+    }
+
+    fn text(&mut self, line: &str) {
+        let is_record = |line: &str| Record::parse(line).is_some_and(|record| record.structured);
+        let other = OTHER_PREFIX.captures(line);
+        let line = &line[other.as_ref().map_or(0, |other| other[0].len())..];
+        let prefix = if is_record(line) { None } else { PREFIX.captures(line) };
+        let Some(prefix) = prefix else {
+            self.now += UNTIMED_LINE;
+            // Strip the timestamp added by `docker logs -t` or `kubectl logs --timestamps`.
+            let stamped =
+                line.split_once("Z ").filter(|(time, _)| time.len() < 32).map(|(_, rest)| rest.trim_start_matches(' '));
+            let identifier = other.and_then(|other| other.name("identifier")).map(|name| name.as_str());
+            return self.message(stamped.filter(|rest| is_record(rest)).unwrap_or(line), identifier, None);
+        };
+        let clock = prefix.name("clock").or_else(|| prefix.name("seconds")).map_or("", |time| time.as_str());
+        let seconds =
+            clock.split(':').fold(0, |sum: u64, part| sum * 60 + part.parse::<u64>().unwrap_or(0) % DAY) % DAY;
+        // Use only the time of day, because dates are localised. A forward jump of almost a day is really the clock
+        // going back slightly, so count it as no time.
+        let step = self.time_of_day.replace(seconds).map_or(0, |before| (seconds + DAY - before) % DAY);
+        self.now += Duration::from_secs(if step > DAY - 3700 { 0 } else { step });
+        let pid = prefix.name("pid").and_then(|pid| pid.as_str().parse().ok());
+        self.message(&line[prefix[0].len()..], Some(&prefix["identifier"]), pid);
+    }
+
+    fn message(&mut self, line: &str, identifier: Option<&str>, pid: Option<u32>) {
+        if is_refusal(line) {
+            self.recognised = true;
+            // The first line has the reason.
+            if !matches!(self.obstacle, Some(Obstacle::Refusal(_))) {
+                self.obstacle = Some(Obstacle::Refusal(untrusted::line(line)));
+            }
+            return;
+        }
+
+        if identifier == Some("systemd") || MANAGER.is_match(line) {
+            self.changes.systemd_line(line);
+            self.lifecycle.systemd_line(line);
+            if ["Control process exited", "control process exited"].iter().any(|words| line.contains(words)) {
+                self.obstacle = self.traced.take().map(Obstacle::Command);
+                self.last_exit.get_or_insert_with(|| untrusted::line(line));
+            }
+            if let Some((_, how)) = line.split_once("Main process exited") {
+                self.traced = None;
+                self.obstacle = None;
+                self.last_exit = Some(untrusted::line(how.trim_start_matches([',', ' '])));
+                self.finish_run(true, line.contains("code=killed"));
+                if let Some((run, _)) = self.finished.back_mut() {
+                    run.code = how.split_once("status=").and_then(|(_, rest)| rest.split('/').next()?.parse().ok());
+                }
+            }
+            return;
+        }
+
+        if identifier == Some("kernel") {
+            return self.changes.kernel_line(line);
+        }
+        let Some(record) = Record::parse(line) else { return };
+        match line.strip_prefix("+ ") {
+            Some(command) if command.starts_with("exit ") => {}
+            command => self.traced = command.map(untrusted::line),
+        }
+        self.recognised |= self.traced.is_some() && identifier == Some("sh");
+
+        self.has_k3s_lines |= identifier.is_some() || record.starts_run();
+        if self.containerd.is_some() || Scanner::begins_log(line) {
+            self.containerd.get_or_insert_default().push(line);
+        }
+        self.changes.k3s_line(&record, self.now);
+        self.lifecycle.k3s_line(line, &record);
+        self.recognised |= record.structured || record.severity == Severity::Fatal;
+
+        // systemd also refuses an edited unit when it reloads, while k3s keeps running.
+        self.obstacle.take_if(|obstacle| record.structured && matches!(obstacle, Obstacle::Refusal(_)));
+        if record.starts_run() {
+            self.obstacle = None;
+            self.finish_run(false, false);
+        }
+
+        self.has_lost_link = reports_loss(record.body).unwrap_or(self.has_lost_link);
+
+        // The first line added to `tally` begins a new invocation of k3s. Do not begin one with routine, unstructured
+        // output, which may come from the unit's helper commands or leftover container shims.
+        let reports_failure = record.severity > Severity::Routine || record.minor.is_some();
+        if !self.tally.is_empty() || record.structured || reports_failure {
+            self.tally.push(line, self.now, pid);
+        }
+    }
+
+    fn finish_run(&mut self, exited: bool, killed: bool) {
+        let tally = std::mem::take(&mut self.tally);
+        let has_lost_link = std::mem::take(&mut self.has_lost_link);
+        if tally.is_empty() && !exited {
+            return;
+        }
+        let mut run =
+            Run { log: tally.summary(self.now), fatal: tally.fatal(), exited, has_lost_link, ..Run::default() };
+        // The last line of a killed process does not explain its exit.
+        if killed {
+            run.fatal = None;
+            run.log.last_error = None;
+        }
+        // Drop the previous run if it has no exit and no errors. Such a run usually holds only the lines before
+        // `Starting k3s`, such as those about unpacking the data directory.
+        self.finished.pop_back_if(|(last, _)| !last.exited && last.log.errors.is_empty());
+        if self.finished.len() == MAX_RUNS {
+            self.finished.pop_front();
+        }
+        self.finished.push_back((run, self.now));
+    }
+}
+
+/// Whether a message of flannel's `vxlan_network.go` says that its link is gone, or back. `None` for any other message.
+/// This stands in for the probe when a saved log is diagnosed. Agents never use it.
+pub(crate) fn reports_loss(message: &str) -> Option<bool> {
+    let is_gone = message.starts_with("vxlan device missing")
+        || message.starts_with("external interface ") && message.contains(" not found, retrying");
+    let is_back = message.starts_with("VXLAN device ") && message.ends_with(" recreated successfully");
+    (is_gone || is_back).then_some(is_gone)
+}

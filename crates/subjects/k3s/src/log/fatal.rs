@@ -1,0 +1,516 @@
+//! Finds k3s's last fatal line in its unit's journal.
+//!
+//! Only root and the group `systemd-journal` can read the journal. The caller runs `journalctl` with [`arguments`] and passes
+//! the output to [`last_fatal`]. Only journald's own fields (`_…`) decide which process wrote a line. The text is untrusted,
+//! and secrets are masked before it is truncated.
+//!
+//! A line that looks fatal counts only if nothing follows it but stack traces and up to [`AFTERWORDS`] log records. If
+//! more follows, k3s kept running, so the line was only quoted text. For example, k3s logs some HTTP responses line by
+//! line, and a response can start with `panic: `. A process can also be killed just after such a quotation, so the
+//! fatal line is ignored if systemd reports a kill ([`crate::probes::Observer`]).
+//!
+//! Since late 2025, k3s shuts down cleanly when a component fails. It logs the cause once, as an error, and more output
+//! follows. That error line also counts as fatal ([`ENDS_IN_ORDER`]). If one process logs it twice, it is treated as a
+//! quotation and ignored.
+
+use super::panic;
+use serde_json::Value;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, BufRead};
+use std::str::FromStr;
+use zeta_bft_core::protocol::types::InvocationId;
+use zeta_bft_untrusted::mask::mask;
+use zeta_bft_untrusted::plain;
+
+/// Maximum bytes of a fatal line that are kept.
+pub const FATAL_MAX: usize = 1024;
+/// Maximum journal entries requested. The limit is high because a Go program prints all goroutine stacks after its
+/// fatal line: about 20,000 lines for an API server.
+const ENTRIES: &str = "40000";
+/// A log line counts as fatal only if the process stopped logging within this many microseconds after it. This is
+/// ample: after a fatal error k3s exits at once, and an API server prints stack traces for about two seconds.
+const MAX_TAIL_MICROS: u64 = 10_000_000;
+/// How many ordinary log records may follow a fatal line for it to still count as the cause of the exit. Some are
+/// allowed because other threads keep logging until the process exits.
+pub(crate) const AFTERWORDS: usize = 2;
+/// The prefix of the log line in which k3s gives the cause of an orderly shutdown (k3s `pkg/signals/signals.go`).
+const ENDS_IN_ORDER: &str = r#"level=error msg="Shutdown request received: "#;
+/// A "Shutdown request received" line counts as the cause of k3s's exit only if k3s stopped logging within this many
+/// microseconds after it. The limit allows for the shutdown itself: components get 5 s to stop, and then etcd transfers
+/// leadership.
+const MAX_SHUTDOWN_MICROS: u64 = 60_000_000;
+/// The errors with which an older kubelet ends the whole of k3s. Its usage, about 290 lines, can follow.
+const KUBELET_REFUSALS: [&str; 3] =
+    ["\"Failed to parse kubelet flag\"", "\"Failed to validate kubelet ", "\"Failed to load kubelet config file\""];
+/// How many entries before a panic are searched for its log record. Deferred functions can log in between.
+const MAX_PANIC_DELAY: usize = 16;
+/// Maximum size of a journald entry, in bytes. Longer entries are skipped.
+const ENTRY_MAX: usize = 64 * 1024;
+/// Maximum bytes to read from systemd's journal, starting with the newest entries.
+const READ_MAX: u64 = 32 * 1024 * 1024;
+
+/// The log line that explains why k3s exited.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fatal {
+    /// A single line of at most [`FATAL_MAX`] bytes, with secrets masked.
+    pub line: String,
+    /// The invocation of k3s that logged the line.
+    pub run: InvocationId,
+}
+
+/// Masks secrets in a line, then cuts it to [`FATAL_MAX`] bytes. Masking comes first, because a secret that was cut in
+/// half would not be recognised.
+pub(crate) fn publishable(line: &str) -> String {
+    let mut line = mask(line).into_owned();
+    line.truncate(line.floor_char_boundary(FATAL_MAX));
+    line
+}
+
+/// The `journalctl` arguments that produce the input of [`last_fatal`]: JSON lines, newest first. `--boot` is not used,
+/// because processes in a container can see different boot ids.
+pub fn arguments(unit: &str) -> Vec<String> {
+    let fixed = ["--reverse", "--quiet", "--no-pager", "--output=json"].map(str::to_owned);
+    let fields = "--output-fields=MESSAGE,_PID,_SYSTEMD_UNIT,_SYSTEMD_INVOCATION_ID".to_owned();
+    fixed.into_iter().chain([fields, format!("--lines={ENTRIES}"), format!("_SYSTEMD_UNIT={unit}")]).collect()
+}
+
+/// Finds the newest fatal line of `unit` in the invocation `present`, or else in the invocation before it. If `present`
+/// is `None`, only the last invocation is searched. `journal` is the output of `journalctl` with [`arguments`].
+///
+/// Malformed entries are skipped. Entries without an invocation id are skipped too, because they could be from any
+/// earlier invocation. journald can miss the id of a process that exits right after its first line.
+pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationId>) -> io::Result<Option<Fatal>> {
+    let mut runs: Vec<InvocationId> = present.into_iter().collect();
+    let most = runs.len() + 1;
+
+    // A line counts as fatal only if its process logged little after it. Entries come newest first, so keep for each
+    // process the time of its last entry, and the number of ordinary log records that follow the current entry.
+    let mut ends: BTreeMap<(InvocationId, u32), (u64, usize)> = BTreeMap::new();
+    // k3s may log an error and then shut down in an orderly way instead of crashing. Once such a line is found, this
+    // holds the pid that logged it and the line.
+    let mut in_order: Option<(u32, Fatal)> = None;
+    // The lines that follow the current entry, oldest first.
+    let mut stack = VecDeque::new();
+
+    let mut journal = journal.take(READ_MAX);
+    let mut bytes = Vec::new();
+    while let Some(whole) = next_line(&mut journal, &mut bytes)? {
+        let entry = whole.then(|| serde_json::from_slice::<Entry>(&bytes).ok()).flatten();
+        let Some(entry) = entry.filter(|entry| entry.unit == unit) else { continue };
+        let Some(run) = entry.run.as_str().and_then(invocation) else { continue };
+
+        if in_order.as_ref().is_some_and(|(_, said)| said.run != run) {
+            break;
+        }
+        if !runs.contains(&run) {
+            if runs.len() == most {
+                break;
+            }
+            runs.push(run);
+        }
+
+        let (Some(process), Some(at)) = (number(&entry.process), number(&entry.at)) else { continue };
+        // Entries are newest first, so the first one seen is the process's last.
+        let (end, records) = ends.entry((run, process)).or_insert((at, 0));
+        let before_end = end.saturating_sub(at);
+        let went_on = in_order.is_some() || before_end > MAX_TAIL_MICROS || *records > AFTERWORDS;
+        let counts = |message: &Cow<'_, str>| !went_on || message.contains(ENDS_IN_ORDER);
+        let Some(message) = text(&entry.message).filter(counts) else { continue };
+
+        // Match only the message's first line, and keep its indentation. Later or indented lines may quote another
+        // program's error.
+        let message = plain(&message);
+        let line = message.split(['\n', '\r']).next().unwrap_or_default().trim_end();
+        if ends_in_order(line) {
+            match &in_order {
+                Some((by, _)) if *by == process => return Ok(None),
+                None if before_end <= MAX_SHUTDOWN_MICROS => {
+                    in_order = Some((process, Fatal { line: publishable(line), run }))
+                }
+                _ => {}
+            }
+        } else if !went_on && is_fatal(line) {
+            let announced = announcement(&mut journal, line, process)?;
+            let line = announced.unwrap_or_else(|| panic::located(line, stack.make_contiguous()));
+            return Ok(Some(Fatal { line: publishable(&line), run }));
+        }
+
+        if panic::may_be_frame(line) {
+            stack.truncate(panic::STACK_LINES - 1);
+            stack.push_front(line.to_owned());
+        }
+        *records += usize::from(is_record(line));
+    }
+
+    Ok(in_order.map(|(_, said)| said))
+}
+
+/// Reads on in `journal` for the record with which `process` announced the panic in `line`.
+fn announcement(journal: &mut impl BufRead, line: &str, process: u32) -> io::Result<Option<String>> {
+    if !panic::is_panic(line) {
+        return Ok(None);
+    }
+
+    let mut bytes = Vec::new();
+    for _ in 0..MAX_PANIC_DELAY {
+        if next_line(journal, &mut bytes)?.is_none() {
+            break;
+        }
+        let entry =
+            serde_json::from_slice::<Entry>(&bytes).ok().filter(|entry| number(&entry.process) == Some(process));
+        if let Some(record) =
+            entry.and_then(|entry| panic::announcement(line, plain(&text(&entry.message)?).lines().next()?))
+        {
+            return Ok(Some(record));
+        }
+    }
+    Ok(None)
+}
+
+/// Parses an invocation id: 32 hexadecimal digits.
+pub(crate) fn invocation(text: &str) -> Option<InvocationId> {
+    InvocationId::from_slice(&data_encoding::HEXLOWER.decode(text.as_bytes()).ok()?)
+}
+
+#[derive(serde::Deserialize)]
+struct Entry {
+    #[serde(rename = "MESSAGE", default)]
+    message: Value,
+    #[serde(rename = "_SYSTEMD_UNIT", default)]
+    unit: Value,
+    #[serde(rename = "_SYSTEMD_INVOCATION_ID", default)]
+    run: Value,
+    #[serde(rename = "_PID", default)]
+    process: Value,
+    /// Microseconds since boot.
+    #[serde(rename = "__MONOTONIC_TIMESTAMP", default)]
+    at: Value,
+}
+
+/// Parses a numeric field. journald writes numbers as JSON strings.
+pub(crate) fn number<T: FromStr>(value: &Value) -> Option<T> {
+    value.as_str()?.parse().ok()
+}
+
+/// Decodes a text field. journald writes text with invalid UTF-8 or control characters as an array of bytes, and
+/// overlong text as `null`.
+pub(crate) fn text(message: &Value) -> Option<Cow<'_, str>> {
+    match message {
+        Value::String(text) => Some(text.into()),
+        Value::Array(bytes) => {
+            let bytes: Option<Vec<u8>> = bytes.iter().map(|b| b.as_u64().and_then(|b| u8::try_from(b).ok())).collect();
+            Some(String::from_utf8_lossy(&bytes?).into_owned().into())
+        }
+        _ => None,
+    }
+}
+
+/// Reads the next line into `line`, up to [`ENTRY_MAX`] bytes. Returns whether it fit, or `None` at the end.
+pub(crate) fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Option<bool>> {
+    line.clear();
+    match io::Read::take(&mut *reader, ENTRY_MAX as u64).read_until(b'\n', line)? {
+        0 => Ok(None),
+        ENTRY_MAX if !line.ends_with(b"\n") => Ok(Some(reader.skip_until(b'\n')? == 0)),
+        _ => Ok(Some(true)),
+    }
+}
+
+/// Whether a line reports a fatal error in the format of logrus (k3s), klog or cobra (Kubernetes), zap (etcd) or the Go
+/// runtime.
+pub fn is_fatal(line: &str) -> bool {
+    let logrus = || {
+        // logrus uses these prefixes for its fatal and panic levels when it logs to a terminal.
+        if line.starts_with("FATA[") || line.starts_with("PANI[") {
+            return true;
+        }
+        let head = line.split(" msg=").next().unwrap_or_default();
+        (line.starts_with("time=") || line.starts_with("level="))
+            && head.split_ascii_whitespace().any(|w| matches!(w, "level=fatal" | "level=panic"))
+    };
+
+    let zap = || {
+        let head = &line[..line.floor_char_boundary(64)];
+        line.starts_with('{') && [r#""level":"fatal""#, r#""level":"panic""#].iter().any(|level| head.contains(level))
+    };
+
+    // cobra, the command-line library of Kubernetes, prints this prefix when a command fails.
+    let cobra = || line.starts_with("Error: ");
+
+    // Kubernetes 1.34 logs a failed command as a klog error line with `"command failed"`, instead of with the `Error: `
+    // prefix.
+    let command = || {
+        let ends_command = |(head, rest): (&str, &str)| {
+            head.contains(" run.go:") && rest.starts_with("\"command failed\"")
+                || head.contains(" server.go:") && KUBELET_REFUSALS.iter().any(|start| rest.starts_with(start))
+        };
+        is_klog(line, b"E") && line.split_once("] ").is_some_and(ends_command)
+    };
+
+    (logrus() && !reports_child_exit(line))
+        || command()
+        || is_klog(line, b"F")
+        || zap()
+        || panic::is_panic(line)
+        || cobra()
+}
+
+/// Whether this is the "child died" line that a rootless k3s's parent process logs. It has the fatal level but names no
+/// cause; the cause is in the child's earlier lines.
+pub(crate) fn reports_child_exit(line: &str) -> bool {
+    let message =
+        if line.starts_with("FATA[") { line.split_once("] ") } else { line.split_once(" level=fatal msg=\"") };
+    message.is_some_and(|(head, message)| !head.contains(" msg=") && message.starts_with("child died"))
+}
+
+/// Whether the line gives the cause of an orderly shutdown.
+pub(crate) fn ends_in_order(line: &str) -> bool {
+    line.starts_with("time=") && line.split_once(' ').is_some_and(|(_, rest)| rest.starts_with(ENDS_IN_ORDER))
+}
+
+/// Whether a line starts like an ordinary logrus, klog or zap record.
+fn is_record(line: &str) -> bool {
+    line.starts_with("time=") || is_klog(line, b"IWE") || line.starts_with(r#"{"level":"#)
+}
+
+/// Whether a line has a klog header with one of these level letters.
+pub(crate) fn is_klog(line: &str, levels: &[u8]) -> bool {
+    let line = line.as_bytes();
+    line.len() > 5 && levels.contains(&line[0]) && line[1..5].iter().all(u8::is_ascii_digit) && line[5] == b' '
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const NOW: InvocationId = InvocationId([1; 16]);
+    const BEFORE: InvocationId = InvocationId([2; 16]);
+    const TAKEN: &str = r#"time="2026-01-02T03:04:05Z" level=fatal msg="starting kubernetes: listen tcp :6443: bind: address already in use""#;
+
+    fn entry(unit: &str, run: InvocationId, message: &Value) -> String {
+        said_at(1_000_000, 7, unit, run, message)
+    }
+
+    fn said_at(at: u64, process: u32, unit: &str, run: InvocationId, message: &Value) -> String {
+        let entry = serde_json::json!({
+            "__CURSOR": "s=1", "__MONOTONIC_TIMESTAMP": at.to_string(), "_PID": process.to_string(),
+            "MESSAGE": message, "_SYSTEMD_UNIT": unit, "_SYSTEMD_INVOCATION_ID": run.to_string(),
+        });
+        format!("{entry}\n")
+    }
+
+    fn read(journal: &str) -> Option<String> {
+        last_fatal(journal.as_bytes(), "k3s.service", Some(NOW)).unwrap().map(|fatal| fatal.line)
+    }
+
+    #[test]
+    fn the_newest_fatal_line_of_this_run_or_the_one_before_is_found() {
+        let info = entry("k3s.service", NOW, &r#"time="x" level=info msg="said level=fatal once""#.into());
+        let newest = entry("k3s.service", BEFORE, &TAKEN.into());
+        let older = entry("k3s.service", BEFORE, &"panic: older".into());
+        assert_eq!(read(&format!("{info}{newest}{older}")).as_deref(), Some(TAKEN));
+        let found = last_fatal(newest.as_bytes(), "k3s.service", Some(NOW)).unwrap().unwrap();
+        assert_eq!(found.run, BEFORE, "and whose it is");
+    }
+
+    #[test]
+    fn the_exit_of_a_rootless_parent_does_not_hide_its_childs_fatal_line() {
+        let parent = r#"time="x" level=fatal msg="child died: command [/proc/self/exe server] exited: exit status 1""#;
+        let journal = [parent, TAKEN].map(|line| entry("k3s.service", NOW, &line.into())).concat();
+        assert_eq!(read(&journal).as_deref(), Some(TAKEN));
+    }
+
+    #[test]
+    fn without_a_current_run_only_the_last_run_is_searched() {
+        let cured = entry("k3s.service", BEFORE, &TAKEN.into());
+        let silent = entry("k3s.service", NOW, &"going on".into());
+        let found = |journal: &str| last_fatal(journal.as_bytes(), "k3s.service", None).unwrap().map(|fatal| fatal.run);
+        assert_eq!(found(&format!("{silent}{cured}")), None, "it is of the run before");
+        assert_eq!(found(&cured), Some(BEFORE));
+    }
+
+    #[test]
+    fn an_entry_without_an_invocation_id_is_skipped() {
+        let unknown = serde_json::json!({ "MESSAGE": TAKEN, "_SYSTEMD_UNIT": "k3s.service" }).to_string() + "\n";
+        assert_eq!(read(&unknown), None);
+        let known = entry("k3s.service", NOW, &"panic: no".into());
+        assert_eq!(read(&format!("{unknown}{known}")).as_deref(), Some("panic: no"));
+    }
+
+    #[test]
+    fn a_line_logged_long_before_the_exit_is_not_fatal() {
+        let said = |at, process, message: &str| said_at(at, process, "k3s.service", NOW, &message.into());
+        // Simulate an API server that logs another server's `panic:` response and keeps running.
+        let quoted = said(50_000_000, 7, "panic: freepages: failed to get all reachable pages");
+        let goes_on = said(60_000_001, 7, "still here");
+        assert_eq!(read(&format!("{goes_on}{quoted}")), None);
+        assert!(read(&quoted).is_some(), "as long as nothing follows");
+        let stacks = said(60_000_000, 7, "goroutine 1 [select]:");
+        assert!(read(&format!("{stacks}{quoted}")).is_some(), "its stacks follow");
+        // A containerd shim keeps logging after k3s has exited. Its lines must not hide the fatal line of k3s.
+        let shim = said(90_000_000, 8, "level=info msg=reaped");
+        assert!(read(&format!("{shim}{quoted}")).is_some(), "another process goes on");
+        let earlier = said(10_000_000, 7, "panic: earlier");
+        let last = said(60_000_000, 7, "Error: the end");
+        assert_eq!(read(&format!("{last}{earlier}")).as_deref(), Some("Error: the end"));
+    }
+
+    #[test]
+    fn a_line_is_not_fatal_if_the_process_keeps_logging() {
+        let said = |process, message: &str| said_at(1_000_000, process, "k3s.service", NOW, &message.into());
+        let quoted = said(7, "panic: freepages: failed to get all reachable pages");
+        let records = [
+            "I0102 03:04:05.678901   1234 server.go:99] going on",
+            r#"time="2026-01-02T03:04:05Z" level=info msg="going on""#,
+            r#"{"level":"warn","ts":"2026-01-02T03:04:05Z","msg":"going on"}"#,
+        ];
+        let after = |process, records: &[&str]| records.iter().map(|record| said(process, record)).collect::<String>();
+        assert_eq!(read(&format!("{}{quoted}", after(7, &records))), None);
+        assert!(
+            read(&format!("{}{quoted}", after(7, &records[..2]))).is_some(),
+            "its other threads end a moment later"
+        );
+        assert!(read(&format!("{}{quoted}", after(8, &records))).is_some(), "another process goes on");
+        let stacks = after(7, &["goroutine 1 [select]:", "main.main()", "\t/main.go:7 +0x1d", "exit status 2"]);
+        assert!(read(&format!("{stacks}{quoted}")).is_some(), "its stacks follow");
+    }
+
+    const NO_ROUTE: &str = r#"time="2026-01-02T03:04:05Z" level=error msg="Shutdown request received: \"failed to start networking: no default route found\"""#;
+
+    /// The journal entries of an orderly k3s shutdown that takes `seconds`, with one log line per second.
+    fn in_order(seconds: u64) -> String {
+        let said = |second: u64, message: &str| said_at(second * 1_000_000, 7, "k3s.service", NOW, &message.into());
+        let parts = (1..=seconds).rev().map(|second| said(100 + second, r#"time="x" level=info msg="Shutting down""#));
+        parts.chain([said(100, NO_ROUTE)]).collect()
+    }
+
+    #[test]
+    fn the_cause_of_an_orderly_shutdown_is_fatal_despite_later_output() {
+        assert_eq!(read(&in_order(20)).as_deref(), Some(NO_ROUTE));
+        let before = entry("k3s.service", BEFORE, &TAKEN.into());
+        assert_eq!(read(&format!("{}{before}", in_order(20))).as_deref(), Some(NO_ROUTE));
+        let panics = said_at(121_000_000, 7, "k3s.service", NOW, &"panic: no".into());
+        assert_eq!(read(&format!("{panics}{}", in_order(20))).as_deref(), Some("panic: no"), "it ended by that");
+    }
+
+    #[test]
+    fn a_repeated_or_old_shutdown_line_is_not_fatal() {
+        assert_eq!(read(&in_order(61)), None);
+        // A shutdown message that one process logs twice must not count as fatal. k3s may only be quoting text that a
+        // pod keeps sending.
+        let earlier = |process| said_at(1_000_000, process, "k3s.service", NOW, &NO_ROUTE.into());
+        assert_eq!(read(&format!("{}{}", in_order(20), earlier(7))), None);
+        assert!(read(&format!("{}{}", in_order(20), earlier(8))).is_some(), "another process said it");
+        let within = format!("E0102 03:04:05.678901   1234 x.go:9] {NO_ROUTE}");
+        assert_eq!(read(&entry("k3s.service", NOW, &within.into())), None);
+    }
+
+    #[test]
+    fn lines_of_other_units_other_runs_and_other_levels_do_not_count() {
+        let elsewhere = entry("evil.service", NOW, &TAKEN.into());
+        let before = entry("k3s.service", BEFORE, &"going on".into());
+        let long_ago = entry("k3s.service", InvocationId([3; 16]), &TAKEN.into());
+        let quoted = entry("k3s.service", NOW, &r#"time="x" level=error msg="child: level=fatal msg=no""#.into());
+        assert_eq!(read(&format!("{elsewhere}{quoted}not json\n{{\n{before}{long_ago}")), None);
+        let unknown = last_fatal(long_ago.as_bytes(), "k3s.service", None).unwrap();
+        assert!(unknown.is_some(), "without a current run, the newest is searched");
+    }
+
+    #[test]
+    fn the_fatal_format_of_each_logger_is_recognised() {
+        for fatal in [
+            TAKEN,
+            "F0102 03:04:05.678901   1234 server.go:99] cannot go on",
+            "FATA[0004] Failed to reconcile with temporary etcd: walpb: crc mismatch",
+            "Error: failed to create listener: listen tcp 127.0.0.1:6443: bind: address already in use",
+            r#"{"level":"panic","ts":"2026-01-02T03:04:05Z","msg":"wal: crc mismatch"}"#,
+            r#"E0102 03:04:05.678901   1234 run.go:72] "command failed" err="missing content for serving cert""#,
+            "panic: runtime error: invalid memory address",
+            "fatal error: all goroutines are asleep - deadlock!",
+        ] {
+            assert!(is_fatal(fatal), "{fatal}");
+        }
+        for not in
+            ["", "Failed to start", "F0102", "E0102 03:04:05 x", r#"{"level":"warn","msg":"a \"level\":\"fatal\""}"#]
+        {
+            assert!(!is_fatal(not), "{not}");
+        }
+    }
+
+    #[test]
+    fn indented_and_continuation_lines_are_not_fatal() {
+        for quoted in [
+            "\tError: file is not a database",
+            " panic: wal: crc mismatch",
+            "E0102 03:04:05.678901   1234 x.go:9] \"Failed\" err=<\n\tError: file is not a database\n >",
+            "\nError: file is not a database",
+            "\u{1b}[0m Error: file is not a database",
+        ] {
+            assert_eq!(read(&entry("k3s.service", NOW, &quoted.into())), None, "{quoted:?}");
+        }
+        let more = entry("k3s.service", NOW, &"panic: no\nfile is not a database".into());
+        assert_eq!(read(&more).as_deref(), Some("panic: no"));
+    }
+
+    #[test]
+    fn a_hostile_message_is_sanitised_and_truncated() {
+        let bytes: Vec<u8> = [b"panic: \x1b[31mred\x1b[0m \xff".as_slice(), &[b'x'; 5000]].concat();
+        let listed = entry("k3s.service", NOW, &bytes.into());
+        let read = read(&listed).unwrap();
+        assert!(read.starts_with("panic: red \u{fffd}xxx"), "{read}");
+        assert!(read.len() <= FATAL_MAX);
+    }
+
+    #[test]
+    fn a_secret_is_masked_even_where_the_line_is_cut() {
+        for before in [0, FATAL_MAX - 70, FATAL_MAX - 10] {
+            let token = format!("K10{}::server:hunter2hunter2", "0a".repeat(32));
+            let line = format!("panic: {} {token} postgres://k3s:hunter2@db/k3s", "x".repeat(before));
+            let read = read(&entry("k3s.service", NOW, &line.into())).unwrap();
+            assert!(!read.contains("hunter2") && !read.contains("0a0a"), "{read}");
+        }
+    }
+
+    #[test]
+    fn a_fatal_line_is_found_before_a_long_goroutine_dump() {
+        let stack = entry("k3s.service", BEFORE, &"goroutine 1 [select]:".into());
+        let journal = format!("{}{}", stack.repeat(20_000), entry("k3s.service", BEFORE, &"panic: no".into()));
+        assert_eq!(read(&journal).as_deref(), Some("panic: no"));
+    }
+
+    #[test]
+    fn a_flag_that_the_kubelet_rejects_is_found_before_its_usage() {
+        let rejected =
+            r#"E0102 03:04:05.678901 7 server.go:156] "Failed to parse kubelet flag" err="unknown flag: --max-pod""#;
+        let usage = entry("k3s.service", BEFORE, &"      --fail-swap-on   Makes the Kubelet fail to start".into());
+        let journal = usage.repeat(290) + &entry("k3s.service", BEFORE, &rejected.into());
+        assert_eq!(read(&journal).as_deref(), Some(rejected));
+    }
+
+    #[test]
+    fn an_oversized_entry_does_not_hide_later_entries() {
+        let long = entry("k3s.service", NOW, &format!("panic: {}", "x".repeat(ENTRY_MAX)).into());
+        let journal = format!("{long}{}", entry("k3s.service", NOW, &"panic: short".into()));
+        assert_eq!(read(&journal).as_deref(), Some("panic: short"));
+    }
+
+    #[test]
+    fn the_journalctl_arguments_select_the_unit() {
+        assert_eq!(arguments("k3s.service").last().unwrap(), "_SYSTEMD_UNIT=k3s.service");
+    }
+
+    proptest! {
+        #[test]
+        fn random_journal_bytes_are_read_without_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..2048)) {
+            let _ = last_fatal(bytes.as_slice(), "k3s.service", None).unwrap();
+        }
+
+        #[test]
+        fn a_random_message_never_causes_a_panic(message in ".*") {
+            let listed = entry("k3s.service", NOW, &message.as_str().into());
+            let read = read(&listed);
+            prop_assert!(read.is_none_or(|read| read.len() <= FATAL_MAX && is_fatal(&read)));
+        }
+    }
+}

@@ -1,0 +1,556 @@
+//! Stage 4: an agent takes one [`Sample`] of k3s. It reads files first, then probes all ports at once, within
+//! [`K3sSettings::longest_look`].
+//!
+//! * The unit's invocation id is read before and after the sample. If k3s restarted in between, the sample is unusable.
+//! * Files are read on a separate thread, because a disk can hang. On a timeout the sample omits the files and uses the
+//!   CA that was read last. No second thread is started while the first is stuck.
+//! * Facts that only root can read come from the collector's report, if there is a collector. If the report lags behind
+//!   a start or exit of k3s, it is read again. If it still lags, [`Observer::is_behind`] is true.
+//! * That wait ends after [`COLLECTOR_WAIT`]. The exit is then classified without its fatal line, like that of a killed
+//!   k3s. Steps that move or copy files need evidence of their own, so a missing line can only lead to a restart.
+//! * If a signal killed k3s, it logged no fatal line, so the observer does not wait for one. A last line that looks
+//!   fatal is ignored, because it may only quote a pod's response.
+//! * Other nodes are probed only after a sample that was unhealthy or showed a certificate near expiry, because a
+//!   repair then depends on their health. Healthy nodes do not probe each other.
+//! * A probe passes or fails by its HTTP status; the body only says which checks failed. A 401 shows that the server
+//!   responds, but not whether it is healthy.
+//! * A response counts only if the pinned CA verifies the server. Any other listener is [`Probe::Stranger`], which is
+//!   unknown and never a fault. Neither is anything that could not be checked.
+
+mod clock_sync;
+pub(crate) mod endpoint;
+pub(crate) mod flannel;
+pub(crate) mod listener;
+pub mod node;
+pub mod pressure;
+pub(crate) mod request;
+pub mod sample;
+pub mod service;
+#[cfg(test)]
+mod tests;
+pub(crate) mod tls;
+
+use crate::collector::files::{FileFacts, Files};
+use crate::collector::report::fingerprint::Fingerprint;
+use crate::collector::report::network::Network;
+use crate::collector::report::{CollectedFile, Disbelief, Restartable, RootDetails, RootFacts, SeenRun};
+use crate::collector::worker::Worker;
+use crate::log::fatal::invocation;
+use crate::settings::config::K3sConfig;
+use crate::settings::discovery::Setup;
+use crate::settings::discovery::lint::Mistake;
+use crate::settings::{K3sSettings, Role, SettingsError};
+use clock_sync::ClockStatus;
+use endpoint::Endpoint;
+use flannel::{LinkWatch, network_obstacle};
+use futures_util::future::join_all;
+use listener::Listeners;
+use node::Condition;
+use pressure::Trends;
+use sample::CutOff;
+use sample::service_outage::ServiceOutage;
+use sample::{Probe, Sample};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tls::{Identity, Pins};
+use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
+use zeta_bft_host::clock;
+
+/// The path of the API server's liveness probe. It excludes the etcd check, which takes two seconds to fail and would
+/// look like a hang. `/readyz` covers etcd.
+const LIVEZ: &str = "/livez?exclude=etcd";
+/// The path of the API server's readiness probe. It excludes the `etcd-readiness` check and keeps the `etcd` check.
+/// Each waits two seconds for a dead datastore, so with both the probe would time out before it learned that the
+/// datastore is at fault.
+const READYZ: &str = "/readyz?exclude=etcd-readiness";
+
+/// Within this many seconds of a certificate's expiry, k3s may be restarted to renew it. Matches the rule in
+/// `faults.toml`.
+const RENEWAL: u64 = 30 * 24 * 3600;
+
+/// How long samples wait for the collector to report on a start or exit of k3s.
+pub(crate) const COLLECTOR_WAIT: Duration = crate::collector::report::FRESH;
+
+/// The current invocation of the k3s unit, according to systemd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnitRun {
+    pub run: Incarnation,
+    /// How long k3s has been starting or running; `None` if it is doing neither.
+    pub age: Option<Duration>,
+    /// Whether k3s was killed by a signal.
+    pub killed: bool,
+}
+
+/// The API server and credential that the health probes last used.
+#[derive(Clone)]
+pub(crate) struct Target {
+    pub(crate) address: SocketAddr,
+    pub(crate) node: Option<String>,
+    pub(crate) identity: Result<Arc<Identity>, String>,
+    /// Whether the API server was ready. Until then it may answer 403, because it has not loaded its RBAC rules.
+    pub(crate) is_ready: bool,
+}
+
+/// The API server's answer about a Node of an earlier name.
+#[derive(Debug)]
+pub(crate) struct FormerNode {
+    pub(crate) name: String,
+    pub(crate) answer: Probe,
+    pub(crate) is_ready: Option<bool>,
+}
+
+/// A source of facts, which may be unreadable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Source {
+    /// The collector's report, which carries the other two.
+    Report,
+    Log,
+    Files,
+}
+
+/// What an agent has learnt about this node, and must still know after a restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Experience {
+    /// The cluster address at which the `kubernetes` Service has answered.
+    pub(crate) service: Option<IpAddr>,
+    /// Its outage, until it answers again.
+    pub(crate) service_outage: Option<ServiceOutage>,
+    /// The Nodes as which this host has registered, and that may still exist.
+    pub(crate) nodes: BTreeSet<String>,
+}
+
+struct DiskFacts {
+    root: RootFacts,
+    details: RootDetails,
+    identity: Result<Arc<Identity>, String>,
+    unreadable: BTreeMap<Source, String>,
+}
+
+/// Takes samples of this node's k3s. Dropping it closes its connections.
+pub struct Observer {
+    settings: K3sSettings,
+    api: Endpoint,
+    kubelet: Option<Endpoint>,
+    kube_proxy: Option<Endpoint>,
+    others: Vec<Endpoint>,
+    disk: Worker<Disk, DiskFacts>,
+    has_collector: bool,
+    identity: Result<Arc<Identity>, String>,
+    clock: Option<ClockStatus>,
+    /// Whether the last sample found the API server ready.
+    is_api_ready: bool,
+    pub(crate) needs_others: bool,
+    /// Whether to probe the k3s servers directly. True if this node is a worker and its last Kubernetes API query
+    /// failed.
+    needs_servers: bool,
+    cut_off_since: Option<Timestamp>,
+    flannel: LinkWatch,
+    trends: Trends,
+    unseen: Vec<String>,
+    behind: bool,
+    /// When the collector's report began to lag. A restart of k3s does not reset it, or the wait would never end in a
+    /// crash loop.
+    pub(crate) lags_since: Option<Timestamp>,
+    /// The last invocation of k3s that was killed by a signal.
+    killed: Option<InvocationId>,
+    /// The k3s options from `node.toml`, needed to update the probe addresses when the collector reports k3s's own
+    /// configuration. With `None`, the addresses never change.
+    config: Option<K3sConfig>,
+    /// k3s's own configuration, as the collector last reported it.
+    setup: Option<Setup>,
+    /// The invocation id of the k3s that `setup` describes.
+    setup_run: Option<String>,
+    /// The fingerprint of k3s's binary and configuration, as the collector reported it at the last sample.
+    pub(crate) fingerprint: Option<Fingerprint>,
+    /// The mistakes in k3s's configuration files, from the same report.
+    pub(crate) mistakes: Option<Vec<Mistake>>,
+    restartable: Option<Restartable>,
+    /// The sources that the last sample could not read, each with its error.
+    pub(crate) unreadable: BTreeMap<Source, String>,
+    /// The names as which this host has registered.
+    pub(crate) node_names: BTreeSet<String>,
+    /// What the last sample found of those that are no longer its name.
+    pub(crate) former_nodes: Vec<FormerNode>,
+}
+
+impl Observer {
+    /// Creates an observer. If `collector` is set, facts about files and log lines come from its report, and the
+    /// observer reads files itself only while that report is unusable. Probe addresses that `config` does not set are
+    /// taken from k3s's own configuration.
+    pub(crate) fn start(
+        settings: K3sSettings,
+        collector: Option<CollectedFile>,
+        config: Option<K3sConfig>,
+    ) -> Result<Self, SettingsError> {
+        settings.check()?;
+        let (api, kubelet, kube_proxy) = own_endpoints(&settings);
+        Ok(Self {
+            api,
+            kubelet,
+            kube_proxy,
+            others: settings.others.iter().map(|address| Endpoint::new(*address, None, settings.patience())).collect(),
+            has_collector: collector.is_some(),
+            disk: Worker::new(Disk { collector, files: Files::new(&settings), pins: Pins::new(&settings) }),
+            identity: Err("the CA file has not been read yet".to_owned()),
+            clock: settings.clock.then(ClockStatus::default),
+            is_api_ready: false,
+            needs_others: false,
+            needs_servers: false,
+            cut_off_since: None,
+            flannel: LinkWatch::default(),
+            trends: Trends::default(),
+            unseen: Vec::new(),
+            behind: false,
+            lags_since: None,
+            killed: None,
+            config,
+            setup: None,
+            setup_run: None,
+            fingerprint: None,
+            mistakes: None,
+            restartable: None,
+            unreadable: BTreeMap::new(),
+            node_names: BTreeSet::new(),
+            former_nodes: Vec::new(),
+            settings,
+        })
+    }
+
+    fn follow_setup(&mut self, details: &RootDetails) {
+        let (Some(config), Some(setup)) = (&self.config, &details.setup) else { return };
+        // Take k3s's configuration from the collector only once per run of k3s. A restarted collector reads the files
+        // again, and may report edits that the running k3s has not loaded.
+        if self.setup_run.is_some() && self.setup_run == details.run {
+            return;
+        }
+        self.setup_run.clone_from(&details.run);
+        if self.setup.as_ref() != Some(setup) {
+            self.settings = setup.settings(config);
+            (self.api, self.kubelet, self.kube_proxy) = own_endpoints(&self.settings);
+            self.setup = Some(setup.clone());
+        }
+    }
+
+    /// Fetches this node's Node object from an API server. If the node name is unknown, a worker only checks that a
+    /// server is reachable, and a server does nothing.
+    async fn api_query(&self, api: &Endpoint) -> (Option<Probe>, Option<Vec<Condition>>) {
+        let K3sSettings { node, role, limit, .. } = &self.settings;
+        match (node, role) {
+            (Some(node), _) => {
+                let (probe, conditions) = request::node(api, &self.identity, node, *limit).await;
+                (Some(probe), conditions)
+            }
+            (None, Role::Agent) => (Some(request::https(api, &self.identity, "/version", *limit).await), None),
+            (None, Role::Server) => (None, None),
+        }
+    }
+
+    async fn ask_former_nodes(&self) -> Vec<FormerNode> {
+        let ask = async |name: &String| {
+            let (answer, conditions) = request::node(&self.api, &self.identity, name, self.settings.limit).await;
+            FormerNode { name: name.clone(), answer, is_ready: conditions.as_deref().and_then(node::is_ready) }
+        };
+        let former =
+            self.node_names.iter().filter(|name| self.is_api_ready && self.settings.node.as_ref() != Some(name));
+        let asking: Vec<_> = former.map(|name| Box::pin(ask(name))).collect();
+        join_all(asking).await
+    }
+
+    /// The hosts of k3s's external datastore.
+    pub(crate) fn datastore_hosts(&self) -> Option<&str> {
+        self.setup.as_ref().filter(|setup| setup.server)?.etcd.external_hosts.as_deref()
+    }
+
+    /// Sends the API query directly to a worker's servers, bypassing its load balancer. Returns the first server that
+    /// answers, or a message for the operator. `None` unless the worker's last API query failed.
+    async fn ask_servers(&self, known: &[SocketAddr]) -> Option<Result<SocketAddr, String>> {
+        if !self.needs_servers {
+            return None;
+        }
+        let servers: BTreeSet<_> = known.iter().chain(&self.settings.others).copied().collect();
+        let ask = async |address: SocketAddr| {
+            let (probe, _) = self.api_query(&Endpoint::new(address, None, self.settings.patience())).await;
+            matches!(probe, Some(Probe::Status { code: 200 | 401 | 403 | 404, .. })).then_some(address)
+        };
+        let asking: Vec<_> = servers.iter().map(|address| Box::pin(ask(*address))).collect();
+        let answering = join_all(asking).await.into_iter().flatten().next();
+        Some(answering.ok_or_else(|| {
+            format!(
+                "whether only k3s is cut off: none of the known servers {servers:?} answers directly. The agents' unit \
+                 needs IPAddressAllow= for each, and `others` can list more"
+            )
+        }))
+    }
+
+    /// Looks for evidence that a worker's k3s has lost contact with its servers. `server` is one that has just answered
+    /// a direct query, if any did.
+    fn cut_off(&mut self, sample: &Sample, server: Option<SocketAddr>) -> Option<CutOff> {
+        // A `k3s server` with its API server disabled is probed like a worker. Do not count it as one here, because it
+        // may be an etcd member.
+        let is_worker = self.settings.role == Role::Agent && self.setup.as_ref().is_none_or(|setup| !setup.server);
+        self.needs_servers = is_worker && sample.failed_query().is_some();
+        let server = server.filter(|_| self.needs_servers);
+        let ready = sample.conditions.as_deref().and_then(|conditions| node::find(conditions, "Ready"));
+        let is_unheard = is_worker && sample.kubelet.is_ok() && ready.is_some_and(|ready| ready.status.is_none());
+        self.cut_off_since = (server.is_some() || is_unheard).then(|| self.cut_off_since.unwrap_or(sample.at));
+        // Cap the duration at `sample.age`, so that it starts from zero after a k3s restart or a suspend.
+        Some(CutOff { server, lasted: sample.at.saturating_since(self.cut_off_since?).min(sample.age?) })
+    }
+
+    /// The API server, node name and credential of the last sample.
+    pub(crate) fn target(&self) -> Target {
+        Target {
+            address: self.settings.address,
+            node: self.settings.node.clone(),
+            identity: self.identity.clone(),
+            is_ready: self.is_api_ready,
+        }
+    }
+
+    /// `None` unless k3s would start again with the files of the last sample, and has its network interface.
+    pub(crate) fn restartable(&self) -> Option<Restartable> {
+        let interface = self.setup.as_ref()?.flannel_interface.as_deref();
+        self.restartable.filter(|_| network_obstacle(interface).is_none())
+    }
+
+    /// One message for each thing that the last sample could not read.
+    pub fn unseen(&self) -> &[String] {
+        &self.unseen
+    }
+
+    /// Whether the last sample should be repeated shortly, because it may lack k3s's fatal log line. This happens when
+    /// systemd has reported a start or exit of k3s that the collector's report does not show yet.
+    ///
+    /// Also true after an exit if the collector's report is rejected or systemd's journal is unreadable. Always false
+    /// without a collector, and once the report has lagged for 20 s.
+    pub fn is_behind(&self) -> bool {
+        self.behind
+    }
+
+    /// Takes one health sample of k3s. The `unit` callback returns the unit's current run. It is called before and
+    /// after probing, to detect a restart in between.
+    pub(crate) async fn sample(&mut self, unit: impl Fn() -> Option<UnitRun>) -> Sample {
+        let before = unit();
+        let mut details = RootDetails::default();
+        let mut root = self.root_facts(&mut details).await;
+        self.follow_setup(&details);
+        let clock_synchronised = self.clock.as_mut().and_then(ClockStatus::synchronised);
+
+        let this = &*self;
+        let limit = this.settings.limit;
+        let api = async |path: &str, limit: Duration| match this.settings.role {
+            Role::Server => request::https(&this.api, &this.identity, path, limit).await,
+            Role::Agent => Probe::Off,
+        };
+        // The API probes share one connection and use it in this order.
+        let (ping, livez, readyz, (api_query, conditions), kubelet, kube_proxy, others, server, former_nodes) = tokio::join!(
+            api("/ping", limit),
+            api(LIVEZ, limit),
+            api(READYZ, this.settings.readyz_limit()),
+            this.api_query(&this.api),
+            request::http(this.kubelet.as_ref(), "/healthz", limit),
+            request::http(this.kube_proxy.as_ref(), "/livez", limit),
+            this.others(),
+            this.ask_servers(&details.servers),
+            this.ask_former_nodes(),
+        );
+        self.former_nodes = former_nodes;
+
+        let after = unit();
+        let same = before.map(|before| before.run) == after.map(|after| after.run);
+        if self.lags(&root, after) {
+            root = self.root_facts(&mut details).await;
+        }
+        self.behind = self.waits_for_collector(&root, after);
+        let killed = [after, before].into_iter().flatten().find(|unit| unit.killed);
+        self.killed = killed.map(|unit| unit.run.invocation).or(self.killed);
+
+        let RootFacts { files, fatal, .. } = root;
+        let mut certificates = files.certificates;
+        if let Ok(identity) = &self.identity {
+            certificates.extend(identity.authorities.iter().cloned());
+        }
+        certificates.extend(self.api.leaf());
+
+        let unix = clock::unix().as_secs();
+        let fails = [&ping, &livez, &readyz, &kubelet, &kube_proxy].into_iter().any(Probe::fails);
+        self.needs_others = fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL);
+
+        self.fingerprint = details.fingerprint.take();
+        self.mistakes = details.mistakes.take();
+        let logged_by = details.run.as_deref().and_then(invocation);
+        details.log.last_error.take_if(|_| logged_by == self.killed);
+        self.unseen = [files.unseen, details.unseen].concat();
+        self.unseen.extend(api_query.as_ref().and_then(|query| self.query_problem(query)));
+        let mismatches = self.setup.as_ref().zip(self.config.as_ref()).map(|(setup, config)| setup.mismatches(config));
+        self.unseen.extend(server.clone().and_then(Result::err));
+
+        let at = clock::now();
+        let run = after.filter(|_| same).map(|after| after.run);
+        let created = details.flannel.filter(|_| logged_by == run.map(|run| run.invocation));
+        let invalid_file = self.mistakes.iter().flatten().find_map(|mistake| match mistake {
+            Mistake::Invalid { file, .. } => Some(file.as_str()),
+            Mistake::UnknownKey { .. } => None,
+        });
+        let lost_link = created.and_then(|created| self.flannel.probe(at, &created, invalid_file));
+
+        let sample = Sample {
+            at,
+            run,
+            age: after.filter(|_| same).and_then(|after| after.age),
+            ping,
+            livez,
+            readyz,
+            kubelet,
+            kube_proxy,
+            node_ready: conditions.as_deref().and_then(node::is_ready),
+            certificates,
+            empty_files: files.empty_files,
+            keys_seen: files.keys_seen,
+            mounts: files.mounts,
+            clock_synchronised,
+            unix,
+            fatal: fatal.filter(|fatal| Some(fatal.run) != self.killed),
+            others,
+            log: logged_by.map(|run| (run, details.log)),
+            api_query,
+            mismatches: mismatches.unwrap_or_default(),
+            empty_password: details.empty_password,
+            conditions,
+            levels: details.disks.map(|disks| self.trends.add(at, [disks, details.memory_and_pids].concat())),
+            runtime: details.runtime.filter(|_| logged_by == run.map(|run| run.invocation)),
+            cut_off: None,
+            lost_link,
+            service_outage: None,
+            starved: None,
+            etcd: details.etcd,
+        };
+        self.needs_others |= sample.node_ready == Some(false) || sample.missing_pause_image().is_some();
+
+        self.restartable = details.restartable.filter(|_| logged_by == run.map(|run| run.invocation));
+        self.is_api_ready = matches!(sample.readiness(), Some(Probe::Status { code: 200 | 404, .. }));
+        Sample { cut_off: self.cut_off(&sample, server.and_then(Result::ok)), ..sample }
+    }
+
+    /// A message for the operator if the API query could not be made, or if the request for the Node object got a 4xx
+    /// status.
+    fn query_problem(&self, query: &Probe) -> Option<String> {
+        match query {
+            Probe::Unable(why) => Some(format!("the node's API access: {why}")),
+            Probe::Status { code: code @ 400..500, .. } if self.settings.node.is_some() => {
+                Some(format!("the node's Ready condition: the API server returns HTTP {code}"))
+            }
+            _ => None,
+        }
+    }
+
+    /// Probes `/readyz` on the other nodes' API servers, and returns the counts `(checked, failing)`. A server whose
+    /// identity cannot be verified is in neither count. Returns `(0, 0)` without probing unless `needs_others` is set.
+    async fn others(&self) -> (u32, u32) {
+        if !self.needs_others {
+            return (0, 0);
+        }
+        let limit = self.settings.readyz_limit();
+        let asking = self.others.iter().map(|other| request::https(other, &self.identity, READYZ, limit));
+        let judged = join_all(asking).await.into_iter().filter(|probe| probe.answers() || probe.fails());
+        judged.fold((0, 0), |(asked, failing), probe| (asked + 1, failing + u32::from(probe.fails())))
+    }
+
+    /// Whether the collector's facts lag, and have done so for less than [`COLLECTOR_WAIT`].
+    fn waits_for_collector(&mut self, root: &RootFacts, unit: Option<UnitRun>) -> bool {
+        let now = clock::now();
+        if self.lags(root, unit) {
+            return now.saturating_since(*self.lags_since.get_or_insert(now)) < COLLECTOR_WAIT;
+        }
+
+        if root.journal {
+            self.lags_since = None;
+        }
+        false
+    }
+
+    /// Whether the collector's facts (`root`) are out of date compared with systemd's view of k3s (`unit`). They are if
+    /// they show another invocation or state, or if k3s has exited and they lack its log. Always false if k3s was
+    /// killed, because it then logs no fatal line to wait for.
+    fn lags(&self, root: &RootFacts, unit: Option<UnitRun>) -> bool {
+        let Some(unit) = unit.filter(|unit| !unit.killed) else { return false };
+        let named = SeenRun { invocation: unit.run.invocation, goes_on: unit.age.is_some() };
+        match root.run {
+            _ if self.has_collector && !root.journal => !named.goes_on,
+            Some(run) => run != named,
+            // The collector started after k3s had exited and never saw an invocation, so there is nothing to wait for.
+            None => false,
+        }
+    }
+
+    /// Returns the facts in the collector's report. Without a usable report, reads the k3s files that this process may
+    /// read. Also reloads `details` and the probes' CA and credential. On a timeout, those keep their old values.
+    async fn root_facts(&mut self, details: &mut RootDetails) -> RootFacts {
+        // Tests wait longer, so that a slow disk does not fail them.
+        let wait = if cfg!(test) { Duration::from_secs(10) } else { K3sSettings::FILES_WAIT };
+        let Some(read) = self.disk.work(wait, Disk::read).await else {
+            let files = FileFacts::timed_out(K3sSettings::FILES_WAIT);
+            self.unreadable.insert(Source::Files, files.unseen.concat());
+            return RootFacts { files, ..RootFacts::default() };
+        };
+
+        *details = read.details;
+        self.identity = read.identity;
+        self.unreadable = read.unreadable;
+        read.root
+    }
+}
+
+/// The inputs to a sample that are read from files, so reading them can block.
+struct Disk {
+    collector: Option<CollectedFile>,
+    files: Files,
+    pins: Pins,
+}
+
+impl Disk {
+    /// Reads the collector's report or, without a valid one, what this process can read itself.
+    fn read(&mut self) -> DiskFacts {
+        let report = self.collector.as_ref().map(|file| (file, file.believed(clock::now())));
+        let mut details = self.collector.as_ref().and_then(|file| file.details(clock::now())).unwrap_or_default();
+        if let Some(fingerprint) = &mut details.fingerprint {
+            fingerprint.host.network = Network::read();
+        }
+
+        let (root, unreadable) = match report {
+            Some((_, Ok(root))) => {
+                let unreadable = unreadable_for_collector(&root, &details);
+                (root, unreadable)
+            }
+            Some((file, Err(error))) => {
+                let why = file.why(&error);
+                let mut files = self.files.look();
+                files.unseen.insert(0, why.clone());
+                // The warden itself reports a collector that does not run.
+                let unreadable = (!matches!(error, Disbelief::Missing)).then_some((Source::Report, why));
+                (RootFacts { files, ..RootFacts::default() }, unreadable.into_iter().collect())
+            }
+            None => (RootFacts { files: self.files.look(), ..RootFacts::default() }, BTreeMap::new()),
+        };
+        DiskFacts { root, details, identity: self.pins.refresh(), unreadable }
+    }
+}
+
+fn unreadable_for_collector(root: &RootFacts, details: &RootDetails) -> BTreeMap<Source, String> {
+    // The collector adds the journal's error last.
+    let log = if root.journal { details.log_error.clone() } else { root.files.unseen.last().cloned() };
+    let files = details.fingerprint.is_none().then(|| "the collector's reads timed out; check the disk".to_owned());
+
+    [(Source::Log, log), (Source::Files, files)].into_iter().filter_map(|(source, why)| Some((source, why?))).collect()
+}
+
+/// The API server, kubelet and kube-proxy of this node.
+fn own_endpoints(settings: &K3sSettings) -> (Endpoint, Option<Endpoint>, Option<Endpoint>) {
+    let listeners = settings.listener_uid.map(Listeners::of);
+    let own = |address| Endpoint::new(address, listeners.clone(), settings.patience());
+    (own(settings.address), settings.kubelet.map(own), settings.kube_proxy.map(own))
+}

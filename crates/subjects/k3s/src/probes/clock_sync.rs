@@ -1,0 +1,56 @@
+//! Asks systemd's `timedate1` whether the kernel considers the clock synchronised.
+//!
+//! `adjtimex(2)` is not called directly: no dependency has a safe wrapper for it, and the units' system call filter
+//! blocks it. `timedate1` works with timesyncd, chrony and ntpd. timesyncd's marker file under `/run` is not used
+//! either, because it covers only timesyncd and remains when the clock drifts.
+//!
+//! Queries are kept rare, because each one starts the `timedate1` service, which runs for another 30 seconds. Each
+//! query opens its own D-Bus connection.
+
+use std::time::Duration;
+use tokio::task::JoinSet;
+use zbus::Variant;
+use zbus::fdo::PropertiesProxy;
+use zbus::proxy::CacheProperties;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
+
+const QUERY_INTERVAL: Duration = Duration::from_mins(5);
+/// How long the clock status from `timedate1` stays valid.
+const MAX_AGE: Duration = Duration::from_mins(12);
+/// The time limit of one query. It includes the time that systemd may need to start `timedate1`.
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// Queries the clock status periodically in the background.
+#[derive(Default)]
+pub(crate) struct ClockStatus {
+    asked: Option<Timestamp>,
+    /// Holds the running query, if any. Dropping the set aborts the query.
+    asking: JoinSet<Option<bool>>,
+    answer: Option<(Timestamp, bool)>,
+}
+
+impl ClockStatus {
+    /// Whether the system clock is synchronised, according to the latest query; `None` if there is no recent answer.
+    /// Starts a new query in the background if one is due.
+    pub(crate) fn synchronised(&mut self) -> Option<bool> {
+        let now = clock::now();
+        if let Some(Ok(Some(answer))) = self.asking.try_join_next() {
+            self.answer = Some((now, answer));
+        }
+        if self.asking.is_empty() && self.asked.is_none_or(|asked| now.saturating_since(asked) >= QUERY_INTERVAL) {
+            self.asked = Some(now);
+            self.asking.spawn(async { tokio::time::timeout(LIMIT, ask()).await.ok()?.ok()? });
+        }
+        self.answer.filter(|(at, _)| now.saturating_since(*at) <= MAX_AGE).map(|(_, answer)| answer)
+    }
+}
+
+async fn ask() -> zbus::Result<Option<bool>> {
+    const TIMEDATE: &str = "org.freedesktop.timedate1";
+    let bus = zbus::connection::Builder::system().method_timeout(LIMIT).build().await?;
+    let properties = PropertiesProxy::builder(&bus).destination(TIMEDATE).path("/org/freedesktop/timedate1");
+    let properties = properties.cache_properties(CacheProperties::No).build().await?;
+    let value = properties.get(TIMEDATE.try_into()?, "NTPSynchronized").await?;
+    Ok(if let Variant::Bool(synchronised) = *value { Some(synchronised) } else { None })
+}

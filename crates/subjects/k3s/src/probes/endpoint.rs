@@ -1,0 +1,303 @@
+//! Sends HTTP probes to one port. Reuses one connection, and limits each response's time and size.
+//!
+//! * Requests share one connection. If it stays busy, a temporary second one is opened, so a request that hangs does
+//!   not block the probes of other URL paths.
+//! * The time limit runs from getting a connection to the last byte. An HTTP status that arrives in time is used even
+//!   if the body is incomplete.
+//! * A connection closed by the server is replaced at once and is not a fault. A connection is not reused after
+//!   [`HOLD_MAX`], after the CA or credential changed, or after the server's certificate expired.
+//! * A port without TLS is probed only if the kernel says that k3s owns the listener. If a TLS handshake stalls, the
+//!   same check tells whether the server is k3s. The check runs while connecting, under the same time limit.
+
+use super::listener::{Listeners, Owner};
+use super::sample::{Probe, ProbeError};
+use super::tls::{Identity, Refusal};
+use crate::collector::certificates::Certificate;
+use hyper::Request;
+use hyper::header::{AUTHORIZATION, HOST, USER_AGENT};
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout, timeout_at};
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
+use zeta_bft_net::http_client::{Connection, read_body};
+
+/// Maximum time a connection is reused, so that a renewed server certificate is noticed.
+pub(crate) const HOLD_MAX: Duration = Duration::from_mins(10);
+/// Maximum size of a response's headers, in bytes.
+const HEAD_MAX: usize = 16 * 1024;
+/// Maximum bytes of a body that are drained so that the connection can be reused.
+const DRAIN_MAX: usize = 64 * 1024;
+
+/// A port that is probed repeatedly.
+pub(crate) struct Endpoint {
+    address: SocketAddr,
+    /// Used to check which user listens on the port. `None` skips that check.
+    listeners: Option<Listeners>,
+    patience: Duration,
+    held: tokio::sync::Mutex<Option<Held>>,
+    leaf: Mutex<Option<Certificate>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Get<'a> {
+    pub(crate) path: &'a str,
+    /// Maximum bytes of the body to keep.
+    pub(crate) keep: usize,
+    /// The time limit. It starts when the request gets a connection, so waiting for one does not count.
+    pub(crate) limit: Duration,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Response {
+    pub(crate) code: u16,
+    /// The bytes of the body that arrived in time, up to [`Get::keep`].
+    pub(crate) body: Vec<u8>,
+    /// Whether `body` is complete.
+    pub(crate) whole: bool,
+}
+
+/// Why a request got no response.
+enum Failed {
+    TimedOut,
+    /// The connection closed. Holds the reason if the server rejected our certificate.
+    Closed(Option<ProbeError>),
+    NotHttp,
+}
+
+impl From<Failed> for Probe {
+    fn from(failed: Failed) -> Self {
+        match failed {
+            Failed::TimedOut | Failed::Closed(None) => Self::TimedOut,
+            Failed::Closed(Some(reason)) => Self::Unable(reason),
+            Failed::NotHttp => Self::Stranger,
+        }
+    }
+}
+
+/// Sends one request without TLS on an open stream. The error is the probe result to report.
+pub(crate) async fn ask_over<T>(stream: T, get: Get<'_>) -> Result<Response, Probe>
+where
+    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let Get { path, keep, limit } = get;
+    let end = clock::deadline(limit);
+    let request = Request::get(path).header(HOST, "127.0.0.1").body(String::new());
+    let request = request.map_err(|error| Probe::Unable(format!("cannot request {path:?}: {error}").into()))?;
+    Ok(Held::new(stream, None, None).await?.ask(request, keep, end).await.map_err(Probe::from)?.0)
+}
+
+impl Endpoint {
+    /// Creates an endpoint. `listeners` looks up which user listens on the port. It is ignored unless `address` is
+    /// loopback, because the kernel does not know other nodes' sockets.
+    pub(crate) fn new(address: SocketAddr, listeners: Option<Listeners>, patience: Duration) -> Self {
+        let listeners = listeners.filter(|_| address.ip().is_loopback());
+        Self { address, listeners, patience, held: tokio::sync::Mutex::default(), leaf: Mutex::default() }
+    }
+
+    /// The TLS certificate that the server most recently presented, if the pinned CA signed it. It may have expired.
+    pub(crate) fn leaf(&self) -> Option<Certificate> {
+        self.leaf.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set_leaf(&self, leaf: Option<Certificate>) {
+        *self.leaf.lock().unwrap_or_else(PoisonError::into_inner) = leaf;
+    }
+
+    /// Sends a GET, over TLS if there is an `identity`. The error is the probe result to report.
+    pub(crate) async fn get(&self, identity: Option<&Arc<Identity>>, get: Get<'_>) -> Result<Response, Probe> {
+        let Get { path, keep, limit } = get;
+        let request = || self.request(identity, path);
+        let Ok(mut held) = timeout(self.patience, self.held.lock()).await else {
+            let end = clock::deadline(limit);
+            return Ok(self.fresh(identity, request()?, keep, end).await?.0);
+        };
+        let end = clock::deadline(limit);
+        if let Some(mut connection) = held.take().filter(|connection| connection.serves(identity)) {
+            match connection.ask(request()?, keep, end).await {
+                Ok((answer, reusable)) => {
+                    *held = reusable.then_some(connection);
+                    return Ok(answer);
+                }
+                // The server closed the idle connection; retry on a new one.
+                Err(Failed::Closed(_)) => {}
+                Err(failed) => return Err(failed.into()),
+            }
+        }
+        let (answer, connection) = self.fresh(identity, request()?, keep, end).await?;
+        *held = connection;
+        Ok(answer)
+    }
+
+    fn request(&self, identity: Option<&Arc<Identity>>, path: &str) -> Result<Request<String>, Probe> {
+        let mut request = Request::get(path).header(HOST, self.address.to_string()).header(USER_AGENT, "zeta-bft");
+        if let Some(bearer) = identity.and_then(|identity| identity.bearer.clone()) {
+            request = request.header(AUTHORIZATION, bearer);
+        }
+        request.body(String::new()).map_err(|error| Probe::Unable(format!("cannot request {path:?}: {error}").into()))
+    }
+
+    /// Sends the request on a new connection, and returns the connection too if it can be reused.
+    async fn fresh(
+        &self,
+        identity: Option<&Arc<Identity>>,
+        request: Request<String>,
+        keep: usize,
+        end: Instant,
+    ) -> Result<(Response, Option<Held>), Probe> {
+        let mut connecting = pin!(timeout_at(end, self.connect(identity)));
+        let mut checking = pin!(self.check_owner());
+        let mut owner_checked = None;
+        let connected = loop {
+            tokio::select! {
+                biased;
+                connected = &mut connecting => break connected,
+                result = &mut checking, if owner_checked.is_none() => owner_checked = Some(result),
+            }
+        };
+
+        let owner_checked = async {
+            match owner_checked {
+                Some(result) => result,
+                // If looking up the port's owner times out, assume that the owner is not k3s. Another user could be
+                // hiding a listener in a very long socket table.
+                None => timeout_at(end, checking).await.unwrap_or(Err(Probe::Stranger)),
+            }
+        };
+        let Ok(connected) = connected else {
+            self.set_leaf(None);
+            return Err(owner_checked.await.err().unwrap_or(Probe::TimedOut));
+        };
+
+        let mut connection = connected?;
+        if identity.is_none() {
+            owner_checked.await?;
+        }
+        let (answer, reusable) = connection.ask(request, keep, end).await.map_err(Probe::from)?;
+        Ok((answer, reusable.then_some(connection)))
+    }
+
+    async fn connect(&self, identity: Option<&Arc<Identity>>) -> Result<Held, Probe> {
+        let tcp = TcpStream::connect(self.address).await.map_err(|error| {
+            self.set_leaf(None);
+            connect_failure(self.address, &error)
+        })?;
+        let Some(identity) = identity else { return Held::new(tcp, None, None).await };
+        match identity.connect(tcp, self.address).await {
+            Ok((tls, leaf)) => {
+                self.set_leaf(Some(leaf.clone()));
+                Held::new(tls, Some(Arc::clone(identity)), Some(leaf.not_after)).await
+            }
+            Err(Refusal::Stranger(leaf)) => {
+                self.set_leaf(leaf);
+                Err(Probe::Stranger)
+            }
+            Err(Refusal::Rejected(reason)) => {
+                self.set_leaf(None);
+                Err(Probe::Unable(reason))
+            }
+        }
+    }
+
+    /// Checks with the kernel that the expected user owns the listening socket.
+    async fn check_owner(&self) -> Result<(), Probe> {
+        let Some(listeners) = &self.listeners else { return Ok(()) };
+        match listeners.owner(self.address).await {
+            Owner::Expected => Ok(()),
+            // If there are too many sockets to find the owner, assume that the owner is not k3s.
+            Owner::Stranger(_) | Owner::Crowded => Err(Probe::Stranger),
+            Owner::Unknown(reason) => {
+                Err(Probe::Unable(format!("cannot tell which user listens on {}: {reason}", self.address).into()))
+            }
+        }
+    }
+}
+
+/// The probe result for a failed connect. No route to another node means that the node is down. No route to loopback is
+/// a fault of this host, not of k3s.
+fn connect_failure(address: SocketAddr, error: &io::Error) -> Probe {
+    match error.kind() {
+        ErrorKind::ConnectionRefused => Probe::Refused,
+        ErrorKind::TimedOut => Probe::TimedOut,
+        ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable if !address.ip().is_loopback() => Probe::TimedOut,
+        _ => Probe::Unable(format!("{address}: {error}").into()),
+    }
+}
+
+/// An open connection, with the CA and credential that were used to open it.
+struct Held {
+    http: Connection,
+    identity: Option<Arc<Identity>>,
+    until: Timestamp,
+    leaf_ends: Option<u64>,
+}
+
+impl Held {
+    async fn new<T>(stream: T, identity: Option<Arc<Identity>>, leaf_ends: Option<u64>) -> Result<Self, Probe>
+    where
+        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let http = Connection::open(stream, HEAD_MAX).await;
+        let http = http.map_err(|error| Probe::Unable(format!("HTTP handshake failed: {error}").into()))?;
+        Ok(Self { http, identity, until: clock::now() + HOLD_MAX, leaf_ends })
+    }
+
+    fn serves(&self, identity: Option<&Arc<Identity>>) -> bool {
+        let same = match (&self.identity, identity) {
+            (None, None) => true,
+            (Some(ours), Some(wanted)) => Arc::ptr_eq(ours, wanted),
+            _ => false,
+        };
+        let in_time = self.leaf_ends.is_none_or(|end| clock::unix().as_secs() <= end) && clock::now() < self.until;
+        same && in_time && !self.http.is_closed()
+    }
+
+    /// Sends one request. Also returns whether the connection can be reused.
+    async fn ask(&mut self, request: Request<String>, keep: usize, end: Instant) -> Result<(Response, bool), Failed> {
+        let asking = async {
+            self.http.ready().await?;
+            self.http.send(request).await
+        };
+        let response = match timeout_at(end, asking).await {
+            Err(_) => return Err(Failed::TimedOut),
+            Ok(Err(error)) if error.is_parse() => return Err(Failed::NotHttp),
+            Ok(Err(error)) => return Err(Failed::Closed(self.rejection(&error, end).await)),
+            Ok(Ok(response)) => response,
+        };
+        let code = response.status().as_u16();
+        let (mut body, ended) = read_body(response.into_body(), keep.max(DRAIN_MAX), end).await;
+        let whole = ended && body.len() <= keep;
+        body.truncate(keep);
+        // After status 101 (Switching Protocols) the connection no longer carries HTTP, so it cannot be reused.
+        Ok((Response { code, body, whole }, ended && code >= 200))
+    }
+
+    /// Looks for a TLS alert that rejects our certificate, both in `error` and in the connection task's error.
+    async fn rejection(&mut self, error: &hyper::Error, end: Instant) -> Option<ProbeError> {
+        let identity = self.identity.clone()?;
+        if let Some(reason) = identity.rejection(error) {
+            return Some(reason);
+        }
+        identity.rejection(&timeout_at(end, self.http.closed()).await.ok()??)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_to_which_there_is_no_route_counts_as_failing() {
+        let probe = |address: &str, kind: ErrorKind| connect_failure(address.parse().unwrap(), &kind.into());
+        for kind in [ErrorKind::HostUnreachable, ErrorKind::NetworkUnreachable] {
+            assert!(probe("10.0.0.2:6443", kind).fails(), "{kind}: another server is down");
+            assert!(matches!(probe("127.0.0.1:6443", kind), Probe::Unable(_)), "{kind}: a restart cannot fix that");
+        }
+        assert!(matches!(probe("10.0.0.2:6443", ErrorKind::PermissionDenied), Probe::Unable(_)));
+    }
+}

@@ -1,0 +1,238 @@
+//! Finds the owner of a listening loopback socket in `/proc/net/tcp` and `tcp6`.
+//!
+//! Neither a plain HTTP response nor a timeout identifies the server, but the kernel knows the listener's uid. Like the
+//! kernel, this module prefers a socket bound to the exact address, then the IPv4 wildcard, then the IPv6 wildcard.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+use zeta_bft_net::socket_table::{self, State};
+
+/// Maximum bytes read from a kernel socket table such as `/proc/net/tcp`. Listening sockets come first, so normally
+/// only a few lines are read. But any local user can open tens of thousands of them, and the wanted one may be the
+/// last, so the limit is high.
+const TABLE_MAX: u64 = 16 * 1024 * 1024;
+
+/// The owner of a listening socket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Owner {
+    Expected,
+    /// Another user, with this uid.
+    Stranger(u32),
+    /// The owner is unknown, because the socket table has too many listeners to search.
+    Crowded,
+    /// The kernel's socket tables could not be read, or do not list the socket.
+    Unknown(String),
+}
+
+/// Looks up the owners of listening sockets. Cheap to clone.
+///
+/// With very many listeners, reading the table takes seconds. So it is read on a blocking thread, and a new read waits
+/// for the previous one to finish, even if that read's caller has timed out.
+#[derive(Clone, Debug)]
+pub(crate) struct Listeners {
+    uid: u32,
+    net: PathBuf,
+    turn: Arc<Semaphore>,
+}
+
+impl Listeners {
+    /// Creates a lookup that expects the user `uid` to own the listeners.
+    pub(crate) fn of(uid: u32) -> Self {
+        Self { uid, net: "/proc/self/net".into(), turn: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// Checks which user owns the socket that listens at this loopback address.
+    pub(crate) async fn owner(&self, address: SocketAddr) -> Owner {
+        let turn = Arc::clone(&self.turn).acquire_owned().await.expect("the semaphore is never closed");
+        let net = self.net.clone();
+        let reading = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            holders(&net, address)
+        });
+        match reading.await.map_err(io::Error::other).flatten() {
+            Ok(holders) => judge(&holders, self.uid),
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Owner::Crowded,
+            Err(error) => Owner::Unknown(format!("{}: {error}", self.net.display())),
+        }
+    }
+}
+
+/// The uids of the sockets that would accept a connection to `address`; empty if nothing listens. `net` holds a network
+/// namespace's tables: `/proc/self/net` or `/proc/PID/net`.
+///
+/// # Errors
+/// [`io::ErrorKind::FileTooLarge`] if there are too many listeners to search.
+pub fn holders(net: &Path, address: SocketAddr) -> io::Result<Vec<u32>> {
+    let table = |name: &str| -> io::Result<Vec<(IpAddr, u32)>> {
+        let file = File::open(net.join(name))?;
+        listeners(BufReader::with_capacity(64 * 1024, file), address.port(), TABLE_MAX)
+    };
+    let mut found = table("tcp")?;
+    // Ignore a missing or oversized `tcp6` table. A kernel without IPv6 has none, and for an IPv4 connection the kernel
+    // prefers the sockets in `tcp` anyway.
+    // A socket with the exact address settles it, which saves the kernel a second scan of its whole hash table.
+    if found.iter().all(|(local, _)| *local != address.ip()) {
+        found.extend(table("tcp6").unwrap_or_default());
+    }
+    Ok(reached(&found, address.ip()))
+}
+
+fn judge(holders: &[u32], uid: u32) -> Owner {
+    match holders {
+        [] => Owner::Unknown("the kernel lists no such socket".to_owned()),
+        some => some.iter().find(|owner| **owner != uid).map_or(Owner::Expected, |owner| Owner::Stranger(*owner)),
+    }
+}
+
+fn reached(found: &[(IpAddr, u32)], ip: IpAddr) -> Vec<u32> {
+    let ranks: [&dyn Fn(IpAddr) -> bool; 3] = [
+        &|local| local.to_canonical() == ip.to_canonical(),
+        &|local| ip.is_ipv4() && local == IpAddr::V4([0; 4].into()),
+        &|local| local == IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+    ];
+    let owners = ranks.map(|fits| found.iter().filter(|(local, _)| fits(*local)).map(|(_, uid)| *uid).collect());
+    owners.into_iter().find(|owners: &Vec<u32>| !owners.is_empty()).unwrap_or_default()
+}
+
+/// The address and uid of each listener on `port`. Fails with `FileTooLarge` after `most` bytes.
+fn listeners(table: impl BufRead, port: u16, most: u64) -> io::Result<Vec<(IpAddr, u32)>> {
+    let mut found = Vec::new();
+    let mut left = most;
+    for line in table.lines().skip(1) {
+        let line = line?;
+        left = left.checked_sub(line.len() as u64 + 1).ok_or(io::ErrorKind::FileTooLarge)?;
+        let Some(socket) = socket_table::parse(&line) else { continue };
+        if socket.state != State::Listen {
+            break;
+        }
+        if socket.local_address.port() == port {
+            found.push((socket.local_address.ip(), socket.uid));
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::probes::endpoint::Endpoint;
+    use crate::probes::request;
+    use crate::probes::sample::Probe;
+    use std::time::Duration;
+
+    const LISTEN: &str = "0A";
+    const HEAD: &str =
+        "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n";
+
+    fn line(local: &str, state: &str, uid: u32) -> String {
+        format!(
+            "   0: {local} 00000000:0000 {state} 00000000:00000000 00:00000000 00000000  {uid:4}        0 26139 1\n"
+        )
+    }
+
+    #[tokio::test]
+    async fn a_listeners_owner_is_read_from_the_kernel() {
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = socket.local_addr().unwrap();
+        let me = rustix::process::getuid().as_raw();
+        assert_eq!(Listeners::of(me).owner(address).await, Owner::Expected);
+        assert_eq!(Listeners::of(me + 1).owner(address).await, Owner::Stranger(me));
+        drop(socket);
+        assert!(matches!(Listeners::of(me).owner(address).await, Owner::Unknown(_)));
+    }
+
+    /// Uses a pipe that never ends in place of `/proc/net/tcp`, to simulate a slow read of 100,000 listeners.
+    #[tokio::test]
+    async fn a_slow_socket_table_neither_blocks_a_probe_nor_verifies_the_listener() {
+        let short = Duration::from_millis(300);
+        let patient = Duration::from_secs(10);
+        let net = tempfile::tempdir().unwrap();
+        let table = net.path().join("tcp");
+        let mode = rustix::fs::Mode::from_raw_mode(0o600);
+        rustix::fs::mknodat(rustix::fs::CWD, &table, rustix::fs::FileType::Fifo, mode, 0).unwrap();
+        // Keep the pipe open for writing, so that reads from it block.
+        let endless = std::fs::File::options().read(true).write(true).open(&table).unwrap();
+        let me = rustix::process::getuid().as_raw();
+        let listeners = Listeners { net: net.path().to_owned(), ..Listeners::of(me) };
+        // This listener accepts connections and never responds.
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = Endpoint::new(silent.local_addr().unwrap(), Some(listeners.clone()), patient);
+        for _ in 0..3 {
+            assert_eq!(request::http(Some(&endpoint), "/healthz", short).await, Probe::Stranger);
+            assert_eq!(listeners.turn.available_permits(), 0, "only the first read is running");
+        }
+        std::fs::remove_file(&table).unwrap();
+        std::fs::copy("/proc/self/net/tcp", &table).unwrap();
+        drop(endless);
+        assert_eq!(listeners.owner(silent.local_addr().unwrap()).await, Owner::Expected);
+        assert_eq!(request::http(Some(&endpoint), "/healthz", short).await, Probe::TimedOut);
+    }
+
+    #[test]
+    fn listeners_can_be_looked_up_in_a_given_process_namespace() {
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = socket.local_addr().unwrap();
+        let me = rustix::process::getuid().as_raw();
+        let net = format!("/proc/{}/net", std::process::id());
+        assert_eq!(holders(Path::new(&net), address).unwrap(), [me]);
+        drop(socket);
+        assert_eq!(holders(Path::new(&net), address).unwrap(), [0_u32; 0]);
+        assert!(holders(Path::new("/proc/0/net"), address).is_err());
+    }
+
+    #[test]
+    fn an_exact_bind_takes_precedence_over_a_wildcard() {
+        let [loopback, any4] = [[127, 0, 0, 1], [0; 4]].map(IpAddr::from);
+        let any6 = IpAddr::from(Ipv6Addr::UNSPECIFIED);
+        assert_eq!(judge(&reached(&[(any4, 0), (loopback, 7)], loopback), 0), Owner::Stranger(7));
+        assert_eq!(judge(&reached(&[(any4, 7), (loopback, 0)], loopback), 0), Owner::Expected);
+        assert_eq!(judge(&reached(&[(any6, 7), (any4, 0)], loopback), 0), Owner::Expected);
+        assert_eq!(judge(&reached(&[(any6, 0)], loopback), 0), Owner::Expected);
+        assert_eq!(judge(&reached(&[(loopback, 0), (loopback, 7)], loopback), 0), Owner::Stranger(7));
+        let mapped = "127.0.0.1".parse::<std::net::Ipv4Addr>().unwrap().to_ipv6_mapped().into();
+        assert_eq!(judge(&reached(&[(mapped, 7), (any4, 0)], loopback), 0), Owner::Stranger(7));
+        assert!(matches!(judge(&reached(&[(any4, 0)], Ipv6Addr::LOCALHOST.into()), 0), Owner::Unknown(_)));
+    }
+
+    #[test]
+    fn the_listener_lookup_ignores_established_connections_and_other_ports() {
+        let native = |bytes: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(bytes));
+        let local = native([127, 0, 0, 1]);
+        let at = |port: &str| format!("{local}:{port}");
+        let table = format!(
+            "{HEAD}{}{}{}",
+            line(&at("1F90"), LISTEN, 5),
+            line(&at("192B"), LISTEN, 0),
+            line(&at("192B"), "01", 7)
+        );
+        assert_eq!(listeners(table.as_bytes(), 6443, TABLE_MAX).unwrap(), [([127, 0, 0, 1].into(), 0)]);
+        for damaged in ["", "\n\n", "x", "h\n 0: zz:192B a 0A b c d 0\n", "h\n 0: 0100007F 0 0A\n"] {
+            assert!(listeners(damaged.as_bytes(), 6443, TABLE_MAX).unwrap().is_empty());
+        }
+    }
+
+    #[test]
+    fn a_damaged_line_hides_no_listener_and_nothing_after_the_first_connection_is_read() {
+        let local = format!("{:08X}:192B", u32::from_ne_bytes([127, 0, 0, 1]));
+        let start = [HEAD, &line("zz:192B", LISTEN, 0), &line(&local, LISTEN, 7), &line(&local, "01", 0)].concat();
+        let table = start.clone() + &line(&local, "01", 0);
+
+        assert_eq!(listeners(table.as_bytes(), 6443, start.len() as u64).unwrap(), [([127, 0, 0, 1].into(), 7)]);
+    }
+
+    #[test]
+    fn a_large_socket_table_is_searched_and_an_oversized_one_is_an_error() {
+        let local = |n: u32| format!("{:08X}:2808", u32::from_ne_bytes([127, 1, (n >> 8) as u8, n as u8]));
+        let crowd = |many: u32| (0..many).map(|n| line(&local(n), LISTEN, 1000)).collect::<String>();
+        let own = line(&format!("{:08X}:2808", u32::from_ne_bytes([127, 0, 0, 1])), LISTEN, 0);
+        let table = format!("{HEAD}{}{own}", crowd(60_000));
+        let found = listeners(table.as_bytes(), 0x2808, TABLE_MAX).unwrap();
+        assert_eq!(judge(&reached(&found, [127, 0, 0, 1].into()), 0), Owner::Expected);
+        let refused = listeners(table.as_bytes(), 0x2808, 1024 * 1024).unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::FileTooLarge);
+    }
+}

@@ -1,0 +1,70 @@
+//! Reads the conditions of this node's Kubernetes Node object.
+
+use serde::Deserialize;
+use zeta_bft_untrusted as untrusted;
+
+/// The maximum number of Kubernetes node conditions that are kept, not counting `Ready`.
+const MAX_CONDITIONS: usize = 32;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Condition {
+    /// The condition's `type`, such as `DiskPressure`. Untrusted text.
+    pub kind: String,
+    /// `None` for `Unknown`, which the control plane sets when the kubelet has stopped reporting.
+    pub status: Option<bool>,
+    /// The condition's message from Kubernetes, which is untrusted text. Empty while the condition reports no problem.
+    pub message: String,
+}
+
+impl std::fmt::Display for Condition {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}={}", self.kind, self.status.map_or("Unknown", |is| if is { "True" } else { "False" }))
+    }
+}
+
+/// The conditions of a Node object, Ready first. `None` if the text is not a Node object with conditions.
+pub(crate) fn conditions(object: &[u8]) -> Option<Vec<Condition>> {
+    #[derive(Deserialize)]
+    struct Node {
+        status: Status,
+    }
+
+    #[derive(Deserialize)]
+    struct Status {
+        conditions: Vec<Listed>,
+    }
+
+    #[derive(Deserialize)]
+    struct Listed {
+        r#type: String,
+        status: String,
+        message: Option<String>,
+    }
+
+    let mut listed = serde_json::from_slice::<Node>(object).ok()?.status.conditions;
+    listed.sort_by_key(|condition| condition.r#type != "Ready");
+
+    let read = |Listed { r#type: mut kind, status, message }| {
+        let status = match status.as_str() {
+            "True" => Some(true),
+            "False" => Some(false),
+            "Unknown" => None,
+            _ => return None,
+        };
+        kind.retain(|c| c.is_ascii_graphic());
+        kind.truncate(80);
+        let message = message.filter(|_| status != Some(kind == "Ready"));
+        Some(Condition { kind, status, message: message.as_deref().map(untrusted::line).unwrap_or_default() })
+    };
+
+    Some(listed.into_iter().filter_map(read).take(MAX_CONDITIONS + 1).collect())
+}
+
+pub fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
+    conditions.iter().find(|condition| condition.kind == kind)
+}
+
+/// Whether the node is Ready. `Unknown` counts as not ready.
+pub(crate) fn is_ready(conditions: &[Condition]) -> Option<bool> {
+    find(conditions, "Ready").map(|ready| ready.status == Some(true))
+}

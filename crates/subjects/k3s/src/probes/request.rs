@@ -1,0 +1,128 @@
+//! Turns HTTP responses into [`Probe`] results, and parses their bodies.
+
+use super::endpoint::{self, Endpoint, Get, Response};
+use super::node::{self, Condition};
+use super::sample::{Probe, Sample};
+use super::tls::Identity;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use zeta_bft_untrusted::plain;
+
+/// Maximum bytes read from a health endpoint's body.
+const BODY_MAX: usize = 16 * 1024;
+/// Maximum size of a Kubernetes Node object, in bytes. The object can be large, because it lists up to 50 container
+/// images.
+const NODE_MAX: usize = 1024 * 1024;
+
+/// Probes a health endpoint over TLS.
+pub(crate) async fn https(
+    endpoint: &Endpoint,
+    identity: &Result<Arc<Identity>, String>,
+    path: &str,
+    limit: Duration,
+) -> Probe {
+    match identity {
+        Ok(identity) => seen(endpoint.get(Some(identity), Get { path, keep: BODY_MAX, limit }).await),
+        Err(reason) => Probe::Unable(reason.into()),
+    }
+}
+
+/// Probes a health endpoint without TLS.
+pub(crate) async fn http(endpoint: Option<&Endpoint>, path: &str, limit: Duration) -> Probe {
+    match endpoint {
+        Some(endpoint) => seen(endpoint.get(None, Get { path, keep: BODY_MAX, limit }).await),
+        None => Probe::Off,
+    }
+}
+
+/// Probes a health endpoint on an open stream, without TLS.
+pub async fn probe_over<T>(stream: T, path: &str, limit: Duration) -> Probe
+where
+    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    seen(endpoint::ask_over(stream, Get { path, keep: BODY_MAX, limit }).await)
+}
+
+fn seen(answer: Result<Response, Probe>) -> Probe {
+    match answer {
+        Ok(Response { code, body, .. }) => Probe::Status { code, said: said(&body) },
+        Err(probe) => probe,
+    }
+}
+
+/// Prepares a response body for display: removes control characters and cuts it to [`Sample::SAID_MAX`] bytes. If the
+/// body is too long, the lines of passing checks are dropped first.
+fn said(body: &[u8]) -> String {
+    let mut text = plain(&String::from_utf8_lossy(body)).trim().to_owned();
+    if text.len() > Sample::SAID_MAX {
+        text = text.lines().filter(|line| !line.starts_with("[+]")).collect::<Vec<_>>().join("\n");
+    }
+    text.truncate(text.floor_char_boundary(Sample::SAID_MAX));
+    text
+}
+
+/// Requests a Node object. Returns the result of the query, and the conditions if the response has any.
+pub(crate) async fn node(
+    endpoint: &Endpoint,
+    identity: &Result<Arc<Identity>, String>,
+    node: &str,
+    limit: Duration,
+) -> (Probe, Option<Vec<Condition>>) {
+    let identity = match identity {
+        Ok(identity) => identity,
+        Err(reason) => return (Probe::Unable(reason.into()), None),
+    };
+    let path = format!("/api/v1/nodes/{node}");
+    match endpoint.get(Some(identity), Get { path: &path, keep: NODE_MAX, limit }).await {
+        Ok(Response { code, body, whole }) => {
+            (Probe::Status { code, said: String::new() }, node::conditions(&body).filter(|_| code == 200 && whole))
+        }
+        Err(probe) => (probe, None),
+    }
+}
+
+/// The Ready condition of a Node object. `Unknown`, which means that the kubelet has stopped reporting, counts as not
+/// ready.
+pub fn ready_condition(object: &[u8]) -> Option<bool> {
+    node::is_ready(&node::conditions(object)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn a_nodes_ready_condition_is_read_among_others() {
+        let node = |status: &str| {
+            format!(
+                r#"{{"kind":"Node","status":{{"conditions":[{{"type":"DiskPressure","status":"False"}},
+                {{"type":"Ready","status":"{status}","reason":"x"}}],"images":[{{"names":["a"]}}]}}}}"#
+            )
+        };
+        assert_eq!(ready_condition(node("True").as_bytes()), Some(true));
+        assert_eq!(ready_condition(node("False").as_bytes()), Some(false));
+        assert_eq!(ready_condition(node("Unknown").as_bytes()), Some(false));
+        assert_eq!(ready_condition(node("perhaps").as_bytes()), None);
+        assert_eq!(ready_condition(br#"{"kind":"Status","status":"Failure","code":403}"#), None);
+        assert_eq!(ready_condition(br#"{"status":{"conditions":[]}}"#), None);
+    }
+
+    #[test]
+    fn a_long_body_keeps_its_failed_checks() {
+        let well: String = (0..200).map(|n| format!("[+]poststarthook/start-{n} ok\n")).collect();
+        let said = said(format!("{well}[-]etcd failed: reason withheld\nreadyz check failed\n").as_bytes());
+        assert_eq!(said, "[-]etcd failed: reason withheld\nreadyz check failed");
+    }
+
+    proptest! {
+        #[test]
+        fn any_body_becomes_short_and_printable(body in proptest::collection::vec(any::<u8>(), 0..8192)) {
+            let said = said(&body);
+            prop_assert!(said.len() <= Sample::SAID_MAX);
+            prop_assert!(!said.chars().any(|c| c.is_control() && c != '\n' && c != '\r'));
+            let _ = ready_condition(&body);
+        }
+    }
+}

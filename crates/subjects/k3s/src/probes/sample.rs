@@ -1,0 +1,252 @@
+//! The probe results and host facts that an agent collects about k3s at one moment.
+
+pub mod check;
+pub(crate) mod service_outage;
+
+use super::flannel::LostLink;
+use super::node::Condition;
+use super::pressure::Level;
+use crate::collector::certificates::Certificate;
+use crate::collector::etcd_files::Survey;
+use crate::collector::files::Mount;
+use crate::collector::report::containerd::{Failure, Fault, Runtime, State};
+use crate::log::RunLog;
+use crate::log::fatal::Fatal;
+use crate::settings::rules::words::Port;
+use service_outage::ServiceOutage;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+use zeta_bft_core::protocol::cpu::Kept;
+use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
+
+/// Why the agent could not run a probe.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProbeError {
+    #[error("the API server rejects our client certificate: {0:?}")]
+    CertificateRejected(rustls::AlertDescription),
+    /// The connection was reset after the client certificate was sent.
+    #[error("the connection was reset, possibly because of our client certificate")]
+    ConnectionReset,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl<T: Into<String>> From<T> for ProbeError {
+    fn from(why: T) -> Self {
+        Self::Other(why.into())
+    }
+}
+
+/// Shows the message, because agents sign a digest of a sample's `Debug` text.
+impl std::fmt::Debug for ProbeError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?}", self.to_string())
+    }
+}
+
+/// The result of probing one health endpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Probe {
+    /// Not probed: the role has no such port, or the probe is disabled.
+    Off,
+    /// The server responded. `code` decides whether the probe passed; the body can name the failed checks.
+    Status {
+        code: u16,
+        /// The response body, cut to [`Sample::SAID_MAX`] bytes.
+        said: String,
+    },
+    /// The port refuses connections.
+    Refused,
+    /// No response within the time limit, or a verified server closed the connection without one.
+    TimedOut,
+    /// The listener is not verified as k3s: the pinned CA rejects it, it does not speak TLS, or another user owns its
+    /// socket. An expired certificate also gives this result, and is then listed in [`Sample::certificates`].
+    Stranger,
+    /// The agent could not run the probe, for example for lack of a CA file, a credential or a file descriptor.
+    Unable(ProbeError),
+}
+
+impl Probe {
+    pub fn is_ok(&self) -> bool {
+        matches!(self, Self::Status { code: 200, .. })
+    }
+
+    /// Whether the server passed the identity check and responded, with any HTTP status.
+    pub fn answers(&self) -> bool {
+        matches!(self, Self::Status { .. })
+    }
+
+    /// Whether the result shows a fault: a 5xx status, a refused connection or a timeout.
+    pub fn fails(&self) -> bool {
+        match self {
+            Self::Status { code, .. } => *code >= 500,
+            Self::Refused | Self::TimedOut => true,
+            Self::Off | Self::Stranger | Self::Unable(_) => false,
+        }
+    }
+}
+
+/// Evidence that a worker has lost contact with the control plane, although a server can be reached from its host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CutOff {
+    /// A server that answered a direct request, while the same request failed through the worker's load balancer.
+    /// `None` for the other kind of evidence: the kubelet runs, but the node's Ready condition is `Unknown`.
+    pub server: Option<SocketAddr>,
+    /// How long this evidence has been present without interruption.
+    pub lasted: Duration,
+}
+
+impl ServiceOutage {
+    /// Whether k3s's own kube-proxy has the job. Cilium can answer on its health port, but has no `/livez` there.
+    pub(crate) fn is_kube_proxys(&self, sample: &Sample) -> bool {
+        if self.has_cilium { sample.kube_proxy.is_ok() } else { sample.kube_proxy.answers() }
+    }
+}
+
+/// One sample of k3s: probe results and facts about the host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sample {
+    /// When the sample was completed.
+    pub at: Timestamp,
+    /// The sampled invocation of k3s. `None` if it is unknown or k3s restarted during the sample, which makes the
+    /// sample unusable.
+    pub run: Option<Incarnation>,
+    /// How long the unit had been starting or running.
+    pub age: Option<Duration>,
+    /// `https://…:6443/ping`: whether the k3s supervisor responds.
+    pub ping: Probe,
+    /// `https://…:6443/livez`, without the datastore's check: whether the API server itself is alive.
+    pub livez: Probe,
+    /// `https://…:6443/readyz`. Its body names the checks that fail: `[-]etcd failed: …`, and so on.
+    pub readyz: Probe,
+    /// The result of probing the kubelet at `http://127.0.0.1:10248/healthz`.
+    pub kubelet: Probe,
+    /// The result of probing kube-proxy at `http://127.0.0.1:10256/livez`.
+    pub kube_proxy: Probe,
+    /// The Ready condition of this node's Kubernetes Node object.
+    pub node_ready: Option<bool>,
+    pub certificates: Vec<Certificate>,
+    /// Key and certificate files in k3s's `agent` directory that are empty.
+    pub empty_files: Vec<PathBuf>,
+    /// Whether k3s's `agent` directory could be read. If so, `empty_files` is complete.
+    pub keys_seen: bool,
+    pub mounts: Vec<Mount>,
+    /// Whether the kernel considers the clock synchronised; `None` if unknown.
+    pub clock_synchronised: Option<bool>,
+    /// Seconds of Unix time, for comparison with certificate expiry.
+    pub unix: u64,
+    /// The last fatal line in the unit's journal, from the current or an earlier invocation of k3s. Invocations that
+    /// were killed are left out. [`crate::decision::history::History`] decides whether the line still applies.
+    pub fatal: Option<Fatal>,
+    /// Other nodes' API servers: how many gave a result, and how many of those failed. They are probed only if the
+    /// previous sample had a failed probe or a certificate near expiry; otherwise this is `(0, 0)`.
+    pub others: (u32, u32),
+    /// The error lines that the collector reported, and the invocation of k3s that logged them.
+    pub log: Option<(InvocationId, RunLog)>,
+    /// The result of asking an API server for this node's Node object; `None` if no query was made.
+    pub api_query: Option<Probe>,
+    /// One message per conflict between `node.toml` and k3s's own configuration.
+    pub mismatches: Vec<String>,
+    /// Whether the node password file is empty.
+    pub empty_password: bool,
+    /// The conditions of this node's Node object, if it could be read.
+    pub conditions: Option<Vec<Condition>>,
+    /// Free disk space, memory and process ids, if the collector could measure them. No rule reads them.
+    pub levels: Option<Vec<Level>>,
+    /// The state of containerd. `None` if k3s uses another container runtime, or if the collector has not reported on
+    /// this invocation of k3s.
+    pub runtime: Option<Runtime>,
+    pub cut_off: Option<CutOff>,
+    pub lost_link: Option<LostLink>,
+    pub service_outage: Option<ServiceOutage>,
+    /// Why k3s could not run since the previous sample. Set only if both samples had a time-out.
+    pub starved: Option<Kept>,
+    /// What etcd's files show, after k3s has exited because they are damaged.
+    pub etcd: Option<Survey>,
+}
+
+impl Sample {
+    /// Maximum bytes of a response body that are kept.
+    pub const SAID_MAX: usize = 2048;
+
+    pub(crate) fn has_time_out(&self) -> bool {
+        Port::probes(self).map(|(_, probe)| probe).chain(&self.api_query).any(|probe| *probe == Probe::TimedOut)
+            || self.runtime.as_ref().is_some_and(|runtime| runtime.state == State::TimedOut)
+    }
+
+    pub(crate) fn containerd_failure(&self) -> Option<&Failure> {
+        self.runtime.as_ref()?.failure.as_ref()
+    }
+
+    pub(crate) fn missing_pause_image(&self) -> Option<&str> {
+        self.runtime.as_ref()?.missing_pause_image.as_deref()
+    }
+
+    /// Whether containerd is not ready, and has logged why during this invocation of k3s.
+    pub(crate) fn containerd_cannot_start(&self) -> bool {
+        self.containerd_failure().is_some()
+    }
+
+    /// Whether containerd cannot start because `meta.db` or the snapshotter's database is damaged.
+    pub(crate) fn containerd_database_damaged(&self) -> bool {
+        self.containerd_failure().is_some_and(|failure| failure.fault != Fault::Other)
+    }
+
+    /// The errors that k3s logged. `None` if there is no log, or it is from another invocation than the sampled one.
+    pub(crate) fn run_log(&self) -> Option<&RunLog> {
+        let (run, log) = self.log.as_ref()?;
+        (self.run?.invocation == *run).then_some(log)
+    }
+
+    /// The result of the API query, if it failed. A connection that is closed ([`Probe::Stranger`]) or reset
+    /// ([`Probe::Unable`]) during the TLS handshake also counts as failed. A worker's load balancer does that when it
+    /// has no server to forward to.
+    pub(crate) fn failed_query(&self) -> Option<&Probe> {
+        self.api_query.as_ref().filter(|probe| match probe {
+            Probe::Unable(why) => *why == ProbeError::ConnectionReset,
+            probe => probe.fails() || **probe == Probe::Stranger,
+        })
+    }
+
+    /// The answer to the request that shows readiness: `/readyz` or, on a worker, the API query.
+    pub(crate) fn readiness(&self) -> Option<&Probe> {
+        match &self.readyz {
+            Probe::Off => self.api_query.as_ref(),
+            readyz => Some(readyz),
+        }
+    }
+
+    /// Whether the node is not Ready or reaches no API server, whatever its health ports say.
+    pub(crate) fn is_degraded(&self) -> bool {
+        self.node_ready == Some(false) || self.failed_query().is_some()
+    }
+}
+
+impl Port {
+    pub(crate) fn of(self, sample: &Sample) -> &Probe {
+        match self {
+            Self::Ping => &sample.ping,
+            Self::Livez => &sample.livez,
+            Self::Readyz => &sample.readyz,
+            Self::Kubelet => &sample.kubelet,
+            Self::KubeProxy => &sample.kube_proxy,
+        }
+    }
+
+    /// Every probe result in a sample.
+    pub(crate) fn probes(sample: &Sample) -> impl Iterator<Item = (Self, &Probe)> {
+        Self::ALL.iter().map(|port| (*port, port.of(sample)))
+    }
+}
+
+pub(crate) fn shown(probe: &Probe) -> String {
+    match probe {
+        Probe::Off => "is not probed".into(),
+        Probe::Status { code, .. } => format!("returns HTTP {code}"),
+        Probe::Refused => "is refused".into(),
+        Probe::TimedOut => "times out".into(),
+        Probe::Stranger => "gets no answer from a verified k3s".into(),
+        Probe::Unable(why) => format!("cannot be probed: {why}"),
+    }
+}

@@ -1,0 +1,147 @@
+//! Tests the verdict on Services with constructed rounds, on default timings.
+
+use super::*;
+use crate::collector::report::Restartable;
+use crate::decision::classify::tests::bench::{unit, well};
+use crate::decision::classify::{self, Judge, Unit};
+use crate::decision::history::History;
+use crate::decision::restart_trial::{Policy, RestartTrial};
+use crate::settings::Role;
+use crate::settings::config::K3sConfig;
+use crate::settings::rules::words::UnitWord;
+use serde_json::json;
+use zeta_bft_core::protocol::evidence::ExitZero;
+
+fn addresses() -> Addresses {
+    Addresses { cluster: "10.43.0.1:443".parse().unwrap(), endpoints: vec!["192.0.2.1:6443".parse().unwrap()] }
+}
+
+fn passing() -> Round {
+    Round { answer: Some((addresses().cluster, well().ping)), doubt: None, has_cilium: false }
+}
+
+fn failing() -> Round {
+    Round { answer: Some((addresses().cluster, Probe::TimedOut)), ..passing() }
+}
+
+fn with_silent_endpoint() -> Round {
+    Round { doubt: Some(Doubt::Silent(addresses().endpoints[0], addresses())), ..failing() }
+}
+
+/// The first second of each event within 15 minutes.
+#[derive(Debug, Default, PartialEq)]
+struct Events {
+    page: Option<(u64, String)>,
+    restart: Option<u64>,
+    recovery: Option<u64>,
+    notice: Option<u64>,
+}
+
+fn play(kube_proxy: &Probe, passed: Option<IpAddr>, round_at: impl Fn(u64) -> Round) -> Events {
+    let config = K3sConfig::new(Role::Server);
+    let judge = Judge::new(&config);
+    let state = unit(UnitWord::Active);
+    let mut history = History::default();
+    let mut trial = RestartTrial::new(Policy { wait: Duration::from_mins(5), has_fleet: false }, &config);
+    let mut monitor = Monitor::new(config.grace);
+    let mut experience = Experience { service: passed, ..Experience::default() };
+    let mut events = Events::default();
+
+    for second in (0..900).step_by(5) {
+        let mut sample =
+            Sample { at: well().at + Duration::from_secs(second), kube_proxy: kube_proxy.clone(), ..well() };
+        sample.service_outage = monitor.note(&sample, Some(round_at(second)), &mut experience);
+
+        let seen = Unit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
+        let mut finding = judge.finding(sample.at, &sample, seen, &history);
+        let restartable = || Some(Restartable { has_peers: false, is_server: true });
+        trial.apply(&mut finding, judge.table(), &sample, &state, restartable);
+        classify::record(&finding, &mut history, &sample, &state);
+
+        events.restart = events.restart.or(finding.is_votable().then_some(second));
+        events.recovery = events.recovery.or((events.page.is_some() && finding.class.is_none()).then_some(second));
+        events.notice = events.notice.or(monitor.notice(sample.at, config.data(), &BTreeSet::new()).map(|_| second));
+        events.page = events.page.or(finding.page.then_some((second, finding.row)));
+    }
+    events
+}
+
+fn after_a_pass(round_at: impl Fn(u64) -> Round) -> Events {
+    play(&well().kube_proxy, Some(addresses().cluster.ip()), round_at)
+}
+
+#[test]
+fn flushed_rules_page_and_then_get_a_trial_restart() {
+    let events = play(&well().kube_proxy, None, |second| if second < 100 { passing() } else { failing() });
+    let page = Some((170, "services-unreachable".to_owned()));
+    assert_eq!(events, Events { page, restart: Some(460), ..Events::default() });
+}
+
+#[test]
+fn rules_that_kube_proxy_restores_by_itself_do_not_page() {
+    assert_eq!(after_a_pass(|second| if second % 100 < 45 { failing() } else { passing() }), Events::default());
+}
+
+#[test]
+fn a_failure_that_proves_nothing_is_only_listed() {
+    let only_listed = Events { notice: Some(120), ..Events::default() };
+
+    assert_eq!(play(&well().kube_proxy, None, |_| failing()), only_listed);
+    assert_eq!(play(&well().kube_proxy, Some([10, 96, 0, 1].into()), |_| failing()), only_listed);
+    assert_eq!(after_a_pass(|_| with_silent_endpoint()), only_listed);
+    assert_eq!(play(&Probe::Off, None, |_| failing()), Events::default(), "nothing is known to provide Services");
+}
+
+#[test]
+fn a_server_that_fails_during_an_outage_prevents_the_restart_but_does_not_end_the_outage() {
+    let events = after_a_pass(|second| match second {
+        0..100 => failing(),
+        100..800 => with_silent_endpoint(),
+        _ => passing(),
+    });
+    assert_eq!((events.restart, events.recovery), (None, Some(800)));
+}
+
+#[test]
+fn an_outage_outlasts_a_restart_of_the_agent_until_the_probe_passes() {
+    let mut experience = Experience { service: Some(addresses().cluster.ip()), ..Experience::default() };
+    assert!(Monitor::new(Duration::ZERO).note(&well(), Some(failing()), &mut experience).is_some());
+
+    let mut stored: Experience = serde_json::from_value(json!(experience)).unwrap();
+    let mut restarted = Monitor::new(Duration::from_mins(2));
+    let mut is_confirmed = |round| restarted.note(&well(), round, &mut stored).map(|outage| outage.is_confirmed);
+    assert_eq!([None, Some(failing()), Some(passing())].map(&mut is_confirmed), [Some(false), Some(true), None]);
+}
+
+#[test]
+fn a_silent_endpoint_pages_if_it_was_this_hosts_own_address() {
+    let mut monitor = Monitor::new(Duration::ZERO);
+    assert!(monitor.is_undecided(well().at));
+    assert_eq!(monitor.note(&well(), Some(with_silent_endpoint()), &mut Experience::default()), None);
+
+    let pages = |lost: [u8; 4]| monitor.notice(well().at, Path::new("/"), &[lost.into()].into()).unwrap().page;
+    assert_eq!([[192, 0, 2, 1], [192, 0, 2, 9]].map(pages), [true, false]);
+}
+
+#[test]
+fn k3s_is_not_restarted_if_cilium_replaces_kube_proxy() {
+    for health_port in [Probe::Off, Probe::Status { code: 404, said: String::new() }] {
+        let events = play(&health_port, Some(addresses().cluster.ip()), |_| Round { has_cilium: true, ..failing() });
+        let page = Some((70, "services-unreachable-without-kube-proxy".to_owned()));
+        assert_eq!(events, Events { page, ..Events::default() });
+    }
+}
+
+#[test]
+fn the_addresses_are_known_only_with_every_endpoint() {
+    let services = json!({ "items": [{ "spec": { "clusterIP": "10.43.0.1", "ports": [{ "port": 443 }] } }] });
+    let slices = |all: &[&str]| {
+        let endpoints: Vec<_> = all.iter().map(|address| json!({ "addresses": [address] })).collect();
+        json!({ "items": [{ "endpoints": endpoints, "ports": [{ "port": 6443 }] }] })
+    };
+
+    assert_eq!(prober::parse(&services, &slices(&["192.0.2.1"])), Some(addresses()));
+    assert_eq!(addresses().allow_list(), "10.43.0.1 192.0.2.1");
+    assert_eq!(prober::parse(&services, &slices(&["192.0.2.1", "any"])), None);
+    assert_eq!(prober::parse(&services, &slices(&[])), None);
+}

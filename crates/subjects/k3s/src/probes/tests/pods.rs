@@ -1,0 +1,97 @@
+//! Tests the list and watch requests against a scripted API server.
+
+use super::Place;
+use super::authority::Authority;
+use super::server::{Reply, Server, answer};
+use crate::advice::pods::{ReadError, Report, Watcher};
+use crate::probes::Target;
+use std::time::Duration;
+use tokio::sync::watch;
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_host::paths::Paths;
+use zeta_bft_published::warnings::Board;
+
+const EXPIRED: &str = include_str!("../../../../../../tests/fixtures/k3s/pods/expired.jsonl");
+const EMPTY: &str = r#"{"kind":"PodList","metadata":{"resourceVersion":"7"},"items":[]}"#;
+
+/// Watches one namespace until `done` accepts a report.
+async fn until(server: &Server, node: Option<&str>, done: impl Fn(&Report) -> bool) -> Report {
+    until_with(server, node, |target| target, done).await
+}
+
+async fn until_with(
+    server: &Server,
+    node: Option<&str>,
+    change: fn(Target) -> Target,
+    done: impl Fn(&Report) -> bool,
+) -> Report {
+    let place = Place::of(Authority::fixed());
+    let node = node.map(str::to_owned);
+    let target = change(Target { address: server.address, node, identity: place.identity(), is_ready: true });
+    let (_targets, target) = watch::channel(Some(target));
+    let persona = PersonaId::new("otto").unwrap();
+    let subject = SubjectName::new("k3s").unwrap();
+    let board = Board::new(&Paths::below(place.dir.path()), &persona, &subject);
+    let (publish, mut reports) = watch::channel(Report::default());
+    let watching = Watcher::new(&["apps".to_owned()], crate::settings::Role::Agent, target)
+        .run(board, |report| drop(publish.send_replace(report)));
+    tokio::select! {
+        () = watching => unreachable!("the watcher never ends"),
+        () = tokio::time::sleep(Duration::from_secs(60)) => panic!("no such report after {:?}", server.requests()),
+        report = reports.wait_for(done) => report.unwrap().clone(),
+    }
+}
+
+async fn server(script: impl Fn(&str) -> Reply + Send + Sync + 'static) -> Server {
+    Server::tls(&Authority::fixed().leaf(&["127.0.0.1"]), script).await
+}
+
+#[tokio::test]
+async fn a_watch_resumes_at_its_last_event_and_an_expired_one_lists_again() {
+    let server = server(|request| match request.split_once("resourceVersion=").unwrap().1.as_bytes()[0] {
+        b'0' => answer(200, EMPTY),
+        b'7' => answer(200, r#"{"type":"BOOKMARK","object":{"metadata":{"resourceVersion":"8"}}}"#),
+        _ => answer(200, EXPIRED),
+    })
+    .await;
+    let report = until(&server, Some("n1"), |_| server.requests().len() >= 4).await;
+    assert!(report.is_complete && report.unreadable.is_empty(), "{report:?}");
+    for (request, version) in server.requests().iter().zip([0, 7, 8, 0]) {
+        assert!(request.starts_with("GET /api/v1/namespaces/apps/pods?fieldSelector=spec.nodeName%3Dn1,"), "{request}");
+        assert!(request.contains(&format!("resourceVersion={version} ")), "{request}");
+    }
+}
+
+#[tokio::test]
+async fn no_refusal_or_broken_list_looks_like_a_node_without_failing_pods() {
+    let error = async |list: Reply, node: Option<&str>| {
+        let server =
+            server(move |request| if request.contains("watch") { answer(403, "") } else { list.clone() }).await;
+        let mut report = until(&server, node, |report| !report.unreadable.is_empty()).await;
+        assert!(!report.is_complete, "{report:?}");
+        report.unreadable.remove(0).error
+    };
+    let node = Some("n1");
+    let errors = tokio::join!(
+        error(answer(403, ""), node),
+        error(answer(200, EMPTY), node),
+        error(answer(200, EMPTY), None),
+        error(answer(401, ""), node),
+        error(answer(200, &EMPTY[..EMPTY.len() - 2]), node),
+        error(answer(200, r#"{"kind":"Status","metadata":{}}"#), node),
+    );
+    use ReadError::{Credential, Forbidden, NoNodeName, Response};
+    assert!(
+        matches!(errors, (Forbidden, Forbidden, NoNodeName, Credential(_), Response(_), Response(_))),
+        "{errors:?}"
+    );
+}
+
+#[tokio::test]
+async fn http_403_from_an_api_server_that_is_not_ready_is_no_missing_right() {
+    let server = server(|_| answer(403, "")).await;
+    let starting = |target| Target { is_ready: false, ..target };
+
+    let report = until_with(&server, Some("n1"), starting, |report| !report.unreadable.is_empty()).await;
+    assert_eq!(report.unreadable[0].error, ReadError::NotReady);
+}

@@ -1,0 +1,296 @@
+//! TLS for the k3s probes: the pinned CA and the client credential, reloaded when their files change.
+//!
+//! * [`Identity::connect`] is the only way to reach a server. Its certificate must chain to the pinned CA, name the address
+//!   (or `localhost` on loopback) and be unexpired, and the server must hold the key.
+//! * An expired but otherwise valid certificate gets its own error, to distinguish it from an unknown server. The
+//!   handshake continues until the server has proved that it holds the private key, but no request is sent.
+//! * Changes are detected with `stat`. An unreadable or invalid file stops the probes; an older CA or credential is never
+//!   used in its place.
+
+use super::sample::ProbeError;
+use crate::collector::certificates::{self, Certificate};
+use crate::collector::stamp::Stamp;
+use crate::settings::{Credential, K3sSettings};
+use hyper::header::HeaderValue;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::{AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use zeroize::Zeroizing;
+use zeta_bft_host::files::read_regular;
+
+/// Maximum size of a CA, certificate, key or token file, in bytes.
+const FILE_MAX: u64 = 256 * 1024;
+/// Maximum length of a bearer token, in bytes.
+const TOKEN_MAX: usize = 16 * 1024;
+
+/// A loaded CA and credential.
+pub(crate) struct Identity {
+    config: Arc<ClientConfig>,
+    /// The value of the `Authorization` header.
+    pub(crate) bearer: Option<HeaderValue>,
+    /// The certificates of the CA file.
+    pub(crate) authorities: Vec<Certificate>,
+    /// Whether the credential is a client certificate.
+    has_certificate: bool,
+    /// When the client certificate expires, in seconds of Unix time.
+    pub(crate) expires: Option<u64>,
+}
+
+/// Why a TLS connection cannot be used.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The server's identity could not be verified. Contains its certificate if the only problem is that it has
+    /// expired.
+    Stranger(Option<Certificate>),
+    /// The server rejects our credential.
+    Rejected(ProbeError),
+}
+
+impl Identity {
+    /// Performs the handshake and verifies the server. Returns the stream and the server's certificate.
+    pub(crate) async fn connect(
+        &self,
+        tcp: TcpStream,
+        address: SocketAddr,
+    ) -> Result<(TlsStream<TcpStream>, Certificate), Refusal> {
+        let name = ServerName::IpAddress(address.ip().into());
+        let refusal = |error: io::Error| self.rejection(&error).map_or(Refusal::Stranger(None), Refusal::Rejected);
+        let stream = TlsConnector::from(Arc::clone(&self.config)).connect(name, tcp).await.map_err(refusal)?;
+        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let leaf = shown.and_then(|leaf| certificates::read(leaf, &format!("https://{address}")));
+        match leaf {
+            None => Err(Refusal::Stranger(None)),
+            Some(leaf) if leaf.not_after < zeta_bft_host::clock::unix().as_secs() => Err(Refusal::Stranger(Some(leaf))),
+            Some(leaf) => Ok((stream, leaf)),
+        }
+    }
+
+    /// Returns the reason if `error` shows that the server rejected our client certificate, or required one that we
+    /// lack.
+    ///
+    /// The server sends a TLS alert, but a TCP reset can arrive first. So if we presented a certificate, a reset also
+    /// counts as a rejection, not as a server fault.
+    pub(crate) fn rejection(&self, error: &(dyn std::error::Error + 'static)) -> Option<ProbeError> {
+        let mut source = Some(error);
+        while let Some(error) = source {
+            if let Some(rustls::Error::AlertReceived(alert)) = error.downcast_ref() {
+                return concerns_our_certificate(*alert).then_some(ProbeError::CertificateRejected(*alert));
+            }
+            let io = error.downcast_ref::<io::Error>();
+            let reset = [io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe];
+            if self.has_certificate && io.is_some_and(|io| reset.contains(&io.kind())) {
+                return Some(ProbeError::ConnectionReset);
+            }
+            // Use `get_ref` to reach the error inside an `io::Error`, because `io::Error::source` skips it.
+            let inner = io.and_then(io::Error::get_ref).map(|inner| inner as &(dyn std::error::Error + 'static));
+            source = inner.or_else(|| error.source());
+        }
+        None
+    }
+}
+
+/// Whether a TLS alert from the server concerns our client certificate.
+fn concerns_our_certificate(alert: AlertDescription) -> bool {
+    use AlertDescription as Alert;
+    matches!(
+        alert,
+        Alert::BadCertificate
+            | Alert::UnsupportedCertificate
+            | Alert::CertificateRevoked
+            | Alert::CertificateExpired
+            | Alert::CertificateUnknown
+            | Alert::UnknownCA
+            | Alert::AccessDenied
+            | Alert::DecryptError
+            | Alert::CertificateRequired
+    )
+}
+
+/// The pinned CA and the client credential, reloaded when their files change.
+pub(crate) struct Pins {
+    ca: PathBuf,
+    credential: Credential,
+    stamps: Vec<Option<Stamp>>,
+    current: Result<Arc<Identity>, String>,
+}
+
+impl Pins {
+    pub(crate) fn new(settings: &K3sSettings) -> Self {
+        Self {
+            ca: settings.ca.clone(),
+            credential: settings.credential.clone(),
+            stamps: Vec::new(),
+            current: Err("the CA file has not been read yet".to_owned()),
+        }
+    }
+
+    /// The current identity, reloaded if a file changed. Blocks on the file system. The error is a message for the
+    /// operator.
+    pub(crate) fn refresh(&mut self) -> Result<Arc<Identity>, String> {
+        // Read the files' metadata before their content, so that a file that changes in between is reloaded next time.
+        let stamps: Vec<_> = self.files().into_iter().map(|file| Stamp::of(file).ok()).collect();
+        if self.current.is_err() || stamps != self.stamps {
+            self.current = self.read().map(Arc::new);
+            self.stamps = stamps;
+        }
+        self.current.clone()
+    }
+
+    fn files(&self) -> Vec<&Path> {
+        let mut files = vec![self.ca.as_path()];
+        match &self.credential {
+            Credential::Nobody => {}
+            Credential::Token { file } => files.push(file),
+            Credential::Certificate { certificate, key } => files.extend([certificate.as_path(), key]),
+        }
+        files
+    }
+
+    fn read(&self) -> Result<Identity, String> {
+        let ca = bytes(&self.ca)?;
+        let mut roots = RootCertStore::empty();
+        for root in sections::<CertificateDer<'_>>(&ca, &self.ca)? {
+            roots.add(root).map_err(|error| file_error(&self.ca, &error))?;
+        }
+        if roots.is_empty() {
+            return Err(file_error(&self.ca, &"the file contains no certificate"));
+        }
+
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build();
+        let verifier = PinnedVerifier(webpki.map_err(|error| file_error(&self.ca, &error))?);
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
+            .map_err(|error| file_error(&self.ca, &error))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+
+        let mut bearer = None;
+        let mut expires = None;
+        let mut config = match &self.credential {
+            Credential::Nobody => builder.with_no_client_auth(),
+            Credential::Token { file } => {
+                bearer = Some(token(file)?);
+                builder.with_no_client_auth()
+            }
+            Credential::Certificate { certificate, key } => {
+                let pem = bytes(certificate)?;
+                expires = certificates::validity_of(&pem).map(|validity| validity.end);
+                let chain = sections(&pem, certificate)?;
+                let secret = PrivateKeyDer::from_pem_slice(&bytes(key)?).map_err(|error| file_error(key, &error))?;
+                builder.with_client_auth_cert(chain, secret).map_err(|error| file_error(certificate, &error))?
+            }
+        };
+
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        // Disable session resumption, because a resumed session would skip verifying the server's current certificate.
+        config.resumption = Resumption::disabled();
+
+        let authorities = certificates::read_pem(&ca, &self.ca.display().to_string());
+        let has_certificate = matches!(self.credential, Credential::Certificate { .. });
+        Ok(Identity { config: Arc::new(config), bearer, authorities, has_certificate, expires })
+    }
+}
+
+fn file_error(path: &Path, error: &dyn std::fmt::Display) -> String {
+    format!("{}: {error}; check that the agents can read it and that it is PEM", path.display())
+}
+
+fn bytes(path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
+    read_regular(path, FILE_MAX).map(Zeroizing::new).map_err(|error| file_error(path, &error))
+}
+
+fn sections<'a, T: rustls::pki_types::pem::PemObject + 'a>(pem: &'a [u8], path: &Path) -> Result<Vec<T>, String> {
+    T::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|error| file_error(path, &error))
+}
+
+fn token(path: &Path) -> Result<HeaderValue, String> {
+    let bytes = bytes(path)?;
+    let text = bytes.trim_ascii();
+    if text.is_empty() || text.len() > TOKEN_MAX || !text.iter().all(u8::is_ascii_graphic) {
+        return Err(format!("{}: the token must be one line of 1 to {TOKEN_MAX} visible characters", path.display()));
+    }
+    let line = Zeroizing::new([b"Bearer ".as_slice(), text].concat());
+    let mut value = HeaderValue::from_bytes(&line).map_err(|error| file_error(path, &error))?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+/// Verifies a server against the pinned CA only, for its address or `localhost`.
+///
+/// An expired but otherwise valid certificate passes, so that the handshake continues and proves that the server holds
+/// the key. [`Identity::connect`] rejects the expired certificate afterwards. Keep this type private, because any other
+/// caller would lack that check.
+#[derive(Debug)]
+struct PinnedVerifier(Arc<WebPkiServerVerifier>);
+
+impl ServerCertVerifier for PinnedVerifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let at = |now| match self.0.verify_server_cert(leaf, intermediates, name, ocsp, now) {
+            Err(rustls::Error::InvalidCertificate(
+                error @ (CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. }),
+            )) if is_loopback(name) => {
+                let localhost = ServerName::try_from("localhost").expect("`localhost` is a host name");
+                let result = self.0.verify_server_cert(leaf, intermediates, &localhost, ocsp, now);
+                result.map_err(|_| rustls::Error::InvalidCertificate(error))
+            }
+            result => result,
+        };
+
+        match at(now) {
+            Err(
+                expired @ rustls::Error::InvalidCertificate(
+                    CertificateError::Expired | CertificateError::ExpiredContext { .. },
+                ),
+            ) => {
+                let end =
+                    certificates::read(leaf, "").map(|leaf| Duration::from_secs(leaf.not_after)).ok_or(expired)?;
+                at(UnixTime::since_unix_epoch(end))
+            }
+            result => result,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls12_signature(message, leaf, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls13_signature(message, leaf, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
+}
+
+fn is_loopback(name: &ServerName<'_>) -> bool {
+    matches!(name, ServerName::IpAddress(ip) if std::net::IpAddr::from(*ip).is_loopback())
+}

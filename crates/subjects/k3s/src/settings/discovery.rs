@@ -1,0 +1,310 @@
+//! Finds out how k3s is configured: role, ports, data directory, node name, disabled components and log file.
+//!
+//! k3s overwrites its arguments in `/proc/PID/cmdline`, so the command line comes from the unit's files. Those files
+//! and `config.yaml` contain tokens and are readable by root only. A [`Setup`] holds only selected settings that are
+//! not secret, and errors never quote file contents.
+
+pub mod effective;
+pub mod eviction;
+mod flags;
+pub(crate) mod inputs;
+pub(crate) mod lint;
+mod servers;
+mod unit;
+mod yaml;
+
+pub use servers::{servers, servers_read_by};
+
+use super::config::K3sConfig;
+use super::{K3sSettings, Role};
+use eviction::KubeletArguments;
+use flags::Flags;
+use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+/// Maximum size of a configuration file, in bytes.
+const MAX_FILE: u64 = 1024 * 1024;
+
+/// The options of k3s that a recovery depends on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EtcdOptions {
+    /// Whether `server` is set.
+    pub(crate) joins: bool,
+    /// Whether `datastore-endpoint` is set.
+    pub(crate) is_external: bool,
+    /// The hosts and ports in `datastore-endpoint`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) external_hosts: Option<String>,
+    pub(crate) snapshot_dir: Option<PathBuf>,
+    pub(crate) uses_s3: bool,
+}
+
+/// Why k3s's configuration is unknown.
+#[derive(Debug, thiserror::Error)]
+pub enum DiscoveryError {
+    #[error("{0} does not exist or is masked")]
+    NoUnit(String),
+    #[error("ExecStart of {0} does not run `k3s server` or `k3s agent` directly")]
+    NotK3s(String),
+    #[error("cannot read {}: {source}", path.display())]
+    Read { path: PathBuf, source: std::io::Error },
+    #[error("{} is not valid YAML (line {line})", path.display())]
+    Yaml { path: PathBuf, line: usize },
+    #[error("k3s's `{0}` setting has a value that cannot be used")]
+    Value(&'static str),
+}
+
+/// How a k3s is configured.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setup {
+    /// True for `k3s server`, false for `k3s agent`.
+    pub server: bool,
+    /// Whether k3s runs an API server.
+    pub api_server: bool,
+    /// The address of the API server or, if this node runs none, of k3s's local load balancer.
+    pub api: SocketAddr,
+    /// The API server's own port, behind k3s's supervisor proxy.
+    pub internal_port: Option<u16>,
+    pub kubelet: Option<SocketAddr>,
+    /// kube-proxy's health port. On a worker this may be set although kube-proxy is off, because the worker inherits
+    /// `disable-kube-proxy` from its server, not from local files.
+    pub kube_proxy: Option<SocketAddr>,
+    pub data_dir: PathBuf,
+    /// The name of this node's Kubernetes Node object. `None` if there is no kubelet or the name is unknown.
+    pub node_name: Option<String>,
+    /// The log file named by k3s's `--log` option.
+    #[serde(default)]
+    pub log_file: Option<PathBuf>,
+    #[serde(default)]
+    pub(crate) kubelet_arguments: KubeletArguments,
+    /// Whether k3s starts its own containerd. False if it runs no kubelet or uses another container runtime.
+    #[serde(default)]
+    pub(crate) starts_containerd: bool,
+    #[serde(default)]
+    pub(crate) flannel_interface: Option<String>,
+    #[serde(default)]
+    pub(crate) etcd: EtcdOptions,
+}
+
+/// A file system root: `/`, except in tests.
+#[derive(Clone, Copy, Debug)]
+struct Root<'a>(&'a Path);
+
+impl Root<'_> {
+    fn join(self, path: impl AsRef<Path>) -> PathBuf {
+        self.0.join(path.as_ref().strip_prefix("/").unwrap_or(path.as_ref()))
+    }
+
+    /// Reads a file; `None` if it does not exist. A masked file (a link to `/dev/null`) reads as empty.
+    fn read_bytes(self, path: impl AsRef<Path>) -> Result<Option<Vec<u8>>, DiscoveryError> {
+        let path = self.join(path);
+        if std::fs::canonicalize(&path).is_ok_and(|real| real == Path::new("/dev/null")) {
+            return Ok(Some(Vec::new()));
+        }
+        match zeta_bft_host::files::read_regular(&path, MAX_FILE) {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(source) => Err(DiscoveryError::Read { path, source }),
+        }
+    }
+
+    fn read(self, path: impl AsRef<Path>) -> Result<Option<String>, DiscoveryError> {
+        let bytes = self.read_bytes(path)?;
+        Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned()))
+    }
+
+    /// The text of a YAML file. It is empty if the file does not exist.
+    fn yaml_text(self, path: impl AsRef<Path>) -> Result<String, DiscoveryError> {
+        Ok(yaml::decode(&self.read_bytes(path)?.unwrap_or_default()))
+    }
+
+    /// The top-level entries of a YAML file, in order.
+    fn yaml(self, path: impl AsRef<Path>) -> Result<Vec<(String, yaml::Value)>, DiscoveryError> {
+        let path = path.as_ref();
+        let invalid = |yaml::InvalidLine(line)| DiscoveryError::Yaml { path: path.into(), line };
+        yaml::parse(&self.yaml_text(path)?).map_err(invalid)
+    }
+
+    /// The names in a directory that are not directories themselves, sorted.
+    fn list(self, directory: &str) -> Result<Vec<String>, DiscoveryError> {
+        let path = self.join(directory);
+        let entries = match std::fs::read_dir(&path) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(source) => return Err(DiscoveryError::Read { path, source }),
+        };
+        let files = entries.flatten().filter(|entry| !entry.path().is_dir());
+        let mut names: Vec<_> = files.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        names.sort();
+        Ok(names)
+    }
+}
+
+/// Reads the configuration of the k3s that `unit` runs. Paths are resolved relative to `root`.
+pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
+    let root = Root(root);
+    let service = unit::Service::load(root, unit)?;
+    let (server, arguments) = service.k3s_arguments().ok_or_else(|| DiscoveryError::NotK3s(unit.to_owned()))?;
+    let flags = Flags::load(root, &arguments, &service.environment)?;
+
+    // Ignore server-only flags on a worker, as k3s does, because servers and workers can share a config.yaml.
+    let disabled = |flag| server && flags.is_set(flag);
+    let api_server = server && !disabled("disable-apiserver");
+    let has_kubelet = !disabled("disable-agent");
+    let first_ip = flags.all("node-ip").first().and_then(|list| list.split(',').next()?.trim().parse::<IpAddr>().ok());
+    let loopback =
+        if first_ip.is_some_and(|ip| ip.is_ipv6()) { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() };
+
+    let https = flags.port("https-listen-port")?.unwrap_or(6443);
+    let internal = flags.port("apiserver-port")?.unwrap_or(https.saturating_add(1));
+    let api = match flags.last("bind-address").and_then(|address| address.parse::<IpAddr>().ok()) {
+        _ if !api_server => SocketAddr::new(loopback, flags.port("lb-server-port")?.unwrap_or(6444)),
+        Some(address) if address.is_loopback() => SocketAddr::new(address, https),
+        // With this `bind-address`, k3s's main HTTPS port does not listen on loopback. Use the API server's internal
+        // port, which does.
+        Some(address) if !address.is_unspecified() => SocketAddr::new(loopback, internal),
+        _ => SocketAddr::new(loopback, https),
+    };
+    let kubelet = health_port(&flags, "kubelet-arg", SocketAddr::new(loopback, 10248))?;
+    let kube_proxy = health_port(&flags, "kube-proxy-arg", SocketAddr::new(loopback, 10256))?;
+    let path =
+        |flag| flags.last(flag).map(|path| service.working_directory.join(path).components().collect::<PathBuf>());
+    Ok(Setup {
+        server,
+        api_server,
+        api,
+        internal_port: api_server.then_some(internal),
+        kubelet: kubelet.filter(|_| has_kubelet),
+        kube_proxy: kube_proxy.filter(|_| has_kubelet && !disabled("disable-kube-proxy")),
+        data_dir: path("data-dir").unwrap_or_else(|| K3sSettings::DATA.into()),
+        node_name: node_name(root, &flags).filter(|_| has_kubelet),
+        log_file: path("log"),
+        kubelet_arguments: KubeletArguments::of(flags.all("kubelet-arg")),
+        starts_containerd: has_kubelet && !flags.is_set("docker") && flags.last("container-runtime-endpoint").is_none(),
+        flannel_interface: flags.last("flannel-iface").map(str::to_owned),
+        etcd: EtcdOptions {
+            joins: flags.last("server").is_some(),
+            is_external: flags.last("datastore-endpoint").is_some(),
+            external_hosts: flags.last("datastore-endpoint").and_then(datastore_hosts),
+            snapshot_dir: path("etcd-snapshot-dir"),
+            uses_s3: flags.is_set("etcd-s3"),
+        },
+    })
+}
+
+/// A component's health port; `None` if it is switched off or not on loopback.
+fn health_port(flags: &Flags, flag: &'static str, default: SocketAddr) -> Result<Option<SocketAddr>, DiscoveryError> {
+    let argument = |name: &str| {
+        let pairs = flags.all(flag).iter().filter_map(|pair| pair.trim_start_matches('-').split_once('='));
+        pairs.rev().find(|(key, _)| *key == name).map(|(_, value)| value)
+    };
+    let mut address = default;
+    if let Some(port) = argument("healthz-port") {
+        address.set_port(port.parse().map_err(|_| DiscoveryError::Value(flag))?);
+    }
+    match argument("healthz-bind-address") {
+        None => {}
+        Some("") => return Ok(None),
+        Some(text) => {
+            let with_port = text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, address.port())));
+            address = with_port.map_err(|_| DiscoveryError::Value(flag))?;
+        }
+    }
+    if address.ip().is_unspecified() {
+        address.set_ip(default.ip());
+    }
+    Ok((address.port() != 0 && address.ip().is_loopback()).then_some(address))
+}
+
+/// The hosts of a datastore's URL or DSN, or of a list of them. `None` wherever a part of a secret could be taken for one.
+fn datastore_hosts(endpoint: &str) -> Option<String> {
+    let host = |url: &str| {
+        let (scheme, rest) = url.split_once("://")?;
+        let (before_query, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let address = before_query.rsplit('@').next()?.trim_start_matches("tcp(").split(['/', ')']).next()?;
+        let is_plain = address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte));
+        let has_no_password = address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok());
+
+        let is_host = scheme != "sqlite" && !query.contains('@') && is_plain && has_no_password;
+        (is_host && (1..=100).contains(&address.len())).then(|| address.to_owned())
+    };
+
+    // Only etcd takes a list, and its URLs have no password.
+    let is_list = endpoint.starts_with("http") && !endpoint.contains('@');
+    let urls = if is_list { endpoint.split(',').take(3).collect() } else { vec![endpoint] };
+    Some(urls.into_iter().map(host).collect::<Option<Vec<_>>>()?.join(", "))
+}
+
+fn node_name(root: Root<'_>, flags: &Flags) -> Option<String> {
+    let read = |path| Some(root.read(path).ok()??.trim().to_owned());
+    let mut name =
+        flags.last("node-name").map(str::to_owned).or_else(|| read("/proc/sys/kernel/hostname"))?.to_lowercase();
+    if flags.is_set("with-node-id") {
+        name = format!("{name}-{}", read("/etc/rancher/node/id")?);
+    }
+    super::is_node_name(&name).then_some(name)
+}
+
+impl Setup {
+    /// The k3s role to configure in `node.toml`.
+    pub const fn role(&self) -> Role {
+        if self.server { Role::Server } else { Role::Agent }
+    }
+
+    /// The probe targets: those set in `node.toml`, otherwise those from k3s's configuration. If the combination is
+    /// invalid, only `node.toml` is used.
+    pub fn settings(&self, config: &K3sConfig) -> K3sSettings {
+        let configured = config.observer();
+        let settings = K3sSettings {
+            role: if self.api_server { config.role } else { Role::Agent },
+            address: config.api.unwrap_or(self.api),
+            kubelet: self.health_port(self.kubelet, config).filter(|_| config.kubelet),
+            kube_proxy: self.health_port(self.kube_proxy, config).filter(|_| config.kube_proxy),
+            node: config.node.clone().or_else(|| self.node_name.clone()),
+            ..configured.clone()
+        };
+        if settings.check().is_ok() { settings } else { configured }
+    }
+
+    /// Moves the health port `address` to `::1` if `node.toml` gives an IPv6 `api` address but k3s's own files imply
+    /// IPv4. An IPv6 `api` shows that the node's primary address is IPv6.
+    fn health_port(&self, address: Option<SocketAddr>, config: &K3sConfig) -> Option<SocketAddr> {
+        let to_ipv6 = config.api.is_some_and(|api| api.is_ipv6()) && self.api.is_ipv4();
+        address
+            .map(|address| if to_ipv6 { SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port()) } else { address })
+    }
+
+    /// One message, with its fix, for each conflict between `node.toml` and k3s's configuration.
+    pub fn mismatches(&self, config: &K3sConfig) -> Vec<String> {
+        let mut found = Vec::new();
+        // A `k3s server` can run with its API server disabled. For such a node, node.toml may give either role.
+        if config.role != self.role() && (self.api_server || !self.server) {
+            let role = if self.server { "server" } else { "agent" };
+            found.push(format!("the unit runs `k3s {role}`: set role = \"{role}\""));
+        }
+        if let Some(api) =
+            config.api.filter(|api| api.port() != self.api.port() && Some(api.port()) != self.internal_port)
+        {
+            found.push(format!("api is https://{api} but k3s listens on {}: remove `api`", self.api));
+        }
+
+        // Report a different data directory instead of adopting it, because repair steps take their paths only from
+        // node.toml.
+        if config.data() != self.data_dir {
+            let actual = self.data_dir.display();
+            found.push(format!(
+                "data_dir is {} but k3s uses {actual}: set data_dir = \"{actual}\"",
+                config.data().display()
+            ));
+        }
+
+        if let Some((configured, actual)) = config.node.as_ref().zip(self.node_name.as_ref()).filter(|(a, b)| a != b) {
+            found.push(format!("node_name is {configured} but k3s registers as {actual}: remove `node_name`"));
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,314 @@
+//! Finds the kubelet's eviction thresholds, and measures the resources that they apply to.
+//!
+//! From lowest to highest priority:
+//! 1. k3s's defaults: 5 % of the kubelet's and of containerd's file system, and no threshold for memory or process ids.
+//! 2. The kubelet's configuration files, merged per eviction signal, such as `nodefs.available`. Since 1.32, k3s keeps
+//!    them all in `kubelet.conf.d`, where it also copies `--config` and `--config-dir`. Before that, it passed its
+//!    defaults as a flag, which overrode the files' hard thresholds.
+//! 3. `--kubelet-arg eviction-hard=…` and `eviction-soft=…`, each of which replaces all thresholds of its kind.
+
+pub(crate) mod host;
+pub mod usage;
+
+use super::yaml::Value;
+use super::{DiscoveryError, Root};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use usage::{Resource, Usage};
+
+/// The kubelet's drop-in configuration directory, relative to k3s's data directory.
+const DROP_INS: &str = "agent/etc/kubelet.conf.d";
+const KEPT_ARGUMENTS: [&str; 5] = ["config", "config-dir", "eviction-hard", "eviction-soft", "root-dir"];
+
+/// The `kubelet-arg` values that affect eviction, in order.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KubeletArguments(Vec<(String, String)>);
+
+impl KubeletArguments {
+    pub(super) fn of(arguments: &[String]) -> Self {
+        let pairs = arguments.iter().filter_map(|pair| pair.trim_start_matches('-').split_once('='));
+        let kept = pairs.filter(|(key, _)| KEPT_ARGUMENTS.contains(key));
+        Self(kept.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    }
+
+    fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Threshold {
+    /// For a disk resource, a directory on the file system that the threshold applies to.
+    directory: PathBuf,
+    resource: Resource,
+    amount: Amount,
+    setting: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Amount {
+    Percent(f64),
+    Absolute(f64),
+}
+
+impl Amount {
+    /// Parses a percentage or a Kubernetes quantity.
+    fn parse(text: &str) -> Option<Self> {
+        let number = |text: &str| text.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= 0.0);
+        if let Some(percent) = text.strip_suffix('%') {
+            return number(percent).filter(|percent| *percent <= 100.0).map(Self::Percent);
+        }
+        let units = [(["Ki", "Mi", "Gi", "Ti", "Pi"], 1024_f64), (["k", "M", "G", "T", "P"], 1000_f64)];
+        let scaled = units.iter().find_map(|(suffixes, base)| {
+            (1..).zip(suffixes).find_map(|(power, suffix)| Some(number(text.strip_suffix(suffix)?)? * base.powi(power)))
+        });
+        scaled.or_else(|| number(text)).map(Self::Absolute)
+    }
+
+    fn of(self, capacity: u64) -> u64 {
+        match self {
+            Self::Percent(percent) => (capacity as f64 * percent / 100.0) as u64,
+            Self::Absolute(amount) => amount as u64,
+        }
+    }
+}
+
+/// The `*.conf` files in a directory and its subdirectories, in the kubelet's order.
+fn drop_ins(root: Root<'_>, directory: &Path, depth: u8) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(root.join(directory)).into_iter().flatten().flatten();
+    let mut paths: Vec<_> = entries.map(|entry| directory.join(entry.file_name())).collect();
+    paths.sort();
+    let expand = |path: PathBuf| match path.extension() {
+        _ if depth > 0 && root.join(&path).is_dir() => drop_ins(root, &path, depth - 1),
+        Some(extension) if extension == "conf" => vec![path],
+        _ => Vec::new(),
+    };
+    paths.into_iter().flat_map(expand).collect()
+}
+
+/// Adds the eviction thresholds from one section of a kubelet configuration file. A null value removes a threshold.
+fn merge(thresholds: &mut BTreeMap<String, String>, section: Value) {
+    let Value::Mapping(entries) = section else { return };
+    for (signal, value) in entries {
+        match value {
+            Value::Scalar(value) => thresholds.insert(signal, value),
+            _ => thresholds.remove(&signal),
+        };
+    }
+}
+
+/// Reads the kubelet's eviction thresholds for the k3s that uses `data_dir`. `root` is `/`, except in tests.
+pub(crate) fn thresholds(
+    root: &Path,
+    data_dir: &Path,
+    arguments: &KubeletArguments,
+) -> Result<Vec<Threshold>, DiscoveryError> {
+    let root = Root(root);
+    let managed = data_dir.join(DROP_INS);
+    let is_managed = root.join(managed.join("00-k3s-defaults.conf")).exists();
+    let files = if is_managed {
+        drop_ins(root, &managed, 3)
+    } else {
+        let directory = arguments.all("config-dir").last().map(|directory| drop_ins(root, Path::new(directory), 3));
+        arguments.all("config").last().map(PathBuf::from).into_iter().chain(directory.unwrap_or_default()).collect()
+    };
+
+    let defaults = ["imagefs.available", "nodefs.available"].map(|signal| (signal.to_owned(), "5%".to_owned()));
+    let mut hard = BTreeMap::from(defaults);
+    let mut soft = BTreeMap::new();
+    for path in files {
+        for (key, section) in root.yaml(&path)? {
+            match key.as_str() {
+                "evictionSoft" => merge(&mut soft, section),
+                "evictionHard" if is_managed => merge(&mut hard, section),
+                _ => {}
+            }
+        }
+    }
+
+    for (flag, thresholds) in [("eviction-hard", &mut hard), ("eviction-soft", &mut soft)] {
+        if arguments.all(flag).next().is_some() {
+            let pairs = arguments.all(flag).flat_map(|list| list.split(',')).filter_map(|pair| pair.split_once('<'));
+            *thresholds = pairs.map(|(signal, value)| (signal.trim().to_owned(), value.trim().to_owned())).collect();
+        }
+    }
+
+    let mut found = Vec::new();
+    for (signal, value) in hard.into_iter().chain(soft) {
+        let directory = match signal.split_once('.') {
+            Some(("nodefs", _)) => arguments.all("root-dir").last().unwrap_or("/var/lib/kubelet").into(),
+            Some(("imagefs", _)) => data_dir.join("agent/containerd"),
+            Some(("memory" | "pid", "available")) => PathBuf::new(),
+            _ => continue,
+        };
+        let resource = match signal.split_once('.') {
+            Some(("memory", _)) => Resource::Memory,
+            Some(("pid", _)) => Resource::Pids,
+            Some((_, "available")) => Resource::Bytes,
+            Some((_, "inodesFree")) => Resource::Inodes,
+            _ => continue,
+        };
+
+        // Skip 0% and 100%, because the kubelet treats both as a disabled threshold.
+        if value != "0%" && value != "100%" {
+            let amount = Amount::parse(&value).ok_or(DiscoveryError::Value("eviction threshold"))?;
+            found.push(Threshold {
+                directory: root.join(directory),
+                resource,
+                amount,
+                setting: format!("{signal}<{value}"),
+            });
+        }
+    }
+    Ok(found)
+}
+
+/// Measures free space and inodes against the kubelet's eviction thresholds. If several thresholds cover the same file
+/// system and resource, the highest is used. A missing directory is skipped, because no kubelet uses it.
+pub(crate) fn measure(thresholds: &[Threshold]) -> Result<Vec<Usage>, String> {
+    let mut highest = BTreeMap::<_, Usage>::new();
+    for threshold in thresholds.iter().filter(|threshold| threshold.resource.is_disk()) {
+        match threshold.measure() {
+            Ok(usage) if usage.capacity > 0 => {
+                let key = (usage.place.clone(), usage.resource);
+                if highest.get(&key).is_none_or(|other| other.threshold <= usage.threshold) {
+                    highest.insert(key, usage);
+                }
+            }
+            // Skip a capacity of 0, which means that the file system does not count inodes.
+            Ok(_) => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(format!("{}: {error}", threshold.directory.display())),
+        }
+    }
+    Ok(highest.into_values().collect())
+}
+
+/// Measures the host's free memory and process IDs, and pairs each with the kubelet's highest eviction threshold for
+/// it. Process IDs and the memory that the kernel can still allocate are measured even if no threshold is set.
+pub(crate) fn measure_host(root: &Path, thresholds: &[Threshold]) -> Vec<Usage> {
+    let with_threshold = |usage: Usage| {
+        let own = thresholds.iter().filter(|threshold| threshold.resource == usage.resource);
+        let highest = own.map(|threshold| (threshold.amount.of(usage.capacity), threshold.setting.clone())).max();
+        let (threshold, setting) = highest.unwrap_or_default();
+        Usage { threshold, setting, ..usage }
+    };
+    let mut found = vec![host::pids(root)];
+    if thresholds.iter().any(|threshold| threshold.resource == Resource::Memory) {
+        found.extend([host::kubelet_memory(root), host::pod_memory(root)]);
+    }
+    found.into_iter().flatten().map(with_threshold).chain(host::kernel_memory(root)).collect()
+}
+
+impl Threshold {
+    fn measure(&self) -> io::Result<Usage> {
+        let directory = std::fs::canonicalize(&self.directory)?;
+        let device = std::fs::metadata(&directory)?.dev();
+        let fs = rustix::fs::statvfs(&directory)?;
+        let is_on_device = |path: &&Path| std::fs::metadata(path).is_ok_and(|found| found.dev() == device);
+        let place = directory.ancestors().take_while(is_on_device).last().unwrap_or(&directory);
+        // Like the kubelet, do not count blocks that are reserved for root as free.
+        let (free, capacity) = match self.resource {
+            Resource::Inodes => (fs.f_ffree, fs.f_files),
+            _ => (fs.f_bavail.saturating_mul(fs.f_frsize), fs.f_blocks.saturating_mul(fs.f_frsize)),
+        };
+        Ok(Usage {
+            place: place.to_string_lossy().into_owned(),
+            resource: self.resource,
+            free,
+            capacity,
+            threshold: self.amount.of(capacity),
+            setting: self.setting.clone(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DEFAULTS: (&str, &str) = (
+        "data/agent/etc/kubelet.conf.d/00-k3s-defaults.conf",
+        "evictionHard:\n  imagefs.available: 5%\n  nodefs.available: 5%\n",
+    );
+
+    fn found(root: &Path, arguments: &[&str], files: &[(&str, &str)]) -> Result<Vec<Threshold>, DiscoveryError> {
+        for (path, text) in files {
+            std::fs::create_dir_all(root.join(path).parent().unwrap()).unwrap();
+            std::fs::write(root.join(path), text).unwrap();
+        }
+        let arguments: Vec<_> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
+        thresholds(root, Path::new("/data"), &KubeletArguments::of(&arguments))
+    }
+
+    fn settings(arguments: &[&str], files: &[(&str, &str)]) -> String {
+        let found = found(tempfile::tempdir().unwrap().path(), arguments, files).unwrap();
+        found.into_iter().map(|threshold| threshold.setting).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn files_merge_with_the_defaults_and_a_flag_replaces_both() {
+        assert_eq!(settings(&[], &[]), "imagefs.available<5% nodefs.available<5%");
+        let own =
+            "evictionHard: {nodefs.available: 10Gi, memory.available: 1Gi}\nevictionSoft: {nodefs.inodesFree: '9%'}";
+        let files = [DEFAULTS, ("data/agent/etc/kubelet.conf.d/20-cli-config-dir/own.conf", own)];
+        assert_eq!(
+            settings(&[], &files),
+            "imagefs.available<5% memory.available<1Gi nodefs.available<10Gi nodefs.inodesFree<9%"
+        );
+        let flag = "--eviction-hard=imagefs.available<0%, nodefs.available<2.5%";
+        assert_eq!(settings(&[flag], &files), "nodefs.available<2.5% nodefs.inodesFree<9%");
+        assert_eq!(settings(&["eviction-hard="], &[DEFAULTS]), "");
+        let older = settings(&["config=/etc/kubelet.yaml"], &[("etc/kubelet.yaml", own)]);
+        assert_eq!(older, "imagefs.available<5% nodefs.available<5% nodefs.inodesFree<9%");
+    }
+
+    #[test]
+    fn memory_and_pids_are_measured_as_the_kubelet_does_once_it_has_thresholds() {
+        // Simulate a node whose page cache is mostly active. The kubelet counts active cache as used, but the kernel
+        // counts it as available.
+        let meminfo = "MemTotal: 8000 kB\nMemAvailable: 4000 kB\nBuffers: 100 kB\nCached: 3900 kB\nSwapCached: 0 kB\n\
+                       Inactive(file): 500 kB\nAnonPages: 3000 kB\n";
+        let files = [
+            ("proc/meminfo", meminfo),
+            ("proc/spl/kstat/zfs/arcstats", "c_min    4    1024\nsize    4    11264\n"),
+            ("proc/loadavg", "1.95 0.96 0.38 3/150 5823\n"),
+            ("proc/sys/kernel/pid_max", "4194304\n"),
+            ("proc/sys/kernel/threads-max", "1000\n"),
+            ("sys/fs/cgroup/kubepods.slice/memory.max", "6000\n"),
+            ("sys/fs/cgroup/kubepods.slice/memory.current", "5900\n"),
+            ("sys/fs/cgroup/kubepods.slice/memory.stat", "file 900\ninactive_file 400\n"),
+        ];
+        let dir = tempfile::tempdir().unwrap();
+        let measured = |arguments: &[&str]| -> Vec<_> {
+            let usages = measure_host(dir.path(), &found(dir.path(), arguments, &files).unwrap());
+            usages.into_iter().map(|usage| (usage.free, usage.threshold)).collect()
+        };
+        assert_eq!(measured(&[]), [(850, 0), (4010 << 10, 0)]);
+        let set = ["eviction-hard=memory.available<1Ki,pid.available<10%", "eviction-soft=memory.available<10%"];
+        assert_eq!(measured(&set), [(850, 100), (1500 << 10, 800 << 10), (500, 1024), (4010 << 10, 0)]);
+    }
+
+    #[test]
+    fn quantities_are_read_as_kubernetes_reads_them() {
+        let amounts = ["7.5%", "1.5Gi", "500M", "1e3", "12"].map(|text| Amount::parse(text).unwrap().of(1000));
+        assert_eq!(amounts, [75, 3 << 29, 500_000_000, 1000, 12]);
+        assert_eq!(["", "%", "101%", "-1", "1GB", "inf"].map(Amount::parse), [None; 6]);
+        assert!(found(tempfile::tempdir().unwrap().path(), &["eviction-hard=nodefs.available<much"], &[]).is_err());
+    }
+
+    #[test]
+    fn a_shared_file_system_is_measured_once_against_its_highest_threshold() {
+        let dir = tempfile::tempdir().unwrap();
+        let arguments = ["root-dir=/kubelet", "eviction-soft=nodefs.available<20%"];
+        assert_eq!(measure(&found(dir.path(), &arguments, &[]).unwrap()).unwrap(), []);
+        let files = [("kubelet/x", ""), ("data/agent/containerd/x", "")];
+        let [usage] = &measure(&found(dir.path(), &arguments, &files).unwrap()).unwrap()[..] else { panic!("not one") };
+        assert_eq!(usage.setting, "nodefs.available<20%");
+        assert!(usage.threshold.abs_diff(usage.capacity / 5) <= 1, "{usage:?}");
+        assert!(dir.path().canonicalize().unwrap().starts_with(&usage.place), "{usage:?}");
+    }
+}

@@ -1,0 +1,74 @@
+//! How much of a resource is free, beside the kubelet's threshold for it.
+
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Resource {
+    Bytes,
+    Inodes,
+    Memory,
+    /// Process ids. Each thread takes one.
+    Pids,
+}
+
+impl Resource {
+    pub const ALL: [Self; 4] = [Self::Bytes, Self::Inodes, Self::Memory, Self::Pids];
+
+    pub(crate) const fn is_disk(self) -> bool {
+        matches!(self, Self::Bytes | Self::Inodes)
+    }
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Bytes => "bytes",
+            Self::Inodes => "inodes",
+            Self::Memory => "memory",
+            Self::Pids => "pids",
+        }
+    }
+}
+
+/// The collector's reading of one resource.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Usage {
+    /// A file system's mount point. For other resources, a name for the measured pool, such as `the pods' memory`.
+    #[serde(rename = "mount_point")]
+    pub place: String,
+    pub resource: Resource,
+    pub free: u64,
+    pub capacity: u64,
+    /// The kubelet evicts pods when `free` is below this.
+    pub threshold: u64,
+    /// The setting that `threshold` comes from, such as `nodefs.available<5%`. Empty if the kubelet has no threshold
+    /// for this reading.
+    pub setting: String,
+}
+
+impl Usage {
+    const fn headroom(&self) -> u64 {
+        self.free.saturating_sub(self.threshold)
+    }
+
+    /// The headroom below which a warning is due.
+    pub(crate) fn margin(&self) -> u64 {
+        match self.resource {
+            Resource::Bytes | Resource::Inodes => self.threshold.min(self.capacity / 20),
+            Resource::Memory => (self.capacity / 20).min(1 << 30),
+            Resource::Pids => self.capacity / 10,
+        }
+    }
+
+    /// The free amount above the eviction threshold, as a fraction of the capacity. Negative if less than the threshold
+    /// is free.
+    pub fn headroom_ratio(&self) -> f64 {
+        (self.free as f64 - self.threshold as f64) / self.capacity.max(1) as f64
+    }
+
+    /// The time until the eviction threshold is reached, if usage grows by `per_hour` each hour. `None` if that is
+    /// zero.
+    pub(crate) fn lasts(&self, per_hour: u64) -> Option<Duration> {
+        self.headroom().saturating_mul(3600).checked_div(per_hour).map(Duration::from_secs)
+    }
+}

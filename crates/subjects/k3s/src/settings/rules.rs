@@ -1,0 +1,178 @@
+//! The table of known faults. Each [`Rule`] has its conditions and the response.
+//!
+//! The built-in rules are in `faults.toml` and the operator's in `node.toml`. The same code reads and validates both.
+//!
+//! [`crate::decision::classify`] chooses among the rules that match, and withholds a match if its evidence is incomplete.
+
+pub mod parse;
+pub mod pattern;
+pub mod when;
+pub mod words;
+
+use pattern::LinePattern;
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+use when::When;
+use words::Detected;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, closed_set};
+
+/// The built-in rules, as TOML.
+pub const BUILT_IN: &str = include_str!("faults.toml");
+
+pub(crate) const ETCD_DAMAGED: &str = "etcd-damaged";
+const DAMAGE_RULES: [&str; 2] = ["sqlite-damaged", ETCD_DAMAGED];
+
+closed_set!(
+    /// The repair step that a rule requests.
+    Act {
+        /// No repair: none would help, or the fault is not for zeta-bft to fix.
+        None = "none",
+        /// Restart the unit.
+        Restart = "restart",
+        /// Restart the unit in the maintenance window, so that k3s renews its certificates.
+        PlannedRestart = "planned-restart",
+        /// Move k3s's empty key and certificate files aside, and restart it so that it creates them again.
+        MoveAside = "move-aside",
+        /// Copy the datastore before an operator works on it.
+        CopyAside = "copy-aside",
+    }
+);
+
+#[derive(Clone, Debug)]
+pub struct Rule {
+    /// The rule's name, as `explain` and pages show it.
+    pub name: String,
+    /// The conditions, all of which must hold.
+    pub when: When,
+    /// The fault class that a match indicates. `None` if a match means that k3s is healthy.
+    pub class: Option<FaultClass>,
+    pub act: Act,
+    pub page: bool,
+    /// Whether a match means that the host itself is unreliable, so failed probes must not cause a repair.
+    pub frozen: bool,
+    /// Whether a match overrides every rule that would repair.
+    pub veto: bool,
+    /// Whether an operator may ignore this built-in rule.
+    pub ignorable: bool,
+    /// The reason that the agent gives in its verdict when this rule matches. `None` selects the default reason for
+    /// `class`.
+    pub reason: Option<Reason>,
+    /// A short explanation for the operator.
+    pub says: String,
+}
+
+impl Rule {
+    /// Whether a match could lead to a repair or a vote.
+    pub fn moves(&self) -> bool {
+        self.act != Act::None || self.class.is_some_and(FaultClass::is_votable)
+    }
+}
+
+/// The settings that only built-in rules have.
+#[derive(Clone, Debug)]
+pub(crate) struct BuiltIn {
+    detected: Option<Detected>,
+    /// Whether the rule recognises a symptom that has many causes.
+    general: bool,
+    /// Whether a restart does harm or cannot help. Unlike a veto, this does not override another rule.
+    no_restart: bool,
+    /// The rule's text without its `restart_advice`, if it has that key.
+    cause: Option<String>,
+    /// The name of a rule that reports the same fault in less detail. If the operator ignores that rule, this rule is
+    /// ignored too.
+    ignored_with: Option<String>,
+}
+
+/// All rules, in order of priority.
+#[derive(Clone, Debug)]
+pub struct Table {
+    rules: Arc<Vec<Rule>>,
+    built_in: Arc<BTreeMap<String, BuiltIn>>,
+}
+
+impl Table {
+    /// The operator's rules, followed by the built-in ones that are not named in `ignored`.
+    pub fn new(operators: Vec<Rule>, ignored: &[String]) -> Self {
+        if operators.is_empty() && ignored.is_empty() {
+            return Self::built_in();
+        }
+        let Self { rules, built_in } = Self::built_in();
+        let is_ignored = |rule: &Rule| {
+            let mut names = [&rule.name].into_iter().chain(&built_in[&rule.name].ignored_with);
+            rule.ignorable && names.any(|name| ignored.contains(name))
+        };
+        let kept = rules.iter().filter(|rule| !is_ignored(rule)).cloned();
+        Self { rules: Arc::new(operators.into_iter().chain(kept).collect()), built_in }
+    }
+
+    /// Frees the memory of the built-in regular expressions that were compiled to diagnose a fault.
+    pub(crate) fn release_patterns(&self) {
+        for pattern in self.rules.iter().flat_map(|rule| &rule.when.fatal).flat_map(LinePattern::patterns) {
+            pattern.release();
+        }
+    }
+
+    pub(crate) fn detected(&self, rule: &Rule) -> Option<Detected> {
+        self.built_in.get(&rule.name)?.detected
+    }
+
+    pub(crate) fn is_built_in(&self, name: &str) -> bool {
+        self.built_in.contains_key(name)
+    }
+
+    /// Whether the rule `name` says that a restart does harm or cannot help.
+    pub(crate) fn rules_out_restart(&self, name: &str) -> bool {
+        self.row(name).is_some_and(|rule| rule.veto) || self.built_in.get(name).is_some_and(|keys| keys.no_restart)
+    }
+
+    /// The text of `rule` as the cause behind another rule. It has no advice on restarting, which that rule decides.
+    pub(crate) fn as_cause<'a>(&'a self, rule: &'a Rule) -> &'a str {
+        self.built_in.get(&rule.name).and_then(|keys| keys.cause.as_deref()).unwrap_or(&rule.says)
+    }
+
+    pub(crate) fn is_general(&self, rule: &Rule) -> bool {
+        self.built_in.get(&rule.name).is_some_and(|keys| keys.general)
+    }
+
+    /// Whether `rule` is a built-in rule that recognises a specific cause in the log.
+    pub(crate) fn is_specific(&self, rule: &Rule) -> bool {
+        rule.when.fatal.is_some() && self.built_in.get(&rule.name).is_some_and(|keys| !keys.general)
+    }
+
+    /// Finds the first built-in rule that recognises a specific cause in log line `line`. Only the rule's log pattern
+    /// is tested, not its other conditions.
+    pub(crate) fn specific_for(&self, line: &str) -> Option<&Rule> {
+        self.rules
+            .iter()
+            .find(|rule| self.is_specific(rule) && rule.when.fatal.iter().any(|pattern| pattern.is_match(line)))
+    }
+
+    pub fn built_in() -> Self {
+        static TABLE: LazyLock<Table> = LazyLock::new(|| {
+            let (built_in, rules) = parse::built_in().map(|(rule, keys)| ((rule.name.clone(), keys), rule)).unzip();
+            Table { rules: Arc::new(rules), built_in: Arc::new(built_in) }
+        });
+        TABLE.clone()
+    }
+
+    pub fn rows(&self) -> &[Rule] {
+        &self.rules
+    }
+
+    pub fn row(&self, name: &str) -> Option<&Rule> {
+        self.rules.iter().find(|rule| rule.name == name)
+    }
+}
+
+/// Whether the rule with this name reports a damaged datastore.
+pub fn is_damage(rule: &str) -> bool {
+    DAMAGE_RULES.contains(&rule)
+}
+
+/// The rule for a damaged datastore that matches a line with which k3s exited.
+pub(crate) fn damage_rule(line: &str) -> Option<&'static str> {
+    let table = Table::built_in();
+    let matches =
+        |name: &&str| table.row(name).and_then(|rule| rule.when.fatal.as_ref()).is_some_and(|it| it.is_match(line));
+    DAMAGE_RULES.into_iter().find(matches)
+}

@@ -1,0 +1,468 @@
+//! Parses and validates k3s fault rules, both the built-in ones and the operator's.
+
+use super::pattern::{LinePattern, Pattern};
+use super::when::{Checks, When};
+use super::words::{Answer, ClockWord, Detected, Port, UnitWord};
+use super::{Act, BuiltIn, Rule};
+use crate::settings::Role;
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use toml::Spanned;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_settings::duration::Length;
+use zeta_bft_settings::toml_source::{Complaint, Place, Source, Written, from_toml, one_of};
+
+/// A TOML file that contains only rules.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    faults: Vec<FaultFragment>,
+}
+
+/// One `[[faults]]` entry.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FaultFragment {
+    pub name: Spanned<String>,
+    pub when: Spanned<WhenFragment>,
+    pub class: Spanned<Word<ClassWord>>,
+    pub act: Written<Word<Act>>,
+    pub page: Option<bool>,
+    pub frozen: Written<bool>,
+    pub veto: Written<bool>,
+    pub ignorable: Written<bool>,
+    ignored_with: Written<String>,
+    general: Written<bool>,
+    no_restart: Written<bool>,
+    restart_advice: Written<String>,
+    pub reason: Written<Word<Reason>>,
+    pub says: Spanned<String>,
+}
+
+/// A rule's `when = { … }` table.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct WhenFragment {
+    role: Option<RoleWord>,
+    unit: Words<UnitWord>,
+    older_than: Option<Length>,
+    ping: Words<Answer>,
+    livez: Words<Answer>,
+    readyz: Words<Answer>,
+    kubelet: Words<Answer>,
+    kube_proxy: Words<Answer>,
+    any: Words<Answer>,
+    all: Words<Answer>,
+    api: Words<Answer>,
+    answered: Words<Port>,
+    checks_only: Option<Vec<String>>,
+    checks_any: Option<Vec<String>>,
+    checks_unnamed: Option<bool>,
+    node_ready: Option<bool>,
+    fatal: Written<String>,
+    log: Written<String>,
+    even_if_healthy: Option<bool>,
+    detected: Written<Detected>,
+    fatal_line: Option<bool>,
+    same_fatal: Option<u32>,
+    ended_runs: Option<u32>,
+    free_bytes_below: Option<Size>,
+    free_inodes_below: Option<u64>,
+    disk_read_only: Option<bool>,
+    certificate_within: Option<Length>,
+    ca_within: Option<Length>,
+    in_window: Option<bool>,
+    clock: Words<ClockWord>,
+    empty_files: Option<bool>,
+    others_failing: Option<u8>,
+    others_well: Option<bool>,
+    datastore_well: Option<bool>,
+}
+
+/// An enum whose values are written as keywords.
+pub trait Vocabulary: Copy + 'static {
+    fn every() -> Vec<&'static str>;
+    fn from_text(text: &str) -> Option<Self>;
+}
+
+macro_rules! vocabulary {
+    ($($type:ident),*) => { $(
+        impl Vocabulary for $type {
+            fn every() -> Vec<&'static str> {
+                Self::ALL.iter().map(|word| word.as_str()).collect()
+            }
+            fn from_text(text: &str) -> Option<Self> {
+                Self::from_word(text)
+            }
+        }
+    )* };
+}
+vocabulary!(Act, Answer, ClockWord, Port, Reason, UnitWord);
+
+/// The value of a rule's `class` key.
+#[derive(Clone, Copy, Debug)]
+pub struct ClassWord(Option<FaultClass>);
+
+impl Vocabulary for ClassWord {
+    fn every() -> Vec<&'static str> {
+        vec!["healthy", "CRASH", "BROKEN", "ENVIRONMENT", "OPERATOR", "UNKNOWN"]
+    }
+    fn from_text(text: &str) -> Option<Self> {
+        match text {
+            "healthy" => Some(Self(None)),
+            word => {
+                FaultClass::from_word(word).filter(|class| *class != FaultClass::Hang).map(|class| Self(Some(class)))
+            }
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Word<T>(pub T);
+
+impl<'de, T: Vocabulary> Deserialize<'de> for Word<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Text<T>(PhantomData<T>);
+        impl<T: Vocabulary> Visitor<'_> for Text<T> {
+            type Value = Word<T>;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(&one_of(&T::every()))
+            }
+            fn visit_str<E: Error>(self, text: &str) -> Result<Word<T>, E> {
+                // Use serde's wording, from which the error report derives its "did you mean" hint.
+                let unknown =
+                    || E::custom(format!("unknown variant `{text}`, expected one of {}", one_of(&T::every())));
+                T::from_text(text).map(Word).ok_or_else(unknown)
+            }
+        }
+        deserializer.deserialize_str(Text(PhantomData))
+    }
+}
+
+/// One keyword, or a list of them. Empty only if the key is absent.
+#[derive(Clone, Debug)]
+pub(crate) struct Words<T>(Vec<T>);
+
+impl<T> Default for Words<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<'de, T: Vocabulary> Deserialize<'de> for Words<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct OneOrMany<T>(PhantomData<T>);
+        impl<'de, T: Vocabulary> Visitor<'de> for OneOrMany<T> {
+            type Value = Words<T>;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "{}, or a list of them", one_of(&T::every()))
+            }
+            fn visit_str<E: Error>(self, text: &str) -> Result<Words<T>, E> {
+                let Word(word) = Word::<T>::deserialize(serde::de::value::StrDeserializer::new(text))?;
+                Ok(Words(vec![word]))
+            }
+            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Words<T>, A::Error> {
+                let mut words = Vec::new();
+                while let Some(Word(word)) = list.next_element()? {
+                    words.push(word);
+                }
+                if words.is_empty() {
+                    return Err(A::Error::custom("the list is empty: add a value or remove the key"));
+                }
+                Ok(Words(words))
+            }
+        }
+        deserializer.deserialize_any(OneOrMany(PhantomData))
+    }
+}
+
+/// A size in bytes, written with a unit.
+#[derive(Clone, Copy, Debug)]
+struct Size(u64);
+
+impl<'de> Deserialize<'de> for Size {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let units = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
+        let found = units.iter().find_map(|(unit, bytes)| Some((text.strip_suffix(unit)?.trim(), *bytes)));
+        let size = found.and_then(|(number, bytes): (_, u64)| number.parse::<u64>().ok()?.checked_mul(bytes));
+        let wrong =
+            || D::Error::custom(format!("invalid size `{text}`: use a whole number and a unit, such as \"64MiB\""));
+        size.map(Size).ok_or_else(wrong)
+    }
+}
+
+/// Parses a file that contains only rules. Returns each rule together with the keys that only built-in rules may set.
+/// `name` identifies the file in errors.
+pub(crate) fn file(text: &str, name: &str) -> Result<Vec<(Rule, BuiltIn)>, Complaint> {
+    let source = Arc::new(Source { name: name.into(), text: text.into() });
+    let file: File = toml::from_str(text).map_err(|error| from_toml(&source, &error))?;
+    let mut taken = BTreeSet::new();
+    let mut rules = Vec::<(Rule, BuiltIn)>::new();
+    for fault in &file.faults {
+        let rule = rule(&source, fault, &mut taken, checked_pattern)?;
+        let keys = built_in_keys(fault);
+        let is_specific = rule.when.fatal.is_some() && !keys.general;
+        if let Some((general, _)) = rules.iter().find(|(_, earlier)| is_specific && earlier.general) {
+            let message = format!("move this rule above the general rule `{}`, or mark it `general`", general.name);
+            return Err(Place { source, span: fault.name.span() }.complain(message));
+        }
+        rules.push((rule, keys));
+    }
+    Ok(rules)
+}
+
+fn built_in_keys(fault: &FaultFragment) -> BuiltIn {
+    BuiltIn {
+        detected: fault.when.get_ref().detected.as_ref().map(|detected| *detected.get_ref()),
+        general: fault.general.as_ref().is_some_and(|general| *general.get_ref()),
+        no_restart: fault.no_restart.as_ref().is_some_and(|no_restart| *no_restart.get_ref()),
+        cause: fault.restart_advice.is_some().then(|| fault.says.get_ref().clone()),
+        ignored_with: fault.ignored_with.as_ref().map(|name| name.get_ref().clone()),
+    }
+}
+
+/// Parses the built-in rules, leaving their patterns to be compiled on first use. Rules are parsed one at a time to
+/// limit peak memory, which the allocator would not return to the system.
+pub(crate) fn built_in() -> impl Iterator<Item = (Rule, BuiltIn)> {
+    const VALID: &str = "a test reads the built-in rules";
+    super::BUILT_IN.split("\n[[faults]]\n").skip(1).map(|text| {
+        let source = Arc::new(Source { name: "faults.toml".into(), text: text.into() });
+        let fault = toml::from_str(text).expect(VALID);
+        let rule = rule(&source, &fault, &mut BTreeSet::new(), |text, _| Ok(Pattern::lazy(text)));
+        (rule.expect(VALID), built_in_keys(&fault))
+    })
+}
+
+/// The name of each built-in rule, and whether it may be ignored.
+pub(crate) fn built_in_names() -> Vec<(String, bool)> {
+    built_in().map(|(rule, _)| (rule.name, rule.ignorable)).collect()
+}
+
+/// Validates the operator's rules. They may not reuse a name in `built_in`.
+pub(crate) fn rules(
+    source: &Arc<Source>,
+    fragments: &[FaultFragment],
+    built_in: &BTreeSet<&str>,
+) -> Result<Vec<Rule>, Complaint> {
+    let mut taken = BTreeSet::new();
+    let checked = |fault: &FaultFragment| {
+        let at = |span| Place { source: source.clone(), span };
+        let name = fault.name.get_ref();
+        if built_in.contains(name.as_str()) {
+            let message = format!("`{name}` is the name of a built-in rule: choose another name");
+            return Err(at(fault.name.span()).complain(message));
+        }
+        if let Some(ignorable) = &fault.ignorable {
+            return Err(at(ignorable.span())
+                .complain("`ignorable` is for built-in rules only: to disable your own rule, delete it"));
+        }
+        for (key, span) in [
+            ("detected", fault.when.get_ref().detected.as_ref().map(Spanned::span)),
+            ("restart_advice", fault.restart_advice.as_ref().map(Spanned::span)),
+            ("general", fault.general.as_ref().map(Spanned::span)),
+            ("no_restart", fault.no_restart.as_ref().map(Spanned::span)),
+            ("ignored_with", fault.ignored_with.as_ref().map(Spanned::span)),
+        ] {
+            if let Some(span) = span {
+                return Err(at(span).complain(format!("`{key}` is for built-in rules only")));
+            }
+        }
+
+        let rule = rule(source, fault, &mut taken, checked_pattern)?;
+        if rule.veto && rule.act != Act::None {
+            let place = at(fault.veto.as_ref().map_or_else(|| fault.name.span(), Spanned::span));
+            return Err(place.complain("a rule with `veto` cannot have an `act`: remove one of them"));
+        }
+        Ok(rule)
+    };
+
+    fragments.iter().map(checked).collect()
+}
+
+fn rule(
+    source: &Arc<Source>,
+    fault: &FaultFragment,
+    taken: &mut BTreeSet<String>,
+    pattern: fn(&str, Place) -> Result<Pattern, Complaint>,
+) -> Result<Rule, Complaint> {
+    let at = |span| Place { source: source.clone(), span };
+    let name = fault.name.get_ref();
+    let kebab = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
+    if name.is_empty() || name.len() > 64 || !name.bytes().all(kebab) || name.starts_with('-') || name == "none" {
+        let message =
+            format!("invalid rule name `{name}`: use 1 to 64 characters from a-z, 0-9 and `-`, such as `api-silent`");
+        return Err(at(fault.name.span()).complain(message));
+    }
+    if !taken.insert(name.clone()) {
+        return Err(at(fault.name.span()).complain(format!("two rules are named `{name}`")));
+    }
+    let says = match &fault.restart_advice {
+        Some(advice) => format!("{} {}", fault.says.get_ref(), advice.get_ref()),
+        None => fault.says.get_ref().clone(),
+    };
+    if says.trim().is_empty() || says.chars().count() > 200 || says.chars().any(char::is_control) {
+        return Err(at(fault.says.span()).complain("`says` must be one line of 1 to 200 characters"));
+    }
+
+    let when = when(&at(fault.when.span()), fault.when.get_ref(), |text| pattern(text.get_ref(), at(text.span())))?;
+    let class = fault.class.get_ref().0.0;
+    let act = fault.act.as_ref().map_or(Act::None, |act| act.get_ref().0);
+    let flag = |written: &Written<bool>| written.as_ref().is_some_and(|flag| *flag.get_ref());
+    let place_of = |written: Option<std::ops::Range<usize>>| at(written.unwrap_or_else(|| fault.class.span()));
+
+    let acts: &[Act] = match class {
+        Some(FaultClass::Crash) => &[Act::None, Act::Restart, Act::MoveAside],
+        Some(FaultClass::Broken) => &[Act::None, Act::Restart, Act::PlannedRestart, Act::MoveAside],
+        Some(FaultClass::Environment) => &[Act::None, Act::CopyAside],
+        _ => &[Act::None],
+    };
+    if !acts.contains(&act) {
+        let words: Vec<_> = acts.iter().map(|act| act.as_str()).collect();
+        let class = class.map_or("healthy", FaultClass::as_str);
+        let message = format!("act `{act}` cannot be used with class {class}: use {}", one_of(&words));
+        return Err(place_of(fault.act.as_ref().map(Spanned::span)).complain(message));
+    }
+    if class == Some(FaultClass::Crash) && (when.unit.is_empty() || !when.unit.iter().all(|word| word.has_exited())) {
+        let message = "class CRASH needs unit = \"failed\" or \"auto-restart\" in `when`";
+        return Err(at(fault.class.span()).complain(message));
+    }
+
+    let frozen = flag(&fault.frozen);
+    let veto = flag(&fault.veto);
+    let votable = class.is_some_and(FaultClass::is_votable);
+    if let Some(log) = fault.when.get_ref().log.as_ref().filter(|_| votable) {
+        let message =
+            "`log` cannot be used with CRASH or BROKEN: pods can influence the log, so it must not cause a repair";
+        return Err(at(log.span()).complain(message));
+    }
+    if frozen && !matches!(class, None | Some(FaultClass::Unknown)) {
+        let message = "`frozen` needs class UNKNOWN or healthy";
+        return Err(place_of(fault.frozen.as_ref().map(Spanned::span)).complain(message));
+    }
+    if veto && (votable || class.is_none()) {
+        let message = "`veto` cannot be used with class CRASH, BROKEN or healthy";
+        return Err(place_of(fault.veto.as_ref().map(Spanned::span)).complain(message));
+    }
+
+    let reason = fault.reason.as_ref().map(|reason| reason.get_ref().0);
+    Ok(Rule {
+        name: name.clone(),
+        when,
+        class,
+        act,
+        page: fault.page.unwrap_or(false),
+        frozen,
+        veto,
+        ignorable: flag(&fault.ignorable),
+        reason,
+        says,
+    })
+}
+
+fn when(
+    place: &Place,
+    written: &WhenFragment,
+    pattern: impl Fn(&Spanned<String>) -> Result<Pattern, Complaint>,
+) -> Result<When, Complaint> {
+    let compiled = |text: &Written<String>| text.as_ref().map(&pattern).transpose();
+    let exit = compiled(&written.fatal)?;
+    let log = compiled(&written.log)?;
+    if written.even_if_healthy.is_some() && log.is_none() {
+        return Err(place.complain("`even_if_healthy` needs a `log` pattern"));
+    }
+    let even_if_healthy = written.even_if_healthy.unwrap_or(false);
+    let fatal = (exit.is_some() || log.is_some()).then_some(LinePattern { exit, log, even_if_healthy });
+
+    let checks: Vec<_> = [
+        written.checks_only.clone().map(Checks::Only),
+        written.checks_any.clone().map(Checks::Any),
+        written.checks_unnamed.filter(|unnamed| *unnamed).map(|_| Checks::Unnamed),
+    ]
+    .into_iter()
+    .flatten()
+    .collect();
+    if checks.len() > 1 {
+        return Err(place.complain("use only one of `checks_only`, `checks_any` and `checks_unnamed`"));
+    }
+    if written.others_failing.is_some_and(|percent| !(1..=100).contains(&percent)) {
+        return Err(place.complain("`others_failing` must be a percentage from 1 to 100"));
+    }
+
+    let ports = [
+        (Port::Ping, &written.ping),
+        (Port::Livez, &written.livez),
+        (Port::Readyz, &written.readyz),
+        (Port::Kubelet, &written.kubelet),
+        (Port::KubeProxy, &written.kube_proxy),
+    ];
+    let when = When {
+        role: written.role.map(RoleWord::role),
+        unit: written.unit.0.clone(),
+        older_than: written.older_than.map(|length| length.0),
+        ports: ports
+            .iter()
+            .filter(|(_, words)| !words.0.is_empty())
+            .map(|(port, words)| (*port, words.0.clone()))
+            .collect(),
+        any: written.any.0.clone(),
+        all: written.all.0.clone(),
+        api: written.api.0.clone(),
+        answered: written.answered.0.clone(),
+        checks: checks.into_iter().next(),
+        node_ready: written.node_ready,
+        fatal,
+        fatal_line: written.fatal_line,
+        same_fatal: written.same_fatal,
+        ended_runs: written.ended_runs,
+        free_bytes_below: written.free_bytes_below.map(|size| size.0),
+        free_inodes_below: written.free_inodes_below,
+        disk_read_only: written.disk_read_only,
+        certificate_within: written.certificate_within.map(|length| length.0),
+        ca_within: written.ca_within.map(|length| length.0),
+        in_window: written.in_window,
+        clock: written.clock.0.clone(),
+        empty_files: written.empty_files,
+        others_failing: written.others_failing,
+        others_well: written.others_well,
+        datastore_well: written.datastore_well,
+    };
+
+    if when.is_empty() && written.detected.is_none() {
+        return Err(place.complain("`when` has no condition, so the rule would always match"));
+    }
+    Ok(when)
+}
+
+fn checked_pattern(text: &str, place: Place) -> Result<Pattern, Complaint> {
+    let pattern = Pattern::compile(text).map_err(|error| {
+        let why = error.to_string();
+        let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
+        place.complain_with("invalid regular expression", why)
+    })?;
+    if pattern.is_match("") {
+        return Err(place.complain("this pattern matches every line"));
+    }
+    Ok(pattern)
+}
+
+/// The value of a `role` key.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RoleWord {
+    Server,
+    Agent,
+}
+
+impl RoleWord {
+    pub const fn role(self) -> Role {
+        match self {
+            Self::Server => Role::Server,
+            Self::Agent => Role::Agent,
+        }
+    }
+}
