@@ -99,6 +99,9 @@ struct Diagnosis {
     rule: String,
     action: &'static str,
     page: bool,
+    /// Whether the rule matches only with what is `assumed`.
+    #[serde(skip)]
+    is_conditional: bool,
     /// The cause as shown to the operator: any recent changes to k3s, then the matching rule's explanation, then the
     /// log line.
     cause: String,
@@ -161,7 +164,10 @@ fn k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
     let found = apply_rules(paths, args.local, scene, log)?;
     if !args.json {
         let Diagnosis { rule, action, page, cause, assumed, .. } = &found;
-        print(&format!("rule:   {rule}\naction: {action}\npage:   {page}\ncause:  {cause}\nassumed: {assumed}\n"))?;
+        let condition = if found.is_conditional { " (if the assumed state holds)" } else { "" };
+        print(&format!(
+            "rule:   {rule}{condition}\naction: {action}{condition}\npage:   {page}\ncause:  {cause}\nassumed: {assumed}\n"
+        ))?;
     }
 
     let asked = args.ask.then(|| args.models.ask("k3s", &evidence())).transpose();
@@ -186,6 +192,8 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
         datastore::advise_from_local_files(&mut finding);
     }
 
+    finding.says = scene.explanation(&finding);
+
     let mut minor_lines = log.runs.iter().filter_map(|run| run.log.minor.as_ref());
     let is_minor = minor_lines.any(|minor| classify::log_line(&finding) == Some(&minor.line));
     if is_minor {
@@ -201,10 +209,10 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
         (Some(line), _) => format!("{} Log: {line}", finding.says),
         (None, Some(exit)) => format!("{} The log has no current error. systemd reports: {exit}", finding.says),
         (None, None) if state == State::Running => format!(
-            "{} No error in the log counts while k3s is healthy. If it is not, use `--state unready` or `node-not-ready`.",
+            "{} Errors about single pods are ignored, and so are most others if k3s passes its health checks. If it does not, use `--state unready` or `node-not-ready`.",
             finding.says
         ),
-        (None, None) => format!("{} The log has no current error.", finding.says),
+        (None, None) => format!("{} No current error of k3s itself was found.", finding.says),
     };
     let cause = log.obstacle.as_ref().map_or(cause, failed_start);
 
@@ -226,6 +234,7 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
             rule: classify::NO_RULE.to_owned(),
             action: Act::None.as_str(),
             page: true,
+            is_conditional: false,
             cause,
             line: Some(line),
             assumed: "the unit has not been corrected since".to_owned(),
@@ -234,6 +243,7 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
     }
 
     Ok(Diagnosis {
+        is_conditional: scene.is_conditional(&finding),
         rule: finding.row,
         action: finding.act.as_str(),
         page: finding.page,

@@ -35,6 +35,8 @@ in
     subjects.k3s.kube_proxy = false;    # Cilium replaces it, and a worker's flags do not show that
     subjects.k3s.pod_namespaces = [ "*" ];    # pages for a workload that crashes; lets the agents read every pod's specification
 
+    # Without --node-ip, the probe of Services needs the servers' addresses. Narrow this to their network.
+    tcpAllow = [ "10.0.0.0/8" "172.16.0.0/12" "192.168.0.0/16" ];
     metrics.allowFrom = [ (config.zeta.cluster.podCidr or "10.42.0.0/16") ];    # Prometheus runs in a pod
   };
 }

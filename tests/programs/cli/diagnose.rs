@@ -153,7 +153,8 @@ fn the_text_output_has_one_field_per_line_and_no_secret() {
     let output = run("--role agent --state starting", b"ERRO[0001] join failed with token=hunter2\n");
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(
-        text.starts_with("rule:   starts-long\naction: none\npage:   true\ncause:  k3s has been starting"),
+        text.starts_with("rule:   starts-long (if the assumed state holds)\naction: none (if the assumed state holds)\npage:   true\n\
+             cause:  If the assumed state holds: k3s has been starting"),
         "{text}"
     );
     assert!(
@@ -237,6 +238,20 @@ fn a_servers_node_can_fail_while_its_api_server_is_ready() {
 
         assert_eq!(json!([found["rule"], found["action"]]), json!(["cni-not-ready", "none"]), "{found}");
         assert!(found["assumed"].as_str().unwrap().contains("--state node-not-ready"), "{found}");
+    }
+}
+
+/// The log lines are constructed.
+#[test]
+fn a_guessed_state_is_not_worded_as_a_fact() {
+    let up = journal("INFO[0001] k3s is up and running", None);
+    let error = "ERRO[0002] no\n";
+
+    for (log, rule) in [(up.clone(), "well"), (up + &error.repeat(3), "api-not-ready"), (error.into(), "starts-long")] {
+        let found = inferred(&log);
+
+        assert_eq!(found["rule"], rule);
+        assert!(found["cause"].as_str().unwrap().starts_with("The log shows no known cause. "), "{found}");
     }
 }
 

@@ -57,6 +57,13 @@ fn the_example_keeps_each_personas_prompt_paths_and_tmp() {
 }
 
 #[test]
+fn the_example_lets_the_agents_probe_services_on_a_server_without_a_node_ip() {
+    let allowed = server().service("zeta-bft-agent@")["serviceConfig"]["IPAddressAllow"].to_string();
+
+    assert!(allowed.contains("10.43.0.1") && allowed.contains("192.168.0.0/16"), "{allowed}");
+}
+
+#[test]
 fn the_example_runs_no_persona_on_a_worker() {
     let node = with_example("agent", "");
 

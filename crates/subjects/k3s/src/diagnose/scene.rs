@@ -3,6 +3,8 @@
 use super::input::{Run, Runs};
 use super::lifecycle::Phase;
 use super::{State, diagnose};
+use crate::decision::causes::symptom;
+use crate::decision::classify::Finding;
 use crate::log::ErrorLine;
 use crate::settings::Role;
 use crate::settings::config::K3sConfig;
@@ -14,6 +16,7 @@ use std::time::Duration;
 const SETTLED: Duration = Duration::from_secs(300);
 
 const NO_BASIS: &str = "a guess: the log shows no start, exit or known error";
+const RESTARTED: &str = "k3s exited and was restarted";
 
 /// The role and state that a diagnosis assumes.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +61,39 @@ impl Scene {
         self.state_basis == Some(NO_BASIS)
     }
 
+    /// Whether `finding` needs probe results or further exits, which the log does not show.
+    pub fn is_conditional(&self, finding: &Finding) -> bool {
+        let table = Table::built_in();
+        let Some(rule) = table.row(&finding.row) else { return false };
+
+        match self.state {
+            State::Failed => false,
+            State::CrashLoop => self.state_basis.is_some_and(|basis| basis != RESTARTED) && !table.is_specific(rule),
+            _ => rule.when.is_soft() || finding.row == self.without_log().row,
+        }
+    }
+
+    /// The text of `finding`, in which nothing that is only assumed stands as a fact.
+    pub fn explanation(&self, finding: &Finding) -> String {
+        let says = &finding.says;
+        if !self.is_conditional(finding) {
+            return says.clone();
+        }
+
+        let assumed = self.without_log();
+        let is_guess = self.state_basis.is_some() && finding.row == assumed.row;
+        match says.strip_prefix(&format!("{}. ", symptom(&assumed.says))) {
+            _ if is_guess && *says == assumed.says => "The log shows no known cause.".to_owned(),
+            Some(cause) if is_guess => cause.to_owned(),
+            _ => format!("If the assumed state holds: {says}"),
+        }
+    }
+
+    /// The finding that the state alone gives.
+    fn without_log(&self) -> Finding {
+        diagnose(&K3sConfig::new(self.role), self.state, &[])
+    }
+
     /// Describes each inferred option with its reason, and then the assumed probe results.
     pub fn assumed(&self) -> String {
         let role = match self.role {
@@ -86,7 +122,7 @@ fn exited_state(log: &Runs) -> Option<(State, &'static str)> {
     let has_crashed = |run: &&Run| run.ended_ago < SETTLED && (run.exited || run.fatal.is_some());
     let crashes = log.runs.iter().filter(has_crashed).count();
     let ends_fatally = log.runs.last().is_some_and(|run| run.fatal.is_some()) && !lifecycle.is_stopped;
-    let restarts = (State::CrashLoop, "k3s exited and was restarted");
+    let restarts = (State::CrashLoop, RESTARTED);
 
     match lifecycle.phase {
         Some(Phase::StartLimitReached) => Some((State::Failed, "systemd gave up restarting k3s")),
