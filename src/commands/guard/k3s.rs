@@ -1,5 +1,7 @@
 //! `zeta-bft guard k3s`: makes this node's k3s a subject of the committee.
 
+mod manifests;
+
 use super::service::mention_observe_mode;
 use crate::commands::ask::block_on;
 use crate::commands::error::Failure;
@@ -9,10 +11,11 @@ use std::process::{Command, ExitCode, Stdio};
 use zeta_bft_config as config;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_k3s::Role;
+use zeta_bft_k3s::advice::pods;
 use zeta_bft_k3s::probes::service;
 use zeta_bft_k3s::settings::discovery::DiscoveryError;
 use zeta_bft_k3s::settings::renewal::Holder;
+use zeta_bft_k3s::{Credential, Role};
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::collector;
 use zeta_bft_settings::platform::platform;
@@ -29,7 +32,8 @@ const DAEMONS: [&str; 3] = ["zeta-bft-hand.service", "zeta-bft-warden.service", 
 /// Add this node's k3s as a subject. k3s itself is not restarted.
 ///
 /// Writes conf.d/k3s.toml, copies the cluster CA for the agents, and restarts the zeta-bft daemons that are running. On a
-/// server it also issues a client certificate and installs a read-only RBAC manifest for it.
+/// server it also issues a client certificate and installs a read-only RBAC manifest for it. Run it again after an
+/// upgrade, to update that manifest.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The unit that runs k3s, if it is not k3s.service or k3s-agent.service.
@@ -38,16 +42,19 @@ pub(super) struct Args {
     /// Also turn on the runbooks that are safe on any node. This works on a k3s that is already guarded, too.
     #[arg(long)]
     safe_runbooks: bool,
+    /// Also page for failing pods in kube-system. This lets the agents read the specifications of those pods.
+    #[arg(long)]
+    watch_pods: bool,
     /// Print the configuration and change nothing.
     #[arg(long)]
     dry_run: bool,
     /// Only renew the client certificates that are due. Run by `zeta-bft-renew.service`.
-    #[arg(long, hide = true, conflicts_with_all = ["unit", "safe_runbooks", "dry_run"])]
+    #[arg(long, hide = true, conflicts_with_all = ["unit", "safe_runbooks", "watch_pods", "dry_run"])]
     renew: bool,
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let Args { unit, safe_runbooks, dry_run, renew } = args;
+    let Args { unit, safe_runbooks, watch_pods, dry_run, renew } = args;
     if *renew {
         return renew_credentials(paths);
     }
@@ -55,11 +62,17 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if let Some(name) = settings.k3s.keys().next() {
         say!("k3s is already guarded as subject {name}. See `zeta-bft explain {name}`.");
         let found = guard::find(Some(&settings.policy.subjects[name].unit)).and_then(Result::ok);
-        let is_reopened = found.map_or(Ok(false), |found| allow_service(&found, *dry_run))?;
-        if *safe_runbooks && add_safe_runbooks(paths, &settings, *dry_run)? || is_reopened {
+        let mut has_changed = false;
+        if let Some(found) = &found {
+            manifests::update(found, *dry_run)?;
+            has_changed |= allow_service(found, *dry_run)?;
+        }
+        has_changed |= *watch_pods && add_pod_watch(paths, found.as_ref(), *dry_run)?;
+        has_changed |= *safe_runbooks && add_safe_runbooks(paths, &settings, *dry_run)?;
+        if has_changed {
             restart_daemons()?;
         }
-        return list_runbooks(paths);
+        return list_options(paths);
     }
     let unit = unit.as_deref().map(config::full_unit_name);
     let found = guard::find(unit.as_deref())
@@ -86,6 +99,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         say!("# {}\n{}", file.display(), subject(found.setup.server || has_certificate()));
         found.drop_ins().iter().for_each(|(path, text)| say!("# {}\n{text}", path.display()));
         allow_service(&found, *dry_run)?;
+        if *watch_pods {
+            add_pod_watch(paths, Some(&found), *dry_run)?;
+        }
         if *safe_runbooks {
             add_safe_runbooks(paths, &settings, *dry_run)?;
         }
@@ -118,6 +134,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         write_new(&path, text.as_bytes())?;
     }
     allow_service(&found, *dry_run)?;
+    if *watch_pods {
+        add_pod_watch(paths, Some(&found), *dry_run)?;
+    }
     if *safe_runbooks {
         add_safe_runbooks(paths, &settings, *dry_run)?;
     }
@@ -139,7 +158,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         );
     }
     mention_observe_mode(&settings);
-    list_runbooks(paths)
+    list_options(paths)
 }
 
 /// Lets the agents reach the `kubernetes` Service and its present endpoints. Returns whether that changed their unit.
@@ -194,12 +213,61 @@ fn add_safe_runbooks(paths: &Paths, settings: &config::Settings, dry_run: bool) 
         return Ok(false);
     }
 
-    write_new(&file, text.as_bytes())?;
+    add_fragment(paths, &file, &text)?;
+    Ok(true)
+}
+
+/// Turns on the pod watch for kube-system, and on a server grants its right. Returns whether the configuration changed.
+fn add_pod_watch(paths: &Paths, found: Option<&Found>, dry_run: bool) -> Result<bool, Failure> {
+    if platform().is_nixos() && !dry_run {
+        return Err(Failure::new("NixOS manages this node's configuration").hint(platform().watch_pods()));
+    }
+
+    // Only a dry run has no subject yet.
+    let settings = config::load(paths).map_err(misconfigured)?;
+    let subject = settings.k3s.iter().next();
+    if subject.is_some_and(|(_, k3s)| k3s.credential == Credential::Nobody) {
+        complain!("warning: the pod watch needs a credential. Issue one as k3s.md describes, and run this again.");
+        return Ok(false);
+    }
+    match found.filter(|found| found.setup.server) {
+        Some(server) => manifests::PODS.install(server, dry_run)?,
+        None => complain!(
+            "note: the right to watch pods is granted on a server, by this command or with {SHARE}/rbac-pods.yaml."
+        ),
+    }
+    if watches_pods(&settings) {
+        return Ok(false);
+    }
+
+    let file = paths.conf_d().join("k3s-pods.toml");
+    let name = subject.map_or("k3s", |(name, _)| name.as_str());
+    let text = format!("[subjects.{name:?}]\npod_namespaces = [\"kube-system\"]\n");
+    if dry_run {
+        say!("# {}\n{text}", file.display());
+        return Ok(false);
+    }
+    if file.exists() {
+        say!("kept {}, which leaves the pod watch off", file.display());
+        return Ok(false);
+    }
+
+    add_fragment(paths, &file, &text)?;
+    Ok(true)
+}
+
+fn watches_pods(settings: &config::Settings) -> bool {
+    settings.pod_namespaces.values().any(|namespaces| !namespaces.is_empty())
+}
+
+/// Writes a new file of `conf.d`, and removes it again if it makes the configuration invalid.
+fn add_fragment(paths: &Paths, file: &Path, text: &str) -> Result<(), Failure> {
+    write(file, text.as_bytes())?;
     if let Err(error) = config::load(paths) {
-        files::remove(&file)?;
+        files::remove(file)?;
         return Err(Failure::new(error).hint(format!("{} was removed again", file.display())));
     }
-    Ok(true)
+    Ok(())
 }
 
 fn restart_daemons() -> Result<(), Failure> {
@@ -215,9 +283,12 @@ fn restart_daemons() -> Result<(), Failure> {
     Ok(())
 }
 
-fn list_runbooks(paths: &Paths) -> Result<ExitCode, Failure> {
+fn list_options(paths: &Paths) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(misconfigured)?;
 
+    if !watches_pods(&settings) {
+        say!("\nNote: {}. To watch those of kube-system, {}.", pods::UNWATCHED, platform().watch_pods());
+    }
     say!(
         "\nRunbooks fix more than a restart can. To turn one on, {} and {}:",
         platform().add_runbook("NAME"),
@@ -248,10 +319,7 @@ fn issue_credential(found: &Found, exists: bool) -> Result<(), Failure> {
             }
         }
     }
-    write_new(
-        &server.join("manifests/zeta-bft.yaml"),
-        &files::read_regular(&Path::new(SHARE).join("rbac.yaml"), files::SMALL_FILE)?,
-    )
+    manifests::PROBES.install(found, false)
 }
 
 /// On a k3s server, runs `mint-credential --renew` for each credential that exists.

@@ -10,10 +10,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
+use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::ownership::{Look, Node, Unread, Writer, weaknesses_to_report};
+use zeta_bft_k3s::advice::pods;
 use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_k3s::settings::discovery::servers_read_by;
 use zeta_bft_k3s::settings::renewal::{self, Holder};
@@ -95,6 +97,15 @@ pub fn check(facts: &Facts<'_>, configured: &BTreeMap<SubjectName, K3sConfig>) -
     }
     personas_kubeconfig(facts, &mut section);
     section.summed_up("the CA and credential are valid, readable by the agents and protected from personas")
+}
+
+/// The pod watch is the operator's choice, so its absence is only a note.
+pub(crate) fn note_unwatched_pods(settings: &Settings, section: &mut Section) {
+    for name in settings.k3s.keys().filter(|name| settings.pod_namespaces.get(*name).is_none_or(Vec::is_empty)) {
+        let fix =
+            format!("if the agents may read the specifications of kube-system's pods, {}", platform().watch_pods());
+        section.note("k3s-pods-unwatched", name.as_str(), pods::UNWATCHED, Some(fix));
+    }
 }
 
 /// Warns before the personas' read-only kubeconfig expires, if there is one.

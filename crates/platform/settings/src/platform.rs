@@ -105,11 +105,15 @@ impl Platform {
         )
     }
 
-    pub fn grant_pod_rights(self) -> &'static str {
+    pub fn watch_pods(self) -> &'static str {
         self.either(
-            "copy /usr/share/zeta-bft/k3s/rbac-pods.yaml to server/manifests/zeta-bft-pods.yaml in k3s's data directory",
-            "set zeta.bft.k3s.giveRights = true and zeta.bft.subjects.k3s.pod_namespaces",
+            "run `zeta-bft guard k3s --watch-pods`",
+            "set zeta.bft.subjects.k3s.pod_namespaces = [ \"kube-system\" ]",
         )
+    }
+
+    pub fn grant_pod_rights(self) -> &'static str {
+        self.either(self.watch_pods(), "set zeta.bft.k3s.giveRights = true and zeta.bft.subjects.k3s.pod_namespaces")
     }
 
     pub fn install_etcd(self) -> &'static str {

@@ -32,6 +32,9 @@ use zeta_bft_host::clock;
 use zeta_bft_published::sentence::Sentence;
 use zeta_bft_published::warnings::Board;
 
+/// What goes unseen without the watch.
+pub const UNWATCHED: &str =
+    "pods are not watched, so a Ready node on which pods crash or cannot start counts as healthy";
 /// How often the report of failing pods is rebuilt and published.
 const INTERVAL: Duration = Duration::from_secs(2);
 

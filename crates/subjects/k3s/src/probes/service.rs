@@ -138,7 +138,8 @@ impl Monitor {
             Some(Doubt::Lookup(answer)) => (
                 format!("the query for its addresses {}", shown(answer)),
                 format!(
-                    "On a server, copy this version's share/zeta-bft/k3s/rbac.yaml to {}/server/manifests/zeta-bft.yaml.",
+                    "On a server, {}, which updates {}/server/manifests/zeta-bft.yaml unless you have edited it.",
+                    platform().guard_k3s(),
                     data_dir.display()
                 ),
             ),

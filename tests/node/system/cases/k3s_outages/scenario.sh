@@ -47,6 +47,29 @@ the_credential_reads_only_health_and_nodes() {
     done
 }
 
+# released-rbac.yaml is the manifest as commit 46003824 shipped it.
+guard_updates_only_an_unedited_manifest() {
+    local manifest=$data/server/manifests/zeta-bft.yaml
+
+    echo '# ours' >>$manifest
+    [[ $(zeta-bft guard k3s) == *'because it was edited'*'pods are not watched'* && $(tail -n 1 $manifest) == '# ours' ]]
+
+    cp /opt/k3s_outages/released-rbac.yaml $manifest
+    zeta-bft guard k3s --dry-run >/dev/null
+    cmp /opt/k3s_outages/released-rbac.yaml $manifest
+    zeta-bft guard k3s >/dev/null
+    cmp /usr/share/zeta-bft/k3s/rbac.yaml $manifest
+}
+
+one_flag_turns_on_the_pod_watch() {
+    has_text doctor 'guard k3s --watch-pods'
+    [[ $(zeta-bft guard k3s --watch-pods) != *'pods are not watched'* ]]
+    kubectl create --filename $data/server/manifests/zeta-bft-pods.yaml >/dev/null
+
+    await has_text metrics 'k3s_failing_workloads{subject="k3s",fault="pending"} 0'
+    await is_healthy
+}
+
 a_port_clash() {
     next_fault 'address already in use'
     stop_k3s
@@ -198,7 +221,8 @@ a_new_host_name() {
     await fails has_text status 'former Node'
 }
 
-steps=(set_up a_service_probe_that_never_passed_is_only_listed the_credential_reads_only_health_and_nodes a_port_clash
+steps=(set_up a_service_probe_that_never_passed_is_only_listed the_credential_reads_only_health_and_nodes
+    guard_updates_only_an_unedited_manifest one_flag_turns_on_the_pod_watch a_port_clash
     a_typo_while_fixing_it an_empty_key_just_after a_hung_datastore a_hang a_lost_cni_configuration a_lost_pause_image
     a_damaged_datastore a_restore flushed_iptables a_new_host_name)
 for step in "${steps[@]}"; do

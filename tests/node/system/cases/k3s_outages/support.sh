@@ -61,6 +61,7 @@ await_page() {
 doctor() { zeta-bft doctor | tr -s ' \n' ' ' || true; }
 explain() { zeta-bft explain k3s | tr -s ' \n' ' ' || true; }
 status() { zeta-bft status | tr -s ' \n' ' ' || true; }
+metrics() { curl --silent http://127.0.0.1:9465/metrics; }
 history() { zeta-bft history k3s; }
 
 # The fault class, action and outcome of each repair of k3s.
