@@ -9,8 +9,10 @@ use testkit::system::node::PATIENCE;
 use testkit::system::stage::Stage;
 
 pub const FAULTS: [&str; 5] = ["k3s hang", "k3s empty key", "k3s bad edit", "k3s lost CNI", "k3s flushed iptables"];
+/// Outlasts the grace after k3s's start.
+const WARM_UP: Duration = Duration::from_secs(150);
 /// `roll-back-config` saves its copy after 5 minutes of health.
-const WARM_UP: Duration = Duration::from_secs(400);
+const WARM_UP_FOR_EDIT: Duration = Duration::from_secs(400);
 const SCRIPT: [&str; 2] = ["bash", "/opt/downtime/k3s.sh"];
 
 pub fn measure(stage: &'static Stage, faults: &[&'static str], window: Duration) -> Result<Vec<Row>, Unavailable> {
@@ -46,7 +48,7 @@ fn boot(stage: &'static Stage, supervisor: &str) -> Result<Machine<'static>, Una
 }
 
 fn suffer(machine: &Machine<'_>, fault: &str, window: Duration) -> Outage {
-    thread::sleep(WARM_UP);
+    thread::sleep(if fault == "k3s bad edit" { WARM_UP_FOR_EDIT } else { WARM_UP });
     let seconds = window.as_secs().to_string();
     let done = machine.exec_within(window + PATIENCE, &[&SCRIPT[..], &["measure", fault, &seconds]].concat());
     eprintln!("{fault}: {}", done.err);

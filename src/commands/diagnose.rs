@@ -212,7 +212,7 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
             "{} Errors about single pods are ignored, and so are most others if k3s passes its health checks. If it does not, use `--state unready` or `node-not-ready`.",
             finding.says
         ),
-        (None, None) => format!("{} No current error of k3s itself was found.", finding.says),
+        (None, None) => format!("{} k3s itself logs no current error.", finding.says),
     };
     let cause = log.obstacle.as_ref().map_or(cause, failed_start);
 

@@ -91,7 +91,7 @@ require_no_recent_edit() {
     done
 
     age=$((($(now) - $(edited_at "${changed[@]}" "${existing[@]}")) / second))
-    ((age >= $1)) || does_not_apply "the last edit was only $age s ago, and must be $1 s old"
+    ((age >= $1)) || applies_in $(($1 - age)) "the last edit was only $age s ago, and must be $1 s old"
 }
 
 # Sets `log` to the latest refusals of k3s, and its reports of unknown keys. The current run may be too young to have any.

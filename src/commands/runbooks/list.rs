@@ -4,10 +4,13 @@ use super::Node;
 use crate::commands::ask::{self, json_line, plain};
 use crate::commands::error::Failure;
 use crate::commands::terminal::{Terminal, Tone};
+use std::time::Duration;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::runbook::entry::Mark;
 use zeta_bft_core::protocol::runbook::status::RunbookStatus;
 use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook};
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::runbooks::progress;
@@ -18,6 +21,9 @@ enum State {
     Idle,
     Unchecked,
     DoesNotApply,
+    /// In JSON, only `starts_in_ms` tells it from the released state.
+    #[serde(rename = "does_not_apply")]
+    Planned,
     Applies,
     NeedsApproval,
     InProgress,
@@ -37,6 +43,8 @@ struct Row<'a> {
     precondition: Option<bool>,
     applies: bool,
     can_undo: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    starts_in_ms: Option<u64>,
 }
 
 impl<'a> Row<'a> {
@@ -51,6 +59,7 @@ impl<'a> Row<'a> {
             precondition: status.and_then(|it| it.precondition),
             applies: status.is_some_and(|it| it.applies),
             can_undo: status.is_some_and(|it| it.can_undo),
+            starts_in_ms: status.and_then(time_left).and_then(|left| left.as_millis().try_into().ok()),
         }
     }
 
@@ -60,6 +69,7 @@ impl<'a> Row<'a> {
             State::Idle => "idle".to_owned(),
             State::Unchecked => terminal.paint(Tone::Bad, "NOT CHECKED"),
             State::DoesNotApply => "does not apply".to_owned(),
+            State::Planned => "planned".to_owned(),
             State::Applies => "applies".to_owned(),
             State::NeedsApproval => terminal.paint(Tone::Warning, "needs approval"),
             State::InProgress => "in progress".to_owned(),
@@ -120,6 +130,9 @@ fn assess(node: &Node<'_>, it: &RunbookStatus, as_root: bool) -> (State, String)
     if it.applies {
         return assess_applicable(node, it);
     }
+    if let Some(left) = time_left(it) {
+        return (State::Planned, format!("it is due {}", progress::due_in(left)));
+    }
 
     let shown = view.subjects.iter().find(|shown| shown.name == subject.as_str());
     let is_healthy = shown.is_some_and(|shown| health::assess(view, shown).health == Health::Ok);
@@ -141,6 +154,10 @@ fn assess(node: &Node<'_>, it: &RunbookStatus, as_root: bool) -> (State, String)
         }
         _ => (State::Idle, format!("it waits until a quorum sees a fault of {subject} with no ladder step left")),
     }
+}
+
+fn time_left(it: &RunbookStatus) -> Option<Duration> {
+    Some(Timestamp::from_nanos(it.starts_at_ns?).saturating_since(clock::now()))
 }
 
 fn assess_applicable(node: &Node<'_>, it: &RunbookStatus) -> (State, String) {

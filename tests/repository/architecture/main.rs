@@ -2,6 +2,7 @@
 
 mod documents;
 mod imports;
+mod k3s_stages;
 mod root_program;
 mod supply_chain;
 mod wings;

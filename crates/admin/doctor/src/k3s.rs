@@ -100,12 +100,16 @@ pub fn check(facts: &Facts<'_>, configured: &BTreeMap<SubjectName, K3sConfig>) -
 }
 
 /// The pod watch is the operator's choice, so its absence is only a note.
-pub(crate) fn note_unwatched_pods(settings: &Settings, section: &mut Section) {
+pub(crate) fn unwatched_pods(settings: &Settings) -> Vec<Section> {
+    let mut sections = Vec::new();
     for name in settings.k3s.keys().filter(|name| settings.pod_namespaces.get(*name).is_none_or(Vec::is_empty)) {
         let fix =
             format!("if the agents may read the specifications of kube-system's pods, {}", platform().watch_pods());
+        let mut section = Section::new(Group::K3s);
         section.note("k3s-pods-unwatched", name.as_str(), pods::UNWATCHED, Some(fix));
+        sections.push(section);
     }
+    sections
 }
 
 /// Warns before the personas' read-only kubeconfig expires, if there is one.

@@ -227,9 +227,8 @@ async fn check_installed_node(
     if let Some(settings) = settings.filter(|settings| !settings.k3s.is_empty()) {
         let agents = k3s::agents(&settings.policy, cast, accounts, reported.as_ref().ok());
         let facts = k3s::Facts { node, cast, accounts, agents: &agents, now: clock::unix().as_secs() };
-        let mut section = k3s::check(&facts, &settings.k3s);
-        k3s::note_unwatched_pods(settings, &mut section);
-        sections.push(section);
+        sections.push(k3s::check(&facts, &settings.k3s));
+        sections.extend(k3s::unwatched_pods(settings));
     }
     let polkit_unit = reported.as_ref().ok().and_then(|reported| reported.get(POLKIT_UNIT).cloned());
     sections.push(check_bus(node, settings, polkit_unit).await);

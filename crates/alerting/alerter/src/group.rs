@@ -1,6 +1,7 @@
 //! One problem from its first sign to its resolved notice.
 
 use super::conditions::{self, Condition, Context, Readiness};
+use super::disk_pressure;
 use super::downtime::{CATCH_UP, Downtime};
 use super::flapping::{Calm, Flapping};
 use super::notice::{Notice, Page, Severity, Topic, Why};
@@ -42,6 +43,8 @@ pub(super) struct Alert {
     pub(super) severity: Severity,
     pub(super) paged_at: Moment,
     pub(super) over_since: Option<Moment>,
+    /// Whether it has stood for [`disk_pressure`].
+    pub(super) awaits_pods: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -190,8 +193,15 @@ impl Group {
         let now = context.now;
         for alert in &mut self.alerts {
             let is_present = conditions.iter().any(|condition| condition.topic == alert.topic && !condition.is_event);
-            let is_over = !is_present && conditions::has_ended(context, &alert.topic);
+            let is_under_pressure = disk_pressure::holds_open(context, &alert.topic);
+            alert.awaits_pods |= is_under_pressure;
+            let is_over = !is_present && !is_under_pressure && conditions::has_ended(context, &alert.topic);
             alert.over_since = is_over.then(|| alert.over_since.unwrap_or(now));
+        }
+
+        let is_settling = |since| now.since(since) < context.limit(disk_pressure::SETTLING);
+        if self.alerts.iter().any(|alert| alert.awaits_pods && alert.over_since.is_none_or(is_settling)) {
+            return None;
         }
 
         let over = || self.alerts.iter().filter_map(|alert| Some((alert.over_since?, &alert.topic)));
@@ -243,7 +253,7 @@ impl Group {
         // An open alert stays critical, because Alertmanager would take another severity for another alert.
         let earlier = self.alerts.extract_if(.., |alert| alert.topic == topic).next();
         let severity = earlier.map_or(condition.rule.severity, |alert| alert.severity.max(condition.rule.severity));
-        self.alerts.push(Alert { topic: topic.clone(), severity, paged_at: now, over_since: None });
+        self.alerts.push(Alert { topic: topic.clone(), severity, paged_at: now, over_since: None, awaits_pods: false });
 
         // A subject that a step has stopped or held has no outage, but its later pages must give the same start.
         let since = self.began();

@@ -16,6 +16,8 @@ use zeta_bft_core::protocol::warden::facts::Runs;
 
 /// The kubelet keeps `DiskPressure` for 5 minutes after space is freed, and a persona stays blocked until its next tick.
 const DISK_AFTERMATH: Duration = Duration::from_mins(10);
+/// An eviction is listed for 30 minutes.
+const EVICTIONS_AFTERMATH: Duration = Duration::from_mins(30);
 /// How long the pods and the Node object may need to settle once k3s is back.
 const K3S_AFTERMATH: Duration = Duration::from_mins(2);
 
@@ -71,7 +73,10 @@ pub(super) fn is_inhibited<'a>(
 /// For how long after its resolution the alert `source` of `group` inhibits `target`. `None` if it never does.
 fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condition) -> Option<Duration> {
     if is_same_full_disk(context, source, &target.topic) {
-        return Some(DISK_AFTERMATH);
+        let resolved_at = group.resolved.as_ref().map(|(at, _)| *at);
+        let was_covered = target.since.zip(resolved_at).is_some_and(|(since, at)| since.since(at).is_zero());
+        let is_eviction = target.topic.known_cause() == Some(PageCause::Workload);
+        return Some(if is_eviction && was_covered { EVICTIONS_AFTERMATH } else { DISK_AFTERMATH });
     }
 
     let cause = source.known_cause()?;

@@ -17,6 +17,7 @@
 
 pub mod compat;
 mod conditions;
+mod disk_pressure;
 mod downtime;
 mod facts;
 mod flapping;

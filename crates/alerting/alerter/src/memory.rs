@@ -156,7 +156,13 @@ impl Group {
         self.told.diagnosis = open.diagnosis.or(self.told.diagnosis);
 
         let OpenAlert { topic, severity, paged_ms, .. } = open;
-        self.alerts.push(Alert { topic, severity, paged_at: now.at_unix_ms(paged_ms), over_since: None });
+        self.alerts.push(Alert {
+            topic,
+            severity,
+            paged_at: now.at_unix_ms(paged_ms),
+            over_since: None,
+            awaits_pods: false,
+        });
     }
 
     fn recall(&mut self, now: Moment, saved: Saved) {

@@ -53,6 +53,7 @@ fn working(name: &str, kind: SubjectKind) -> SubjectFacts {
         recoveries: 0,
         fault: None,
         next: Next::Nothing,
+        plan: None,
         setbacks: Vec::new(),
         orders: 0,
         restarts: None,
@@ -562,6 +563,31 @@ fn a_full_disk_is_one_page_whichever_report_comes_first() {
         bench.run(HOUR);
         assert_eq!(Vec::from_iter(bench.sent.iter().map(|it| it.split_once(' ').unwrap().1)), [reports[0].0; 2]);
     }
+}
+
+/// The disk is full until second 100, and the Node has `DiskPressure` until second 400.
+fn after_disk_pressure() -> Bench {
+    let evictions = Listed { since_ms: Some(10_000), ..listed("workload", Some("k3s"), Some("evictions")) };
+    let mut bench = Bench::new();
+
+    bench.is_blocked("k3s", Reason::DiskFull).run(10);
+    bench.list([listed("node_condition", Some("k3s"), Some("DiskPressure")), evictions.clone()]).run(90);
+    bench.recovers("k3s").run(300).list([evictions]);
+    bench
+}
+
+#[test]
+fn a_full_disk_is_resolved_two_minutes_after_disk_pressure_and_its_evictions_never_page() {
+    let mut bench = after_disk_pressure();
+    bench.run(HOUR / 2).list([]).run(HOUR);
+    assert_eq!(bench.sent, ["0 environment", "520 end of environment"]);
+}
+
+#[test]
+fn a_pause_image_that_the_full_disk_has_cost_pages_before_any_all_clear() {
+    let mut bench = after_disk_pressure();
+    bench.run(60).fails("k3s", "UNKNOWN wants_human", Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman))).run(600);
+    assert_eq!(bench.sent, ["0 environment", "463 wants_human"]);
 }
 
 #[test]

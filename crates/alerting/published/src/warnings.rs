@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use zeta_bft_core::protocol::forecast::Forecast;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Paths;
@@ -60,6 +61,9 @@ pub struct Published {
     /// [`Warning::key`].
     #[serde(default)]
     pub unknown: BTreeMap<String, Vec<String>>,
+    /// What the agent plans for a failing k3s.
+    #[serde(default)]
+    pub forecast: Forecast,
 }
 
 impl Dated for Published {
@@ -163,6 +167,12 @@ impl Board {
             state.published.unknown.insert(cause.to_string(), keys);
             state.has_changed = true;
         }
+    }
+
+    pub fn set_forecast(&self, forecast: Forecast) {
+        let mut state = self.state();
+        let earlier = std::mem::replace(&mut state.published.forecast, forecast);
+        state.has_changed |= earlier != forecast;
     }
 
     /// The number of warnings of `cause`. `None` if the agent found none but could not check everything.

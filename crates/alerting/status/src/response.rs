@@ -4,6 +4,7 @@
 //! `explain` and pages all show that value.
 
 mod obstacles;
+mod plan;
 
 use crate::attention::Attention;
 use crate::health::{Assessment, Health};
@@ -15,7 +16,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::{Outcome, StateName};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::HeldBy;
-use zeta_bft_core::protocol::warden::facts::{self, Next, Outlook, SetbackKind, SubjectFacts, Undo};
+use zeta_bft_core::protocol::warden::facts::{self, Next, Outlook, Plan, SetbackKind, SubjectFacts, Undo};
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 
 const RECOVER_DATASTORE: &str = "Recover the datastore, and only then start it.";
@@ -45,7 +46,8 @@ impl Response {
         let shown = Self::of_view(scene);
         let Some(facts) = facts else { return shown };
 
-        let mut response = Self { attention: Some(attention(scene, facts)), ..shown.with_next(scene, facts) };
+        let planned = plan::describe(shown.with_next(scene, facts), scene, facts);
+        let mut response = Self { attention: Some(attention(scene, facts)), ..planned };
         if facts.runs.awaits_good_run() && facts.outage.is_some() && facts.needs_person() {
             response = response.adding_step("Only a successful run of the job closes its page; a reboot does not.");
         }
@@ -199,6 +201,9 @@ fn attention(scene: Scene<'_>, facts: &SubjectFacts) -> Attention {
     let lacks_executor = scene.site.executor_down.is_some() && scene.found.health == Health::Failing;
     match (&facts.next, facts.health) {
         _ if facts.needs_person() || lacks_executor => Attention::Needed,
+        _ if matches!(facts.plan, Some(Plan::Runbook { .. } | Plan::Restart { is_known_fix: true, .. })) => {
+            Attention::NotYet
+        }
         (Next::Runbook, _) => Attention::NotYet,
         (Next::Nothing | Next::Step | Next::Paused { .. }, health) if health.is_up() => Attention::NotNeeded,
         (Next::Step, _) => Attention::NotYet,

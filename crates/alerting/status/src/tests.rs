@@ -431,6 +431,7 @@ fn facts_with(next: Next) -> Facts {
         recoveries: 0,
         fault: None,
         next,
+        plan: None,
         setbacks: Vec::new(),
         orders: 0,
         restarts: None,
@@ -440,6 +441,34 @@ fn facts_with(next: Next) -> Facts {
         vote: None,
     };
     Facts { subjects: vec![otto], ..Facts::default() }
+}
+
+#[test]
+fn the_listed_repair_is_the_plan() {
+    use facts::{Plan, RestartBlocker};
+    use zeta_bft_core::protocol::forecast::Objection;
+
+    let at = now() + Duration::from_mins(4);
+    let unlisted = RestartBlocker::Agents(Objection::OthersUnlisted);
+    for (plan, action, repair) in [
+        (Plan::Restart { at, is_known_fix: false }, "if_it_lasts", "a restart is due in 4 min"),
+        (Plan::Runbook { name: "roll-back-config".into(), at }, "not_yet", "runbook roll-back-config is due in 4 min"),
+        (
+            Plan::Blocked(unlisted),
+            "needed",
+            "no restart, because other servers may depend on this one, and `others` lists none",
+        ),
+    ] {
+        let mut facts = facts_with(Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)));
+        facts.subjects[0].plan = Some(plan);
+        let tracker = tracker();
+        tracker.set_facts(facts);
+
+        let view = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
+        let overview = tracked(&tracker, &view, now(), 9000);
+        let problem = overview.of_subject("otto").unwrap();
+        assert_eq!((problem.attention().as_str(), problem.repair.as_deref()), (action, Some(repair)));
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@
 use crate::agreement;
 use crate::problems::{Kind, Problem, Severity};
 use std::collections::{BTreeMap, BTreeSet};
+use zeta_bft_core::protocol::forecast::{Forecast, TrialRestart};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{SubjectName, VendorId};
 use zeta_bft_core::protocol::warden::PageCause;
@@ -138,6 +139,30 @@ impl Reports {
         Some(Sentence::median(&texts))
     }
 
+    /// What a quorum plans for a failing k3s.
+    pub fn forecast(&self) -> Forecast {
+        let restart = |is_known_fix: bool| {
+            let at_ns = self.quorum_time(|forecast| match forecast.restart? {
+                TrialRestart::At { at_ns, is_known_fix: is_known } => (is_known || !is_known_fix).then_some(at_ns),
+                TrialRestart::Blocked(_) => None,
+            })?;
+            Some(TrialRestart::At { at_ns, is_known_fix })
+        };
+        let mut plans = self.files.iter().filter_map(|(_, file)| file.forecast.restart);
+        let blocked = plans.find(|plan| self.quorum_finds(|file| file.forecast.restart == Some(*plan)));
+
+        Forecast {
+            restart: restart(true).or_else(|| restart(false)).or(blocked),
+            failing_since_ns: self.quorum_time(|forecast| forecast.failing_since_ns),
+        }
+    }
+
+    /// The first moment at which a quorum's times have all come.
+    fn quorum_time(&self, time: impl Fn(Forecast) -> Option<u64>) -> Option<u64> {
+        let times = self.files.iter().filter_map(|(_, file)| time(file.forecast));
+        times.filter(|at| self.quorum_finds(|file| time(file.forecast).is_some_and(|own| own <= *at))).min()
+    }
+
     pub fn has_ended(&self, cause: PageCause, key: &str) -> bool {
         let lists = |file: &Published| file.find(cause, key).is_some();
         let has_checked =
@@ -172,6 +197,22 @@ mod tests {
             (VendorId::new(vendor).unwrap(), Published { causes, ..Published::default() })
         });
         Reports { files: files.collect(), quorum: 2 }
+    }
+
+    #[test]
+    fn one_vendor_can_neither_announce_a_restart_nor_bring_it_forward() {
+        let at = |at_ns, is_known_fix| Some(TrialRestart::At { at_ns, is_known_fix });
+        let agreed = |plans: [Option<TrialRestart>; 3]| {
+            let files = ["a", "b", "c"].into_iter().zip(plans).map(|(vendor, restart)| {
+                let forecast = Forecast { restart, failing_since_ns: None };
+                (VendorId::new(vendor).unwrap(), Published { forecast, ..Published::default() })
+            });
+            Reports { files: files.collect(), quorum: 2 }.forecast().restart
+        };
+
+        assert_eq!(agreed([at(1, true), None, None]), None);
+        assert_eq!(agreed([at(1, true), at(300, false), at(302, false)]), at(300, false));
+        assert_eq!(agreed([at(60, true), at(62, true), at(u64::MAX, false)]), at(62, true));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! [`WardenInput::Synced`]. Slow work (reading a unit, repairing) runs in separate tasks, and its result
 //! returns as an input.
 
+use super::forecasts::Forecasts;
 use super::inspect_socket::Committee;
 use super::journal_thread::{Append, JournalThread};
 use super::mailbox::{Call, Facts, Inbox};
@@ -77,6 +78,7 @@ pub(super) struct Parts<B> {
     /// evidence of a hang.
     pub(super) refusals: Refusals,
     pub(super) tracker: Tracker,
+    pub(super) forecasts: Forecasts,
 }
 
 pub(super) struct Engine<B> {
@@ -471,7 +473,7 @@ impl<B: Backend> Engine<B> {
                 return Some(input);
             }
             Call::Query(look) => {
-                self.parts.tracker.set_facts(self.core.facts());
+                self.parts.tracker.set_facts(self.core.facts_with(self.parts.forecasts.latest()));
                 let now = clock::now();
                 look(&Facts {
                     view: self.core.view(now),
@@ -521,7 +523,7 @@ impl<B: Backend> Engine<B> {
         if self.booted {
             self.update_readiness();
         }
-        let facts = self.core.facts();
+        let facts = self.parts.forecasts.fresh_facts(&self.core, &self.parts.committee.roster);
         let overview = self.overview(&facts);
         self.parts.metrics.set_overview(&overview);
         set_status(|| inspect::wording::status_line(overview.word(), &overview.view, facts.journal.is_some()));

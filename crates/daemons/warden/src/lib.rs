@@ -22,6 +22,7 @@ mod drill;
 mod engine;
 mod executor_watch;
 mod fleet_socket;
+mod forecasts;
 pub mod inspect_socket;
 pub mod journal_thread;
 mod lookups;
@@ -181,6 +182,7 @@ pub async fn run<B: Backend>(
         health: health.clone(),
         returns,
         refusals: refusals_of(&agents),
+        forecasts: forecasts::Forecasts::new(settings.paths.clone()),
         tracker,
     };
     let (core, initial_effects) = start_core(&settings, roster, key, open.recovered)?;

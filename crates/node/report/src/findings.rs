@@ -2,15 +2,11 @@
 //!
 //! These reports hold commands for the operator to run as root, so no single vendor may choose them.
 
-use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_k3s::advice::observation::Observation;
-use zeta_bft_k3s::decision::classify::NO_RULE;
-use zeta_bft_k3s::decision::restart_trial;
 use zeta_bft_k3s::settings::rules;
-use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
+use zeta_bft_net::v1::{LookView, QuorumView};
 use zeta_bft_status::agreement;
 use zeta_bft_status::health::{Assessment, Health};
 use zeta_bft_untrusted as untrusted;
@@ -52,21 +48,6 @@ pub(super) fn is_k3s_well(view: &QuorumView, looks: &[LookView]) -> bool {
 pub(super) fn is_probe_failing(view: &QuorumView, looks: &[LookView]) -> bool {
     let look = agreed(view, looks, |one, other| one.says == other.says);
     look.is_some_and(|look| look.fault_class.is_some() && look.row != CANNOT_RUN)
-}
-
-/// Whether zeta-bft may still restart a running k3s, although the rule that matches now only pages.
-pub(super) fn may_restart(
-    view: &QuorumView,
-    subject: &SubjectView,
-    looks: &[LookView],
-    settings: Option<&Settings>,
-) -> bool {
-    let config = settings.and_then(|settings| settings.k3s.get(&settings.policy.named(&subject.name).ok()?));
-    let Some(config) = config.filter(|_| view.mode == Mode::Act && subject.budget > 0) else { return false };
-    let Some(look) = agreed(view, looks, |one, other| one.says == other.says) else { return false };
-
-    let is_operators_rule = config.faults.iter().any(|rule| rule.name == look.row);
-    look.row != NO_RULE && !is_operators_rule && !restart_trial::is_ruled_out_by(&look.row)
 }
 
 /// One of the reports that are `alike` and come from a quorum. It is the one whose evidence most vendors share.

@@ -17,13 +17,11 @@ pub use sources::unit_down_since;
 use crash::Crash;
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason, TickState, closed_set};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::wire::Known;
-use zeta_bft_host::dates::unix_ms;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
@@ -264,7 +262,6 @@ impl Report {
         }
 
         report.add_listed(found, &problems);
-        report.allow_for_restart(view, subject, found, settings.as_ref());
         let since_ms = paged_since_ms.or(report.since_ms).unwrap_or(u64::MAX);
         let running = site.steps.running(subject);
         report.tried = receipts.map(|receipts| tried::summary(&receipts, since_ms..u64::MAX, running, &site));
@@ -302,25 +299,6 @@ impl Report {
         let usual = for_damage.or(for_login).or(self.next_step.take());
         let after_change = |step| format!("First check the changes that the error names. If they are harmless: {step}");
         self.next_step = for_obstacle.or(if suspects_change { usual.map(after_change) } else { usual });
-    }
-
-    /// The warden does not know that the agents may still ask for one restart of a running k3s.
-    fn allow_for_restart(
-        &mut self,
-        view: &QuorumView,
-        subject: &SubjectView,
-        found: Assessment,
-        settings: Option<&Settings>,
-    ) {
-        let is_running = subject.pid.is_some() && found.health == Health::Failing;
-        let repaired_ms = subject.last_action.as_ref().and_then(|last| unix_ms(&last.at));
-        let was_repaired = repaired_ms.is_some() && repaired_ms >= self.since_ms;
-        let is_left_alone = subject.state == StateName::Healthy && found.reason == Some(Reason::WantsHuman);
-
-        if is_running && is_left_alone && !was_repaired && findings::may_restart(view, subject, &self.looks, settings) {
-            self.repair = Some("none yet. If this lasts, a restart may follow".to_owned());
-            self.attention = Some(Attention::IfItLasts);
-        }
     }
 
     /// Adds the subject's other listed problems, and the start of its outage.

@@ -11,6 +11,7 @@ pub mod episode;
 pub mod equivocation;
 pub mod evidence;
 pub mod failure_detector;
+pub mod forecast;
 pub mod guardian;
 pub mod health;
 pub mod kernel;

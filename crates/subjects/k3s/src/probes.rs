@@ -27,7 +27,7 @@ pub(crate) mod request;
 pub mod sample;
 pub mod service;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod tls;
 
 use crate::collector::files::{FileFacts, Files};
@@ -47,15 +47,15 @@ use futures_util::future::join_all;
 use listener::Listeners;
 use node::Condition;
 use pressure::Trends;
-use sample::CutOff;
 use sample::service_outage::ServiceOutage;
-use sample::{Probe, Sample};
+use sample::{CutOff, Probe, Prospects, Sample};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 use tls::{Identity, Pins};
+use zeta_bft_core::protocol::forecast::Objection;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 use zeta_bft_host::clock;
 
@@ -168,7 +168,8 @@ pub struct Observer {
     pub(crate) fingerprint: Option<Fingerprint>,
     /// The mistakes in k3s's configuration files, from the same report.
     pub(crate) mistakes: Option<Vec<Mistake>>,
-    restartable: Option<Restartable>,
+    restartable: Result<Restartable, Objection>,
+    has_lost_cni_file: bool,
     /// The sources that the last sample could not read, each with its error.
     pub(crate) unreadable: BTreeMap<Source, String>,
     /// The names as which this host has registered.
@@ -212,7 +213,8 @@ impl Observer {
             setup_run: None,
             fingerprint: None,
             mistakes: None,
-            restartable: None,
+            restartable: Err(Objection::Unseen),
+            has_lost_cni_file: false,
             unreadable: BTreeMap::new(),
             node_names: BTreeSet::new(),
             former_nodes: Vec::new(),
@@ -311,10 +313,14 @@ impl Observer {
         }
     }
 
-    /// `None` unless k3s would start again with the files of the last sample, and has its network interface.
-    pub(crate) fn restartable(&self) -> Option<Restartable> {
-        let interface = self.setup.as_ref()?.flannel_interface.as_deref();
-        self.restartable.filter(|_| network_obstacle(interface).is_none())
+    /// What a restart would meet, with the files of the last sample and the network as it is now.
+    pub(crate) fn prospects(&self) -> Prospects {
+        let interface = self.setup.as_ref().and_then(|setup| setup.flannel_interface.as_deref());
+        Prospects {
+            restartable: network_obstacle(interface).map_or(self.restartable, |_| Err(Objection::NoNetwork)),
+            restores_cni_file: self.has_lost_cni_file,
+            own_address: self.settings.others.iter().map(SocketAddr::ip).find_map(source_address),
+        }
     }
 
     /// One message for each thing that the last sample could not read.
@@ -431,7 +437,10 @@ impl Observer {
         };
         self.needs_others |= sample.node_ready == Some(false) || sample.missing_pause_image().is_some();
 
-        self.restartable = details.restartable.filter(|_| logged_by == run.map(|run| run.invocation));
+        let is_reported = details.setup.is_some() && logged_by == run.map(|run| run.invocation);
+        self.restartable =
+            if is_reported { details.restartable.ok_or(Objection::Edited) } else { Err(Objection::Unseen) };
+        self.has_lost_cni_file = is_reported && details.has_lost_cni_file;
         self.is_api_ready = matches!(sample.readiness(), Some(Probe::Status { code: 200 | 404, .. }));
         Sample { cut_off: self.cut_off(&sample, server.and_then(Result::ok)), ..sample }
     }
@@ -553,4 +562,13 @@ fn own_endpoints(settings: &K3sSettings) -> (Endpoint, Option<Endpoint>, Option<
     let listeners = settings.listener_uid.map(Listeners::of);
     let own = |address| Endpoint::new(address, listeners.clone(), settings.patience());
     (own(settings.address), settings.kubelet.map(own), settings.kube_proxy.map(own))
+}
+
+/// The address from which this host reaches `destination`. No packet is sent.
+fn source_address(destination: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr = if destination.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+
+    socket.connect((destination, 1)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }

@@ -19,13 +19,8 @@ use crate::advice::renamed::{self, Renames};
 use crate::advice::unreadable::Unreadable;
 use crate::advice::{conditions, eviction};
 use crate::collector::report::CollectedFile;
-use crate::decision::blame::Blame;
-use crate::decision::causes;
-use crate::decision::classify::steady::SteadyCause;
-use crate::decision::classify::{self, Finding, Judge, Unit};
-use crate::decision::history::History;
-use crate::decision::restart_trial::{self, RestartTrial};
-use crate::decision::verdict::reading;
+use crate::decision::classify::{Finding, Unit};
+use crate::decision::{Decider, Decision, Input, causes, restart_trial};
 use crate::probes::sample::Sample;
 use crate::probes::service::{self, Round};
 use crate::probes::{Experience, Observer, Target, UnitRun};
@@ -78,13 +73,9 @@ pub struct Sampler {
     subject: SubjectName,
     exit_zero: ExitZero,
     observer: Observer,
-    judge: Judge,
-    history: History,
-    steady: SteadyCause,
-    blame: Blame,
+    decider: Decider,
     adviser: Adviser,
     credential: Monitor,
-    trial: RestartTrial,
     starvation: Starvation,
     record: Option<Record>,
     /// It outlasts this process only if there is a `record`.
@@ -131,13 +122,9 @@ impl Sampler {
             role: config.role,
             has_credential: config.credential != Credential::Nobody,
             observer: Observer::start(settings, collector, Some(config.clone()))?,
-            judge: Judge::new(config),
-            history: History::default(),
-            steady: SteadyCause::new(config.grace),
-            blame: Blame::default(),
+            decider: Decider::new(config, restart),
             adviser: Adviser::new(config),
             credential: Monitor::new(config),
-            trial: RestartTrial::new(restart, config),
             starvation: Starvation::default(),
             experience: record.as_ref().map(Record::experience).unwrap_or_default(),
             record,
@@ -247,7 +234,7 @@ impl Sampler {
         let loaded = self.observer.target().identity.map(|identity| identity.expires);
         self.credential.note(&sample, self.unit.as_ref(), loaded);
         if let Some((finding, unit)) = self.report(agent, &sample, challenge).await.zip(self.unit) {
-            classify::record(&finding, &mut self.history, &sample, &unit);
+            self.decider.record(&finding, &sample, &unit);
         }
 
         self.publish_warnings(agent.board(), &sample);
@@ -331,8 +318,8 @@ impl Sampler {
         if shape_of(now) != shape_of(self.unit) {
             self.since = clock::now();
         }
-        if now.is_some_and(|unit| self.history.follow(&unit)) {
-            self.steady.forget();
+        if let Some(unit) = &now {
+            self.decider.follow(unit);
         }
         std::mem::replace(&mut self.unit, now) != now
     }
@@ -342,7 +329,7 @@ impl Sampler {
         let slept = self.suspend.resumed();
         if slept {
             self.resumed = Some(clock::now());
-            self.history.forget_looks();
+            self.decider.forget_samples();
             if let Some(last) = &mut self.last {
                 last.run = None;
             }
@@ -364,17 +351,10 @@ impl Sampler {
         let state = self.unit?;
         let now = clock::now();
         let unit = Unit { state: &state, since: self.since, exit_zero: self.exit_zero };
-        let mut finding = self.judge.finding(now, sample, unit, &self.history);
-        let is_readiness_unknown = self.credential.qualify(&mut finding, sample, &state);
-        self.trial.apply(&mut finding, self.judge.table(), sample, &state, || self.observer.restartable());
+        let prospects = sample.shows_failure(&state).then(|| self.observer.prospects());
+        let input = Input { sample, unit, prospects, credential_fails: self.credential.fails() };
+        let Decision { finding, mut shown, forecast, reading, has_failed } = self.decider.decide(now, input);
 
-        let signed = self.steady.apply(now, &finding, sample.at < self.since);
-
-        // The signed verdict stays UP, but the log and `explain` must not say "healthy".
-        let mut shown = signed.clone();
-        if is_readiness_unknown {
-            shown.class = Some(FaultClass::Unknown);
-        }
         self.adviser.complete(&mut shown, sample, &state);
         if let Some(hosts) = self.observer.datastore_hosts() {
             suspect_external(&mut shown, sample, hosts);
@@ -385,11 +365,11 @@ impl Sampler {
         let facts = facts(sample).into_iter().chain(self.service.fact()).collect();
         agent.show(sample.at, Observation { finding: view(&shown, self.observer.unseen()), changes, facts });
 
-        let rule = Some(finding.row.as_str()).filter(|name| self.judge.table().is_built_in(name));
-        self.blame.note(&state);
-        agent.diagnose(state.incarnation, rule, self.blame.has_failed(&finding, &state));
+        let rule = Some(finding.row.as_str()).filter(|name| self.decider.table().is_built_in(name));
+        agent.diagnose(state.incarnation, rule, has_failed);
 
-        agent.report(reading(&signed, sample, &state, self.exit_zero, now), challenge).await;
+        agent.board().set_forecast(forecast);
+        agent.report(reading, challenge).await;
         Some(finding)
     }
 
@@ -412,7 +392,7 @@ impl Sampler {
             match finding.class {
                 None => {
                     info!(%subject, row, "{finding}");
-                    self.judge.table().release_patterns();
+                    self.decider.table().release_patterns();
                     causes::release_patterns();
                 }
                 Some(_) => warn!(%subject, row, "{finding}"),

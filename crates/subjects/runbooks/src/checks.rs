@@ -4,6 +4,7 @@
 //! checked, at growing intervals. Otherwise only preventive runbooks, which may run on a healthy subject, are checked.
 //! A result counts only for the call under which its check started.
 
+use crate::catalogue::SCRIPT;
 use crate::command::{self, Error, Exit};
 use crate::settings::{CHECK_LIMIT, RunbookSettings};
 use futures_util::future::{BoxFuture, join_all};
@@ -64,6 +65,9 @@ pub(crate) struct Round {
     pub(crate) ended_at: u64,
     /// Whether each precondition holds, by the runbook's index. A check that could not run is left out.
     pub(crate) checks: BTreeMap<usize, bool>,
+    /// When each precondition that had to wait holds, in nanoseconds of `CLOCK_BOOTTIME`.
+    #[serde(default)]
+    pub(crate) due: BTreeMap<usize, u64>,
     /// The last lines of the subject's log, oldest first, with secrets masked.
     pub(crate) log: Vec<String>,
 }
@@ -127,6 +131,7 @@ async fn repeat(
     rounds: watch::Sender<Option<Round>>,
 ) {
     let mut logged = BTreeMap::new();
+    let mut due = BTreeMap::new();
     for number in 0..u32::MAX {
         let running: Vec<_> = runbooks.iter().map(|(_, runbook)| check(runbook, runner)).collect();
         let (results, log) = tokio::join!(join_all(running), read_log(reader.as_deref(), &call.subject));
@@ -136,6 +141,12 @@ async fn repeat(
             let runbook = &settings.runbook.name;
             let holds = result.as_ref().ok().map(|exit| exit.code == 0);
             checks.extend(holds.map(|holds| (*index, holds)));
+            if let Some(left) = result.as_ref().ok().and_then(|exit| time_left(settings, exit)) {
+                due.insert(*index, (clock::now() + left).as_nanos());
+            } else if holds != Some(true) {
+                due.remove(index);
+            }
+
             match result {
                 _ if logged.insert(*index, holds) == Some(holds) => {}
                 Ok(exit) => {
@@ -149,10 +160,24 @@ async fn repeat(
         }
 
         let ended_at = clock::now().as_nanos();
-        rounds.send_replace(Some(Round { nonce: call.nonce.clone(), open: call.open, ended_at, checks, log }));
+        rounds.send_replace(Some(Round {
+            nonce: call.nonce.clone(),
+            open: call.open,
+            ended_at,
+            checks,
+            due: due.clone(),
+            log,
+        }));
         let interval = doubled(FIRST_INTERVAL, number / ROUNDS_PER_INTERVAL, LONGEST_INTERVAL);
         tokio::time::sleep(if call.open { interval } else { PREVENTIVE_INTERVAL }).await;
     }
+}
+
+/// How long a built-in runbook's precondition must still wait, if it lacks nothing else. See `applies_in` in [`SCRIPT`].
+fn time_left(runbook: &RunbookSettings, exit: &Exit) -> Option<Duration> {
+    runbook.check.first().filter(|program| *program == SCRIPT)?;
+    let (seconds, _) = exit.output.lines().next_back()?.strip_prefix("applies in ")?.split_once(" s: ")?;
+    Some(Duration::from_secs(seconds.parse::<u32>().ok()?.into()))
 }
 
 async fn read_log(reader: Option<&LogReader>, subject: &SubjectName) -> Vec<String> {

@@ -40,6 +40,8 @@ impl Diagnosis {
 
         if !self.has_failed || self.run != verdict.incarnation {
             ballot.fault = None;
+        } else {
+            ballot.due.retain(|index, _| entry_of(*index).is_none_or(|entry| self.supports(entry, verdict.reason)));
         }
     }
 

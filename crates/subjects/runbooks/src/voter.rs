@@ -134,7 +134,7 @@ impl<O: Observer> Voter<O> {
             })
         });
 
-        let Round { checks: results, log, .. } = self.round(call, case)?;
+        let Round { checks: results, due, log, .. } = self.round(call, case)?;
         let mut preconditions = BTreeMap::new();
         let mut is_for_models = false;
         for (index, runbook) in checks::wanted(&self.node.runbooks, call) {
@@ -154,6 +154,7 @@ impl<O: Observer> Voter<O> {
         let verdict = self.observer.verdict(&call.subject).await?;
         let mut ballot = Ballot {
             checks: preconditions,
+            due,
             answer: case.consultation.as_ref().and_then(Consultation::answer),
             ..Ballot::new(call, self.node.policy.digest, &verdict, clock::now())
         };
@@ -175,6 +176,7 @@ impl<O: Observer> Voter<O> {
         }
         if let Some(collected) = collector::read(&self.node.paths, call) {
             round.checks.extend(collected.checks);
+            round.due.extend(collected.due);
             round.log = collected.log;
             case.lacks_collector = false;
         } else if clock::now() < case.checker.started_at + COLLECTOR_WAIT {

@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{
-    Health, Next, Obstacle, Restraint, Setback, SetbackKind, SubjectFacts, Undo, Vote,
+    Health, Next, Obstacle, Plan, Restraint, Setback, SetbackKind, SubjectFacts, Undo, Vote,
 };
 
 /// How long systemd's own restarts may try to fix a unit.
@@ -32,6 +32,10 @@ pub(in super::super) fn of_subject(
     let outage_age = start.map_or(Duration::ZERO, |start| context.now.since(start));
     let reader = Reader { context, subject, outage_age };
     let mut states: Vec<_> = reader.of_vote().into_iter().chain(reader.of_next()).chain(reader.of_fault()).collect();
+    // That restart is likely to end the outage before a person could.
+    if let Some(Plan::Restart { is_known_fix: true, .. }) = subject.plan {
+        states.iter_mut().for_each(|state| state.readiness = Readiness::NotYet);
+    }
     if is_overdue {
         if states.is_empty() {
             states.push(reader.still_down());

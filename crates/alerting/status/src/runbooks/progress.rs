@@ -1,5 +1,6 @@
 //! Says what the runbooks are doing for a subject now, and what the operator should do about them.
 
+use std::time::Duration;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::entry::{Mark, Phase, Transaction};
 use zeta_bft_core::protocol::runbook::status::{RunbookStatus, Status};
@@ -61,6 +62,15 @@ pub(crate) fn repair(status: &Status, subject: &SubjectView) -> Option<String> {
         let blocker = it.blocker.as_ref().map(|blocker| format!(": {blocker}")).unwrap_or_default();
         format!("runbook {} is waiting to start{blocker}", it.runbook.name)
     })
+}
+
+/// Words the time that is `left` until a planned repair.
+pub fn due_in(left: Duration) -> String {
+    match left.as_secs() {
+        0 => "now".to_owned(),
+        seconds @ 1..=90 => format!("in {seconds} s"),
+        seconds => format!("in {} min", (seconds + 30) / 60),
+    }
 }
 
 pub(crate) fn wait_for_result(subject: &str) -> String {

@@ -7,19 +7,16 @@
 #[cfg(test)]
 mod tests;
 
-use crate::decision::classify::{Finding, NO_RULE, Withheld};
 use crate::probes::sample::{Probe, ProbeError, Sample};
 use crate::settings::config::K3sConfig;
 use crate::settings::renewal::{self, Holder};
 use crate::settings::rules::words::Port;
 use crate::settings::{Credential, Role};
-use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitState, Verdict};
+use zeta_bft_core::protocol::evidence::{Activity, UnitState};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_published::warnings::Warning;
 
-/// The rule under which a k3s is shown while the credential fails.
-const READINESS_UNKNOWN: &str = "answers-readiness-unknown";
 /// The key of the warning about a probe that cannot run.
 pub(crate) const PROBES_KEY: &str = "probes";
 
@@ -114,27 +111,8 @@ impl Monitor {
         }
     }
 
-    /// Marks the readiness in `finding` as unknown if the credential fails and k3s shows no fault. Returns whether it
-    /// did.
-    pub(crate) fn qualify(&self, finding: &mut Finding, sample: &Sample, unit: &UnitState) -> bool {
-        // No rule matches a running k3s whose only trouble is that it cannot be probed.
-        let is_unprobed = finding.row == NO_RULE
-            && matches!(finding.withheld, Some(Withheld::Doubt(_)))
-            && unit.is_running()
-            && !Port::probes(sample).any(|(_, probe)| probe.fails());
-        if self.failure.is_none() || (finding.verdict != Verdict::Up && !is_unprobed) {
-            return false;
-        }
-
-        let says = "k3s is running, but the agents' credential fails, so its readiness is unknown.";
-        finding.says = if finding.page { format!("{says} {}", finding.says) } else { says.to_owned() };
-        READINESS_UNKNOWN.clone_into(&mut finding.row);
-        finding.verdict = Verdict::Up;
-        finding.class = None;
-        finding.reason = Reason::CannotSee;
-        finding.page = false;
-        finding.withheld = None;
-        true
+    pub(crate) const fn fails(&self) -> bool {
+        self.failure.is_some()
     }
 
     /// The warning about the credential, if it fails. `None` while a failure is not confirmed.

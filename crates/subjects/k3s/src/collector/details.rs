@@ -2,7 +2,7 @@
 //! of containerd.
 
 use super::containerd::ContainerdWatch;
-use super::flannel::Created;
+use super::flannel::{Created, has_lost_cni_file};
 use super::journal::Journal;
 use super::log_file::LogFile;
 use super::pause_image::PullWatch;
@@ -66,6 +66,7 @@ struct DiskFacts {
     servers: Vec<SocketAddr>,
     mistakes: Option<Vec<Mistake>>,
     flannel: Option<Created>,
+    has_lost_cni_file: bool,
     restartable: Option<Restartable>,
     unseen: Vec<String>,
 }
@@ -127,6 +128,7 @@ impl Disk {
             self.flannel = Created::read(&self.root, &self.unit, &self.data_dir, parent);
         }
         facts.flannel.clone_from(&self.flannel);
+        facts.has_lost_cni_file = self.flannel.is_some() && has_lost_cni_file(&self.data_dir);
 
         match self.disks() {
             Ok(disks) => facts.disks = Some(disks),
@@ -277,6 +279,7 @@ impl DetailsWatch {
             servers,
             mistakes,
             flannel,
+            has_lost_cni_file,
             restartable,
             mut unseen,
         } = self.disk.work(limit, move |disk| disk.read(run, present, &skipped_keys)).await.unwrap_or_default();
@@ -314,6 +317,7 @@ impl DetailsWatch {
             servers,
             mistakes,
             flannel,
+            has_lost_cni_file,
             etcd: None,
             restartable,
             log_error,

@@ -1,6 +1,7 @@
-//! Finds out which links k3s's own flannel has created in this run.
+//! Finds out which links k3s's own flannel has created in this run, and whether its CNI configuration is still there.
 
 use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
 use std::path::Path;
 use zeta_bft_host::files;
 
@@ -8,6 +9,9 @@ use zeta_bft_host::files;
 pub(crate) const NET_CONF: &str = "agent/etc/flannel/net-conf.json";
 /// flannel writes this file after it has created its links.
 pub(crate) const SUBNET_FILE: &str = "run/flannel/subnet.env";
+/// k3s writes [`CNI_FILE`] to this directory, in its data directory, at each start with flannel.
+const CNI_DIRECTORY: &str = "agent/etc/cni/net.d";
+const CNI_FILE: &str = "10-flannel.conflist";
 /// Maximum size of [`NET_CONF`], in bytes.
 const MAX_CONF: u64 = 64 * 1024;
 const DEFAULT_VNI: u32 = 1;
@@ -58,5 +62,39 @@ impl Created {
             links.extend(conf.ipv6.then(|| format!("flannel-v6.{vni}")));
         }
         Some(Self { links, parent: parent.map(str::to_owned) })
+    }
+}
+
+/// Whether flannel's CNI configuration is missing or empty, and no other plugin has put a file in its place.
+pub(crate) fn has_lost_cni_file(data_dir: &Path) -> bool {
+    let directory = data_dir.join(CNI_DIRECTORY);
+    let is_lost = match directory.join(CNI_FILE).metadata() {
+        Ok(file) => file.len() == 0,
+        Err(error) => error.kind() == ErrorKind::NotFound,
+    };
+
+    let files = || std::fs::read_dir(&directory).into_iter().flatten().flatten();
+    is_lost && files().all(|file| file.file_name().to_string_lossy().starts_with(CNI_FILE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cni_file_is_lost_unless_another_plugin_has_replaced_it() {
+        for (name, text, is_lost) in [
+            (CNI_FILE, "{}", false),
+            (CNI_FILE, "", true),
+            ("10-flannel.conflist.bak", "{}", true),
+            ("05-cilium.conflist", "{}", false),
+        ] {
+            let data = tempfile::tempdir().unwrap();
+            assert!(has_lost_cni_file(data.path()));
+
+            std::fs::create_dir_all(data.path().join(CNI_DIRECTORY)).unwrap();
+            std::fs::write(data.path().join(CNI_DIRECTORY).join(name), text).unwrap();
+            assert_eq!(has_lost_cni_file(data.path()), is_lost, "{name}");
+        }
     }
 }

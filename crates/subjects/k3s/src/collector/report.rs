@@ -84,6 +84,8 @@ pub(crate) struct RootDetails {
     /// The mistakes in k3s's configuration files; `None` if unknown.
     pub(crate) mistakes: Option<Vec<Mistake>>,
     pub(crate) flannel: Option<Created>,
+    /// Whether k3s runs its own flannel, whose CNI configuration is gone.
+    pub(crate) has_lost_cni_file: bool,
     pub(crate) etcd: Option<Survey>,
     /// `None` unless k3s runs with a configuration that parses, and neither that nor its binary has changed.
     pub(crate) restartable: Option<Restartable>,

@@ -24,6 +24,7 @@
 mod cause;
 mod choice;
 mod description;
+pub(crate) mod readiness;
 mod recency;
 pub(crate) mod steady;
 

@@ -1,24 +1,27 @@
-//! Asks for a restart of a running k3s that has long failed for a reason that no rule can repair.
+//! Plans one restart of a running k3s that fails for a reason that no rule repairs.
 //!
-//! * The finding keeps its rule and text, and becomes BROKEN with the reason `cannot_see`. The warden restarts k3s at
-//!   most once for that, within its budget, and keeps the page open.
-//! * systemd or a probe must show the failure. A log line alone never causes a restart.
+//! * systemd or a probe must show the failure. A log line neither causes the restart nor brings it forward.
+//! * The restart is a *known fix* if k3s writes at its start what has been lost: kube-proxy's rules, or the CNI
+//!   configuration of its own flannel. It then waits a minute. Any other fault may pass by itself, and gets longer.
 //! * Any doubt prevents the restart: an edit that k3s would load, a veto, or a restart of another server.
+//! * k3s gets its grace period after a start, and again once such an obstacle is gone.
 
 #[cfg(test)]
 mod tests;
 
-use super::classify::Finding;
+use super::classify::{Finding, Withheld};
 use crate::collector::report::Restartable;
 use crate::log::ErrorLine;
-use crate::probes::sample::{Probe, Sample};
+use crate::probes::sample::{Probe, Prospects, Sample};
+use crate::probes::service::SELF_REPAIR;
 use crate::settings::config::K3sConfig;
+use crate::settings::rules::Table;
 use crate::settings::rules::words::Port;
-use crate::settings::rules::{Act, Table};
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::{Activity, FaultClass, Reason, UnitState, Verdict};
+use zeta_bft_core::protocol::evidence::{Activity, FaultClass, UnitState, Verdict};
+use zeta_bft_core::protocol::forecast::{Objection, TrialRestart};
 use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 
 /// Servers without a fleet take turns of this many seconds. Each may restart only in the first half of its own.
@@ -27,140 +30,156 @@ const TURN_SECONDS: u64 = 120;
 /// The parts of the node's configuration, outside the k3s subject, that the restart depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
-    /// How long k3s must have failed.
+    /// How long k3s must have failed for an unknown reason.
     pub wait: Duration,
     /// Whether the warden takes a fleet slot before it restarts k3s.
     pub has_fleet: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct RestartTrial {
+pub(super) struct RestartTrial {
     policy: Policy,
     grace: Duration,
     others: Vec<SocketAddr>,
     run: Option<Incarnation>,
     failing_since: Option<Timestamp>,
-    /// Since when nothing has spoken against a restart. k3s gets its grace period to recover once an obstacle is gone.
+    /// Since when this agent has seen nothing that speaks against a restart.
     unopposed_since: Option<Timestamp>,
 }
 
 impl RestartTrial {
-    pub(crate) fn new(policy: Policy, config: &K3sConfig) -> Self {
+    pub(super) fn new(policy: Policy, config: &K3sConfig) -> Self {
         let others = config.others.clone();
         Self { policy, grace: config.grace, others, run: None, failing_since: None, unopposed_since: None }
     }
 
-    /// Makes `finding` ask for a restart if one is due. `restartable` returns `None` if k3s might not start again.
-    pub(crate) fn apply(
+    /// `None` if k3s works, or a rule has another response. `prospects` are given if the sample shows a failure.
+    pub(super) fn plan(
         &mut self,
-        finding: &mut Finding,
+        finding: &Finding,
         table: &Table,
         sample: &Sample,
         unit: &UnitState,
-        restartable: impl FnOnce() -> Option<Restartable>,
-    ) {
+        prospects: Option<Prospects>,
+    ) -> Option<TrialRestart> {
         if sample.run != Some(unit.incarnation) {
-            return;
+            return None;
         }
         if std::mem::replace(&mut self.run, sample.run) != sample.run {
             self.failing_since = None;
             self.unopposed_since = None;
         }
 
-        let is_failing = finding.verdict != Verdict::Up && shows_failure(sample, unit);
-        let is_allowed = is_failing && rules_allow(finding, table);
-        let restartable =
-            is_allowed.then(restartable).flatten().filter(|facts| sample_allows(sample, unit, facts.is_server));
-        self.failing_since = is_failing.then(|| self.failing_since.unwrap_or(sample.at));
-        self.unopposed_since = restartable.map(|_| self.unopposed_since.unwrap_or(sample.at));
+        let prospects = prospects.filter(|_| finding.verdict != Verdict::Up);
+        let is_known_fix = prospects.is_some_and(|prospects| is_known_fix(sample, unit, prospects));
+        let is_allowed = finding.verdict == Verdict::Up || rules_allow(finding, table, sample, is_known_fix);
+        let restartable = prospects.map(|prospects| check_start(sample, unit, prospects.restartable?));
 
-        // The age starts again when k3s becomes ready, and after a suspend.
-        let lasted = |since: Option<Timestamp>| Some(sample.at.saturating_since(since?).min(sample.age?));
-        let is_due =
-            lasted(self.failing_since) >= Some(self.policy.wait) && lasted(self.unopposed_since) >= Some(self.grace);
+        let is_unopposed = is_allowed && !matches!(restartable, Some(Err(_)));
+        self.failing_since = prospects.map(|_| self.failing_since.unwrap_or(sample.at));
+        self.unopposed_since = is_unopposed.then(|| self.unopposed_since.unwrap_or(sample.at));
 
-        if is_due && restartable.is_some_and(|facts| !facts.has_peers || self.policy.has_fleet || self.has_turn(sample))
-        {
-            finding.class = Some(FaultClass::Broken);
-            finding.verdict = Verdict::Down;
-            finding.act = Act::Restart;
-            finding.reason = Reason::CannotSee;
-        }
+        let delay = match restartable.filter(|_| is_allowed)? {
+            Ok(facts) if facts.has_peers && !self.policy.has_fleet => {
+                self.until_turn(sample, prospects?.own_address, self.delay(sample, is_known_fix)?)
+            }
+            Ok(_) => Ok(self.delay(sample, is_known_fix)?),
+            Err(objection) => Err(objection),
+        };
+        let planned = |delay| TrialRestart::At { at_ns: (sample.at + delay).as_nanos(), is_known_fix };
+        Some(delay.map_or_else(TrialRestart::Blocked, planned))
     }
 
-    /// Whether all other servers are ready, and none of them may restart now. A fault that they share, such as a bad
-    /// CNI rollout, makes the restart due on all at once.
-    fn has_turn(&self, sample: &Sample) -> bool {
-        let are_others_ready = sample.others == (u32::try_from(self.others.len()).unwrap_or(0), 0);
-        let own = self.others.iter().map(SocketAddr::ip).find_map(source_address);
+    /// The time from `sample` until every wait is over.
+    fn delay(&self, sample: &Sample, is_known_fix: bool) -> Option<Duration> {
+        // The age starts again when k3s becomes ready, and after a suspend.
+        let left = |wait: Duration, since: Option<Timestamp>| {
+            Some(wait.saturating_sub(sample.at.saturating_since(since?).min(sample.age?)))
+        };
 
-        are_others_ready
-            && sample.clock_synchronised != Some(false)
-            && own.is_some_and(|own| is_turn_of(own, &self.others, sample.unix))
+        let for_fault = if is_known_fix {
+            // The probe of Services has waited already. A missing file gets as long, in case it is being replaced.
+            let since = sample.confirmed_outage().and_then(|outage| outage.since).or(self.failing_since);
+            left(SELF_REPAIR.min(self.grace), since)?
+        } else {
+            left(self.policy.wait.max(self.grace), self.failing_since)?
+        };
+        Some(for_fault.max(left(self.grace, self.unopposed_since)?))
+    }
+
+    /// Extends `delay` to this server's next turn. A fault that the servers share, such as a bad CNI rollout, makes the
+    /// restart due on all at once.
+    fn until_turn(&self, sample: &Sample, own: Option<IpAddr>, delay: Duration) -> Result<Duration, Objection> {
+        if self.others.is_empty() {
+            return Err(Objection::OthersUnlisted);
+        }
+        if sample.clock_synchronised == Some(false) {
+            return Err(Objection::Clock);
+        }
+
+        let are_others_ready = sample.others == (u32::try_from(self.others.len()).unwrap_or(0), 0);
+        let own = own.filter(|_| are_others_ready).ok_or(Objection::OthersNotReady)?;
+        Ok(delay + wait_for_turn(own, &self.others, sample.unix + delay.as_secs()))
     }
 }
 
-/// Whether systemd or a probe shows that a running k3s, or its Node, does not work.
-fn shows_failure(sample: &Sample, unit: &UnitState) -> bool {
-    match unit.activity {
-        Activity::Activating => true,
-        Activity::Active => {
-            let is_runtime_failing = sample
-                .runtime
-                .as_ref()
-                .is_some_and(|runtime| runtime.state.passes() == Some(false) || runtime.missing_pause_image.is_some());
-            is_runtime_failing
-                || sample.node_ready == Some(false)
-                || sample.service_outage.as_ref().is_some_and(|outage| outage.is_confirmed)
-                || Port::probes(sample).any(|(_, probe)| probe.fails())
-        }
-        _ => false,
+/// Whether all that fails is explained by something that k3s writes again when it starts.
+fn is_known_fix(sample: &Sample, unit: &UnitState, prospects: Prospects) -> bool {
+    if unit.activity != Activity::Active || sample.has_failing_component() {
+        return false;
+    }
+
+    if sample.node_ready == Some(false) {
+        prospects.restores_cni_file
+    } else {
+        sample.confirmed_outage().is_some_and(|outage| outage.is_kube_proxys(sample) && !outage.has_cilium)
     }
 }
 
 /// An operator's own rule has the response that the operator chose.
-fn rules_allow(finding: &Finding, table: &Table) -> bool {
-    let is_unexplained = finding.class == Some(FaultClass::Unknown) && finding.withheld.is_none();
-    is_unexplained && !finding.is_vetoed && table.is_built_in(&finding.row) && !table.rules_out_restart(&finding.row)
-}
-
-fn sample_allows(sample: &Sample, unit: &UnitState, is_server: bool) -> bool {
+fn rules_allow(finding: &Finding, table: &Table, sample: &Sample, is_known_fix: bool) -> bool {
     // These have restart rules of their own, which the operator may have turned off.
     let has_runtime_stopped =
         sample.runtime.as_ref().is_some_and(|runtime| runtime.was_ready && runtime.state.passes() == Some(false));
     let has_own_rule = has_runtime_stopped || sample.lost_link.is_some() || sample.cut_off.is_some();
 
+    // A known fix waits out the grace after a start, and needs no second one after it.
+    let is_withheld = match finding.withheld {
+        Some(Withheld::Grace { .. }) => !is_known_fix,
+        Some(_) => true,
+        None => false,
+    };
+
+    let is_ruled_out = finding.is_vetoed || !table.is_built_in(&finding.row) || table.rules_out_restart(&finding.row);
+    finding.class == Some(FaultClass::Unknown) && !(is_withheld || is_ruled_out || has_own_rule)
+}
+
+/// Passes `facts` on, unless the sample shows that a new start could make things worse.
+fn check_start(sample: &Sample, unit: &UnitState, facts: Restartable) -> Result<Restartable, Objection> {
     // A restart would make a slow start begin again. A server may also be waiting for its datastore.
     let is_starting = unit.activity == Activity::Activating || sample.kubelet == Probe::Refused;
     let repeats_error = sample.run_log().is_some_and(|log| log.errors.iter().any(ErrorLine::is_repeating));
-    let is_stuck = repeats_error && (!is_server || sample.readyz.is_ok());
+    let is_stuck = repeats_error && (!facts.is_server || sample.readyz.is_ok());
 
-    let is_in_doubt = Port::probes(sample).any(|(_, probe)| matches!(probe, Probe::Stranger | Probe::Unable(_)));
-    // A worker that reaches no server could not start its kubelet again.
-    let lacks_server = sample.failed_query().is_some() && !is_server;
-    let has_other_job = unit.job_pending && unit.activity == Activity::Active;
-
-    (is_stuck || !is_starting) && !(has_own_rule || is_in_doubt || lacks_server || has_other_job)
+    if is_starting && !is_stuck {
+        Err(Objection::SlowStart)
+    } else if Port::probes(sample).any(|(_, probe)| matches!(probe, Probe::Stranger | Probe::Unable(_))) {
+        Err(Objection::Unseen)
+    } else if sample.failed_query().is_some() && !facts.is_server {
+        Err(Objection::NoServer)
+    } else if unit.job_pending && unit.activity == Activity::Active {
+        Err(Objection::JobPending)
+    } else {
+        Ok(facts)
+    }
 }
 
-/// The address from which this host reaches `destination`. No packet is sent.
-fn source_address(destination: IpAddr) -> Option<IpAddr> {
-    let any: IpAddr = if destination.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-
-    socket.connect((destination, 1)).ok()?;
-    Some(socket.local_addr().ok()?.ip())
-}
-
-/// The servers take their turns in the order of their addresses.
-fn is_turn_of(own: IpAddr, others: &[SocketAddr], unix: u64) -> bool {
+/// The time from `unix` until `own` may restart. The servers take their turns in the order of their addresses.
+fn wait_for_turn(own: IpAddr, others: &[SocketAddr], unix: u64) -> Duration {
     let servers: BTreeSet<_> = others.iter().map(SocketAddr::ip).chain([own]).collect();
-    let rank = servers.range(..own).count() as u64;
+    let round = servers.len() as u64 * TURN_SECONDS;
+    let start = servers.range(..own).count() as u64 * TURN_SECONDS;
 
-    unix / TURN_SECONDS % servers.len() as u64 == rank && unix % TURN_SECONDS < TURN_SECONDS / 2
-}
-
-/// Whether the built-in rule `name` says that a restart does harm or cannot help.
-pub fn is_ruled_out_by(name: &str) -> bool {
-    Table::built_in().rules_out_restart(name)
+    let since_start = (unix + round - start) % round;
+    Duration::from_secs(if since_start < TURN_SECONDS / 2 { 0 } else { round - since_start })
 }

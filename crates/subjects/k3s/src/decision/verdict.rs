@@ -27,16 +27,31 @@ pub fn reading(
 ) -> ServiceReading {
     let unit_reading = classify_unit(unit, exit_zero, now);
     let class = class(finding, unit_reading);
-    let name = finding.fault_name.as_ref().filter(|_| finding.verdict == Verdict::Down || finding.page);
-    let evidence = name.map_or_else(|| format!("{sample:?} {unit:?}"), |name| format!("fault {name}"));
+    let name = finding.fault_name.as_deref().filter(|_| finding.verdict == Verdict::Down || finding.page);
 
     ServiceReading {
         run: unit.incarnation,
         verdict: finding.verdict,
         class,
         reason: reason(finding, class),
-        digest: Digest::of(evidence.as_bytes()),
+        digest: digest(name, sample, unit),
     }
+}
+
+/// Asks for the trial restart. The warden makes at most one for this class and reason.
+pub(super) fn for_trial_restart(finding: &Finding, sample: &Sample, unit: &UnitState) -> ServiceReading {
+    ServiceReading {
+        run: unit.incarnation,
+        verdict: Verdict::Down,
+        class: Some(FaultClass::Broken),
+        reason: Reason::CannotSee,
+        digest: digest(finding.fault_name.as_deref(), sample, unit),
+    }
+}
+
+fn digest(fault_name: Option<&str>, sample: &Sample, unit: &UnitState) -> Digest {
+    let evidence = fault_name.map_or_else(|| format!("{sample:?} {unit:?}"), |name| format!("fault {name}"));
+    Digest::of(evidence.as_bytes())
 }
 
 fn class(finding: &Finding, reading: UnitReading) -> Option<FaultClass> {

@@ -1,6 +1,7 @@
 use super::fatal::FATAL_MAX;
 use super::record::message;
 use super::*;
+use crate::diagnose::input;
 use proptest::prelude::*;
 
 fn tally(lines: &[&str]) -> Tally {

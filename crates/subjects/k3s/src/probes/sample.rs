@@ -9,15 +9,18 @@ use super::pressure::Level;
 use crate::collector::certificates::Certificate;
 use crate::collector::etcd_files::Survey;
 use crate::collector::files::Mount;
+use crate::collector::report::Restartable;
 use crate::collector::report::containerd::{Failure, Fault, Runtime, State};
 use crate::log::RunLog;
 use crate::log::fatal::Fatal;
 use crate::settings::rules::words::Port;
 use service_outage::ServiceOutage;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::cpu::Kept;
+use zeta_bft_core::protocol::evidence::{Activity, UnitState};
+use zeta_bft_core::protocol::forecast::Objection;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 
 /// Why the agent could not run a probe.
@@ -104,6 +107,17 @@ impl ServiceOutage {
     }
 }
 
+/// What a restart of a failing k3s would meet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Prospects {
+    /// An error if k3s might not start again.
+    pub(crate) restartable: Result<Restartable, Objection>,
+    /// Whether the restart would write the lost CNI configuration of k3s's own flannel again.
+    pub(crate) restores_cni_file: bool,
+    /// The address from which this host reaches the other servers.
+    pub(crate) own_address: Option<IpAddr>,
+}
+
 /// One sample of k3s: probe results and facts about the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sample {
@@ -169,6 +183,28 @@ pub struct Sample {
 impl Sample {
     /// Maximum bytes of a response body that are kept.
     pub const SAID_MAX: usize = 2048;
+
+    /// Whether systemd or a probe shows that a running k3s, or its Node, does not work.
+    pub(crate) fn shows_failure(&self, unit: &UnitState) -> bool {
+        match unit.activity {
+            Activity::Activating => true,
+            Activity::Active => {
+                self.has_failing_component() || self.node_ready == Some(false) || self.confirmed_outage().is_some()
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a health port or containerd fails.
+    pub(crate) fn has_failing_component(&self) -> bool {
+        self.runtime.as_ref().is_some_and(|runtime| runtime.state.passes() == Some(false))
+            || self.missing_pause_image().is_some()
+            || Port::probes(self).any(|(_, probe)| probe.fails())
+    }
+
+    pub(crate) fn confirmed_outage(&self) -> Option<&ServiceOutage> {
+        self.service_outage.as_ref().filter(|outage| outage.is_confirmed)
+    }
 
     pub(crate) fn has_time_out(&self) -> bool {
         Port::probes(self).map(|(_, probe)| probe).chain(&self.api_query).any(|probe| *probe == Probe::TimedOut)

@@ -25,7 +25,7 @@ use zeta_bft_settings::platform::platform;
 /// The key of the warning that [`Monitor::notice`] gives.
 pub(crate) const KEY: &str = "service";
 /// kube-proxy notices within 30 s that its chains were deleted, and writes them again.
-const SELF_REPAIR: Duration = Duration::from_secs(60);
+pub(crate) const SELF_REPAIR: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses {
@@ -105,7 +105,9 @@ impl Monitor {
 
         match failure.filter(|_| has_lasted || outage.is_some()) {
             Some((address, answer)) => {
-                *outage = Some(ServiceOutage { address, failure: shown(&answer), has_cilium, is_confirmed: true });
+                let since = outage.as_ref().and_then(|outage| outage.since).or(self.failing_since);
+                *outage =
+                    Some(ServiceOutage { address, failure: shown(&answer), has_cilium, is_confirmed: true, since });
             }
             None => outage.iter_mut().for_each(|outage| outage.is_confirmed = false),
         }

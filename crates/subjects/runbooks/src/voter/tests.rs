@@ -107,8 +107,14 @@ async fn a_closed_call_gets_a_ballot_only_while_a_preventive_runbook_has_its_war
 fn a_round_counts_only_for_its_own_call_and_not_for_long() {
     let open = call(true);
     let now = fixture::now();
-    let round =
-        Round { nonce: open.nonce.clone(), open: true, ended_at: now.as_nanos(), checks: [].into(), log: vec![] };
+    let round = Round {
+        nonce: open.nonce.clone(),
+        open: true,
+        ended_at: now.as_nanos(),
+        checks: [].into(),
+        due: [].into(),
+        log: vec![],
+    };
     assert!(round.counts_for(&open, now));
     assert!(!round.counts_for(&open, now + Duration::from_secs(91)));
     assert!(!round.counts_for(&call(false), now));
@@ -122,6 +128,7 @@ fn no_answer_makes_a_ballot_too_large_to_count() {
         let verdict = fixture::said("lior", Verdict::Down, Some(FaultClass::Environment));
         let ballot = Ballot {
             checks: (0..MAX_RUNBOOKS).map(|index| (index, false)).collect(),
+            due: [(MAX_RUNBOOKS, u64::MAX)].into(),
             answer: Some(consultation::sanitise("0".repeat(64), answer)),
             ..Ballot::new(&call(true), fixture::policy().digest, &verdict, fixture::now())
         };

@@ -24,9 +24,11 @@ await() {
 
 # k3s writes these files at each start.
 write_configuration() {
-    mkdir -p $agent/{etc/{containerd,cni/net.d},containerd}
+    mkdir -p $agent/{etc/{containerd,cni/net.d,flannel},containerd} /run/flannel
     cp /opt/k3s_outages/containerd.toml $agent/etc/containerd/config.toml
     cp /opt/k3s_outages/bridge.conflist $agent/etc/cni/net.d/10-flannel.conflist
+    echo '{"Backend": {"Type": "host-gw"}}' >$agent/etc/flannel/net-conf.json
+    echo FLANNEL_SUBNET=10.42.0.1/24 >/run/flannel/subnet.env
 }
 
 write_kubeconfig() {

@@ -129,18 +129,15 @@ a_hang() {
     await_recovery
 }
 
-# No rule repairs this. The page does not wait for the trial restart, and the restart for the hang is not relabelled.
+# The restart for the hang is not relabelled. A page comes only if the outage outlasts this test's short page_interval.
 a_lost_cni_configuration() {
     next_fault 'cni plugin not initialized'
     rm $data/agent/etc/cni/net.d/10-flannel.conflist
 
-    await has_text headline 'no working CNI plugin'
-    repairs_are 'BROKEN restart ok'
-    await_page 'no working CNI plugin'
-
     await repairs_are 'BROKEN restart ok' 'BROKEN restart ok'
     await_recovery
     fails has_text history 'did not help'
+    fails has_text pages 'a person must act |'
 }
 
 # At first the collector's journalctl times out, as on a busy host.
@@ -201,6 +198,15 @@ flushed_iptables() {
     iptables --table nat --flush
 
     await_page 'Services do not work'
+    has_text last_page 'a restart may help, but its budget of 2 repairs is spent'
+    has_text status 'zeta-bft release k3s'
+}
+
+an_edit_rules_out_the_restart() {
+    touch $config
+
+    await has_text explain 'its configuration or binary has changed since it started'
+    has_text status 'its configuration or binary has changed since it started'
 }
 
 # The operator's restart for the last fault also brings a new name. The pods of the old Node stop.
@@ -224,7 +230,7 @@ a_new_host_name() {
 steps=(set_up a_service_probe_that_never_passed_is_only_listed the_credential_reads_only_health_and_nodes
     guard_updates_only_an_unedited_manifest one_flag_turns_on_the_pod_watch a_port_clash
     a_typo_while_fixing_it an_empty_key_just_after a_hung_datastore a_hang a_lost_cni_configuration a_lost_pause_image
-    a_damaged_datastore a_restore flushed_iptables a_new_host_name)
+    a_damaged_datastore a_restore flushed_iptables an_edit_rules_out_the_restart a_new_host_name)
 for step in "${steps[@]}"; do
     started=$SECONDS
     $step

@@ -39,6 +39,7 @@ roll_back_config() {
     is_refused
     options=()
     left_alone "must be 600 s old"
+    left_alone "applies in "
     options=(unedited_for=0)
     [[ $(runbook run 2>&1) == "restored $config; the rejected version is $config.zeta-bft-aside" ]]
     [[ $(<"$config") == "$(good_config)" && $(stat -c %a "$config"{,.zeta-bft-aside}) == $'600\n600' ]]

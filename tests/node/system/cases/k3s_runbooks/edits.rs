@@ -7,7 +7,7 @@ use testkit::system::lab::Unavailable;
 use testkit::system::node::Config;
 use testkit::system::stage::Stage;
 
-const RUNBOOK: &str = "[runbooks.roll-back-config]\nverify = '15s'\nunedited_for = '1s'\n";
+const RUNBOOK: &str = "[runbooks.roll-back-config]\nverify = '15s'\nunedited_for = '60s'\n";
 const PAGES: &str = "zeta-bft-page@*";
 
 pub(super) fn a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_needs_approval(
@@ -30,7 +30,11 @@ pub(super) fn a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_need
     await_status(&kube, "config.yaml no longer parses");
     assert_eq!(kube.intents("k3s"), 0);
 
+    edit(&kube, "touch config.yaml");
     kube.signal("k3s.service", "KILL");
+    await_status(&kube, "runbook roll-back-config is due in");
+    kube.await_lasting("`runbooks` shows the plan", || kube.sh("zeta-bft runbooks").out.contains("): planned"));
+    kube.await_line(PAGES, "", "runbook roll-back-config is due");
     kube.await_line(PAGES, "", "/etc/rancher/k3s/config.yaml.zeta-bft-aside");
     kube.await_lasting("the rollback is kept", || kube.sh("zeta-bft history k3s").out.contains("was kept"));
     await_status(&kube, "k3s is rolled back");

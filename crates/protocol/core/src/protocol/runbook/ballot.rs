@@ -55,6 +55,9 @@ pub struct Ballot {
     pub signed_at: u64,
     /// Whether each precondition holds, by the runbook's index. A check that could not run is left out.
     pub checks: BTreeMap<usize, bool>,
+    /// When each precondition that lacks only time will hold, in nanoseconds of `CLOCK_BOOTTIME`. It authorises nothing.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub due: BTreeMap<usize, u64>,
     pub answer: Option<ModelAnswer>,
 }
 
@@ -71,6 +74,7 @@ impl Ballot {
             fault: fault_or_crash_loop_in(verdict).map(|class| class.to_string()),
             signed_at: now.as_nanos(),
             checks: BTreeMap::new(),
+            due: BTreeMap::new(),
             answer: None,
         }
     }

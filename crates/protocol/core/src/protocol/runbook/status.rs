@@ -30,6 +30,9 @@ pub struct RunbookStatus {
     pub needs_operator: bool,
     /// Why the runbook could not start now if it were chosen.
     pub blocker: Option<String>,
+    /// When it will start by itself, if it only waits for that time. In nanoseconds of `CLOCK_BOOTTIME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub starts_at_ns: Option<u64>,
     pub mark: Option<Mark>,
     /// Whether the runbook's change is still in effect and the operator can undo it.
     pub can_undo: bool,

@@ -4,7 +4,7 @@
 //! depends on this module, and nothing here has a time limit for a page.
 //!
 //! * [`health`] computes each subject's [`Health`] once in each step, and dates its [`Outage`].
-//! * [`next`] says what will happen to the subject.
+//! * [`next`] says what will happen to the subject, and [`plan`] which repair of k3s comes later.
 //! * [`setbacks`] keeps what has gone wrong during its repair.
 //! * [`runs`] keeps how its unit's runs have ended.
 //! * [`node`] adds the facts about the whole node.
@@ -12,6 +12,7 @@
 pub(super) mod health;
 mod next;
 mod node;
+mod plan;
 mod runs;
 mod setbacks;
 
@@ -19,6 +20,7 @@ pub use super::fault::Fault;
 pub use super::gate::Fleet;
 pub use super::restraints::Restraint;
 pub use super::retries::Outlook;
+pub use plan::{Plan, RestartBlocker};
 pub use runs::Runs;
 
 use crate::protocol::cpu::Kept;
@@ -88,6 +90,7 @@ pub struct SubjectFacts {
     /// The last fault of this outage, which stays known while the unit restarts. A subject that works can have one too.
     pub fault: Option<Fault>,
     pub next: Next,
+    pub plan: Option<Plan>,
     pub setbacks: Vec<Setback>,
     /// How often the operator has resumed or approved its repairs, since the warden started.
     pub orders: u32,
@@ -110,7 +113,8 @@ impl SubjectFacts {
 
     /// Whether nothing will get better without a person. Every "a person must act" rests on this.
     pub fn needs_person(&self) -> bool {
-        self.next.needs_person() || self.setbacks.iter().any(|setback| setback.needs_person(self))
+        let is_planned = matches!(self.plan, Some(Plan::Restart { .. } | Plan::Runbook { .. }));
+        (self.next.needs_person() && !is_planned) || self.setbacks.iter().any(|setback| setback.needs_person(self))
     }
 }
 

@@ -30,6 +30,11 @@ enum Detail {
 }
 
 impl Fault {
+    /// This fault of k3s, as the agents report it when they ask for a trial restart.
+    pub(super) const fn unexplained(self) -> Self {
+        Self { class: Some(FaultClass::Broken), reason: Reason::CannotSee, ..self }
+    }
+
     const CRASH: Self = Self { class: Some(FaultClass::Crash), reason: Reason::Exited, detail: None };
 
     /// Reads the form that [`fmt::Display`] writes.

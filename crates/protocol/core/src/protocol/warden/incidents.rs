@@ -90,8 +90,17 @@ impl Repairs {
     }
 
     fn deserves_new_steps(&self) -> bool {
-        let is_new = |first: Fault| self.repaired.iter().all(|(repaired, _)| first.differs_from(*repaired));
-        self.has_recovered() && !self.repaired.is_empty() && self.first_repairable.is_some_and(is_new)
+        self.first_repairable.is_some_and(|first| self.renews_steps(first))
+    }
+
+    /// Whether the steps will be renewed once the agents ask for a trial restart for the present fault.
+    pub(super) fn will_renew_steps_for_trial(&self) -> bool {
+        self.first_repairable.or(self.fault.map(Fault::unexplained)).is_some_and(|first| self.renews_steps(first))
+    }
+
+    fn renews_steps(&self, first: Fault) -> bool {
+        let is_new = self.repaired.iter().all(|(repaired, _)| first.differs_from(*repaired));
+        self.has_recovered() && !self.repaired.is_empty() && is_new
     }
 }
 

@@ -7,6 +7,7 @@
 //! * A k3s that has long been broken for an unknown reason gets a restart only as the first step of an incident, and
 //!   is never retried. Without that restart, it is left to its page and its runbooks.
 
+use super::facts::RestartBlocker;
 use super::moves::Move;
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
@@ -21,9 +22,10 @@ impl Subject {
     }
 
     /// Whether the next step for a fault that a restart may fix is a plain restart.
-    fn has_restart_left(&self) -> bool {
+    fn has_restart_left(&self, is_renewed: bool) -> bool {
+        let is_unused = |number: Rung| is_renewed || !self.ledger.has_tried(number);
         let mut steps = (0..).map(Rung).zip(&self.policy.ladder);
-        let next = steps.find(|(number, step)| step.action.serves(Remedy::Restart) && !self.ledger.has_tried(*number));
+        let next = steps.find(|(number, step)| step.action.serves(Remedy::Restart) && is_unused(*number));
         next.is_some_and(|(_, step)| step.action == Action::Restart)
     }
 }
@@ -77,11 +79,16 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether the subject's fault gets no ladder step, because that would do harm or has no prospect of helping.
     pub(super) fn is_held_back(&self, subject: &Subject) -> bool {
-        let may_restart = || {
-            !subject.plan.incidents.repairs.has_run_step
-                && subject.has_restart_left()
-                && self.budget_allows(subject).is_ok()
-        };
-        self.restraint(subject).is_some() || (self.quorum_reports_unexplained(subject) && !may_restart())
+        self.restraint(subject).is_some()
+            || (self.quorum_reports_unexplained(subject) && self.check_trial_restart(subject, false).is_err())
+    }
+
+    /// Whether k3s may get the one restart for an unexplained fault. `is_renewed` counts used steps as available.
+    pub(super) fn check_trial_restart(&self, subject: &Subject, is_renewed: bool) -> Result<(), RestartBlocker> {
+        if subject.plan.incidents.repairs.has_run_step {
+            return Err(RestartBlocker::Tried);
+        }
+        self.budget_allows(subject).map_err(RestartBlocker::Budget)?;
+        subject.has_restart_left(is_renewed).then_some(()).ok_or(RestartBlocker::Ladder)
     }
 }

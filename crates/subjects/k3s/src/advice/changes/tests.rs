@@ -3,9 +3,9 @@
 use super::record::Record;
 use super::*;
 use crate::advice::datastore::weigh_changes;
+use crate::collector::report::fingerprint::Volume;
 use crate::collector::report::network::Network;
 use crate::decision::classify::Finding;
-use crate::decision::history::STABLE;
 use crate::diagnose::input;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
@@ -121,8 +121,8 @@ fn network(address: &str, default_route: Option<&str>) -> Network {
     Network { addresses: [address.parse().unwrap()].into(), default_route: default_route.map(str::to_owned) }
 }
 
-fn volume(mount_point: &str, created: u64) -> host::Volume {
-    host::Volume { mount_point: mount_point.into(), created: Some(created) }
+fn volume(mount_point: &str, created: u64) -> Volume {
+    Volume { mount_point: mount_point.into(), created: Some(created) }
 }
 
 /// The finding for a k3s that keeps exiting with `line`.

@@ -2,11 +2,12 @@
 
 use super::*;
 use crate::decision::classify::tests::bench::{silent, unit, well};
-use crate::decision::classify::{Judge, Unit};
+use crate::decision::classify::{Finding, Judge, Unit, readiness};
 use crate::decision::history::History;
 use crate::settings::rules::words::UnitWord;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::ExitZero;
+use zeta_bft_core::protocol::evidence::{Reason, Verdict};
 use zeta_bft_core::protocol::types::Timestamp;
 
 fn monitor_of(role: Role) -> Monitor {
@@ -29,9 +30,8 @@ fn later(sample: &Sample, seconds: u64) -> Sample {
 fn finding(monitor: &Monitor, sample: &Sample, word: UnitWord) -> Finding {
     let state = unit(word);
     let seen = Unit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
-    let mut finding = Judge::new(&monitor.config).finding(sample.at, sample, seen, &History::default());
-    monitor.qualify(&mut finding, sample, &state);
-    finding
+    let finding = Judge::new(&monitor.config).finding(sample.at, sample, seen, &History::default());
+    readiness::unknown(&finding, sample, &state).filter(|_| monitor.fails()).unwrap_or(finding)
 }
 
 #[test]

@@ -2,13 +2,11 @@
 
 use super::*;
 use crate::collector::report::containerd::{Runtime, State};
-use crate::decision::classify::tests::bench::{unit, well};
-use crate::decision::classify::{self, Judge, Unit};
-use crate::decision::history::History;
+use crate::decision::classify::tests::bench::{decide, unit, well};
+use crate::decision::{Decider, Decision};
 use crate::diagnose::input;
 use crate::settings::Role;
 use crate::settings::rules::words::UnitWord;
-use zeta_bft_core::protocol::evidence::ExitZero;
 
 const WORKER: Restartable = Restartable { has_peers: false, is_server: false };
 const SOLE: Restartable = Restartable { has_peers: false, is_server: true };
@@ -20,35 +18,46 @@ struct Case {
     config: K3sConfig,
     has_fleet: bool,
     word: UnitWord,
-    restartable: Option<Restartable>,
+    restartable: Result<Restartable, Objection>,
+    restores_cni_file: bool,
 }
 
 impl Case {
     fn of(restartable: Restartable) -> Self {
         let config = K3sConfig::new(if restartable.is_server { Role::Server } else { Role::Agent });
-        Self { config, has_fleet: false, word: UnitWord::Active, restartable: Some(restartable) }
+        Self {
+            config,
+            has_fleet: false,
+            word: UnitWord::Active,
+            restartable: Ok(restartable),
+            restores_cni_file: false,
+        }
     }
 
-    /// Takes a sample every 5 s for 14 min. Returns the first second at which a restart is asked for, and the rule.
-    fn restart(&self, sample_at: impl Fn(u64) -> Sample) -> Option<(u64, String)> {
-        let judge = Judge::new(&self.config);
-        let mut history = History::default();
-        let mut trial =
-            RestartTrial::new(Policy { wait: Duration::from_mins(5), has_fleet: self.has_fleet }, &self.config);
-        let state = unit(self.word);
+    /// Decides on a sample every 5 s for 14 min.
+    fn decisions(&self, sample_at: impl Fn(u64) -> Sample) -> impl Iterator<Item = (u64, Decision)> {
+        let mut decider =
+            Decider::new(&self.config, Policy { wait: Duration::from_mins(5), has_fleet: self.has_fleet });
+        let Self { restartable, restores_cni_file, word, .. } = *self;
+        let prospects = Prospects { restartable, restores_cni_file, own_address: Some([127, 0, 0, 1].into()) };
 
-        (0..840).step_by(5).find_map(|second| {
+        (0..840).step_by(5).map(move |second| {
             let mut sample = sample_at(second);
             sample.at = sample.at + Duration::from_secs(second);
             sample.age = Some(Duration::from_secs(second));
             sample.unix += second;
-
-            let seen = Unit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
-            let mut finding = judge.finding(sample.at, &sample, seen, &history);
-            trial.apply(&mut finding, judge.table(), &sample, &state, || self.restartable);
-            classify::record(&finding, &mut history, &sample, &state);
-            finding.is_votable().then_some((second, finding.row))
+            (second, decide(&mut decider, &sample, &unit(word), prospects))
         })
+    }
+
+    /// The first second at which a restart is asked for, and the rule.
+    fn restart(&self, sample_at: impl Fn(u64) -> Sample) -> Option<(u64, String)> {
+        let asking = self.decisions(sample_at).find(|(_, it)| it.reading.class == Some(FaultClass::Broken));
+        asking.map(|(second, decision)| (second, decision.finding.row))
+    }
+
+    fn plan_at(&self, second: u64, sample_at: impl Fn(u64) -> Sample) -> Option<TrialRestart> {
+        self.decisions(sample_at).find(|(at, _)| *at == second)?.1.forecast.restart
     }
 }
 
@@ -71,6 +80,76 @@ fn a_node_that_is_not_ready_for_five_minutes_is_restarted() {
     assert_eq!(Case::of(SOLE).restart(|_| not_ready()), expected);
     assert_eq!(Case::of(WORKER).restart(|_| worker(not_ready())), expected);
     assert_eq!(Case::of(SOLE).restart(|second| if second % 290 == 0 { well() } else { not_ready() }), None);
+}
+
+fn not_ready_from_200(second: u64) -> Sample {
+    if second < 200 { well() } else { Sample { others: (2, 0), ..not_ready() } }
+}
+
+fn planned(second: u64, is_known_fix: bool) -> Option<TrialRestart> {
+    Some(TrialRestart::At { at_ns: (well().at + Duration::from_secs(second)).as_nanos(), is_known_fix })
+}
+
+#[test]
+fn the_restart_comes_at_the_time_that_the_first_failed_sample_announces() {
+    let mut member = Case::of(MEMBER);
+    member.config.others = ["127.0.0.2:6443", "127.0.0.3:6443"].map(|other| other.parse().unwrap()).into();
+
+    for (case, second) in
+        [(Case { restores_cni_file: true, ..Case::of(SOLE) }, 260), (Case::of(SOLE), 500), (member, 720)]
+    {
+        assert_eq!(case.plan_at(200, not_ready_from_200), planned(second, case.restores_cni_file));
+        assert_eq!(case.restart(not_ready_from_200).unwrap().0, second);
+    }
+}
+
+#[test]
+fn the_plan_names_what_blocks_the_restart() {
+    let edited = Case { restartable: Err(Objection::Edited), ..Case::of(SOLE) };
+
+    for (case, objection) in [(edited, Objection::Edited), (Case::of(MEMBER), Objection::OthersUnlisted)] {
+        assert_eq!(case.plan_at(200, not_ready_from_200), Some(TrialRestart::Blocked(objection)));
+    }
+}
+
+#[test]
+fn a_known_fix_keeps_the_vetoes_and_the_grace_periods() {
+    let case = Case { restores_cni_file: true, ..Case::of(SOLE) };
+    let vetoed_until = |end| {
+        case.restart(|second| Sample { empty_password: second < end, ..not_ready_from_200(second) }).map(|it| it.0)
+    };
+
+    assert_eq!([190, 400, 900].map(vetoed_until), [Some(310), Some(520), None]);
+    assert_eq!(case.restart(|_| not_ready()).unwrap().0, 130, "the grace after the start, and three samples");
+}
+
+#[test]
+fn a_log_line_does_not_shorten_the_wait() {
+    let logged = repeating("E0102 03:04:05.678901 1 kubelet.go:9] not ready reason:NetworkPluginNotReady", not_ready());
+    assert_eq!(Case::of(SOLE).restart(|_| logged.clone()), Some((300, "cni-not-ready".to_owned())));
+}
+
+#[test]
+fn a_requested_restart_stays_the_plan_until_the_next_fault() {
+    let case = Case { restores_cni_file: true, ..Case::of(SOLE) };
+    let sample_at = |second| match second {
+        0..=260 => not_ready_from_200(second),
+        _ => Sample { empty_password: second >= 400, ..well() },
+    };
+
+    assert_eq!([395, 400].map(|second| case.plan_at(second, sample_at)), [planned(260, true), None]);
+}
+
+#[test]
+fn the_job_of_a_requested_restart_does_not_block_its_plan() {
+    let mut decider = Decider::new(&Case::of(SOLE).config, Policy { wait: Duration::from_mins(5), has_fleet: false });
+    let prospects = Prospects { restartable: Ok(SOLE), restores_cni_file: true, own_address: None };
+
+    let plans = [(0, false), (5, false), (120, false), (121, true)].map(|(second, job_pending)| {
+        let sample = Sample { at: well().at + Duration::from_secs(second), ..not_ready() };
+        decide(&mut decider, &sample, &UnitState { job_pending, ..unit(UnitWord::Active) }, prospects).forecast.restart
+    });
+    assert_eq!(plans, [planned(120, true); 4]);
 }
 
 #[test]
@@ -109,7 +188,7 @@ fn nothing_may_speak_against_the_restart() {
         assert_eq!(Case::of(facts).restart(|_| sample.clone()), None, "{why}");
     }
 
-    let edited = Case { restartable: None, ..Case::of(SOLE) };
+    let edited = Case { restartable: Err(Objection::Edited), ..Case::of(SOLE) };
     assert_eq!(edited.restart(|_| not_ready()), None);
 
     let rule = "[[faults]]\nname = 'ours'\nwhen = { node_ready = false }\nclass = 'UNKNOWN'\npage = true\nsays = 'x'";
@@ -143,7 +222,7 @@ fn the_turns_of_servers_are_a_minute_apart() {
     let whose_turn = |unix| {
         let has_turn = |own: &&SocketAddr| {
             let others: Vec<_> = all.into_iter().filter(|other| other != *own).collect();
-            is_turn_of(own.ip(), &others, unix)
+            wait_for_turn(own.ip(), &others, unix).is_zero()
         };
         all.iter().filter(has_turn).map(|server| server.ip().to_string()).collect::<String>()
     };

@@ -1,5 +1,6 @@
 use super::*;
 use crate::advice::eviction::warnings;
+use zeta_bft_published::warnings::Warning;
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
+use zeta_bft_core::protocol::types::Timestamp;
 
 /// Evidence that the `kubernetes` Service has stopped answering.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,6 +14,9 @@ pub struct ServiceOutage {
     /// Whether every endpoint answered in the latest round too.
     #[serde(skip)]
     pub(crate) is_confirmed: bool,
+    /// When this agent saw the first probe fail.
+    #[serde(skip)]
+    pub(crate) since: Option<Timestamp>,
 }
 
 impl std::fmt::Display for ServiceOutage {

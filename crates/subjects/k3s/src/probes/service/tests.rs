@@ -2,15 +2,15 @@
 
 use super::*;
 use crate::collector::report::Restartable;
-use crate::decision::classify::tests::bench::{unit, well};
-use crate::decision::classify::{self, Judge, Unit};
-use crate::decision::history::History;
-use crate::decision::restart_trial::{Policy, RestartTrial};
+use crate::decision::Decider;
+use crate::decision::classify::tests::bench::{decide, unit, well};
+use crate::decision::restart_trial::Policy;
+use crate::probes::sample::Prospects;
 use crate::settings::Role;
 use crate::settings::config::K3sConfig;
 use crate::settings::rules::words::UnitWord;
 use serde_json::json;
-use zeta_bft_core::protocol::evidence::ExitZero;
+use zeta_bft_core::protocol::evidence::Verdict;
 
 fn addresses() -> Addresses {
     Addresses { cluster: "10.43.0.1:443".parse().unwrap(), endpoints: vec!["192.0.2.1:6443".parse().unwrap()] }
@@ -39,10 +39,10 @@ struct Events {
 
 fn play(kube_proxy: &Probe, passed: Option<IpAddr>, round_at: impl Fn(u64) -> Round) -> Events {
     let config = K3sConfig::new(Role::Server);
-    let judge = Judge::new(&config);
     let state = unit(UnitWord::Active);
-    let mut history = History::default();
-    let mut trial = RestartTrial::new(Policy { wait: Duration::from_mins(5), has_fleet: false }, &config);
+    let mut decider = Decider::new(&config, Policy { wait: Duration::from_mins(5), has_fleet: false });
+    let restartable = Ok(Restartable { has_peers: false, is_server: true });
+    let prospects = Prospects { restartable, restores_cni_file: false, own_address: None };
     let mut monitor = Monitor::new(config.grace);
     let mut experience = Experience { service: passed, ..Experience::default() };
     let mut events = Events::default();
@@ -52,13 +52,10 @@ fn play(kube_proxy: &Probe, passed: Option<IpAddr>, round_at: impl Fn(u64) -> Ro
             Sample { at: well().at + Duration::from_secs(second), kube_proxy: kube_proxy.clone(), ..well() };
         sample.service_outage = monitor.note(&sample, Some(round_at(second)), &mut experience);
 
-        let seen = Unit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
-        let mut finding = judge.finding(sample.at, &sample, seen, &history);
-        let restartable = || Some(Restartable { has_peers: false, is_server: true });
-        trial.apply(&mut finding, judge.table(), &sample, &state, restartable);
-        classify::record(&finding, &mut history, &sample, &state);
+        let decision = decide(&mut decider, &sample, &state, prospects);
+        let finding = decision.finding;
 
-        events.restart = events.restart.or(finding.is_votable().then_some(second));
+        events.restart = events.restart.or((decision.reading.verdict == Verdict::Down).then_some(second));
         events.recovery = events.recovery.or((events.page.is_some() && finding.class.is_none()).then_some(second));
         events.notice = events.notice.or(monitor.notice(sample.at, config.data(), &BTreeSet::new()).map(|_| second));
         events.page = events.page.or(finding.page.then_some((second, finding.row)));
@@ -71,10 +68,28 @@ fn after_a_pass(round_at: impl Fn(u64) -> Round) -> Events {
 }
 
 #[test]
-fn flushed_rules_page_and_then_get_a_trial_restart() {
+fn flushed_rules_get_a_restart_once_kube_proxy_has_had_its_minute() {
     let events = play(&well().kube_proxy, None, |second| if second < 100 { passing() } else { failing() });
     let page = Some((170, "services-unreachable".to_owned()));
-    assert_eq!(events, Events { page, restart: Some(460), ..Events::default() });
+    assert_eq!(events, Events { page, restart: Some(170), ..Events::default() });
+}
+
+#[test]
+fn beside_cilium_the_restart_keeps_its_long_wait() {
+    assert_eq!(after_a_pass(|_| Round { has_cilium: true, ..failing() }).restart, Some(360));
+}
+
+#[test]
+fn an_outage_is_dated_from_its_first_failed_probe() {
+    let mut experience = Experience { service: Some(addresses().cluster.ip()), ..Experience::default() };
+    let mut monitor = Monitor::new(Duration::from_mins(2));
+
+    let starts =
+        [(0, failing()), (60, failing()), (65, with_silent_endpoint()), (70, failing())].map(|(second, round)| {
+            let sample = Sample { at: well().at + Duration::from_secs(second), ..well() };
+            monitor.note(&sample, Some(round), &mut experience)?.since
+        });
+    assert_eq!(starts, [None, Some(well().at), Some(well().at), Some(well().at)]);
 }
 
 #[test]

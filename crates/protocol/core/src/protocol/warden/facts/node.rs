@@ -4,14 +4,21 @@ use super::super::{Subject, Warden};
 use super::{Blindness, Facts, Health, JournalFault, Restarts, SubjectFacts, Vote};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, Part};
+use crate::protocol::forecast::Forecast;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::types::{PersonaId, SubjectName, VendorId};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 impl<C: StatementCodec> Warden<C> {
     /// The facts as of the last step.
     pub fn facts(&self) -> Facts {
-        let subjects: Vec<_> = self.subjects().map(|subject| self.subject_facts(subject)).collect();
+        self.facts_with(&BTreeMap::new())
+    }
+
+    /// The same, completed by the `forecasts` on which a quorum of agents agrees.
+    pub fn facts_with(&self, forecasts: &BTreeMap<SubjectName, Forecast>) -> Facts {
+        let subjects: Vec<_> = self.subjects().map(|subject| self.subject_facts(subject, forecasts)).collect();
         Facts {
             at: self.now(),
             instance: self.kernel.instance(),
@@ -29,21 +36,24 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    fn subject_facts(&self, subject: &Subject) -> SubjectFacts {
+    fn subject_facts(&self, subject: &Subject, forecasts: &BTreeMap<SubjectName, Forecast>) -> SubjectFacts {
         let observed = &subject.plan.observed;
         let name = &subject.name;
         let is_in_incident = subject.plan.downtime.since.is_some();
         let fault = if is_in_incident { subject.plan.incidents.repairs.fault } else { self.current_fault(subject) };
+        let forecast = forecasts.get(name).copied().unwrap_or_default();
+        let next = self.next(subject);
 
         SubjectFacts {
             name: name.clone(),
             kind: subject.policy.kind.clone(),
             health: observed.health,
             is_held: self.kernel.local_hold_on(name).is_some(),
-            outage: self.published_outage(subject),
+            outage: self.published_outage(subject).map(|outage| self.backdated(outage, forecast)),
             recoveries: observed.recoveries,
             fault: fault.filter(|_| !matches!(observed.health, Health::Stopped { .. })),
-            next: self.next(subject),
+            plan: self.later_repair(subject, &next, forecast.restart),
+            next,
             setbacks: observed.setbacks.clone(),
             orders: observed.orders,
             restarts: self.restarts(subject),

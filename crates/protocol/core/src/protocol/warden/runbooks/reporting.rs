@@ -11,7 +11,7 @@ use crate::protocol::runbook::entry::Mark;
 use crate::protocol::runbook::status::{RunbookStatus, Status};
 use crate::protocol::runbook::verification::Health;
 use crate::protocol::runbook::{ChosenBy, Runbook};
-use crate::protocol::types::SubjectName;
+use crate::protocol::types::{SubjectName, Timestamp};
 use std::time::Duration;
 
 /// How long the agents get to check the runbooks' preconditions.
@@ -30,6 +30,7 @@ impl<C: StatementCodec> Warden<C> {
                 applies: self.applies(subject, index),
                 needs_operator: self.needs_operator(subject, index),
                 blocker: blocker.map(|blocker| blocker.to_string()),
+                starts_at_ns: self.runbook_start(subject, index).map(Timestamp::as_nanos),
                 mark: self.kernel.runbooks().mark(runbook),
                 can_undo: self.kernel.runbooks().saved.applied.contains(&runbook.name),
             })
@@ -122,15 +123,32 @@ impl<C: StatementCodec> Warden<C> {
             Some(at) => self.now() < (*at + CHECK_WAIT).min(opened_at + START_WAIT),
             None => self.now() < opened_at + CHECK_WAIT && self.precondition(subject, index) != Some(false),
         };
-        let may_start = |(index, runbook): (usize, &Runbook)| {
-            may_apply(index)
-                && self.is_automatic(runbook)
-                && matches!(
-                    self.check_limits(subject, runbook),
-                    Ok(()) | Err(Blocker::Denied(Denial::CoolDown) | Blocker::Frozen)
-                )
+        self.kernel.runbooks().of(name).any(|(index, runbook)| may_apply(index) && self.would_start(subject, runbook))
+    }
+
+    /// Whether the runbook starts by itself once it applies.
+    fn would_start(&self, subject: &Subject, runbook: &Runbook) -> bool {
+        self.policy.mode == Mode::Act
+            && self.is_automatic(runbook)
+            && matches!(
+                self.check_limits(subject, runbook),
+                Ok(()) | Err(Blocker::Denied(Denial::CoolDown) | Blocker::Frozen)
+            )
+    }
+
+    /// When runbook `index` will start, if a quorum finds that its precondition lacks only time.
+    pub(in super::super) fn runbook_start(&self, subject: &Subject, index: usize) -> Option<Timestamp> {
+        let ballots = self.kernel.ballots(subject, |cast, _| cast.ballot.due.contains_key(&index));
+        let has_quorum = |at: &u64| {
+            let ready = ballots.iter().filter(|(_, cast)| cast.ballot.due[&index] <= *at);
+            self.kernel.voters_on(subject).count(ready.map(|(vendor, _)| *vendor)).is_quorum()
         };
-        self.policy.mode == Mode::Act && self.kernel.runbooks().of(name).any(may_start)
+        let at =
+            ballots.values().map(|cast| cast.ballot.due[&index]).filter(has_quorum).min().map(Timestamp::from_nanos)?;
+
+        let runbook = &self.kernel.runbooks().list[index];
+        let is_expected = runbook.chosen_by == ChosenBy::Check && self.now() < at + START_WAIT;
+        (is_expected && self.would_start(subject, runbook)).then_some(at)
     }
 
     /// The runbooks that apply but will not start by themselves.

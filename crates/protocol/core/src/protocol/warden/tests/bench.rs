@@ -1,6 +1,7 @@
 //! A test warden with three vendors, a fake systemd, a fake disk and the real alerter.
 
 use super::*;
+use crate::protocol::forecast::Forecast;
 
 pub(super) const MS: Duration = Duration::from_millis(1);
 pub(super) const S: Duration = Duration::from_secs(1);
@@ -18,6 +19,7 @@ struct TestAgent {
 }
 
 pub(super) struct Bench {
+    pub(super) forecasts: BTreeMap<SubjectName, Forecast>,
     pub(super) warden: Warden<Proto>,
     pub(super) roster: Arc<Roster>,
     pub(super) policy: Arc<Policy>,
@@ -161,6 +163,7 @@ impl Bench {
             alerter,
             pages: Vec::new(),
             paged: None,
+            forecasts: BTreeMap::new(),
             open_alerts: BTreeSet::new(),
             voteless: Vec::new(),
             answers: Vec::new(),
@@ -203,7 +206,7 @@ impl Bench {
     }
 
     fn step_alerter(&mut self) {
-        let facts = self.warden.facts();
+        let facts = self.warden.facts_with(&self.forecasts);
         let now = Now { boot: self.now, unix_ms: self.wall_ms };
         for notice in self.alerter.step(now, alerter::Facts { warden: &facts, node: &Default::default() }) {
             match notice {
@@ -236,7 +239,7 @@ impl Bench {
     }
 
     pub(super) fn facts(&self, name: &str) -> SubjectFacts {
-        self.warden.facts().subject(name).expect("it is configured").clone()
+        self.warden.facts_with(&self.forecasts).subject(name).expect("it is configured").clone()
     }
 
     /// Replaces the warden with `next`, as a restart does. The open alerts stay.

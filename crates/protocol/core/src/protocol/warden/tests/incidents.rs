@@ -3,6 +3,8 @@
 use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
+use crate::protocol::forecast::{Forecast, Objection, TrialRestart};
+use crate::protocol::warden::facts::{Plan, RestartBlocker};
 
 const MIN: Duration = Duration::from_secs(60);
 const COPY: u32 = 1;
@@ -63,6 +65,14 @@ impl Bench {
 
     fn suffers(&mut self, seen: Seen, time: Duration) {
         self.subject_suffers("k3s", seen, time);
+    }
+
+    /// The agents announce a trial restart in a minute.
+    fn forecast_restart(&mut self, is_known_fix: bool) -> Plan {
+        let at = self.now + MIN;
+        let restart = Some(TrialRestart::At { at_ns: at.as_nanos(), is_known_fix });
+        self.forecasts.insert(subject("k3s"), Forecast { restart, failing_since_ns: None });
+        Plan::Restart { at, is_known_fix }
     }
 
     fn is_fixed(&mut self, name: &str) {
@@ -319,6 +329,69 @@ fn an_unexplained_fault_gets_one_restart_and_its_page_does_not_wait() {
     assert_eq!((&bench.pages[..], bench.paged().needs_person()), (&["wants_human"; 2][..], true), "one update");
 
     assert_eq!(bench.facts("k3s").next, Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)));
+}
+
+#[test]
+fn a_known_fix_pages_only_once_it_has_not_helped() {
+    let mut bench = with_k3s();
+    let plan = bench.forecast_restart(true);
+    bench.suffers(NOT_READY, MIN);
+    assert_eq!(bench.facts("k3s").plan, Some(plan));
+
+    bench.suffers(LONG_NOT_READY, MIN);
+    assert_eq!((bench.steps(), bench.pages.len()), (vec![RESTART], 0));
+
+    bench.suffers(NOT_READY, 5 * S);
+    assert_eq!((&bench.pages[..], bench.paged().needs_person()), (&["wants_human"][..], true));
+    assert_eq!(bench.paged().plan, Some(Plan::Blocked(RestartBlocker::Tried)));
+}
+
+#[test]
+fn the_plan_counts_on_the_steps_that_a_new_fault_will_get() {
+    let mut bench = with_k3s();
+    bench.suffers(HANG, MIN);
+    bench.pass(12 * S);
+    bench.forecast_restart(true);
+    bench.suffers(NOT_READY, 5 * S);
+    assert!(matches!(bench.facts("k3s").plan, Some(Plan::Restart { .. })), "{:?}", bench.facts("k3s"));
+
+    bench.suffers(LONG_NOT_READY, 2 * MIN);
+    assert_eq!(bench.steps(), [RESTART; 2]);
+}
+
+#[test]
+fn a_planned_restart_that_is_only_a_guess_pages_but_asks_for_no_person() {
+    let mut bench = with_k3s();
+    let plan = bench.forecast_restart(false);
+    bench.suffers(NOT_READY, 5 * S);
+
+    assert_eq!((&bench.paged().plan, bench.paged().needs_person()), (&Some(plan), false));
+}
+
+#[test]
+fn a_known_fix_that_is_blocked_or_overdue_pages() {
+    let mut observing = Bench::recovered(k3s_policy(Mode::Observe, ladder()), Recovered::default());
+    observing.forecast_restart(true);
+    observing.suffers(NOT_READY, 5 * S);
+    assert_eq!(observing.paged().plan, Some(Plan::Blocked(RestartBlocker::ObserveMode)));
+
+    let mut overdue = with_k3s();
+    overdue.forecast_restart(true);
+    overdue.suffers(NOT_READY, 305 * S);
+    assert_eq!(overdue.pages, ["wants_human"]);
+}
+
+#[test]
+fn the_plan_has_the_agents_objection_and_the_outage_their_first_failed_probe() {
+    let mut bench = with_k3s();
+    let first_failure_ms = bench.wall_ms;
+    let restart = Some(TrialRestart::Blocked(Objection::Edited));
+    bench.forecasts.insert(subject("k3s"), Forecast { restart, failing_since_ns: Some(bench.now.as_nanos()) });
+    bench.pass(MIN);
+    bench.suffers(NOT_READY, 5 * S);
+
+    assert_eq!(bench.paged().plan, Some(Plan::Blocked(RestartBlocker::Agents(Objection::Edited))));
+    assert_eq!(bench.paged().outage.unwrap().since_ms / 1000, first_failure_ms / 1000);
 }
 
 #[test]

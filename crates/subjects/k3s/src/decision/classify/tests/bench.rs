@@ -3,7 +3,9 @@
 use super::super::*;
 use crate::collector::certificates::Certificate;
 use crate::collector::files::Mount;
+use crate::decision::{Decider, Decision, Input};
 use crate::log::fatal::Fatal;
+use crate::probes::sample::Prospects;
 use std::sync::{Arc, LazyLock};
 use zeta_bft_core::protocol::evidence::{Enablement, LastExit};
 use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId};
@@ -152,4 +154,14 @@ impl Driver {
 /// The finding after classifying `sample` four times for an active unit.
 pub(super) fn found(sample: &Sample) -> Finding {
     Driver::new(judge()).samples(4, sample, &unit(UnitWord::Active))
+}
+
+/// Decides on one sample and records it, as the sampler does.
+pub(crate) fn decide(decider: &mut Decider, sample: &Sample, state: &UnitState, prospects: Prospects) -> Decision {
+    let unit = Unit { state, since: at(0), exit_zero: ExitZero::Operator };
+    let prospects = sample.shows_failure(state).then_some(prospects);
+
+    let decision = decider.decide(sample.at, Input { sample, unit, prospects, credential_fails: false });
+    decider.record(&decision.finding, sample, state);
+    decision
 }

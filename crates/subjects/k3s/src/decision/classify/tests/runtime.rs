@@ -106,7 +106,7 @@ fn pressure_changes_no_finding() {
     let levels = Some(vec![Level { usage, rate: None, near: true }]);
     let condition =
         |(kind, _): (&str, &str)| Condition { kind: kind.into(), status: Some(true), message: String::new() };
-    let conditions = Some(crate::probes::node::PROBLEMS.map(condition).to_vec());
+    let conditions = Some(crate::advice::conditions::PROBLEMS.map(condition).to_vec());
     for (base, word) in [(well(), UnitWord::Active), (silent(), UnitWord::Active), (ended(1), UnitWord::Failed)] {
         let pressed = Sample { levels: levels.clone(), conditions: conditions.clone(), ..base.clone() };
         let [with, without] = [pressed, base].map(|sample| Driver::new(judge()).samples(4, &sample, &unit(word)));
