@@ -143,3 +143,40 @@ fn without_the_root_program_the_package_links_to_zeta_bft_and_the_build_warns() 
     let listed = run(Command::new("dpkg-deb").arg("--contents").arg(text(&built.stdout).trim_end()));
     assert!(text(&listed.stdout).contains("./usr/bin/zeta-bft-root -> zeta-bft\n"), "{listed:?}");
 }
+
+/// A constructed arm64 program that only exits stands in for zeta-bft.
+#[test]
+fn a_cross_built_binary_gets_its_own_architecture_and_the_native_manual_page() {
+    if !are_installed(&["dpkg-deb", "aarch64-linux-gnu-strip"]) {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let sh = |script: &str| {
+        let done = run(Command::new("sh").args(["-ec", script]).current_dir(dir.path()));
+        assert!(done.status.success(), "{script}: {done:?}");
+        text(&done.stdout)
+    };
+    sh("echo '.globl _start; _start: mov x8, 93; svc 0' | aarch64-linux-gnu-as -o exit.o
+        aarch64-linux-gnu-ld -o zeta-bft exit.o
+        cp zeta-bft zeta-bft-root");
+
+    let mut build = Command::new(deploy("debian/build"));
+    build.args(["--fast", "--binary", "./zeta-bft", "--output", ".", "--native", "./missing"]).current_dir(dir.path());
+    if !cfg!(target_arch = "aarch64") {
+        assert!(text(&run(&mut build).stderr).contains("is for arm64: add --native"));
+    }
+    let built = run(build.args(["--native", testkit::program()]));
+    assert!(built.status.success(), "{built:?}");
+
+    assert_eq!(sh("dpkg-deb --field zeta-bft_*_arm64.deb Architecture").trim(), "arm64");
+    sh("dpkg-deb --extract zeta-bft_*_arm64.deb unpacked");
+    assert!(sh("zcat unpacked/usr/share/man/man1/zeta-bft.1.gz").contains("quorum"));
+    assert!(!sh("readelf --sections unpacked/usr/bin/*").contains(".symtab"));
+}
+
+#[test]
+fn a_unit_that_limits_what_it_executes_allows_the_libraries_of_other_distributions() {
+    let units = Unit::all();
+    let limits: Vec<_> = units.iter().filter_map(|unit| unit.value("ExecPaths")).collect();
+    assert!(limits.len() >= 4 && limits.iter().all(|paths| words(paths).contains(&"-/usr/lib64")), "{limits:?}");
+}
