@@ -18,7 +18,7 @@ use zeta_bft_report::Report;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::{Problem, Severity, slowness};
+use zeta_bft_status::problems::{Kind, Problem, Severity, slowness};
 use zeta_bft_status::wording;
 
 /// The exit code when the warden cannot be asked.
@@ -158,7 +158,15 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
         text += &terminal.fit(&format!("{}\n", plain(note)));
     }
 
-    for problem in &answer.problems {
+    let is_declared_stop = |problem: &&Problem| problem.kind == Kind::Stopped && problem.severity == Severity::Notice;
+    let (stopped, problems): (Vec<_>, Vec<_>) = answer.problems.iter().partition(is_declared_stop);
+    let stopped: Vec<_> = stopped.iter().filter_map(|problem| problem.subject.as_deref()).collect();
+    if let Some(first) = stopped.first() {
+        let line = format!("{}: stopped by the configuration; see `zeta-bft explain {first}`", stopped.join(", "));
+        text += &terminal.fit(&format!("{}\n", plain(&line)));
+    }
+
+    for problem in problems {
         let tone = if problem.severity == Severity::Error { Tone::Bad } else { Tone::Warning };
         text += &format!("\n{}\n", terminal.paint(tone, &terminal.wrap(&plain(&problem.text), 2)));
 
