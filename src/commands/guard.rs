@@ -36,6 +36,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 
     match &args.special {
         None => service::run(paths, &args.service),
+        Some(Special::K3s(_)) if args.service.remove => Err(Failure::new("`guard --remove` removes only services")
+            .hint("to stop guarding k3s, delete its subject and runbooks from the configuration, and run `zeta-bft apply`")
+            .code(2)),
         Some(Special::K3s(k3s)) if args.service.is_empty() => k3s::run(paths, k3s),
         Some(Special::K3s(_)) => Err(Failure::new("`guard k3s` takes no unit or probe, and its options follow `k3s`")
             .hint("example: zeta-bft guard k3s --dry-run")

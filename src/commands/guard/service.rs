@@ -1,4 +1,4 @@
-//! `zeta-bft guard UNIT`: turns the command line into a subject, and has it added.
+//! `zeta-bft guard UNIT`: turns the command line into a subject, and has it added or removed.
 
 use crate::commands::error::Failure;
 use crate::commands::{change, misconfigured};
@@ -34,6 +34,9 @@ pub(super) struct Args {
     /// The subject's name [default: from the unit's name].
     #[arg(long, value_parser = |name: &str| PersonaId::new(name).map(|name| SubjectName::wrapper(&name)))]
     name: Option<SubjectName>,
+    /// Stop guarding this service or subject. It keeps running, and its settings stay as comments.
+    #[arg(long, conflicts_with_all = ["probe", "name"])]
+    pub(super) remove: bool,
     #[command(flatten)]
     options: Options,
     /// Probe it with this command, which must exit with 0.
@@ -66,6 +69,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     let settings = config::load(paths).map_err(misconfigured)?;
+    if args.remove {
+        return remove(paths, &settings, typed, &args.options);
+    }
+
     let Guardable { unit, hides_its_exit } = guardable::find(typed)?;
     let name = subject_name(&settings, &unit, args.name.as_ref())?;
     let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.probe()? };
@@ -89,6 +96,23 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         );
     }
     mention_observe_mode(&settings);
+    Ok(code)
+}
+
+/// Does not ask systemd, because the unit may be gone.
+fn remove(paths: &Paths, settings: &Settings, typed: &str, options: &Options) -> Result<ExitCode, Failure> {
+    let services = || settings.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::Unit);
+    let by_unit = || services().find(|(_, subject)| subject.unit == config::full_unit_name(typed));
+    let Some((name, subject)) = services().find(|(name, _)| name.as_str() == typed).or_else(by_unit) else {
+        return Err(Failure::new(format!("{typed} is not a guarded service")).hint(
+            "`zeta-bft quorum` lists the subjects. If an earlier removal was interrupted, run `zeta-bft apply`",
+        ));
+    };
+
+    let code = change::run(paths, &Request::Unguard(name.clone()), options)?;
+    if !options.dry_run {
+        say!("{} is no longer guarded.", subject.unit);
+    }
     Ok(code)
 }
 
@@ -123,7 +147,8 @@ fn subject_name(settings: &Settings, unit: &str, asked: Option<&SubjectName>) ->
 /// Such as `postgresql-15-main` for `postgresql@15-main.service`. It has no dot, which a TOML key would have to quote.
 fn default_name(unit: &str) -> String {
     let stem = unit.strip_suffix(".service").unwrap_or(unit);
-    stem.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-")
+    let words = stem.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
+    Vec::from_iter(words).join("-").to_ascii_lowercase()
 }
 
 /// The absolute path of `program`, found as a shell would. Links stay, because a program may depend on its name.
@@ -161,6 +186,7 @@ mod tests {
     fn a_subject_is_named_after_its_unit() {
         let units = ["nginx.service", "postgresql@15-main.service", "php8.2-fpm.service", "NetworkManager.service"];
         assert_eq!(units.map(default_name), ["nginx", "postgresql-15-main", "php8-2-fpm", "networkmanager"]);
+        assert_eq!(default_name("postfix@-.service"), "postfix");
     }
 
     #[test]

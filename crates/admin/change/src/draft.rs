@@ -18,7 +18,7 @@ use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::roster::{Roster, check_counts};
 use zeta_bft_core::protocol::signing::SigningKey;
-use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_harness::{Harness, brief, preset};
 use zeta_bft_host::files;
@@ -37,6 +37,7 @@ pub enum Request {
     Remove { name: PersonaId, q: Option<u32> },
     RotateKey(KeyOwner),
     Guard(NewSubject),
+    Unguard(SubjectName),
 }
 
 /// The settings that `member add` writes.
@@ -60,6 +61,7 @@ impl fmt::Display for Request {
             Self::Remove { name, .. } => write!(f, "member remove {name}"),
             Self::RotateKey(owner) => write!(f, "rotate-key {owner}"),
             Self::Guard(subject) => write!(f, "guard {}", subject.unit),
+            Self::Unguard(name) => write!(f, "guard --remove {name}"),
         }
     }
 }
@@ -78,6 +80,7 @@ impl Request {
                 format!("set zeta.bft.enable.{name} = true; and {vendor}{} {sign}", quorum(q))
             }
             Self::Guard(subject) => format!("set {} and {}", subject.nix_option(), Platform::NixOs.apply()),
+            Self::Unguard(name) => format!("delete zeta.bft.subjects.\"{name}\" and {}", Platform::NixOs.apply()),
             Self::Remove { name, q } => format!("set zeta.bft.enable.{name} = false;{} {sign}", quorum(q)),
         };
         Err(refusal("NixOS generates this node's configuration, so it is read-only", hint))
@@ -226,6 +229,7 @@ fn edit_for(
             return Ok(format!("mode = \"{}\"", mode.as_str()));
         }
         Request::Guard(subject) => return subject.write(sources),
+        Request::Unguard(name) => return super::subject::remove(name, sources),
         Request::Add { member, q } => (add(member, sources, paths)?, q),
         Request::Remove { name, q } => (remove(name, *q, sources, roster, paths, notes)?, q),
     };

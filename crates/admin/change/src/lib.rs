@@ -147,10 +147,10 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
     let draft = Draft::new(paths, request, repeated, options)?;
     let services = Services::find(paths, &draft.settings)?;
     let committee = Committee { paths, services: &services, options, say };
+    if matches!(request, Request::Guard(_) | Request::Unguard(_)) && interrupted.is_none() && !options.dry_run {
+        preflight::refuse_pending_edit(&committee, &draft.settings)?;
+    }
     if let Request::Guard(subject) = request {
-        if interrupted.is_none() && !options.dry_run {
-            preflight::refuse_pending_edit(&committee, &draft.settings)?;
-        }
         preflight::try_probe(&draft.settings, &subject.name, say)?;
     }
 

@@ -1,4 +1,4 @@
-//! The edit that `guard UNIT` makes.
+//! The edits that `guard UNIT` and `guard --remove` make.
 
 use super::Failure;
 use super::edit::{self, written};
@@ -88,6 +88,13 @@ impl NewSubject {
     }
 }
 
+/// Turns the subject's tables into comments. Returns a description of the edit.
+pub(super) fn remove(name: &SubjectName, sources: &mut [Source]) -> Result<String, Failure> {
+    let table = ["subjects", name.as_str()];
+    sources.iter_mut().try_for_each(|source| edit::comment_out(source, &table))?;
+    Ok(format!("comment out {}", edit::header(&table)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -128,6 +135,16 @@ mod tests {
             let files = edited(["f = 1\n", &format!("{WEB}{old}")], &http());
             assert_eq!(files, ["f = 1\n".to_owned(), format!("{WEB}{comments}{new}")]);
         }
+    }
+
+    #[test]
+    fn a_removed_subject_stays_as_comments_and_can_be_added_again() {
+        let [text] = edited(["f = 1\n"], &http());
+        let mut sources = [Source { name: "node.toml".into(), text }];
+        remove(&http().name, &mut sources).unwrap();
+        assert_eq!(written(&sources, &["subjects"]), None);
+        assert!(sources[0].text.contains("# http = \"http://127.0.0.1/\""), "{}", sources[0].text);
+        assert_eq!(http().write(&mut sources).unwrap(), "add [subjects.web]");
     }
 
     #[test]
