@@ -188,6 +188,7 @@ impl<C: StatementCodec, P: Clone> Kernel<C, P> {
             kernel.subjects.insert(name.clone(), subject);
         }
         kernel.recover_receipts(recovered);
+        kernel.recover_retries(recovered);
         kernel.recover_runbooks(recovered);
 
         let mut interrupted = None;

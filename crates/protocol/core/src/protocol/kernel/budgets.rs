@@ -21,7 +21,7 @@ use crate::protocol::policy::{BudgetPolicy, Policy};
 use crate::protocol::record::Record;
 use crate::protocol::runbook::entry::PreventiveRuns;
 use crate::protocol::runbook::{PREVENTIVE_PER_DAY, Runbook};
-use crate::protocol::statement::ActionKind;
+use crate::protocol::statement::{ActionKind, ReceiptKind};
 use crate::protocol::types::{Rung, SubjectName};
 use std::time::Duration;
 
@@ -118,6 +118,22 @@ pub(super) fn recover_ledger(
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
+    /// Finds the retries among each subject's repairs of today. A repair that is older than the recovered receipts
+    /// counts as a step, which is the stricter limit.
+    pub(super) fn recover_retries(&mut self, recovered: &Recovered) {
+        let accumulated = self.accumulated();
+        let newest_first: Vec<_> = recovered.receipts.iter().rev().filter_map(|it| self.own_receipt(it)).collect();
+        let aborts = newest_first.iter().filter(|it| it.kind == ReceiptKind::Abort);
+        let aborted: Vec<_> = aborts.filter_map(|it| it.intent).collect();
+        let repairs = newest_first.iter().filter(|it| it.kind == ReceiptKind::Intent && !aborted.contains(&it.seq));
+
+        for subject in self.subjects.values_mut().filter(|it| !it.ledger.is_hard_cap()) {
+            let own = repairs.clone().filter(|it| it.subject == subject.name);
+            let today = own.take(subject.ledger.spent_today(accumulated) as usize);
+            subject.ledger.retries_today = today.map(|it| u32::from(it.detail == StepKind::Retry.detail())).sum();
+        }
+    }
+
     pub fn node_ledger(&self) -> &Ledger {
         &self.node
     }

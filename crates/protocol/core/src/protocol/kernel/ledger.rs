@@ -67,9 +67,9 @@ pub struct Ledger {
     pub tokens: u32,
     /// The number of repairs in the 24-hour period that started at `day_began`.
     spent_today: u32,
-    /// How many of those were retries that do not count towards `per_day`. The journal lacks this number, so a
-    /// restarted warden counts them as steps.
-    retries_today: u32,
+    /// How many of those were retries that do not count towards `per_day`. A restarted warden counts them in its
+    /// receipts.
+    pub(super) retries_today: u32,
     day_began: Duration,
     /// The next repair step.
     pub rung: Rung,

@@ -18,6 +18,16 @@ pub enum StepKind {
     Retry,
 }
 
+impl StepKind {
+    /// The `detail` of the step's INTENT receipt. It is stored, so it must not be reworded.
+    pub(super) const fn detail(self) -> &'static str {
+        match self {
+            Self::Ladder => "",
+            Self::Retry => "retry",
+        }
+    }
+}
+
 impl<C: StatementCodec, P> Kernel<C, P> {
     /// Whether fewer than f repairs are under way (rule S5).
     pub fn has_free_slot(&self) -> bool {
@@ -100,7 +110,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.charge_step(name, kind);
 
         let blank = self.blank_receipt(name, ReceiptKind::Intent, attempt, class, incarnation);
-        let intent = self.append_receipt(Receipt { certificate: Some(certificate), ..blank });
+        let detail = kind.detail().to_owned();
+        let intent = self.append_receipt(Receipt { certificate: Some(certificate), detail, ..blank });
         if on_persona {
             self.raise_set_epoch();
         }

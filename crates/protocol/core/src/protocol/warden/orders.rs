@@ -57,10 +57,11 @@ impl<C: StatementCodec> Warden<C> {
         match applied {
             Applied::Held(subject) => self.describe_hold(subject.as_ref()),
             Applied::AlreadyHeld(subject, hold) => {
-                let left = hold.ends.map(|ends| ends.saturating_since(self.now()).as_secs().div_ceil(60));
-                let length = left.map_or("until released".to_owned(), |minutes| format!("for {minutes} more min"));
                 let held = self.describe_hold(subject.as_ref());
-                format!("{held}. An earlier, longer hold stays {length}: {}", hold.reason)
+                format!(
+                    "{held}. An earlier, longer hold stays; `zeta-bft status` shows its end. Its reason: {}",
+                    hold.reason
+                )
             }
             Applied::Released(release) => self.release(release),
             Applied::Approved(episode, None) => self.not_waiting_error(*episode),

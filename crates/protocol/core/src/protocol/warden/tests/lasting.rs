@@ -140,7 +140,7 @@ fn services_that_keep_failing_spend_no_repairs_of_other_subjects() {
 }
 
 #[test]
-fn a_day_of_retries_leaves_the_ladder_for_the_next_fault() {
+fn a_day_of_retries_leaves_the_ladder_for_the_next_fault_also_after_a_restart_of_the_warden() {
     let mut bench = with_defaults(|_| {});
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 23 * HOUR, 10 * MIN);
@@ -151,6 +151,14 @@ fn a_day_of_retries_leaves_the_ladder_for_the_next_fault() {
     bench.on_act = starts;
     bench.crash_and_certify("tunnel");
     assert!(bench.units[&subject("tunnel")].is_running());
+
+    let receipts = bench.records.iter().filter_map(|(_, record)| match record {
+        Record::Receipt(envelope) => Some(envelope.clone()),
+        _ => None,
+    });
+    let recovered = Recovered { ledgers: bench.ledgers(), receipts: receipts.collect(), ..Recovered::default() };
+    let warden = Bench::with_limits(with_tunnel(|_| {}), recovered, |_| {}).warden;
+    assert_eq!(warden.subject(&subject("tunnel")).ledger.steps_today(warden.kernel.accumulated()), 3);
 }
 
 #[test]
