@@ -3,8 +3,8 @@
 //! The signed form has no room for new reasons, so `cannot_see` and `wants_human` each stand for several cases. The
 //! verdict, the fault class and the subject's kind tell them apart.
 
-use super::evidence::{FaultClass, Reason, Verdict};
-use super::policy::KindName;
+use super::evidence::{Attestation, FaultClass, Reason, Verdict};
+use super::policy::{KindName, SubjectKind, SubjectPolicy};
 
 /// What one agent's verdict says of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,6 +125,22 @@ impl Meaning {
             | Self::Unseen
             | Self::Undecided => None,
         }
+    }
+}
+
+impl SubjectPolicy {
+    pub(crate) fn meaning(&self, verdict: &Attestation) -> Meaning {
+        Meaning::decode(KindName::of(&self.kind), verdict.verdict, verdict.class, verdict.reason)
+    }
+
+    /// Whether the verdict says that a plain unit (not k3s or a persona) is running and not BROKEN, but that its
+    /// probe fails or has not passed yet.
+    pub(crate) fn runs_without_pass(&self, word: &Attestation) -> bool {
+        self.kind == SubjectKind::Unit
+            && match self.meaning(word) {
+                Meaning::Undecided => matches!(word.reason, Reason::Grace | Reason::ProbeFailed),
+                meaning => matches!(meaning, Meaning::NeedsOperator | Meaning::HostInDoubt),
+            }
     }
 }
 

@@ -8,7 +8,6 @@ pub use zeta_bft_policy::action::{Action, ActionKind, Consent, RungPolicy};
 use super::evidence::{
     Attestation, ExitZero, FaultClass, Reason, UnitReading, UnitState, Verdict, closed_set, is_starting,
 };
-use super::meaning::Meaning;
 use super::types::{Digest, PersonaId, Rung, SubjectName, VendorId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -144,10 +143,6 @@ impl SubjectPolicy {
         self.vendor.as_ref().filter(|_| matches!(self.kind, SubjectKind::Agent(_)))
     }
 
-    pub(crate) fn meaning(&self, verdict: &Attestation) -> Meaning {
-        Meaning::decode(KindName::of(&self.kind), verdict.verdict, verdict.class, verdict.reason)
-    }
-
     /// The position of the ladder's first `rollback` step.
     pub fn rollback_step(&self) -> Option<Rung> {
         (0..).zip(&self.ladder).find(|(_, step)| step.action.is_rollback()).map(|(number, _)| Rung(number))
@@ -168,16 +163,6 @@ impl SubjectPolicy {
     /// which is 90 seconds by default.
     pub(crate) fn time_to_stop(&self, class: FaultClass) -> Duration {
         if self.kind == SubjectKind::Unit && class == FaultClass::Broken { S(120) } else { Duration::ZERO }
-    }
-
-    /// Whether the verdict says that a plain unit (not k3s or a persona) is running and not BROKEN, but that its
-    /// probe fails or has not passed yet.
-    pub(crate) fn runs_without_pass(&self, word: &Attestation) -> bool {
-        self.kind == SubjectKind::Unit
-            && match self.meaning(word) {
-                Meaning::Undecided => matches!(word.reason, Reason::Grace | Reason::ProbeFailed),
-                meaning => matches!(meaning, Meaning::NeedsOperator | Meaning::HostInDoubt),
-            }
     }
 
     /// Whether HANG or BROKEN can apply in this unit state: the unit is running, or is a k3s that is still starting.
