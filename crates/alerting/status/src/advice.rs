@@ -110,6 +110,12 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
         (_, Some(Reason::NotFound)) if subject.kind == KindName::Persona => format!(
             "`zeta-bft adopt` shows what {unit} runs and how to switch it to the wrapper. If it is the wrong unit, correct `unit` in node.toml."
         ),
+        (_, Some(Reason::NotFound)) if subject.kind == KindName::Unit && site.on_systemd && !platform().is_nixos() => {
+            format!(
+                "If you have removed {unit}, run `zeta-bft guard --remove {name}`. Otherwise install it, or correct `unit` in \
+             node.toml. User units (`systemctl --user`) are not supported."
+            )
+        }
         (_, Some(Reason::NotFound)) => format!(
             "Install {unit}, or correct `unit` in {}. User units (`systemctl --user`) are not supported.",
             platform().configuration()

@@ -81,17 +81,16 @@ pub fn counts(view: &QuorumView) -> String {
     let ok = view.subjects.iter().filter(|subject| health::assess(view, subject).health == Health::Ok).count();
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
 
-    let should_work = |subject: &&SubjectView| {
-        subject.kind == KindName::Persona && !health::assess(view, subject).is_declared_stopped(subject)
-    };
-    let personas: Vec<_> = view.subjects.iter().filter(should_work).collect();
+    let should_work = |subject: &&SubjectView| !health::assess(view, subject).is_declared_stopped(subject);
+    let expected = view.subjects.iter().filter(should_work);
+    let personas: Vec<_> = expected.clone().filter(|subject| subject.kind == KindName::Persona).collect();
     let is_down = |persona: &&SubjectView| {
         let found = health::assess(view, persona);
         !matches!(found.health, Health::Ok | Health::Unknown) || found.first_tick == Some(FirstTick::Failed)
     };
     let idle = if !personas.is_empty() && personas.iter().all(is_down) { "no persona can work; " } else { "" };
 
-    format!("{idle}{ok} of {} subjects ok, {} of {vendors} vendors can vote", view.subjects.len(), view.vendors_live)
+    format!("{idle}{ok} of {} subjects ok, {} of {vendors} vendors can vote", expected.count(), view.vendors_live)
 }
 
 /// A start time and its age, such as `2026-12-25T21:58:04Z (12 min ago)`. Both times are Unix milliseconds.

@@ -125,7 +125,7 @@ start_committee() {
     for name in site proxy; do
         zeta-bft guard "$name" --http "http://127.0.0.1:${PORTS[$name]}/" >/dev/null
     done
-    answers 'its own stop command looks like a crash' zeta-bft guard --name postfix "$(unit_of postfix)" ||
+    answers 'its own stop command looks like a crash' zeta-bft guard "$(unit_of postfix)" ||
         violation "\`guard\` does not warn of \`postfix stop\`"
 
     zeta-bft init --refresh >/dev/null

@@ -41,7 +41,7 @@ play a_command_takes_long a_server_with_a_stop_timeout_deadlocks &
 play the_host_is_overloaded &
 wait
 
-play every_page_had_a_cause_and_resolves
+play a_package_is_purged every_page_had_a_cause_and_resolves
 if grep -E 'VIOLATION|failed: ' /run/timeline; then
     exit 1
 fi

@@ -66,6 +66,8 @@ guard_changes_nothing_after_a_mistake_or_a_second_time() {
 
 the_node_is_healthy_without_personas() {
     within 30 zeta-bft status || violation "\`status\` fails: $(zeta-bft status | xargs -d '\n')"
+    answers 'lior, otto, vera: stopped by' zeta-bft status || violation "\`status\` lists each stopped persona"
+    zeta-bft status | grep -E ' ([0-9]+) of \1 subjects ok' >/dev/null || violation "\`status\` counts the stopped personas"
     local errors
     errors=$({ zeta-bft doctor --json || true; } | tr -d '\n' | grep -o '{[^{}]*}' | grep -E '"(error|warning|persona-read-only)"' | grep -E 'otto|lior|vera|persona') || true
     [[ -z $errors ]] || violation "\`doctor\` reports the stopped personas: ${errors//$'\n'/ }"
@@ -387,6 +389,16 @@ a_dependency_crashes_while_a_wanted_unit_is_held() {
 
     expect_service sessions $REPAIR
     expect_jobs_to_be_stopped
+}
+
+a_package_is_purged() {
+    DEBIAN_FRONTEND=noninteractive dpkg --purge haproxy &>/dev/null
+    systemctl daemon-reload
+    within 30 answers 'guard --remove haproxy' zeta-bft status --json || violation "\`status\` does not name \`guard --remove\`"
+
+    refuses 'is not a guarded service' --remove otto
+    zeta-bft guard --remove haproxy >/dev/null
+    fails answers haproxy zeta-bft quorum || violation "haproxy is still a subject"
 }
 
 has_no_open_page() { [[ -z $(open_pages) ]]; }
