@@ -138,5 +138,7 @@ fn a_bad_release_is_confirmed_and_its_rollback_tested_without_waiting_for_the_ne
     node.wait_until(PATIENCE * 2, "a second good tick", || read(&node, "ticks").lines().count() == 2);
 
     node.wait_healthy();
-    assert_eq!((installed(&node).as_str(), node.log().matches("tick failed").count()), ("1.0.0", 3));
+    // A failure before the installation has settled is not BROKEN.
+    let broken = node.log().lines().filter(|line| line.contains("tick failed") && line.contains("BROKEN")).count();
+    assert_eq!((installed(&node).as_str(), broken), ("1.0.0", 3));
 }

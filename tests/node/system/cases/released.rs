@@ -1,7 +1,7 @@
 //! Tests on files that an earlier release left on a node; see `tests/fixtures/released/README.md`.
 
 use serde_json::Value;
-use testkit::system::lab::Unavailable;
+use testkit::system::lab::{Unavailable, await_true};
 use testkit::system::node::{Node, PATIENCE, WATCH};
 use testkit::system::stage::{self, Stage};
 use zeta_bft_root::policy::Compiled;
@@ -334,7 +334,8 @@ fn lost_restrictions_and_denied_calls_of_the_previous_release_are_known(
         "set -e; zeta-bft hold lior --reason test; rm /var/lib/zeta/lior/bin/cli; systemctl enable --now zeta-lior",
     )
     .expect_ok();
-    node.await_until("lior is failing", || status().contains("lior: failing"));
+    // For its first 80 s, a missing program may be an installation in progress.
+    assert!(await_true(PATIENCE * 3, || status().contains("lior: failing")), "{}", status());
     node.verify();
     Ok(())
 }
