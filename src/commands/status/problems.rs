@@ -20,16 +20,20 @@ use zeta_bft_status::problems::{Kind, Problem, Severity};
 use zeta_bft_status::wording;
 
 const CHECK_CONFIG: &str = "Run `zeta-bft check-config` and fix the error.";
+/// Each report opens two connections to the warden, which allows each user 24.
+const REPORTS_AT_ONCE: usize = 8;
 
 /// Adds error lines and more exact start times to the overview's problems, keeping their order.
 pub(super) async fn with_details(paths: &Paths, settings: Option<&Settings>, overview: &Overview) -> Vec<Problem> {
     let view = Arc::new(overview.view.clone());
     let details =
         |problem: &Problem| add_details(paths.clone(), settings.is_some(), Arc::clone(&view), problem.clone());
-    let tasks: Vec<_> = overview.problems.iter().map(details).map(tokio::spawn).collect();
     let mut detailed = Vec::new();
-    for (task, plain) in tasks.into_iter().zip(&overview.problems) {
-        detailed.push(task.await.unwrap_or_else(|_| plain.clone()));
+    for problems in overview.problems.chunks(REPORTS_AT_ONCE) {
+        let tasks: Vec<_> = problems.iter().map(details).map(tokio::spawn).collect();
+        for (task, plain) in tasks.into_iter().zip(problems) {
+            detailed.push(task.await.unwrap_or_else(|_| plain.clone()));
+        }
     }
     detailed
 }
