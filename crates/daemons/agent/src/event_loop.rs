@@ -198,7 +198,8 @@ impl<C: StatementCodec> EventLoop<C> {
         if let Some(pulses) = self.pulses.as_mut().filter(|_| from_peer) {
             pulses.publish_heads(&self.guardian);
         }
-        self.due = self.guardian.next_deadline().unwrap_or(now + GAUGE_INTERVAL);
+        // A deadline in the past means "at once", so lateness counts from now.
+        self.due = self.guardian.next_deadline().unwrap_or(now + GAUGE_INTERVAL).max(now);
     }
 
     fn send_delayed(&mut self) {
