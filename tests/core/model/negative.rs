@@ -99,9 +99,10 @@ fn the_checker_detects_an_action_before_the_journal_is_synced() {
 /// hang, and expects the checker to notice.
 #[test]
 fn the_checker_detects_votes_that_predate_another_repair() {
-    let mut scope = Scope::new("per-subject epoch", 5, &["vera", "riven"]).with_policy(|policy| {
-        policy.subjects.insert(subject("lior"), wrapper("lior"));
-    });
+    let mut scope =
+        Scope::new("per-subject epoch", 5, &["vera", "riven"]).without_agent("alexa").with_policy(|policy| {
+            policy.subjects.insert(subject("lior"), wrapper("lior"));
+        });
     scope.broken = Some(Broken::EpochPerSubject);
     scope.classes = vec![Hang];
     scope.from_rest = false;

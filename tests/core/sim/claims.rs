@@ -277,7 +277,13 @@ fn one_silent_or_lying_agent_cannot_prevent_the_repair_of_another_vendors_person
             }
 
             world.fault(fault.clone());
-            assert!(world.fault_of(&subject).is_some());
+            // Broken ticks are a fault only once one has failed.
+            let mut waited = Duration::ZERO;
+            while world.fault_of(&subject).is_none() {
+                assert!(waited < limit, "the fault never showed");
+                world.run_for(MS);
+                waited += MS;
+            }
             time_to_repair(&mut world, &subject, limit);
         }
     }

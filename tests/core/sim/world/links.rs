@@ -51,6 +51,8 @@ impl World {
         if !admitted {
             match self.actor_at(from) {
                 Some(actor) => self.fates.count(actor, "rate_limited"),
+                // Agents answer every round, and a random proposer opens rounds at any rate.
+                None if !self.checker.judges_proposers => {}
                 None => self.checker.broken("L1", format_args!("{from:?} is correct, and says more than it may")),
             }
         }
