@@ -38,9 +38,13 @@ pub(super) struct Manifest {
 }
 
 impl Manifest {
+    pub fn path(store: &Path) -> PathBuf {
+        store.join(MANIFEST)
+    }
+
     /// Reads the manifest. This needs no lock, because the file is replaced atomically.
     pub fn read(store: &Path) -> Result<Self, RollbackError> {
-        let path = store.join(MANIFEST);
+        let path = Self::path(store);
         let file = match files::open_plain(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(RollbackError::NoCopy(store.into())),
             opened => opened.at(&path)?,
@@ -51,7 +55,7 @@ impl Manifest {
     }
 
     pub fn write(&self, store: &Path) -> Result<(), RollbackError> {
-        let path = store.join(MANIFEST);
+        let path = Self::path(store);
         files::replace(&path, &serde_json::to_vec_pretty(self).at(&path)?, 0o600).at(&path)
     }
 

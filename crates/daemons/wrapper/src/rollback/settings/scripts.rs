@@ -7,9 +7,11 @@ use zeta_bft_published::settings_note::Damage;
 
 impl HookScript {
     /// Finds damage that needs no failed tick as proof. `good` is the script's copy.
-    pub fn diagnose(&self, good: &[u8], run_bit: RunBit) -> Option<Diagnosis> {
+    pub fn diagnose(&self, good: &[u8], content: &[u8], run_bit: RunBit) -> Option<Diagnosis> {
         if run_bit == RunBit::Lost {
-            return Some(Diagnosis { missing: vec![self.file.clone()], ..self.replacement(Damage::Script, good) });
+            let may_loosen = content != good && self.suspect(good, content).may_loosen;
+            let missing = vec![self.file.clone()];
+            return Some(Diagnosis { missing, may_loosen, ..self.replacement(Damage::Script, good) });
         }
         self.file.path().symlink_metadata().is_err().then(|| self.replacement(Damage::Script, good))
     }
@@ -34,5 +36,19 @@ impl HookScript {
 
     fn replacement(&self, damage: Damage, good: &[u8]) -> Diagnosis {
         Diagnosis { lacks_restriction: self.is_guard, ..Diagnosis::new(damage, Some(good.to_vec())) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edited_guard_without_its_run_bit_is_not_replaced_unasked() {
+        let script = HookScript { file: Script::Executed("/no/guard".into()), interpreter: None, is_guard: true };
+        let may_loosen = |content: &[u8]| script.diagnose(b"deny a", content, RunBit::Lost).unwrap().may_loosen;
+
+        assert!(!may_loosen(b"deny a"));
+        assert!(may_loosen(b"deny a; deny b"));
     }
 }

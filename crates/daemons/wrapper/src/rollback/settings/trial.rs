@@ -346,8 +346,8 @@ impl Trial {
                 let ignored = ignored_for.and_then(|error| baseline.of_ignored(content, error));
                 ignored.or_else(|| baseline.diagnose(content, error)).filter(|_| path.exists())
             }
-            (Role::Script(script), Some(_)) => {
-                script.diagnose(&baseline.good, tracked.run_bit).filter(|_| !tracked.is_committed(path))
+            (Role::Script(script), Some(content)) => {
+                script.diagnose(&baseline.good, content, tracked.run_bit).filter(|_| !tracked.is_committed(path))
             }
             (Role::Script(_) | Role::UnusedScript, _) => None,
         }

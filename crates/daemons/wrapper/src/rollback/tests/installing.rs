@@ -32,6 +32,7 @@ async fn an_unfinished_installation_is_rolled_back_only_once_it_is_abandoned() {
     assert!(wrapper.tick(REFUSED).await);
     wrapper.roll_back();
     assert_eq!(home.read("bin/cli"), "1.0");
+    assert!(!Sample::take(&home.target).is_unfinished, "what npm left behind delays no later rollback");
 }
 
 #[tokio::test]
