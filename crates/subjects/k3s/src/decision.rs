@@ -20,15 +20,19 @@ use classify::steady::SteadyCause;
 use classify::{Finding, Judge, Unit, readiness};
 use history::History;
 use restart_trial::RestartTrial;
+use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, ServiceReading, UnitState, Verdict};
 use zeta_bft_core::protocol::forecast::{Forecast, TrialRestart};
 use zeta_bft_core::protocol::types::Timestamp;
+
+/// How long a requested restart may take. After that, it explains nothing that k3s does.
+const RESTART_TIME: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Copy)]
 pub(crate) struct Input<'a> {
     pub(crate) sample: &'a Sample,
     pub(crate) unit: Unit<'a>,
-    /// `None` unless the sample [shows a failure](Sample::shows_failure).
+    /// `None` unless the sample [shows a failure](Sample::shows_failure), or the probe of Services has begun to fail.
     pub(crate) prospects: Option<Prospects>,
     pub(crate) credential_fails: bool,
 }
@@ -52,7 +56,7 @@ pub(crate) struct Decider {
     steady: SteadyCause,
     blame: Blame,
     trial: RestartTrial,
-    /// The restart that this agent has asked for. It stays the plan while it runs, and until k3s is seen to fail again.
+    /// The restart that this agent has asked for. It stays the plan for [`RESTART_TIME`], or until k3s fails again.
     requested: Option<TrialRestart>,
 }
 
@@ -84,7 +88,7 @@ impl Decider {
         let due = plan.filter(|plan| is_due(*plan, &finding, sample));
         // The old run still fails while the restart's job is queued.
         let is_failing = (finding.page || finding.verdict == Verdict::Down) && !unit.state.job_pending;
-        self.requested = due.or(self.requested.filter(|_| !is_failing));
+        self.requested = due.or(self.requested.filter(|plan| !is_failing && may_be_running(*plan, now)));
         let failing_since = sample.service_outage.as_ref().and_then(|outage| outage.since);
         let forecast =
             Forecast { restart: self.requested.or(plan), failing_since_ns: failing_since.map(Timestamp::as_nanos) };
@@ -130,4 +134,8 @@ fn is_due(plan: TrialRestart, finding: &Finding, sample: &Sample) -> bool {
         TrialRestart::At { at_ns, is_known_fix } => at_ns <= sample.at.as_nanos() && (finding.page || !is_known_fix),
         TrialRestart::Blocked(_) => false,
     }
+}
+
+fn may_be_running(requested: TrialRestart, now: Timestamp) -> bool {
+    matches!(requested, TrialRestart::At { at_ns, .. } if now < Timestamp::from_nanos(at_ns) + RESTART_TIME)
 }

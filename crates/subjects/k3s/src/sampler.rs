@@ -351,7 +351,8 @@ impl Sampler {
         let state = self.unit?;
         let now = clock::now();
         let unit = Unit { state: &state, since: self.since, exit_zero: self.exit_zero };
-        let prospects = sample.shows_failure(&state).then(|| self.observer.prospects());
+        let may_fail = sample.shows_failure(&state) || self.service.is_failing();
+        let prospects = may_fail.then(|| self.observer.prospects());
         let input = Input { sample, unit, prospects, credential_fails: self.credential.fails() };
         let Decision { finding, mut shown, forecast, reading, has_failed } = self.decider.decide(now, input);
 

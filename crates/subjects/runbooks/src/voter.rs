@@ -134,7 +134,7 @@ impl<O: Observer> Voter<O> {
             })
         });
 
-        let Round { checks: results, due, log, .. } = self.round(call, case)?;
+        let Round { checks: results, mut due, log, .. } = self.round(call, case)?;
         let mut preconditions = BTreeMap::new();
         let mut is_for_models = false;
         for (index, runbook) in checks::wanted(&self.node.runbooks, call) {
@@ -150,6 +150,9 @@ impl<O: Observer> Voter<O> {
         if !call.open && !preconditions.values().any(|holds| *holds) {
             return None;
         }
+
+        // The collector may have loaded a longer list of runbooks.
+        due.retain(|index, _| preconditions.contains_key(index));
 
         let verdict = self.observer.verdict(&call.subject).await?;
         let mut ballot = Ballot {

@@ -53,7 +53,7 @@ impl RestartTrial {
         Self { policy, grace: config.grace, others, run: None, failing_since: None, unopposed_since: None }
     }
 
-    /// `None` if k3s works, or a rule has another response. `prospects` are given if the sample shows a failure.
+    /// `None` if k3s works, or a rule has another response.
     pub(super) fn plan(
         &mut self,
         finding: &Finding,
@@ -70,12 +70,14 @@ impl RestartTrial {
             self.unopposed_since = None;
         }
 
-        let prospects = prospects.filter(|_| finding.verdict != Verdict::Up);
+        // An obstacle counts even before the failure is confirmed.
+        let has_obstacle = prospects.is_some_and(|prospects| prospects.restartable.is_err());
+        let prospects = prospects.filter(|_| finding.verdict != Verdict::Up && sample.shows_failure(unit));
         let is_known_fix = prospects.is_some_and(|prospects| is_known_fix(sample, unit, prospects));
         let is_allowed = finding.verdict == Verdict::Up || rules_allow(finding, table, sample, is_known_fix);
         let restartable = prospects.map(|prospects| check_start(sample, unit, prospects.restartable?));
 
-        let is_unopposed = is_allowed && !matches!(restartable, Some(Err(_)));
+        let is_unopposed = is_allowed && !has_obstacle && !matches!(restartable, Some(Err(_)));
         self.failing_since = prospects.map(|_| self.failing_since.unwrap_or(sample.at));
         self.unopposed_since = is_unopposed.then(|| self.unopposed_since.unwrap_or(sample.at));
 

@@ -114,6 +114,11 @@ impl Monitor {
         outage.clone()
     }
 
+    /// Whether the latest probe failed, even if that has not lasted long enough for an outage.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.failing_since.is_some()
+    }
+
     /// The latest answer, for `explain`.
     pub(crate) fn fact(&self) -> Option<String> {
         let (address, answer) = self.latest.as_ref()?.answer.as_ref()?;

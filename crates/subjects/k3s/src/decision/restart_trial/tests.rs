@@ -141,6 +141,25 @@ fn a_requested_restart_stays_the_plan_until_the_next_fault() {
 }
 
 #[test]
+fn a_restart_that_helped_is_not_the_plan_for_a_later_start() {
+    let case = Case { restores_cni_file: true, ..Case::of(SOLE) };
+    assert_eq!(case.plan_at(600, |second| if second <= 260 { not_ready_from_200(second) } else { well() }), None);
+}
+
+#[test]
+fn an_obstacle_just_before_the_failure_is_confirmed_is_followed_by_the_grace_period() {
+    let mut decider = Decider::new(&Case::of(SOLE).config, Policy { wait: Duration::from_mins(5), has_fleet: false });
+
+    let samples = [(0, well(), Ok(SOLE)), (200, well(), Err(Objection::NoNetwork)), (205, not_ready(), Ok(SOLE))];
+    let plans = samples.map(|(second, sample, restartable)| {
+        let sample = Sample { at: sample.at + Duration::from_secs(second), ..sample };
+        let prospects = Prospects { restartable, restores_cni_file: true, own_address: None };
+        decide(&mut decider, &sample, &unit(UnitWord::Active), prospects).forecast.restart
+    });
+    assert_eq!(plans, [None, None, planned(325, true)]);
+}
+
+#[test]
 fn the_job_of_a_requested_restart_does_not_block_its_plan() {
     let mut decider = Decider::new(&Case::of(SOLE).config, Policy { wait: Duration::from_mins(5), has_fleet: false });
     let prospects = Prospects { restartable: Ok(SOLE), restores_cni_file: true, own_address: None };

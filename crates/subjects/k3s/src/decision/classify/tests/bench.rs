@@ -159,7 +159,7 @@ pub(super) fn found(sample: &Sample) -> Finding {
 /// Decides on one sample and records it, as the sampler does.
 pub(crate) fn decide(decider: &mut Decider, sample: &Sample, state: &UnitState, prospects: Prospects) -> Decision {
     let unit = Unit { state, since: at(0), exit_zero: ExitZero::Operator };
-    let prospects = sample.shows_failure(state).then_some(prospects);
+    let prospects = Some(prospects);
 
     let decision = decider.decide(sample.at, Input { sample, unit, prospects, credential_fails: false });
     decider.record(&decision.finding, sample, state);
