@@ -149,7 +149,8 @@ impl Group {
         if subject.health == Health::Works && has_worked && self.since.take().is_some() {
             self.told.end_outage();
         }
-        self.calm.loop_run = subject.runs.loop_run().unwrap_or(self.calm.loop_run);
+        let of_open_page = self.is_open().then_some(self.calm.loop_run);
+        self.calm.loop_run = subject.runs.loop_run().or(of_open_page).unwrap_or_default();
 
         let start = self.downtime.start();
         let is_stopped_by_repair = matches!(subject.health, Health::Stopped { .. }) && subject.next != Next::Nothing;

@@ -745,10 +745,10 @@ fn after_a_long_outage_a_restart_does_not_page_but_a_relapse_soon_does() {
 
 #[test]
 fn a_failed_job_works_again_only_after_a_good_run() {
-    let run = |number, activity, has_finished_run| {
+    let run = |number, activity, has_succeeded| {
         let incarnation = Incarnation { invocation: InvocationId([number; 16]), ..Incarnation::default() };
         let unit = UnitState { activity, ..UnitState::never_started(incarnation) };
-        let context = UnitContext { is_job: true, has_finished_run, ..UnitContext::default() };
+        let context = UnitContext { is_job: true, has_succeeded, ..UnitContext::default() };
         move |db: &mut SubjectFacts| db.runs.observe(Timestamp::ZERO, &unit, &context)
     };
 
@@ -756,7 +756,7 @@ fn a_failed_job_works_again_only_after_a_good_run() {
     bench.fails("db", EXIT_1, GIVEN_UP).run(100).recovers("db");
     // A reboot, and then a failure that is reset.
     bench.restart_warden().with("db", run(0, Activity::Active, false)).run(100);
-    bench.with("db", run(1, Activity::Failed, true)).with("db", run(1, Activity::Active, true)).run(100);
+    bench.with("db", run(1, Activity::Failed, false)).with("db", run(1, Activity::Active, false)).run(100);
 
     bench.with("db", run(2, Activity::Active, true)).run(20);
     assert_eq!(bench.sent, ["0 ladder_spent", "310 end of ladder_spent"]);

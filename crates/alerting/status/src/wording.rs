@@ -207,7 +207,7 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
         StateName::Certified if subject.reason.as_deref() == Some(WAITS_FOR_SLOT) => {
             format!("{class} confirmed; waiting for a fleet slot. See `zeta-bft fleet`")
         }
-        StateName::Certified => format!("{class} confirmed; waiting for the cool-down or for another repair"),
+        StateName::Certified => format!("{class} confirmed; a repair follows"),
         StateName::AwaitingApproval => {
             format!("{step} for {class} needs approval{left}: `zeta-bft approve {}`", subject.episode)
         }

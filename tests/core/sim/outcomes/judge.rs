@@ -61,6 +61,7 @@ struct History {
     down: Streak,
     /// The longest good spell of a subject that has come and gone without a page.
     good_spell: Duration,
+    was_paged: bool,
     repairable: Streak,
     /// The time since the subject last worked for [`RESOLVE_WITHIN`].
     troubled: Streak,
@@ -119,7 +120,11 @@ impl History {
 
     fn check_pages(&mut self, world: &World, subject: &SubjectName) -> Result<(), String> {
         let is_guarded = self.is_guarded(world);
-        if !world.works(subject) && world.pager.open(subject).next().is_none() {
+        let is_paged = world.pager.open(subject).next().is_some();
+        if std::mem::replace(&mut self.was_paged, is_paged) && !is_paged {
+            self.good_spell = Duration::ZERO;
+        }
+        if !world.works(subject) && !is_paged {
             self.good_spell = if self.up.0 < PAGE_WITHIN { self.good_spell.max(self.up.0) } else { Duration::ZERO };
         }
 

@@ -7,6 +7,8 @@ use testkit::system::stage::Stage;
 
 super::tests! {
     a_failed_job_stays_paged_across_a_reboot_until_it_has_run,
+    reset_failed_does_not_end_a_jobs_page,
+    a_good_run_ends_a_jobs_page,
     pages_report_hidden_crashes_and_quote_only_new_errors,
 }
 
@@ -30,7 +32,7 @@ fn await_sent(node: &Node, part: &str) -> String {
     sent(node, part).inspect(|message| println!("{message}")).expect("it was just there")
 }
 
-fn a_failed_job_stays_paged_across_a_reboot_until_it_has_run(stage: &'static Stage) -> Result<(), Unavailable> {
+fn with_failed_job(stage: &'static Stage) -> Result<Node, Unavailable> {
     let machine = stage.with_committee()?;
     machine.prepare("/etc/systemd/system/backup.service", "[Service]\nType=oneshot\nExecStart=test -e /srv/ok\n")?;
     machine
@@ -43,7 +45,26 @@ fn a_failed_job_stays_paged_across_a_reboot_until_it_has_run(stage: &'static Sta
     node.sh("systemctl start backup");
     let page = await_sent(&node, "backup is down");
     assert!(page.contains("`systemctl start backup.service`. Only a successful run"), "{page}");
+    Ok(node)
+}
 
+fn a_good_run_ends_a_jobs_page(stage: &'static Stage) -> Result<(), Unavailable> {
+    let node = with_failed_job(stage)?;
+    node.sh("touch /srv/ok && systemctl start backup").expect_ok();
+    await_sent(&node, "backup works again");
+    Ok(())
+}
+
+fn reset_failed_does_not_end_a_jobs_page(stage: &'static Stage) -> Result<(), Unavailable> {
+    let node = with_failed_job(stage)?;
+    node.sh("systemctl reset-failed backup && systemctl restart zeta-bft-warden").expect_ok();
+    node.await_healthy();
+    node.holds_for(Duration::from_secs(25), "the page stays open", || sent(&node, "resolved").is_none());
+    Ok(())
+}
+
+fn a_failed_job_stays_paged_across_a_reboot_until_it_has_run(stage: &'static Stage) -> Result<(), Unavailable> {
+    let node = with_failed_job(stage)?;
     node.off()?;
     node.boot()?;
     node.await_healthy();

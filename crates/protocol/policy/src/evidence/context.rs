@@ -12,8 +12,8 @@ pub struct UnitContext {
     pub is_own_stop: bool,
     /// A timer or a path unit starts the unit, and each run ends by itself.
     pub is_job: bool,
-    /// A run of this boot has ended or was skipped by a condition, and no other has begun.
-    pub has_finished_run: bool,
+    /// The last run of this boot has ended with success, and no other has begun.
+    pub has_succeeded: bool,
     /// systemd ended the last run because of `RuntimeMaxSec=`.
     pub ran_out_of_time: bool,
     /// Nothing starts the unit, so systemd may unload it once it is down. A stop of it then leaves no trace.

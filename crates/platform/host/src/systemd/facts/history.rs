@@ -127,8 +127,10 @@ impl Facts {
         }
     }
 
-    pub(in crate::systemd) fn has_finished_run(&self) -> bool {
-        self.is_down() && (self.main_code != 0 || self.condition_failed())
+    pub(in crate::systemd) fn has_succeeded(&self) -> bool {
+        // `reset-failed` also gives the result "success", but changes the state after the run has ended.
+        let was_reset = self.state_changed_at != self.inactive_enter_at;
+        self.active_state == "inactive" && self.result == "success" && self.main_code == CLD_EXITED && !was_reset
     }
 
     pub(in crate::systemd) fn has_restarted(&self) -> bool {

@@ -228,7 +228,7 @@ impl Graph {
             has_no_process: unit.facts.remains_without_process() || is_group,
             parts,
             is_job: self.is_job(name, unit),
-            has_finished_run: unit.facts.has_finished_run(),
+            has_succeeded: unit.facts.has_succeeded(),
             ran_out_of_time: unit.facts.ran_out_of_time(),
             is_forgotten: unit.facts.links.wanted_by.is_empty() && self.triggers(name, unit).next().is_none(),
             would_start: would_start.collect(),

@@ -1,11 +1,13 @@
 //! Keeps how a unit's recent runs have ended, which its health no longer shows once it runs again.
 
 use crate::protocol::evidence::{Activity, LastExit, UnitContext, UnitState};
-use crate::protocol::types::{Incarnation, Timestamp};
+use crate::protocol::types::Timestamp;
 use std::time::Duration;
 
 /// Three crashes with runs of at most this length between them are a loop, whatever restarts the unit.
 const MAX_LOOP_RUN: Duration = Duration::from_secs(150);
+/// A run of this length shows that a loop is over.
+const LOOP_ENDS_AFTER: Duration = MAX_LOOP_RUN.saturating_mul(2);
 /// The crash of a shorter run is a failed start, and belongs to the crash before it.
 const MIN_WORK: Duration = Duration::from_secs(10);
 
@@ -18,15 +20,8 @@ pub struct Runs {
     /// The last crashes of a working unit that systemd has restarted, oldest first. A start by hand clears them.
     restarted: [Option<Timestamp>; Self::FREQUENT],
     restarts: u32,
-    job: Option<JobResult>,
-}
-
-/// How the last run of a timer's job ended. systemd forgets a failure at a reboot, and at `reset-failed`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum JobResult {
-    Unknown,
-    Failed(Incarnation),
-    Succeeded,
+    /// Whether the last finished run of a timer's job is known to have succeeded. `None` for other units.
+    has_job_succeeded: Option<bool>,
 }
 
 impl Runs {
@@ -35,7 +30,12 @@ impl Runs {
     pub const WINDOW: Duration = Duration::from_hours(1);
 
     pub fn observe(&mut self, now: Timestamp, unit: &UnitState, context: &UnitContext) {
-        self.job = context.is_job.then(|| self.job_result(unit, context));
+        let stays_good = self.has_job_succeeded == Some(true) && unit.activity != Activity::Failed;
+        self.has_job_succeeded = context.is_job.then_some(context.has_succeeded || stays_good);
+
+        if self.since.is_some_and(|since| now > since + LOOP_ENDS_AFTER) {
+            self.crashed_after = Default::default();
+        }
         if unit.restarts < std::mem::replace(&mut self.restarts, unit.restarts) {
             self.restarted = Default::default();
         }
@@ -46,16 +46,6 @@ impl Runs {
             Activity::Active => self.since = self.since.or(unit.active_since),
             Activity::AutoRestart { .. } | Activity::Failed if !is_planned => self.note_crash(now, unit.activity),
             _ => {}
-        }
-    }
-
-    fn job_result(&self, unit: &UnitState, context: &UnitContext) -> JobResult {
-        let known = self.job.unwrap_or(JobResult::Unknown);
-        let failure = JobResult::Failed(unit.incarnation);
-        match unit.activity {
-            Activity::Failed => failure,
-            Activity::Active if context.has_finished_run && known != failure => JobResult::Succeeded,
-            _ => known,
         }
     }
 
@@ -86,7 +76,7 @@ impl Runs {
 
     /// Whether this is a job that is not known to have succeeded, although it counts as working while it is idle.
     pub fn awaits_good_run(&self) -> bool {
-        self.job.is_some_and(|result| result != JobResult::Succeeded)
+        self.has_job_succeeded == Some(false)
     }
 }
 
@@ -98,6 +88,7 @@ fn push<T, const N: usize>(latest: &mut [Option<T>; N], new: T) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::types::Incarnation;
 
     /// The first of nine exits, this many seconds apart, after which the unit crashes often.
     fn first_warning(seconds: u64, last_exit: LastExit, ran_out_of_time: bool) -> Option<u32> {
@@ -115,6 +106,18 @@ mod tests {
             runs.observe(now, &UnitState { activity, last_exit, ..unit }, &context);
             runs.crashes_often(now)
         })
+    }
+
+    #[test]
+    fn a_long_run_ends_a_crash_loop() {
+        let run = Some(Duration::from_secs(40));
+        let mut runs = Runs { since: Some(Timestamp::ZERO), crashed_after: [run; 3], ..Runs::default() };
+        let unit = UnitState { activity: Activity::Active, ..UnitState::never_started(Incarnation::default()) };
+
+        for (seconds, expected) in [(300, run), (301, None)] {
+            runs.observe(Timestamp::ZERO + Duration::from_secs(seconds), &unit, &UnitContext::default());
+            assert_eq!(runs.loop_run(), expected);
+        }
     }
 
     #[test]
