@@ -28,6 +28,14 @@ const MEASURED: [&str; 3] = ["api", "worker", "otto"];
 /// The slow faults that are measured too. Each costs a round.
 const MEASURED_SLOW_FAULTS: [&str; 5] =
     ["truncated state", "bad PATH", "wrong base URL", "exit in .profile", "logged out"];
+/// Unlike a hang by SIGSTOP, this cannot be told from a busy service.
+static DEADLOCK: Fault = Fault {
+    name: "deadlock",
+    applies_to: Subject::has_probe,
+    cause: Cause::Repairable,
+    inject: "touch data/deadlock",
+    remove: "",
+};
 /// The persona runs its model every minute, as the shell loop does. A quiet one would not meet most faults.
 const ZETA_BFT: Supervisor<'_> = Supervisor::ZetaBft { config: "mode = 'act'\npersonas.otto.quiet_interval = '0s'" };
 /// Outlasts a probe's grace, and ends half-way between two ticks.
@@ -93,7 +101,7 @@ fn is_wanted(fault: &str) -> bool {
 
 fn faults() -> impl Iterator<Item = &'static Fault> {
     let slow = |name| SLOW_FAULTS.iter().find(|fault| fault.name == name).expect("the outcome test has this fault");
-    let all = FAULTS.iter().chain(MEASURED_SLOW_FAULTS.map(slow));
+    let all = FAULTS.iter().chain(MEASURED_SLOW_FAULTS.map(slow)).chain([&DEADLOCK]);
     all.filter(|fault| is_wanted(fault.name))
 }
 

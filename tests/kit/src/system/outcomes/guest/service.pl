@@ -56,7 +56,10 @@ my $version = first_word 'version';
 my $started = first_word '/proc/uptime';
 while (1) {
     work;
-    if (-e 'crash-loop') {
+    if (unlink 'data/deadlock') {
+        record 'hangs';
+        sleep while 1;
+    } elsif (-e 'crash-loop') {
         # Each run looks healthy for 3 s, but finishes no job.
         record 'fails panic in job';
         fail 'panic in job' if first_word('/proc/uptime') > $started + 3;
