@@ -20,7 +20,7 @@ mod spool;
 mod survey;
 mod test_page;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use dispatch::Dispatch;
 pub use link::{PageChange, Settings, WardenLink};

@@ -356,7 +356,9 @@ fn a_node_without_personas_of_the_previous_release_keeps_its_subjects_and_its_al
     node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
     node.await_until("root's policy is compiled again", || compiled.exists());
     assert_eq!(root_policy(&node).policy, released.policy);
-    node.await_until("otto is stopped on purpose", || status().contains("otto: stopped by the configuration"));
+    node.await_until("otto is stopped on purpose", || {
+        status().contains("lior, otto, vera: stopped by the configuration")
+    });
 
     node.ask(&["zeta-bft", "release", "crasher", "--reason", "upgraded"]);
     for delivery in spool["queue"].as_array().unwrap() {

@@ -1,4 +1,4 @@
-mod incidents;
+pub(crate) mod incidents;
 pub(super) mod released;
 
 use super::heartbeat::{Heartbeat, Outcome};

@@ -32,15 +32,15 @@ fn markup_and_mentions_in_a_page_are_escaped() {
     let text = "<!channel> @Everyone @here ``` </pre> & agent@otto";
     assert_eq!(
         field(Slack, text, "/text"),
-        "&lt;!channel&gt; @\u{200b}Everyone @\u{200b}here ``` &lt;/pre&gt; &amp; agent@otto"
+        "&lt;!channel&gt; @\u{200b}Everyone @\u{200b}here ``` &lt;/pre&gt; &amp; agent@otto | Cause: failing"
     );
     assert_eq!(
         field(Discord, text, "/content"),
-        "```\n<!channel> @\u{200b}Everyone @\u{200b}here ''' </pre> & agent@otto\n```"
+        "```\n<!channel> @\u{200b}Everyone @\u{200b}here ''' </pre> & agent@otto | Cause: failing\n```"
     );
     assert_eq!(
         field(Telegram, text, "/text"),
-        "<pre>&lt;!channel&gt; @Everyone @here ``` &lt;/pre&gt; &amp; agent@otto</pre>"
+        "<pre>&lt;!channel&gt; @Everyone @here ``` &lt;/pre&gt; &amp; agent@otto | Cause: failing</pre>"
     );
 }
 
@@ -133,4 +133,20 @@ fn an_update_keeps_the_whole_diagnosis_and_the_incidents_identity() {
         assert!(update["content"].as_str().is_none_or(|discord| discord.len() <= 2000));
         assert_eq!(body(&repeat).to_string().contains(&diagnosis), destination.tracks_alerts());
     }
+}
+
+#[test]
+fn news_is_a_new_alert_and_all_alerts_stay_open_until_the_end() {
+    let origin = Origin { cluster: "zeta", node: "a" };
+    let notices = crate::pager::tests::incidents::outage_with_news();
+
+    let events = notices.iter().filter(|it| it.destination == PagerDuty).map(|it| super::pagerduty(origin, it, "key"));
+    let keys: Vec<_> = events.map(|event| event["dedup_key"].clone()).collect();
+    let first_uses = keys.iter().filter_map(|key| keys.iter().position(|other| other == key));
+    assert_eq!(Vec::from_iter(first_uses), [0, 1, 1, 3, 0, 1, 3]);
+
+    let ended =
+        super::alertmanager(origin, notices.iter().rfind(|it| it.destination == Destination::Alertmanager(0)).unwrap());
+    let labels = ended.as_array().unwrap().iter().map(|it| [&it["labels"]["update"], &it["labels"]["severity"]]);
+    assert_eq!(json!(Vec::from_iter(labels)), json!([["2", "critical"], ["1", "critical"], [null, "warning"]]));
 }

@@ -4,8 +4,6 @@ use super::*;
 use crate::courier::Routes;
 use crate::destination::Destination::{Ntfy, PagerDuty};
 use crate::pager::dispatch::Dispatch;
-use crate::send;
-use serde_json::json;
 use zeta_bft_alerter::{self as alerter, Alerter, Facts, NodeFacts, Now, Page, Settings, Why};
 use zeta_bft_published::staffing::Summary;
 use zeta_bft_status::outage::Outage;
@@ -83,9 +81,8 @@ fn an_alert_keeps_its_start_within_an_outage_and_only_its_repeat_has_the_diagnos
     assert_eq!(page(4000, Why::Changed, 3_900_000), (4_000_000, false));
 }
 
-#[test]
-fn news_is_a_new_alert_and_all_alerts_stay_open_until_the_end() {
-    let origin = send::Origin { cluster: "zeta", node: "a" };
+/// The notices of an outage that gets worse, is repeated, asks for a person and ends.
+pub(crate) fn outage_with_news() -> Vec<Notice> {
     let mut bench = Bench::new();
     bench.page(1, "environment", Why::First, alerter::Severity::Warning, 0);
     let mut notices = bench.deliver();
@@ -97,15 +94,7 @@ fn news_is_a_new_alert_and_all_alerts_stay_open_until_the_end() {
 
     bench.at(9).resolved(&[of_db("environment")], 5000);
     notices.extend(bench.deliver());
-
-    let events = notices.iter().filter(|it| it.destination == PagerDuty).map(|it| send::pagerduty(origin, it, "key"));
-    let keys: Vec<_> = events.map(|event| event["dedup_key"].clone()).collect();
-    let first_uses = keys.iter().filter_map(|key| keys.iter().position(|other| other == key));
-    assert_eq!(Vec::from_iter(first_uses), [0, 1, 1, 3, 0, 1, 3]);
-
-    let ended = send::alertmanager(origin, notices.iter().rfind(|it| it.destination == Alertmanager(0)).unwrap());
-    let labels = ended.as_array().unwrap().iter().map(|it| [&it["labels"]["update"], &it["labels"]["severity"]]);
-    assert_eq!(json!(Vec::from_iter(labels)), json!([["2", "critical"], ["1", "critical"], [null, "warning"]]));
+    notices
 }
 
 #[test]

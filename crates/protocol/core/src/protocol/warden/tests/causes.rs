@@ -62,6 +62,10 @@ fn observing() -> Bench {
     Bench::with(|policy| policy.mode = Mode::Observe)
 }
 
+fn with_tunnel(mode: Mode) -> Bench {
+    Bench::recovered(Policy { mode, ..super::lasting::with_tunnel(|_| {}) }, Recovered::default())
+}
+
 fn stop(bench: &mut Bench, name: &SubjectName) {
     bench.set(name.as_str(), |unit| {
         unit.activity = Activity::Inactive;
@@ -157,14 +161,11 @@ fn pages_about_repair_steps_resolve_after_recovery() {
     let mut stopping = with_otto(|otto| otto.ladder[0].action = Action::Stop);
     stopping.on_act = stop;
     resolves(stopping, "left_stopped", OTTO, otto_is(FaultClass::Hang), start_otto);
-    let mut unjudged = Bench::with(|policy| policy.timing.tick_limit = S);
-    (0..2).for_each(|_| unjudged.accuse("otto", FaultClass::Broken));
-    let first_tick_runs = |bench: &mut Bench| {
-        for (voter, _) in PERSONAS {
-            bench.send_verdicts(voter, &[("otto", Verdict::Up, None, Reason::Starting)]);
-        }
-    };
-    resolves(unjudged, "unconfirmed", OTTO, first_tick_runs, no_fix);
+    let mut unjudged = Bench::new();
+    unjudged.crash_and_certify("otto/agent");
+    unjudged.open_session("otto", 40);
+    let one_other_vendor = |bench: &mut Bench| ["otto", "lior"].iter().for_each(|voter| bench.heartbeat(voter, &[]));
+    resolves(unjudged, "unconfirmed", Some("otto/agent"), one_other_vendor, no_fix);
 }
 
 #[test]
@@ -296,13 +297,13 @@ fn one_dissenting_agent_is_a_warning_about_that_agent_and_no_outage() {
         }
         assert_eq!(bench.pages, ["dissent"]);
     };
-    resolves(Bench::new(), "dissent", Some("lior/agent"), dissent, outlast_every_wait);
+    resolves(with_tunnel(Mode::Act), "dissent", Some("lior/agent"), dissent, outlast_every_wait);
 }
 
 #[test]
 fn the_exit_status_that_a_restart_leaves_behind_is_no_new_fault() {
     for (last_exit, job_pending) in [(LastExit::Code(0), false), (LastExit::Signal(15), true)] {
-        let mut bench = observing();
+        let mut bench = with_tunnel(Mode::Observe);
         bench.crash_and_certify("tunnel");
         let fault = bench.facts("tunnel").fault.unwrap();
 

@@ -7,7 +7,7 @@ use super::*;
 const MIN: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn with_tunnel(change: impl FnOnce(&mut SubjectPolicy)) -> Policy {
+pub(super) fn with_tunnel(change: impl FnOnce(&mut SubjectPolicy)) -> Policy {
     policy(|policy| {
         let mut tunnel =
             SubjectPolicy { kind: SubjectKind::Unit, vendor: None, ..policy.subjects[&subject("otto")].clone() };
