@@ -16,12 +16,12 @@ pub(super) fn by_check(effects: &[Effect]) -> Setup {
 }
 
 #[test]
-fn a_runbook_follows_the_default_ladder_twice_in_a_row_without_a_page() {
+fn a_runbook_follows_the_default_ladder_twice_in_a_row_and_only_five_minutes_of_downtime_page() {
     let mut node = Node::new(Setup { fault: Some(FaultClass::Crash), ..Setup::new(ChosenBy::Check, &[Fixes]) });
-    for _ in 0..2 {
+    for pages in [&[][..], &["still_down"]] {
         node.expect(&[Break, Run(100)], &[]).expect(&[Run(70)], &["run r0"]);
+        assert_eq!(Vec::from_iter(node.pages.iter().map(|page| page.cause.as_str())), pages);
     }
-    assert!(node.pages.is_empty(), "{:?}", node.pages);
     node.expect(&[Break, Run(200)], &[]);
     assert!(node.page("runbook_approval").contains("daily repair limit"));
 }
