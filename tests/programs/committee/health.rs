@@ -97,5 +97,5 @@ fn failing_ticks_page_with_their_masked_error_and_a_later_crash_is_still_repaire
     let old = node.unit("lior");
     kill(node.pid("lior"), Signal::KILL);
     node.wait_replaced("lior", &old);
-    assert_eq!(node.quorum().subject("lior")["budget"], 2);
+    assert_eq!(node.quorum().subject("lior")["budget"], 4, "the two steps that did not help came back");
 }
