@@ -161,11 +161,18 @@ fn pages_about_repair_steps_resolve_after_recovery() {
     let mut stopping = with_otto(|otto| otto.ladder[0].action = Action::Stop);
     stopping.on_act = stop;
     resolves(stopping, "left_stopped", OTTO, otto_is(FaultClass::Hang), start_otto);
-    let mut unjudged = Bench::new();
-    unjudged.crash_and_certify("otto/agent");
-    unjudged.open_session("otto", 40);
-    let one_other_vendor = |bench: &mut Bench| ["otto", "lior"].iter().for_each(|voter| bench.heartbeat(voter, &[]));
-    resolves(unjudged, "unconfirmed", Some("otto/agent"), one_other_vendor, no_fix);
+}
+
+#[test]
+fn a_repair_that_no_tick_confirms_is_paged_as_an_outage() {
+    let mut unjudged = Bench::with(|policy| policy.timing.tick_limit = S);
+    (0..2).for_each(|_| unjudged.accuse("otto", FaultClass::Broken));
+    let first_tick_runs = |bench: &mut Bench| {
+        for (voter, _) in PERSONAS {
+            bench.send_verdicts(voter, &[("otto", Verdict::Up, None, Reason::Starting)]);
+        }
+    };
+    resolves(unjudged, "still_down", OTTO, first_tick_runs, no_fix);
 }
 
 #[test]
