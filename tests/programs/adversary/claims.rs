@@ -94,10 +94,10 @@ async fn replayed_and_mismatched_votes_are_rejected_with_the_right_reason() {
     assert!(report.signed > 0 && report.heard.get("vera").is_some_and(|votes| *votes > 0), "{report:?}");
     assert_eq!(stage.intents(), 1);
 
-    // Crash otto again. lior votes correctly, but vera's agent is stopped, so one vote is missing.
+    // Crash otto again. lior votes correctly, but the other agents are stopped, so one vote is missing.
     stage.accuse(&["otto"], "CRASH", false).await;
-    let vera = stage.pid("vera/agent").await;
-    kill(vera, Signal::STOP);
+    let others = [stage.pid("otto/agent").await, stage.pid("vera/agent").await];
+    others.iter().for_each(|agent| kill(*agent, Signal::STOP));
     stage.signal("otto", Signal::KILL).await;
     until("lior's vote stands", async || stage.subject("otto").await.votes.len() == 1).await;
     let replayed = stage.rejected("replay");
@@ -139,8 +139,8 @@ async fn replayed_and_mismatched_votes_are_rejected_with_the_right_reason() {
     assert!(down.pid.is_none() && down.votes.len() == 1, "{down:?}");
     assert_eq!(stage.intents(), 1);
 
-    // Resume vera's agent, whose vote completes the quorum.
-    kill(vera, Signal::CONT);
+    // Resume the agents, whose votes complete the quorum.
+    others.iter().for_each(|agent| kill(*agent, Signal::CONT));
     until("otto runs", async || stage.subject("otto").await.pid.is_some()).await;
     stage.accuse_nobody().await;
     stage.all_is_well().await;
@@ -153,8 +153,8 @@ async fn an_agent_that_reuses_a_sequence_number_loses_its_vote_until_readmitted(
     until("the warden has the proof", async || stage.equivocations("warden") == 1).await;
     until("it pages", async || stage.pages("equivocation") == 1).await;
 
-    // Kill vera's wrapper. Its repair needs the votes of otto and lior, and lior is quarantined, so the repair must
-    // wait.
+    // Kill vera's wrapper while its agent is stopped. The repair then needs the vote of lior, which is quarantined.
+    stage.signal("vera/agent", Signal::STOP).await;
     stage.accuse(&["vera"], "CRASH", false).await;
     stage.signal("vera", Signal::KILL).await;
     let before = stage.rejected("quarantined");
@@ -174,6 +174,7 @@ async fn an_agent_that_reuses_a_sequence_number_loses_its_vote_until_readmitted(
     let readmitted = stage.command(&["readmit", "lior", "--reason", "examined"]);
     assert!(readmitted.status.success(), "{}", String::from_utf8_lossy(&readmitted.stderr));
     until("lior's vote counts and vera runs", async || stage.subject("vera").await.pid.is_some()).await;
+    stage.signal("vera/agent", Signal::CONT).await;
     stage.accuse_nobody().await;
     stage.all_is_well().await;
     assert_eq!(stage.intents(), 1);
@@ -195,6 +196,9 @@ async fn equivocation_between_warden_and_peer_is_proven_to_every_daemon() {
     // process restarts.
     let readmitted = stage.command(&["readmit", "lior", "--reason", "examined"]);
     assert!(readmitted.status.success(), "{}", String::from_utf8_lossy(&readmitted.stderr));
+
+    // With vera's agent stopped, the repair needs lior's vote.
+    stage.signal("vera/agent", Signal::STOP).await;
     stage.accuse(&["vera"], "CRASH", false).await;
     stage.signal("vera", Signal::KILL).await;
     let before = stage.rejected("unknown_session");
@@ -207,6 +211,7 @@ async fn equivocation_between_warden_and_peer_is_proven_to_every_daemon() {
         stage.subject("vera").await.pid.is_some()
     })
     .await;
+    stage.signal("vera/agent", Signal::CONT).await;
     stage.accuse_nobody().await;
     stage.all_is_well().await;
 }
