@@ -77,7 +77,8 @@ fn a_page_whose_fault_ended_before_delivery_says_so() {
     webhook.answer(200);
     node.ask(&["test-page"]);
     wait_until("the page and its end arrive", || !texts(&webhook, "resolved").is_empty());
-    let page = texts(&webhook, "firing").pop().unwrap();
+    // The test page can arrive before or after it.
+    let page = texts(&webhook, "firing").into_iter().rfind(|text| text.contains("otto")).unwrap();
     assert!(page.starts_with("a: ended before this page was delivered: otto is blocked: not logged in"), "{page}");
     assert!(page.contains(" | Ended: 2") && page.ends_with(" | Action: none needed"), "{page}");
 }
@@ -85,7 +86,8 @@ fn a_page_whose_fault_ended_before_delivery_says_so() {
 #[test]
 fn a_personas_second_fault_pages_although_only_its_error_line_differs() {
     let webhook = Webhook::new(None);
-    let node = start(&format!("webhook = '{}'\n", webhook.url("/")));
+    let blocks = "[[personas.otto.patterns]]\nregex = 'loading config'\nreason = 'setup'\n";
+    let node = start(&format!("webhook = '{}'\n{blocks}", webhook.url("/")));
     for file in ["first", "second"] {
         write(&node, "error", &format!("Error loading config {file}.json"));
         let is_named = || texts(&webhook, "firing").last().is_some_and(|page| page.contains(&format!("{file}.json")));
