@@ -57,7 +57,7 @@ pub struct Keeper {
     is_scan_late: bool,
     /// The files in the last scan that finished.
     sample: Option<Sample>,
-    /// When they were first seen. `None` if an earlier wrapper has already judged them.
+    /// When they were first seen. `None` if they have settled under an earlier wrapper.
     pub(super) changed_at: Option<Timestamp>,
     /// When this wrapper was first about to run the CLI.
     first_run_due: Option<Timestamp>,
@@ -157,7 +157,12 @@ impl Keeper {
             return None;
         }
         let installed = self.trial.installed.clone();
-        self.in_store(move |store| Ok(unfinished::count(store, &installed))).await.filter(|runs| *runs >= FATAL_RUNS)
+        let runs = self.in_store(move |store| Ok(unfinished::count(store, &installed))).await;
+        let runs = runs.filter(|runs| *runs >= FATAL_RUNS)?;
+
+        // Each of those wrappers found the same files, so they have settled.
+        self.changed_at = None;
+        Some(runs)
     }
 
     /// Counts the coming run as unfinished until [`Self::end_run`], if the CLI is on trial.

@@ -36,6 +36,19 @@ async fn an_unfinished_installation_is_rolled_back_only_once_it_is_abandoned() {
 }
 
 #[tokio::test]
+async fn an_update_that_has_ended_three_wrappers_is_no_installation_in_progress() {
+    let home = Home::npm();
+    Wrapper::updated(&home, "2.0").await;
+
+    for expected in [(None, true), (None, true), (None, true), (Some(3), false)] {
+        let Wrapper(_, mut keeper) = Wrapper::start(&home);
+        keeper.before_tick(false).await;
+        assert_eq!((keeper.fatal_runs().await, keeper.is_installing()), expected);
+        keeper.begin_run().await;
+    }
+}
+
+#[tokio::test]
 async fn an_unfinished_installation_that_works_is_not_saved() {
     let home = Home::npm();
     let mut wrapper = Wrapper::start(&home);
