@@ -67,6 +67,9 @@ pub enum SettingsStage {
     Restored {
         kept_in: String,
         slot: u8,
+        /// Whether a tick may have gone on without some of its restrictions.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        was_exposed: bool,
     },
     PutBack,
     /// The file works, but a tick has removed or loosened the settings in `keys`.

@@ -210,7 +210,7 @@ mod tests {
 
         for character in ["🔥", "\"", "\u{1}x"] {
             let long = || character.repeat(5000);
-            let stage = SettingsStage::Restored { kept_in: long(), slot: 9 };
+            let stage = SettingsStage::Restored { kept_in: long(), slot: 9, was_exposed: true };
             let notes = Notes {
                 cli: Some(CliChange { stage: Stage::FailsOnTrial, new_version: long(), old_version: long() }),
                 settings: vec![SettingsNote { files: long(), damage: Damage::McpServer, stage, exposure: None }; 3],

@@ -200,7 +200,7 @@ impl TickLoop {
             obstacle: verdict.and_then(|verdict| verdict.obstacle),
             names_changes: verdict.is_some_and(|verdict| verdict.names_changes),
             calls: self.histories.of(&self.config.persona).warning(),
-            unloaded_rules: self.rules.error().filter(|_| !self.keeper.settings.explains_unloaded_rules()),
+            unloaded_rules: self.rules.errors().find(|error| !self.keeper.settings.explains(error)).cloned(),
             has_only_own_rules: self.rules.are_only_own(),
             login_ends_ms,
             failing_ticks: self.recent.report(),

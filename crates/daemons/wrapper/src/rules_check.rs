@@ -103,10 +103,10 @@ impl RulesCheck {
         }
     }
 
-    /// Why some rule is not in force. The CLI's own line comes first.
-    pub fn error(&self) -> Option<String> {
+    /// Why some rules are not in force. The CLI's own lines come first.
+    pub fn errors(&self) -> impl Iterator<Item = &String> {
         let unloaded = self.validation_error.iter().chain(&self.tick_error);
-        unloaded.chain(self.dead_hooks.values()).chain(&self.files.dead_hook).next().cloned()
+        unloaded.chain(self.dead_hooks.values()).chain(&self.files.dead_hook)
     }
 
     pub const fn are_only_own(&self) -> bool {

@@ -132,15 +132,15 @@ pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> P
         SettingsStage::AwaitsEdit { .. } | SettingsStage::HasMistypedRule => {
             problem(Kind::SettingsDamaged, Severity::Warning, DAMAGED, "Correct the settings file.")
         }
-        SettingsStage::Restored { slot, .. } => {
+        SettingsStage::Restored { slot, was_exposed, .. } => {
             // Each restore has a page of its own. The bound keeps a persona from sending any number of them.
             let key = format!("restored_{}", slot % REJECTED_SLOTS);
             let restored = |next_step| problem(Kind::SettingsRestored, Severity::Notice, &key, next_step);
-            if note.damage != Damage::Deleted {
+            if !was_exposed {
                 return restored("Check the rejected file for any change that you want to keep.");
             }
 
-            let next_step = "That tick may have gone on without its rules, so check its commands in the persona's log. \
+            let next_step = "A tick may have gone on without its rules, so check its commands in the persona's log. \
                              Move rules that must hold to a file of root's (personas.md, \"Restrict a persona\").";
             Problem { attention: Some(Attention::Needed), ..restored(next_step) }
         }

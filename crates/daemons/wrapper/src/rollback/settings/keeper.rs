@@ -7,7 +7,7 @@ use super::{git, notes, restore};
 use crate::judge::{Attempt, Blame, SettingsFacts, TickResult, Verdict};
 use crate::rollback::error::RollbackError;
 use crate::rollback::target::{Members, Target};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Mode;
@@ -17,8 +17,6 @@ use zeta_bft_published::settings_note::{Damage, Exposure, SettingsNote};
 
 /// The longest that reading or saving the files may delay a tick.
 const LIMIT: Duration = Duration::from_secs(30);
-/// How long a restore stays in the problem list, and so how long its page is open.
-const LISTED_MS: u64 = 3600 * 1000;
 
 /// Keeps the copies of a persona's settings up to date. `SettingsKeeper::default()` does nothing.
 #[derive(Debug, Default)]
@@ -166,10 +164,13 @@ impl SettingsKeeper {
         self.state.is_exposed()
     }
 
-    /// Whether the note on damage makes a second warning about rules that do not load needless.
-    pub fn explains_unloaded_rules(&self) -> bool {
-        let facts = self.facts();
-        facts.is_exposed || facts.has_broken_hook || facts.damage.is_some()
+    /// Whether `error` names a file whose damage is already reported.
+    pub fn explains(&self, error: &str) -> bool {
+        let words = error.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c));
+        let is_named = |path: &Path| words.clone().any(|word| path.file_name().is_some_and(|name| name == word));
+
+        let mut damaged = self.state.damaged_files().into_iter();
+        damaged.any(|(path, _, finding)| is_named(path) || finding.missing.iter().any(|script| is_named(script.path())))
     }
 
     pub fn runs_exposed(&self) -> bool {
@@ -201,9 +202,7 @@ impl SettingsKeeper {
 
     /// The current damage, a recent restore that the operator did not run, and a lost restriction.
     pub fn notes(&self) -> Vec<SettingsNote> {
-        let is_recent =
-            |restore: &&Restore| restore.noticed_ms.is_some_and(|at| clock::unix_ms().abs_diff(at) < LISTED_MS);
-        let restore = self.state.restore.as_ref().filter(is_recent).filter(|restore| !restore.was_approved);
+        let restore = self.state.restore.as_ref().filter(|restore| restore.is_listed());
 
         let of_restore = restore.and_then(|restore| self.restore_note(restore));
         [self.damage_note(), of_restore, notes::of_loosening(&self.state)].into_iter().flatten().collect()

@@ -28,14 +28,14 @@ pub(super) fn of_damage(state: &State, store: &Path) -> Option<SettingsNote> {
     })
 }
 
-pub(super) fn of_restore(store: &Path, Restore { slot, files, .. }: &Restore) -> Option<SettingsNote> {
+pub(super) fn of_restore(store: &Path, Restore { slot, files, was_exposed, .. }: &Restore) -> Option<SettingsNote> {
     let kept_in = list([&state::rejected_dir(store, *slot)]);
     let files = files.iter().filter(|file| !file.was_undone);
 
     Some(SettingsNote {
         damage: files.clone().next()?.damage,
         files: list(files.map(|file| &file.path)),
-        stage: SettingsStage::Restored { kept_in, slot: *slot },
+        stage: SettingsStage::Restored { kept_in, slot: *slot, was_exposed: *was_exposed },
         exposure: None,
     })
 }

@@ -66,7 +66,9 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
     tree::remove(&kept_in)?;
     fs::DirBuilder::new().mode(0o700).create(&kept_in).at(&kept_in)?;
 
-    let mut restore = Restore { slot, was_approved: by == Requester::Operator, ..Restore::default() };
+    let was_exposed = damaged.iter().any(|file| file.finding.exposes)
+        || state.restore.as_ref().is_some_and(|last| last.was_exposed && last.is_listed());
+    let mut restore = Restore { slot, was_exposed, was_approved: by == Requester::Operator, ..Restore::default() };
     for Damaged { path, content, finding } in damaged {
         let repaired = Version::Repaired.read(dir, path)?;
         let rejected = kept_in.join(state::stored_name(path));

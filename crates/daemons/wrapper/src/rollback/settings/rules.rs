@@ -26,7 +26,7 @@ pub(crate) struct Rules {
 
 impl Rules {
     pub fn read(persona: &PersonaSettings) -> Self {
-        let Some(cli) = persona.cli() else { return Self::default() };
+        let Some(cli) = persona.likely_cli() else { return Self::default() };
         let home = cli_home();
         let working_dir = persona.working_dir.clone().or_else(|| std::env::current_dir().ok()).unwrap_or_default();
         let places = Places { home: &home, working_dir: &working_dir, variable: path_variable };

@@ -10,14 +10,16 @@ use crate::rollback::store::Store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use zeta_bft_host::files;
 use zeta_bft_host::stored::StoredFile;
+use zeta_bft_host::{clock, files};
 use zeta_bft_published::settings_note::Damage;
 
 /// The store's name in the persona's rollback directory.
 pub(super) const DIRECTORY: &str = "settings";
 pub(super) const PRIVATE: u32 = 0o600;
 const STATE: &str = "state.json";
+/// How long a restore stays in the problem list, and so how long its page is open.
+const LISTED_MS: u64 = 3600 * 1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -163,6 +165,9 @@ pub(super) struct Restore {
     pub slot: u8,
     pub files: Vec<Restored>,
     pub was_approved: bool,
+    /// Whether a restriction was out of force before this restore, or before a listed one that it has replaced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_exposed: bool,
     /// When the wrapper learned of the restore, in Unix milliseconds.
     pub noticed_ms: Option<u64>,
     /// Failed ticks since then that have no other explanation.
@@ -171,6 +176,10 @@ pub(super) struct Restore {
 }
 
 impl Restore {
+    pub fn is_listed(&self) -> bool {
+        !self.was_approved && self.noticed_ms.is_some_and(|at| clock::unix_ms().abs_diff(at) < LISTED_MS)
+    }
+
     pub const fn attempt(&self) -> Attempt {
         Attempt { failures: self.failures, helped: self.has_helped }
     }

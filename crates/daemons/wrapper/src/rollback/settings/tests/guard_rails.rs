@@ -275,3 +275,24 @@ fn only_a_listed_setting_is_a_guard_rail() {
         assert_eq!(lost, *expected, "{old} -> {new}");
     }
 }
+
+#[tokio::test]
+async fn a_restore_says_whether_a_tick_may_have_gone_on_without_a_restriction() {
+    for (good, expected) in [(RULE, true), (r#"{"model": "good"}"#, false)] {
+        let home = Home::with(JSON, good).await;
+        home.work(|| home.write("{")).await;
+        home.exposure().await;
+        home.restore(Step);
+        assert!(matches!(home.stage().await, SettingsStage::Restored { was_exposed, .. } if was_exposed == expected));
+    }
+}
+
+#[tokio::test]
+async fn damage_explains_only_an_error_about_its_own_file() {
+    let home = Home::with(JSON, RULE).await;
+    home.work(|| home.write("{")).await;
+
+    let keeper = home.keeper().await;
+    assert!(keeper.explains(&format!("{}: Invalid JSON", home.file.display())));
+    assert!(!keeper.explains("/etc/claude-code/managed-settings.json: Invalid JSON"));
+}
