@@ -153,6 +153,7 @@ fn a_read_only_persona_gets_a_note_with_the_fix() {
         ("harness = 'codex'\nprogram = 'renamed'", set),
         ("harness = 'codex'\nprompt = '--sandbox=danger-full-access'", set),
         ("harness = 'gemini'\nprompt = 'Fix the build.'", set),
+        ("harness = 'gemini'\nprompt = 'Read the log.'\npermissions = 'default'", set),
         ("command = ['codex', 'exec', 'work']", Some("replace `command` with harness = \"codex\"")),
         ("harness = 'codex'\npermissions = 'edit'", None),
         ("harness = 'codex'\npermissions = 'full'", None),
@@ -165,7 +166,8 @@ fn a_read_only_persona_gets_a_note_with_the_fix() {
         let note = findings.iter().find(|finding| finding["id"] == "persona-read-only" && finding["subject"] == "vera");
         assert_eq!(note.is_some(), fix.is_some(), "{keys}: {note:?}");
         if let Some((note, fix)) = note.zip(fix) {
-            assert_eq!(note["level"], if keys.contains("prompt =") { "warning" } else { "ok" }, "{keys}");
+            let is_unintended = keys.contains("prompt =") && !keys.contains("permissions =");
+            assert_eq!(note["level"], if is_unintended { "warning" } else { "ok" }, "{keys}");
             assert!(note["fix"].as_str().unwrap().contains(fix), "{note}");
         }
     }

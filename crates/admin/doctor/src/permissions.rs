@@ -24,13 +24,14 @@ pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Sectio
         }
 
         let cli = harness.name();
-        if has_own_job(persona, harness) {
+        if has_own_job(persona, harness) && !persona.work.has_written_permissions {
             let text = format!(
                 "it has a job of its own, but with the default `permissions` {cli} can change nothing \
                  unless its own settings allow that"
             );
             let fix = format!(
-                "set permissions = \"full\" in {}, or \"edit\" if the job only edits files, then {}",
+                "set permissions = \"full\" in {}, or \"edit\" if the job only edits files, or \"default\" if it \
+                 only reads, then {}",
                 platform().persona(name),
                 platform().apply()
             );

@@ -63,6 +63,8 @@ pub struct WorkSettings {
     /// Whether the command's last argument is known to end with the prompt. True if the command was built from a
     /// `harness` preset.
     pub ends_with_prompt: bool,
+    /// Whether the operator wrote `permissions`, even with its default value.
+    pub has_written_permissions: bool,
     pub reporting: Reporting,
 }
 

@@ -15,6 +15,7 @@ pub(super) fn settings(keys: &Merged<&PersonaFragment>, tick: &TickCommand) -> R
         when: keys.get(|p| &p.when).map_or(Ok(None), optional_command)?,
         progress: progress(keys)?,
         ends_with_prompt: keys.get(|p| &p.command).is_none_or(|at| *at.value != tick.argv),
+        has_written_permissions: keys.get(|p| &p.permissions).is_some(),
         reporting: tick.reporting,
     })
 }
