@@ -1,8 +1,8 @@
 //! Checks that the last message on the operator's phone is true, while faults come and go.
 //!
-//! A node with the default configuration suffers [`faults`] with random up and down times, mixed with `apply`, reboots
-//! and outages of a destination. The real queue delivers the alerter's notices to the [`phones`]. The [`judge`] compares
-//! them with what the services really did.
+//! A node with the default configuration suffers [`faults`] with random up and down times, mixed with `apply`, reboots,
+//! holds, stops and outages of a destination. The real queue delivers the alerter's notices to the [`phones`]. The
+//! [`judge`] compares them with what the services really did.
 //!
 //! `ZETA_BFT_MESSAGE_SEEDS=20` sets the number of seeds, and `ZETA_BFT_SEED=123` runs one.
 
@@ -68,6 +68,18 @@ impl Run {
         self.judges.iter_mut().for_each(Judge::rebooted);
     }
 
+    fn hold(&mut self) {
+        let subject = Some(self.rng.pick(&self.judges).subject.clone());
+        self.world.fault(Fault::Hold { subject, release_after: Some(self.rng.ms(30_000, 400_000)) });
+    }
+
+    fn stop(&mut self) {
+        let subject = self.rng.pick(&self.judges).subject.clone();
+        self.world.stop(&subject);
+        self.pass(150);
+        self.world.restart(&subject);
+    }
+
     fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.faults.iter_mut().for_each(|fault| fault.pass_a_second(&mut self.world, &mut self.rng));
@@ -118,6 +130,8 @@ fn run(seed: u64) -> Run {
             0 => run.reboot(),
             1..4 => run.apply(),
             4..12 => run.phones.cut_one_off(&mut run.rng),
+            12 => run.hold(),
+            13 => run.stop(),
             _ => {}
         }
     }

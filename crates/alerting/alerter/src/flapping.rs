@@ -14,7 +14,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::warden::facts::{Fault, SubjectFacts};
 
 const FACTOR: u32 = 6;
-const MARGIN: u32 = 2;
+pub(super) const MARGIN: u32 = 2;
 /// After this many resolutions within `page_interval`, every fault counts as a return.
 const MAX_DISTINCT: usize = 12;
 
@@ -24,14 +24,14 @@ const MAX_DISTINCT: usize = 12;
 pub(super) struct Calm {
     /// The result of [`Flapping::calm`].
     pub(super) for_returns: Duration,
-    pub(super) good_spell: Duration,
+    /// The time in which this outage could still come back, after its good spells or [`super::disk_pressure`].
+    pub(super) at_least: Duration,
     pub(super) loop_run: Duration,
 }
 
 impl Calm {
     pub(super) fn has_passed(self, context: Context<'_>, over_since: Moment, subject: Option<&SubjectFacts>) -> bool {
-        let for_spells = context.limit(self.good_spell.saturating_mul(MARGIN));
-        context.now.since(over_since) >= self.for_returns.max(for_spells)
+        context.now.since(over_since) >= self.for_returns.max(context.limit(self.at_least))
             && subject.is_none_or(|subject| context.has_run_for(subject, self.loop_run.saturating_mul(MARGIN)))
     }
 }

@@ -3,7 +3,7 @@
 use super::conditions::{self, Condition, Context, Readiness};
 use super::disk_pressure;
 use super::downtime::{CATCH_UP, Downtime};
-use super::flapping::{Calm, Flapping};
+use super::flapping::{Calm, Flapping, MARGIN};
 use super::notice::{Notice, Page, Severity, Topic, Why};
 use super::rules::{CALM, Case, End};
 use super::time::Moment;
@@ -43,8 +43,6 @@ pub(super) struct Alert {
     pub(super) severity: Severity,
     pub(super) paged_at: Moment,
     pub(super) over_since: Option<Moment>,
-    /// Whether it has stood for [`disk_pressure`].
-    pub(super) awaits_pods: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -145,7 +143,8 @@ impl Group {
 
     fn follow_subject(&mut self, context: Context<'_>, subject: &SubjectFacts) {
         // After a boot, a broken unit may run for a moment before the core has seen any fault.
-        let has_worked = subject.recoveries > 0 || context.has_run_for(subject, CALM);
+        let has_worked =
+            (subject.recoveries > 0 || context.has_run_for(subject, CALM)) && !subject.runs.awaits_good_run();
         if subject.health == Health::Works && has_worked && self.since.take().is_some() {
             self.told.end_outage();
         }
@@ -192,17 +191,15 @@ impl Group {
         subject: Option<&SubjectFacts>,
     ) -> Option<Notice> {
         let now = context.now;
-        for alert in &mut self.alerts {
-            let is_present = conditions.iter().any(|condition| condition.topic == alert.topic && !condition.is_event);
-            let is_under_pressure = disk_pressure::holds_open(context, &alert.topic);
-            alert.awaits_pods |= is_under_pressure;
-            let is_over = !is_present && !is_under_pressure && conditions::has_ended(context, &alert.topic);
-            alert.over_since = is_over.then(|| alert.over_since.unwrap_or(now));
+        let is_under_pressure = self.alerts.iter().any(|alert| disk_pressure::holds_open(context, &alert.topic));
+        if is_under_pressure {
+            self.calm.at_least = self.calm.at_least.max(disk_pressure::SETTLING);
         }
 
-        let is_settling = |since| now.since(since) < context.limit(disk_pressure::SETTLING);
-        if self.alerts.iter().any(|alert| alert.awaits_pods && alert.over_since.is_none_or(is_settling)) {
-            return None;
+        for alert in &mut self.alerts {
+            let is_present = conditions.iter().any(|condition| condition.topic == alert.topic && !condition.is_event);
+            let is_over = !is_present && !is_under_pressure && conditions::has_ended(context, &alert.topic);
+            alert.over_since = is_over.then(|| alert.over_since.unwrap_or(now));
         }
 
         let over = || self.alerts.iter().filter_map(|alert| Some((alert.over_since?, &alert.topic)));
@@ -243,7 +240,7 @@ impl Group {
             self.calm.for_returns = self.flapping.calm(context, self.told.trouble.fault);
         }
         if why == Why::First {
-            self.calm.good_spell = self.downtime.longest_good_spell();
+            self.calm.at_least = self.downtime.longest_good_spell().saturating_mul(MARGIN);
         }
 
         // Without news there is no new alert either, whatever has become of the repair.
@@ -254,7 +251,7 @@ impl Group {
         // An open alert stays critical, because Alertmanager would take another severity for another alert.
         let earlier = self.alerts.extract_if(.., |alert| alert.topic == topic).next();
         let severity = earlier.map_or(condition.rule.severity, |alert| alert.severity.max(condition.rule.severity));
-        self.alerts.push(Alert { topic: topic.clone(), severity, paged_at: now, over_since: None, awaits_pods: false });
+        self.alerts.push(Alert { topic: topic.clone(), severity, paged_at: now, over_since: None });
 
         // A subject that a step has stopped or held has no outage, but its later pages must give the same start.
         let since = self.began();

@@ -96,12 +96,13 @@ impl Alerter {
         starts
     }
 
-    /// When each problem that is no subject's outage began, in Unix milliseconds. One that is over is left out, so that
-    /// its return gets a new start.
+    /// When each problem began, in Unix milliseconds. A subject's outage counts once it has paged. A problem that is
+    /// over is left out, so that its return gets a new start.
     pub fn problem_starts(&self) -> BTreeMap<Topic, u64> {
         let start = |(key, group): (&Key, &Group)| match key {
-            Key::Problem(topic) if !group.has_ended_alert() => Some((topic.clone(), group.since?.unix_ms)),
-            _ => None,
+            _ if group.has_ended_alert() => None,
+            Key::Problem(topic) => Some((topic.clone(), group.since?.unix_ms)),
+            Key::Subject(_) => Some((group.alerts.last()?.topic.clone(), group.since?.unix_ms)),
         };
         self.groups.iter().filter_map(start).collect()
     }

@@ -9,7 +9,7 @@ use super::flapping::Calm;
 use super::group::{Alert, Group, Key};
 use super::notice::{Severity, Topic};
 use super::time::{Moment, Now};
-use super::told::Trouble;
+use super::told::{Repairer, Trouble};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -103,8 +103,8 @@ impl Alerter {
             let told = group.is_open().then(|| SavedPages {
                 is_outage: group.told.trouble.is_outage,
                 fault: group.told.trouble.fault.map(|fault| fault.to_string()),
-                needs_person: group.told.asked_in.is_some(),
-                was_repairing: group.told.was_repairing,
+                needs_person: matches!(group.told.repairer, Repairer::Person { .. }),
+                was_repairing: group.told.repairer == Repairer::ZetaBft,
                 requests: group.told.requests.clone(),
                 parts: group.told.parts.clone(),
                 changes: group.told.changes.iter().map(save_change).collect(),
@@ -152,17 +152,11 @@ impl Group {
         self.inherit_start(now, open.since_ms.max(self.since.map(|since| since.unix_ms)));
         self.told.resume(now);
         self.told.trouble.is_outage |= open.is_outage;
-        self.told.asked_in = open.needs_person.then_some(0);
+        self.told.repairer = if open.needs_person { Repairer::Person { round: 0 } } else { Repairer::Undecided };
         self.told.diagnosis = open.diagnosis.or(self.told.diagnosis);
 
         let OpenAlert { topic, severity, paged_ms, .. } = open;
-        self.alerts.push(Alert {
-            topic,
-            severity,
-            paged_at: now.at_unix_ms(paged_ms),
-            over_since: None,
-            awaits_pods: false,
-        });
+        self.alerts.push(Alert { topic, severity, paged_at: now.at_unix_ms(paged_ms), over_since: None });
     }
 
     fn recall(&mut self, now: Moment, saved: Saved) {
@@ -184,8 +178,11 @@ impl Group {
 
         self.calm = told.calm;
         self.told.trouble = Trouble { is_outage: told.is_outage, fault: told.fault.as_deref().and_then(Fault::parse) };
-        self.told.asked_in = told.needs_person.then_some(0);
-        self.told.was_repairing = told.was_repairing;
+        self.told.repairer = match told {
+            SavedPages { needs_person: true, .. } => Repairer::Person { round: 0 },
+            SavedPages { was_repairing: true, .. } => Repairer::ZetaBft,
+            _ => Repairer::Undecided,
+        };
         self.told.lines.recall(told.quoted_lines, told.line_pages);
         self.told.requests = told.requests;
         self.told.parts = told.parts;

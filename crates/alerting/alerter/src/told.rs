@@ -42,14 +42,22 @@ impl Trouble {
     }
 }
 
+/// On whom the last page said that the repair depends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Repairer {
+    #[default]
+    Undecided,
+    ZetaBft,
+    Person {
+        round: u32,
+    },
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Told {
     /// What the last page was about.
     pub(super) trouble: Trouble,
-    /// The round in which the last page said that a person must act, if it did.
-    pub(super) asked_in: Option<u32>,
-    /// Whether the last page said that zeta-bft is repairing the subject.
-    pub(super) was_repairing: bool,
+    pub(super) repairer: Repairer,
     pub(super) requests: BTreeSet<String>,
     pub(super) parts: BTreeSet<String>,
     pub(super) diagnosis: Option<u64>,
@@ -140,7 +148,7 @@ impl Told {
 
     /// Whether a page for this condition would ask for a person, or take back that zeta-bft is repairing the subject.
     pub(super) fn would_ask(&self, condition: &Condition) -> bool {
-        condition.needs_person || (self.was_repairing && condition.repair == Repair::Halted)
+        condition.needs_person || (self.repairer == Repairer::ZetaBft && condition.repair == Repair::Halted)
     }
 
     /// Why a condition that is due is worth a page although an alert is open, if it is. Severity is not judged here.
@@ -153,10 +161,14 @@ impl Told {
         let (trouble, since) = self.seen?;
         let is_other_fault = self.has_changed(trouble) && has_lasted(since, MIN_FAULT);
         let has_new_part = !self.parts.is_empty() && condition.parts.iter().any(|part| !self.parts.contains(part));
+        let is_asked = match self.repairer {
+            Repairer::Person { round } => !condition.is_answered_by_order || round >= condition.round,
+            Repairer::Undecided | Repairer::ZetaBft => false,
+        };
         // While no subject can be judged, the node's own page asks for a person.
         let is_new_need = self.would_ask(condition)
             && context.facts.warden.blindness.is_none()
-            && self.asked_in.is_none_or(|round| condition.is_answered_by_order && round < condition.round)
+            && !is_asked
             && self.needs_person_since.is_some_and(|since| has_lasted(since, MIN_NEED));
 
         if (is_other_fault || has_new_part) && self.is_within_bounds(context, trouble.fault) {
@@ -189,8 +201,11 @@ impl Told {
             self.changes_in_outage = self.changes_in_outage.saturating_add(1);
             self.trouble = trouble;
         }
-        self.asked_in = paged.needs_person.then_some(paged.round);
-        self.was_repairing = paged.repair == Repair::UnderWay && !paged.needs_person;
+        self.repairer = match paged.repair {
+            _ if paged.needs_person => Repairer::Person { round: paged.round },
+            Repair::UnderWay => Repairer::ZetaBft,
+            Repair::Halted | Repair::Undecided => Repairer::Undecided,
+        };
 
         for remembered in [&mut self.requests, &mut self.parts] {
             if remembered.len() > MAX_REMEMBERED {

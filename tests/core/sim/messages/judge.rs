@@ -1,7 +1,7 @@
 //! Judges the messages about one subject by what it really did. Times are in seconds.
 //!
 //! * **M1** If it is down, and was for four fifths of the last 20 minutes of this boot, in spells of two minutes or
-//!   more, a page is open.
+//!   more, a page is open. A hold or a stop in that time excuses it.
 //! * **M2** "Works again" follows real work, and never falls within a crash loop. If the subject came and went before
 //!   its page, it has stayed up clearly longer than it did then. After a steady fault, the notice comes at once.
 //! * **M3** Once the queue has drained, each destination's last message agrees with the alerter.
@@ -23,7 +23,7 @@ const LOOP_CRASHES: usize = 3;
 const MAX_PAGES: usize = 3;
 
 pub struct Judge {
-    subject: SubjectName,
+    pub subject: SubjectName,
     /// How long agents may take to see a change: one probe, or one tick.
     lag: usize,
     second: usize,
@@ -31,6 +31,8 @@ pub struct Judge {
     served: Vec<bool>,
     /// The length of `served` at the last resolved notice.
     resolved_at: usize,
+    /// The same when the subject was last held or stopped.
+    excused_at: usize,
     /// The crashes of the present loop, and the process that runs now.
     crashes: usize,
     pid: Option<u32>,
@@ -53,6 +55,7 @@ impl Judge {
             second: 0,
             served: Vec::new(),
             resolved_at: 0,
+            excused_at: 0,
             crashes: 0,
             good_spell: 0,
             is_undisturbed: true,
@@ -76,6 +79,7 @@ impl Judge {
         self.is_undisturbed = false;
         self.served.clear();
         self.resolved_at = 0;
+        self.excused_at = 0;
         self.pid = None;
     }
 
@@ -109,10 +113,15 @@ impl Judge {
             self.note(if unit.passes_probe() { "up" } else { "down" });
         }
         self.served.push(unit.passes_probe());
+        if world.checker.is_held(&self.subject) || unit.state.stop_requested {
+            self.excused_at = self.served.len() - 1;
+            self.is_undisturbed = false;
+        }
 
         let has_exited = std::mem::replace(&mut self.pid, unit.state.main_pid).is_some_and(|pid| Some(pid) != self.pid);
         let is_looping = unit.causes.iter().any(|cause| matches!(cause, Cause::Exits { .. }));
-        self.crashes = if is_looping { self.crashes + usize::from(has_exited) } else { 0 };
+        self.crashes =
+            if is_looping { self.crashes + usize::from(has_exited && !unit.state.stop_requested) } else { 0 };
         self.is_undisturbed &= !is_looping;
     }
 
@@ -124,7 +133,7 @@ impl Judge {
     fn paged(&mut self, why: Why, needs_person: bool) -> Result<(), String> {
         if self.told == Message::Works {
             // A spell counts if the agents could see it, and if the subject was down for longer just before.
-            let spells = self.spells(self.resolved_at);
+            let spells = self.spells(self.resolved_at.max(self.excused_at));
             let pairs = spells[..spells.len() - 1].rchunks_exact(2).map_while(|pair| match *pair {
                 [(false, bad), (true, good)] if bad >= good + 2 * self.lag => Some(good),
                 _ => None,
@@ -166,6 +175,10 @@ impl Judge {
         let Some(from) = self.served.len().checked_sub(WINDOW).filter(|_| self.told == Message::Works) else {
             return Ok(());
         };
+
+        if from < self.excused_at {
+            return Ok(());
+        }
 
         let spells = self.spells(from);
         let counts = |(is_good, length): &(bool, usize)| !is_good && *length >= LONG_SPELL;

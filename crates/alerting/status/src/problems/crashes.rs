@@ -1,12 +1,16 @@
-//! Warns of a unit that works only because systemd keeps restarting it.
+//! Warns of failed runs that a unit's present state does not show.
 
 use super::{Kind, Problem, Severity};
 use crate::advice;
 use crate::site::Site;
+use std::collections::BTreeMap;
+use zeta_bft_alerter::Topic;
+use zeta_bft_alerter::rules::{Case, End};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::warden::facts::{Facts, Runs, SubjectFacts};
 
-pub(crate) fn problems(facts: &Facts, site: &Site) -> Vec<Problem> {
+/// The units that work only because systemd keeps restarting them.
+pub(crate) fn frequent(facts: &Facts, site: &Site) -> Vec<Problem> {
     // An agent's crashes matter only if they cost its vote. A subject that is down is listed for that.
     let is_listed = |it: &&SubjectFacts| {
         !matches!(it.kind, SubjectKind::Agent(_)) && it.health.is_up() && it.runs.crashes_often(facts.at)
@@ -19,4 +23,18 @@ pub(crate) fn problems(facts: &Facts, site: &Site) -> Vec<Problem> {
         Problem::new(Kind::CrashesOften, Severity::Warning, text, next_step).about(name)
     };
     facts.subjects.iter().filter(is_listed).map(problem).collect()
+}
+
+/// The jobs whose page is still open, although a reboot or `reset-failed` has made systemd forget their failure.
+pub(crate) fn of_jobs(facts: &Facts, starts: &BTreeMap<Topic, u64>) -> Vec<Problem> {
+    let problem = |(topic, since_ms): (&Topic, &u64)| {
+        let name = topic.subject.as_deref()?;
+        let is_outage = Case::of(topic.known_cause()?, true).end() == End::SubjectWorks;
+        facts.subject(name).filter(|job| is_outage && job.health.is_up() && job.runs.awaits_good_run())?;
+
+        let text = format!("{name}'s job has not succeeded since it last failed");
+        let next_step = "Wait for its next run, or start its service with `systemctl start`.";
+        Some(Problem::new(Kind::Failing, Severity::Warning, text, next_step).about(name).since(Some(*since_ms)))
+    };
+    starts.iter().filter_map(problem).collect()
 }

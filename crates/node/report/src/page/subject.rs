@@ -46,7 +46,10 @@ pub(super) fn update(
             let answer = report.error_line.take().map(|line| untrusted::quoted(&line));
             outage.why = answer.into_iter().chain(outage.why).reduce(|answer, why| format!("{answer}; {why}"));
         }
-        _ if is_explained => {}
+        _ if is_explained => {
+            let why = outage.why.as_deref().unwrap_or_default();
+            report.exit_code.take_if(|code| why.contains(&format!("status {code}")));
+        }
         Some(look) if subject.kind == KindName::K3s => {
             let cause = findings::cause(look);
             report.next_step = report.next_step.take().and_then(|step| without_sentence(&step, &cause));

@@ -317,6 +317,10 @@ impl Judge {
     fn resolve(&mut self, now: Duration, page: &Page) {
         self.state.open_pages.retain(|open| !open.is_same_alert(page));
         self.state.resolved_pages.push(page.clone());
+        if self.state.open_pages.is_empty() {
+            self.state.down_at = None;
+            self.state.good_spell = Duration::ZERO;
+        }
 
         let is_known_down = self.state.down_since.is_some_and(|since| now > since + self.detection_time());
         if is_known_down && self.state.open_pages.is_empty() {

@@ -1,0 +1,162 @@
+//! Tests which page stands for another.
+
+use super::*;
+
+#[test]
+fn an_outage_of_k3s_stands_for_its_warnings_unless_they_outlast_it() {
+    let pods = |name| listed("workload", Some("k3s"), Some(name));
+    let mut bench = Bench::new();
+    bench.is_blocked("k3s", Reason::Setup).run(5).list([pods("a"), pods("b")]).run(595).recovers("k3s").run(60);
+    bench.list([pods("b")]).run(600);
+    assert_eq!(bench.sent, ["0 environment", "610 end of environment", "774 workload"]);
+}
+
+#[test]
+fn a_request_to_approve_a_runbook_stands_only_for_the_warnings_before_it() {
+    let offer =
+        |k3s: &mut SubjectFacts| k3s.next = Next::RunbookApproval { names: vec!["prune".into()], because: None };
+    let disk = |since_ms| [Listed { since_ms: Some(since_ms), ..listed("eviction_near", Some("k3s"), Some("/")) }];
+    assert_eq!(Bench::new().list(disk(0)).run(20).with("k3s", offer).run(600).sent, ["30 runbook_approval"]);
+
+    let late = ["10 runbook_approval", "65 eviction_near"];
+    assert_eq!(Bench::new().with("k3s", offer).run(20).list(disk(20_000)).run(600).sent, late);
+}
+
+#[test]
+fn a_full_disk_is_one_page_whichever_report_comes_first() {
+    type Report = fn(&mut Bench);
+    let mut reports: [(&str, Report); 3] = [
+        ("disk_full", |_| {}),
+        ("environment", |bench| _ = bench.is_blocked("k3s", Reason::DiskFull)),
+        ("journal", |bench| bench.warden.journal = Some(JournalFault::Damaged("no space".into()))),
+    ];
+
+    for _ in 0..reports.len() {
+        reports.rotate_left(1);
+        let mut bench = Bench::new();
+        bench.list([listed("disk_full", None, Some("/"))]);
+        for (_, report) in reports {
+            report(&mut bench);
+            bench.run(20);
+        }
+
+        bench.is_blocked("otto", Reason::DiskFull).node.listed.push(listed(
+            "node_condition",
+            Some("k3s"),
+            Some("DiskPressure"),
+        ));
+        bench.run(HOUR);
+        assert_eq!(Vec::from_iter(bench.sent.iter().map(|it| it.split_once(' ').unwrap().1)), [reports[0].0; 2]);
+    }
+}
+
+/// The disk is full until second 100, and the Node has `DiskPressure` until second 400.
+fn after_disk_pressure() -> Bench {
+    let evictions = Listed { since_ms: Some(10_000), ..listed("workload", Some("k3s"), Some("evictions")) };
+    let mut bench = Bench::new();
+
+    bench.is_blocked("k3s", Reason::DiskFull).run(10);
+    bench.list([listed("node_condition", Some("k3s"), Some("DiskPressure")), evictions.clone()]).run(90);
+    bench.recovers("k3s").run(300).list([evictions]);
+    bench
+}
+
+#[test]
+fn a_full_disk_is_resolved_two_minutes_after_disk_pressure_and_its_evictions_never_page() {
+    let mut bench = after_disk_pressure();
+    bench.run(HOUR / 2).list([]).run(HOUR);
+    assert_eq!(bench.sent, ["0 environment", "520 end of environment"]);
+}
+
+#[test]
+fn a_restart_of_the_warden_does_not_shorten_the_wait_after_disk_pressure() {
+    let mut bench = after_disk_pressure();
+    bench.run(10).restart_warden().run(200);
+    assert_eq!(bench.sent, ["0 environment", "530 end of environment"]);
+}
+
+#[test]
+fn a_pause_image_that_the_full_disk_has_cost_pages_before_any_all_clear() {
+    let mut bench = after_disk_pressure();
+    bench.run(60).fails("k3s", "UNKNOWN wants_human", Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman))).run(600);
+    assert_eq!(bench.sent, ["0 environment", "463 wants_human"]);
+}
+
+#[test]
+fn a_full_disk_hides_no_other_fault_and_a_subject_that_stays_blocked_gets_its_own_page() {
+    let mut bench = Bench::new();
+    bench.is_blocked("otto", Reason::DiskFull).is_blocked("vera", Reason::DiskFull).run(20);
+    assert_eq!(bench.sent.len(), 2, "each may have its own disk");
+
+    let mut bench = Bench::new();
+    bench.list(["/", "/tmp"].map(|path| listed("disk_full", None, Some(path)))).run(20);
+    bench.is_blocked("otto", Reason::Auth).is_blocked("k3s", Reason::DiskFull).run(80).list([]).run(700);
+    let expected = ["10 disk_full", "10 disk_full", "20 environment", "110 end of disk_full", "110 end of disk_full"];
+    assert_eq!(
+        (&bench.sent[..5], &bench.sent[5..]),
+        (&expected.map(String::from)[..], &["710 environment".to_owned()][..])
+    );
+}
+
+#[test]
+fn a_lost_quorum_is_one_page_for_its_agents_and_for_the_subjects_that_they_cannot_see() {
+    let mut bench = Bench::new();
+    bench.warden.blindness = Some(Blindness::TooFewVoters);
+    for subject in &mut bench.warden.subjects {
+        subject.health = Health::Unseen;
+        subject.outage = Some(Outage { since: Timestamp::ZERO, since_ms: 0, is_inherited: false });
+        subject.vote = subject.vote.map(|_| Vote::Missing);
+    }
+    assert_eq!(bench.run(HOUR).sent, ["300 no_quorum"]);
+}
+
+#[test]
+fn agents_that_fail_one_after_the_other_are_one_page_unless_the_first_has_paged() {
+    let expected = [
+        (1, &["300 no_quorum"][..]),
+        (200, &["300 no_quorum"]),
+        (289, &["300 no_quorum"]),
+        (400, &["300 no_vote", "700 no_quorum"]),
+    ];
+    for (gap, pages) in expected {
+        let mut bench = Bench::new();
+        bench.fails("otto/agent", EXIT_1, Next::Nothing).run(1);
+        bench.with("otto/agent", |agent| agent.vote = Some(Vote::Missing)).run(gap - 1);
+
+        bench.warden.blindness = Some(Blindness::TooFewVoters);
+        assert_eq!(bench.run(1000).sent, pages, "{gap} s apart");
+        assert_eq!(bench.last_since(), gap);
+    }
+}
+
+#[test]
+fn settings_that_block_a_persona_are_one_page() {
+    let damaged = || [listed("settings", Some("otto"), Some("damaged"))];
+    assert_eq!(Bench::new().list(damaged()).run(600).sent, ["10 settings"]);
+    assert_eq!(Bench::new().list(damaged()).run(2).is_blocked("otto", Reason::Setup).run(600).sent.len(), 1);
+}
+
+#[test]
+fn a_damaged_datastore_is_one_page_whether_or_not_k3s_exits() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.is_blocked("k3s", Reason::Datastore).run(600).sent, ["30 environment"]);
+
+    let kind = SetbackKind::Copied { outcome: Outcome::Ok, detail: "/copy".into() };
+    let mut bench = Bench::new();
+    bench.is_blocked("k3s", Reason::Datastore).run(3).fails("k3s", "CRASH datastore", Next::Step).run(2);
+    bench.with("k3s", |k3s| {
+        k3s.health = Health::Stopped { is_own_stop: true };
+        k3s.outage = None;
+        k3s.next = Next::NoRepair(Obstacle::StoppedByStep(ActionKind::CopyAside));
+        k3s.setbacks.push(Setback { serial: 7, at: Timestamp::ZERO, kind });
+    });
+    assert_eq!(bench.run(600).sent, ["5 copied_aside"]);
+    assert_eq!(bench.last_since(), 0);
+}
+
+#[test]
+fn frequent_crashes_are_no_second_page_for_an_outage() {
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, RETRYING).list([listed("crashes_often", Some("db"), None)]).run(100).recovers("db");
+    assert_eq!(bench.run(HOUR).sent, ["0 ladder_spent", "110 end of ladder_spent"]);
+}

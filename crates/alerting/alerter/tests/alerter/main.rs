@@ -1,0 +1,222 @@
+//! Tests the alerter on constructed facts. The core's tests and the simulator run it on a real warden's facts.
+
+mod inhibition;
+mod news;
+mod restarts;
+mod timing;
+
+use std::time::Duration;
+use zeta_bft_alerter::rules::AWAITS_APPLY;
+use zeta_bft_alerter::{Alerter, ErrorDigest, Facts, Listed, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Topic};
+use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitContext, UnitState};
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::roster::fixture::{persona, subject};
+use zeta_bft_core::protocol::statement::{ActionKind, Outcome};
+use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
+use zeta_bft_core::protocol::view::HeldBy;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::{
+    self as core, Blindness, Fault, Fleet, Health, JournalFault, Next, Obstacle, Outage, Outlook, Restarts, Runs,
+    Setback, SetbackKind, SubjectFacts, Vote,
+};
+use zeta_bft_core::protocol::warden::gate::{Absence, FleetAlert};
+
+const HOUR: u64 = 3600;
+const EXIT_1: &str = "CRASH exited code 1";
+const EXIT_2: &str = "CRASH exited code 2";
+const RETRYING: Next = Next::Paused { by: HeldBy::Ladder, outlook: Outlook::Retry(Timestamp::ZERO) };
+const GIVEN_UP: Next = Next::Paused { by: HeldBy::Ladder, outlook: Outlook::NeedsOperator };
+const NOTHING: [&str; 0] = [];
+
+/// An alerter with default timings, which gets the facts once a second.
+struct Bench {
+    alerter: Alerter,
+    warden: core::Facts,
+    node: NodeFacts,
+    second: u64,
+    /// Each notice as `SECOND CAUSE`, `SECOND diagnosis` or `SECOND end of CAUSES`.
+    sent: Vec<String>,
+    open: Vec<(Page, u64)>,
+}
+
+fn settings() -> Settings {
+    Settings { fleet_wait: Duration::from_mins(5), may_need_approval: ["k3s".to_owned()].into(), ..Settings::default() }
+}
+
+fn at(second: u64) -> Now {
+    Now { boot: Timestamp::ZERO + Duration::from_secs(second), unix_ms: second * 1000 }
+}
+
+fn working(name: &str, kind: SubjectKind) -> SubjectFacts {
+    SubjectFacts {
+        name: subject(name),
+        vote: matches!(kind, SubjectKind::Agent(_)).then_some(Vote::Counts),
+        kind,
+        health: Health::Works,
+        is_held: false,
+        outage: None,
+        recoveries: 0,
+        fault: None,
+        next: Next::Nothing,
+        plan: None,
+        setbacks: Vec::new(),
+        orders: 0,
+        restarts: None,
+        runs: Runs::default(),
+        start_grace: None,
+        needs_runbook: false,
+    }
+}
+
+fn blocked(reason: Reason) -> (String, Next) {
+    let obstacle = Obstacle::Environment { reason: Some(reason), stays_down: false };
+    (format!("ENVIRONMENT {reason}"), Next::NoRepair(obstacle))
+}
+
+fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> Listed {
+    let is_node_warning = ["workload", "node_condition", "eviction_near"].contains(&cause);
+    let subject = about.map(str::to_owned);
+    let key = key.map(str::to_owned);
+    Listed {
+        topic: Topic {
+            cause: cause.into(),
+            subject: subject.clone().filter(|_| !is_node_warning),
+            reason: key.clone(),
+        },
+        subject,
+        key,
+        part: None,
+        is_error: false,
+        since_ms: None,
+        is_due_to_hold: false,
+        is_normal_at_start: false,
+    }
+}
+
+impl Bench {
+    fn new() -> Self {
+        let subjects = vec![
+            working("db", SubjectKind::Unit),
+            working("k3s", SubjectKind::K3s),
+            working("otto", SubjectKind::Wrapper(persona("otto"))),
+            working("otto/agent", SubjectKind::Agent(persona("otto"))),
+            working("vera", SubjectKind::Wrapper(persona("vera"))),
+        ];
+        Self {
+            alerter: Alerter::new(settings(), at(0)),
+            warden: core::Facts { subjects, ..core::Facts::default() },
+            node: NodeFacts::default(),
+            second: 0,
+            sent: Vec::new(),
+            open: Vec::new(),
+        }
+    }
+
+    fn run(&mut self, seconds: u64) -> &mut Self {
+        for second in self.second..self.second + seconds {
+            self.warden.fleet.iter_mut().for_each(|fleet| fleet.reported_at = at(second).boot);
+            for notice in self.alerter.step(at(second), Facts { warden: &self.warden, node: &self.node }) {
+                let text = self.receive(notice, second);
+                self.sent.push(format!("{second} {text}"));
+            }
+        }
+        self.second += seconds;
+        self
+    }
+
+    fn receive(&mut self, notice: Notice, second: u64) -> String {
+        match notice {
+            Notice::Page(page) => {
+                self.open.retain(|(open, _)| open.topic != page.topic);
+                self.open.push((page.clone(), second));
+                page.topic.cause
+            }
+            Notice::Diagnosis(_) => "diagnosis".to_owned(),
+            Notice::Resolved { topics, .. } => {
+                self.open.retain(|(open, _)| !topics.contains(&open.topic));
+                format!("end of {}", Vec::from_iter(topics.into_iter().map(|topic| topic.cause)).join(" and "))
+            }
+        }
+    }
+
+    fn with(&mut self, name: &str, change: impl FnOnce(&mut SubjectFacts)) -> &mut Self {
+        change(self.warden.subjects.iter_mut().find(|subject| subject.name.as_str() == name).unwrap());
+        self
+    }
+
+    fn fails(&mut self, name: &str, fault: &str, next: Next) -> &mut Self {
+        let Now { boot: since, unix_ms: since_ms } = at(self.second);
+        self.with(name, |subject| {
+            subject.outage.get_or_insert(Outage { since, since_ms, is_inherited: false });
+            subject.health = Health::Down;
+            subject.fault = Some(Fault::parse(fault).unwrap());
+            subject.next = next;
+        })
+    }
+
+    fn is_blocked(&mut self, name: &str, reason: Reason) -> &mut Self {
+        let (fault, next) = blocked(reason);
+        self.fails(name, &fault, next)
+    }
+
+    fn recovers(&mut self, name: &str) -> &mut Self {
+        self.with(name, |it| *it = SubjectFacts { recoveries: it.recoveries + 1, ..working(name, it.kind.clone()) })
+    }
+
+    fn list(&mut self, problems: impl IntoIterator<Item = Listed>) -> &mut Self {
+        self.node.listed = problems.into_iter().collect();
+        self
+    }
+
+    /// The new warden gets the memory through JSON, and dates every outage from its own start.
+    fn restart_warden(&mut self) -> &mut Self {
+        let now = at(self.second);
+        let memory = serde_json::from_value(serde_json::json!(self.alerter.memory())).unwrap();
+        let saved = |(page, second): &(Page, u64)| OpenAlert {
+            topic: page.topic.clone(),
+            severity: page.severity,
+            paged_ms: second * 1000,
+            since_ms: Some(page.since_ms),
+            is_outage: true,
+            needs_person: page.needs_person,
+            diagnosis: self.node.diagnoses.get(&page.topic).copied(),
+        };
+        self.alerter = Alerter::resume(settings(), now, self.open.iter().map(saved).collect(), memory);
+
+        for subject in &mut self.warden.subjects {
+            let inherited = Outage { since: now.boot, since_ms: now.unix_ms, is_inherited: true };
+            subject.outage = subject.outage.map(|_| inherited);
+            subject.recoveries = 0;
+        }
+        self
+    }
+
+    fn last_since(&self) -> u64 {
+        self.open.last().unwrap().0.since_ms / 1000
+    }
+
+    fn reads_line(&mut self, digest: u64) -> &mut Self {
+        self.reads_line_of("db", digest)
+    }
+
+    fn reads_line_of(&mut self, name: &str, digest: u64) -> &mut Self {
+        self.node.error_lines.insert(name.into(), ErrorDigest { digest, read_ns: at(self.second).boot.as_nanos() });
+        self.run(15)
+    }
+
+    /// Reports these nodes of the fleet as missing, each with the second of its last report and its count.
+    fn misses(&mut self, nodes: &[(&str, u64, u32)]) -> &mut Self {
+        let absence = |&(node, since, count): &(&str, u64, u32)| Absence {
+            node: node.into(),
+            since_ms: since * 1000,
+            first_ms: 0,
+            count,
+        };
+        let absences = nodes.iter().map(absence).collect();
+        let alert = FleetAlert { cause: PageCause::FleetStale, text: String::new(), since_ms: None, absences };
+
+        let (alerts, cleared) = if nodes.is_empty() { (vec![], vec![alert.cause]) } else { (vec![alert], vec![]) };
+        self.warden.fleet = Some(Fleet { alerts, cleared: Some(cleared), ..Fleet::default() });
+        self
+    }
+}

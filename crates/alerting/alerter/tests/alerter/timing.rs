@@ -1,0 +1,203 @@
+//! Tests when a problem first pages, and when it is resolved.
+
+use super::*;
+
+#[test]
+fn a_crash_loop_that_then_spends_the_ladder_is_one_page_with_one_repeat_and_one_end() {
+    let looping = |second| Some(Restarts { count: 20, latest: Some(at(second).boot), is_crash_loop: true });
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, Next::Nothing).run(61).with("db", |db| db.restarts = looping(61)).run(1);
+    bench.fails("db", EXIT_1, Next::Step).run(1).fails("db", EXIT_1, RETRYING).run(HOUR + 37).recovers("db").run(60);
+    assert_eq!(bench.sent, ["61 crash_loop", "3661 crash_loop", "3710 end of crash_loop"]);
+}
+
+#[test]
+fn a_fault_that_needs_a_person_from_the_start_is_one_page_whatever_the_ladder_does() {
+    let mut bench = Bench::new();
+    bench.is_blocked("k3s", Reason::Setup).run(30);
+    let lacks_votes = Next::Votes { delay: Duration::ZERO, lacks_voters: false };
+    for next in [Next::Step, lacks_votes, RETRYING, GIVEN_UP] {
+        bench.with("k3s", |k3s| k3s.next = next).run(200);
+    }
+    assert_eq!(bench.sent, ["0 environment"]);
+}
+
+#[test]
+fn a_blocked_subject_pages_once_the_agents_agree_on_the_cause_or_after_a_minute() {
+    let disagree = |bench: &mut Bench| {
+        let next = Next::NoRepair(Obstacle::Environment { reason: None, stays_down: false });
+        bench.fails("k3s", EXIT_1, next).with("k3s", |k3s| k3s.fault = None);
+    };
+
+    let mut bench = Bench::new();
+    disagree(&mut bench);
+    bench.run(5).is_blocked("k3s", Reason::DiskFull).run(100);
+    assert_eq!(bench.sent, ["5 environment"]);
+    assert_eq!(bench.open[0].0.topic.reason.as_deref(), Some("disk_full"));
+
+    let mut bench = Bench::new();
+    disagree(&mut bench);
+    assert_eq!(bench.run(100).sent, ["60 environment"]);
+}
+
+#[test]
+fn a_vendors_outage_pages_only_if_it_lasts_and_is_not_held() {
+    let mut bench = Bench::new();
+    bench.is_blocked("otto", Reason::VendorDown).run(239).recovers("otto").run(241);
+    bench.is_blocked("otto", Reason::VendorDown).run(241);
+    assert_eq!((bench.last_since(), &bench.sent[..]), (480, &["720 environment".to_owned()][..]));
+
+    let mut bench = Bench::new();
+    bench.is_blocked("otto", Reason::VendorDown).run(100).with("otto", |otto| otto.is_held = true).run(HOUR);
+    assert_eq!(bench.sent, NOTHING);
+}
+
+#[test]
+fn a_new_persona_that_waits_for_its_cli_is_a_daily_warning_that_asks_for_no_one() {
+    let mut bench = Bench::new();
+    bench.is_blocked("otto", Reason::TickNotStarted).run(25 * HOUR);
+    assert_eq!(bench.sent, ["120 environment", "86520 environment"]);
+
+    let (page, _) = &bench.open[0];
+    assert_eq!((page.severity, page.needs_person), (zeta_bft_alerter::Severity::Warning, false));
+}
+
+#[test]
+fn a_persona_whose_tool_calls_all_fail_pages_only_after_two_minutes() {
+    let mut bench = Bench::new();
+    bench.is_blocked("otto", Reason::TickFailed).run(119).recovers("otto").run(1);
+    bench.is_blocked("otto", Reason::TickFailed).run(200);
+    assert_eq!(bench.sent, ["240 environment"]);
+}
+
+#[test]
+fn a_flapping_fault_pages_five_times_and_then_hourly_but_another_fault_is_resolved_at_once() {
+    let mut bench = Bench::new();
+    while bench.second < 3 * HOUR {
+        bench.fails("db", EXIT_1, RETRYING).run(1).recovers("db");
+        while !bench.open.is_empty() {
+            bench.run(1);
+        }
+    }
+    let pages = bench.sent.iter().filter_map(|notice| notice.strip_suffix(" ladder_spent")?.parse().ok());
+    assert_eq!(Vec::<u64>::from_iter(pages), [0, 12, 74, 436, 2598, 6200, 9802]);
+
+    bench.sent.clear();
+    let began = bench.second;
+    bench.fails("db", EXIT_2, RETRYING).run(1).recovers("db").run(20);
+    assert_eq!(bench.sent, [format!("{began} ladder_spent"), format!("{} end of ladder_spent", began + 11)]);
+}
+
+#[test]
+fn an_alert_stays_open_through_a_hold_and_a_stop_and_keeps_its_start() {
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, RETRYING).run(10);
+    let stopped = Health::Stopped { is_own_stop: false };
+    bench.with("db", |db| (db.health, db.outage, db.next) = (stopped, None, Next::Nothing)).run(2 * HOUR);
+    bench.fails("db", EXIT_1, RETRYING).run(1);
+    assert_eq!((bench.last_since(), bench.sent.len()), (0, 2));
+}
+
+#[test]
+fn a_subject_that_works_has_its_outage_resolved_although_it_still_needs_attention() {
+    let mut bench = Bench::new();
+    bench.fails("k3s", EXIT_1, RETRYING).run(100).recovers("k3s").with("k3s", |k3s| {
+        k3s.fault = Fault::parse("- wants_human");
+        k3s.next = Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman));
+    });
+    bench.run(100).recovers("k3s").run(20);
+    assert_eq!(bench.sent, ["0 ladder_spent", "103 wants_human", "110 end of ladder_spent", "210 end of wants_human"]);
+}
+
+#[test]
+fn a_copy_of_the_datastore_is_one_page_and_no_warning_about_a_stop_follows() {
+    let kind = SetbackKind::Copied { outcome: Outcome::Ok, detail: "/copy".into() };
+    let mut bench = Bench::new();
+    bench.with("k3s", |k3s| {
+        k3s.health = Health::Stopped { is_own_stop: true };
+        k3s.next = Next::NoRepair(Obstacle::StoppedByStep(ActionKind::CopyAside));
+        k3s.setbacks.push(Setback { serial: 7, at: Timestamp::ZERO, kind });
+    });
+    bench.run(100).restart_warden().with("k3s", |k3s| k3s.setbacks.clear()).run(HOUR);
+    assert_eq!(bench.sent, ["0 copied_aside", "3600 copied_aside"]);
+}
+
+#[test]
+fn a_stop_explains_a_subject_for_an_hour_and_is_then_a_daily_warning_until_the_unit_is_held_or_disabled() {
+    let answers: [fn(&mut SubjectFacts); 2] =
+        [|db| db.is_held = true, |db| db.health = Health::Stopped { is_own_stop: false }];
+    for answer in answers {
+        let stop = |db: &mut SubjectFacts| db.health = Health::Stopped { is_own_stop: true };
+        let mut bench = Bench::new();
+        bench.with("db", stop).run(HOUR - 1).recovers("db").run(1).with("db", stop).run(26 * HOUR);
+        assert_eq!(bench.last_since(), HOUR);
+
+        bench.with("db", answer).run(HOUR);
+        assert_eq!(bench.sent, ["7200 still_stopped", "93600 still_stopped", "97210 end of still_stopped"]);
+    }
+}
+
+#[test]
+fn a_listed_problem_is_repeated_with_its_first_start_and_a_recurrence_gets_its_whole_wait() {
+    let stopped = || [Listed { is_error: true, ..listed("executor_down", None, None) }];
+    let mut bench = Bench::new();
+    bench.list(stopped()).run(200).restart_warden().run(HOUR);
+    assert_eq!(bench.last_since(), 0);
+
+    bench.list([]).run(20).list(stopped()).run(200);
+    assert_eq!(
+        bench.sent,
+        ["120 executor_down", "3720 executor_down", "3810 end of executor_down", "3940 executor_down"]
+    );
+}
+
+#[test]
+fn a_problem_that_comes_and_goes_pages_only_if_it_is_there_most_of_the_time() {
+    for (slow, pages) in [(20, 0), (45, 1)] {
+        let mut bench = Bench::new();
+        for _ in 0..60 {
+            bench.list([listed("too_slow", None, None)]).run(slow).list([]).run(60 - slow);
+        }
+        assert_eq!(bench.sent.len(), pages);
+    }
+}
+
+#[test]
+fn a_node_of_the_fleet_that_is_back_soon_pages_only_if_that_keeps_happening() {
+    let mut bench = Bench::new();
+    bench.misses(&[("a", 0, 1)]).run(290).misses(&[("b", 280, 1)]).run(280).misses(&[("a", 560, 2)]).run(200);
+    assert_eq!(bench.misses(&[]).run(230).sent, NOTHING);
+
+    bench.misses(&[("a", 980, 3)]).run(60);
+    assert_eq!(bench.last_since(), 980);
+    assert_eq!(bench.misses(&[]).run(20).sent, ["1000 fleet_stale", "1070 end of fleet_stale"]);
+}
+
+#[test]
+fn after_a_long_outage_a_restart_does_not_page_but_a_relapse_soon_does() {
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, Next::Step).run(1000).recovers("db").run(100);
+    bench.fails("db", EXIT_1, Next::Step).run(15).recovers("db").run(85).fails("db", EXIT_2, Next::Step).run(100);
+    bench.recovers("db").run(20);
+    assert_eq!(bench.sent, ["300 still_down", "1010 end of still_down", "1290 still_down", "1310 end of still_down"]);
+}
+
+#[test]
+fn a_failed_job_works_again_only_after_a_good_run() {
+    let run = |number, activity, has_succeeded| {
+        let incarnation = Incarnation { invocation: InvocationId([number; 16]), ..Incarnation::default() };
+        let unit = UnitState { activity, ..UnitState::never_started(incarnation) };
+        let context = UnitContext { is_job: true, has_succeeded, ..UnitContext::default() };
+        move |db: &mut SubjectFacts| db.runs.observe(Timestamp::ZERO, &unit, &context)
+    };
+
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, GIVEN_UP).run(100).recovers("db");
+    // A reboot, and then a failure that is reset.
+    bench.restart_warden().with("db", run(0, Activity::Active, false)).run(100);
+    bench.with("db", run(1, Activity::Failed, false)).with("db", run(1, Activity::Active, false)).run(100);
+    assert_eq!(Vec::from_iter(bench.alerter.problem_starts().into_values()), [0]);
+
+    bench.with("db", run(2, Activity::Active, true)).run(20);
+    assert_eq!(bench.sent, ["0 ladder_spent", "310 end of ladder_spent"]);
+}
