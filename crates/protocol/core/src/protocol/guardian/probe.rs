@@ -3,6 +3,11 @@
 //! * The probe result is used only while systemd reports the unit as running.
 //! * Without a fresh result for the unit's current invocation, the verdict is UNKNOWN, never UP.
 //! * An agent that is overloaded does not report DOWN.
+//!
+//! For a probed service, BROKEN has the reason `wants_human` if the service answers with an error, and `cannot_see` if
+//! the agent cannot tell whether it is dead or busy. A prompt restart needs a quorum that gives neither. A starved
+//! service or k3s is UNKNOWN, with the reason `host_in_doubt`. A running service that is silent is UNKNOWN for three
+//! fifths of the time to its page.
 
 use super::super::evidence::{Evidence, FaultClass, Reason, ServiceReading, Verdict};
 use super::super::failure_detector::SelfHealth;

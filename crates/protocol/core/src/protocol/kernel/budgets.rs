@@ -11,6 +11,13 @@
 //!   knows that only from the tried steps, which proposers can reset.
 //! * A runbook does not spend the subject's budget, although a hard cap must have a repair left. A preventive one has
 //!   its own daily limit, and no cool-down. One refund of the ladder follows if a quorum sees the subject up after it.
+//!
+//! Across crashes and lost replies:
+//!
+//! * A retry's INTENT has the detail `retry`. A restarted warden reads the last 256 receipts, and counts any older
+//!   retry of the day as a step.
+//! * A systemd call that gets no answer may still have run, so it is charged and its effect is verified.
+//! * When a stopped executor returns, the cool-down starts over for each subject whose repair was aborted.
 
 use super::ledger::{BudgetSpent, DAY, Ledger};
 use super::{Denial, Kernel, Recovered, StepKind, Subject, Trusted, VOTABLE};

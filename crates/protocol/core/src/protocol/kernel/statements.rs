@@ -6,6 +6,14 @@
 //!   heartbeats reveal the conflict, whether they arrive before or after the warden's version. The warden then
 //!   broadcasts its version, so that an agent with the other one can prove equivocation.
 //! * An agent with a different roster or policy is displayed but not counted.
+//!
+//! After a proof:
+//!
+//! * `zeta-bft readmit` gives the vote back, and forgives conflicts in sessions that have ended. It does not cover a
+//!   run of the agent that continues, or an old run that opens a session again. The warden forgets that an old run has
+//!   returned when the warden restarts.
+//! * Only the first proof is journaled, so a liar cannot fill the journal. After the warden restarts, the agents send
+//!   it their newest proof.
 
 use super::sessions::MAX_BURNT_KEYS;
 use super::vote_keeper::Ballot;

@@ -4,6 +4,11 @@
 //! * If the next incident has a [different fault](super::fault), the last repair keeps its credit, and the steps and
 //!   runbooks that were tried are available again. The daily count and the cool-down stay as they are (rule S6).
 //! * Within an incident, a new symptom renews no step.
+//!
+//! * k3s's steps are renewed if the first repairable fault of an incident differs from every fault that was repaired
+//!   within `ladder_reset`. A restarted warden reads the last such fault from the votes in its receipts.
+//! * They are also renewed after a recovery if every step was used, or if k3s was BROKEN and still works when `settle`
+//!   ends.
 
 use super::fault::Fault;
 use super::moves::Move;

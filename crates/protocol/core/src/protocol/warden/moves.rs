@@ -6,6 +6,18 @@
 //! Transitions caused directly by an input are made where that input is handled: challenge answers and CPU readings in
 //! [`super::challenge`], unit restarts and resumes in [`super`], operator commands in [`super::orders`], and the end of
 //! a step in [`super::action`].
+//!
+//! How a repair is judged:
+//!
+//! * After a repair for CRASH or HANG, a quorum for HANG means that the repair failed. A quorum for BROKEN is a
+//!   different fault, and starts a new episode. A service that has not passed its probe in between gets the next step,
+//!   not the same one again.
+//! * After a repair for BROKEN, a persona is judged by its next tick, at the latest after `tick_limit`. If its wrapper
+//!   stops answering in the meantime, it is challenged as usual. A service has recovered as soon as a quorum sees its
+//!   probe pass. Everything else is judged when `settle` ends. That time begins when systemd's job has ended, and a
+//!   probe's written `grace` is added to it.
+//! * A k3s that was BROKEN, and that a quorum finds in need of the operator when `settle` ends, was not helped.
+//! * When Unconfirmed ends without a verdict, the attempt gets a second OUTCOME, `unconfirmed`.
 
 use super::{State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;

@@ -1,4 +1,8 @@
 //! Checks the operator's commands before the kernel applies them, follows up on them, and words the replies.
+//!
+//! An approval covers one fault, step and incarnation. It lapses when the subject recovers or restarts, or ten minutes
+//! after the step could have begun. A fault that awaits approval, and returns within ten minutes of disappearing, keeps
+//! its episode number.
 
 use super::{State, Warden};
 use crate::protocol::codec::StatementCodec;
