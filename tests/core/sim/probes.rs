@@ -16,7 +16,6 @@ const FAILURES: u32 = 3;
 pub struct Probe {
     run: Option<Incarnation>,
     failures: u32,
-    has_passed: bool,
     runs_since_pass: u32,
 }
 
@@ -54,7 +53,6 @@ impl Probe {
         self.failures = if counts && !unit.passes_probe() { self.failures + 1 } else { 0 };
 
         if unit.passes_probe() {
-            self.has_passed = true;
             self.runs_since_pass = 0;
         }
     }
@@ -65,7 +63,7 @@ impl Probe {
             0 => (Some(FaultClass::Unknown), Reason::Grace),
             1..FAILURES => (Some(FaultClass::Unknown), Reason::ProbeFailed),
             _ if unit.causes.contains(&Cause::Unavailable) => (Some(FaultClass::Broken), Reason::WantsHuman),
-            _ if self.has_passed => (Some(FaultClass::Broken), Reason::ProbeFailed),
+            _ if unit.has_passed_probe => (Some(FaultClass::Broken), Reason::ProbeFailed),
             _ => (Some(FaultClass::Unknown), Reason::WantsHuman),
         }
     }

@@ -65,6 +65,8 @@ pub struct Unit {
     pub causes: Vec<Cause>,
     /// The invocation that last failed a probe, and when, in simulated time.
     pub failed_probe: Option<(Incarnation, u64)>,
+    /// The agents keep this on disk.
+    pub has_passed_probe: bool,
     /// Incremented by every job, start and crash, to cancel earlier scheduled events.
     pub job: u64,
     /// When the unit became active, in simulated time.
@@ -130,6 +132,7 @@ impl Systemd {
             on_exit,
             causes: Vec::new(),
             failed_probe: None,
+            has_passed_probe: false,
             job: 0,
             active_from: None,
             last_silent: None,

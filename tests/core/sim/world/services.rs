@@ -97,6 +97,7 @@ impl World {
         let probe = agent.probes.entry(subject.clone()).or_default();
         let unit = self.systemd.unit_mut(&subject);
 
+        unit.has_passed_probe |= unit.passes_probe();
         let reading = probe.sample(unit, now);
         if unit.state.main_pid.is_some() && !unit.passes_probe() {
             unit.failed_probe = Some((unit.state.incarnation, self.now));

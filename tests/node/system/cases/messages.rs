@@ -48,17 +48,22 @@ fn with_failed_job(stage: &'static Stage) -> Result<Node, Unavailable> {
     Ok(node)
 }
 
+fn await_forgotten_failure(node: &Node) {
+    node.await_lasting("status lists the job", || node.sh("zeta-bft status").out.contains("job has not succeeded"));
+}
+
 fn a_good_run_ends_a_jobs_page(stage: &'static Stage) -> Result<(), Unavailable> {
     let node = with_failed_job(stage)?;
     node.sh("touch /srv/ok && systemctl start backup").expect_ok();
     await_sent(&node, "backup works again");
+    node.await_healthy();
     Ok(())
 }
 
 fn reset_failed_does_not_end_a_jobs_page(stage: &'static Stage) -> Result<(), Unavailable> {
     let node = with_failed_job(stage)?;
     node.sh("systemctl reset-failed backup && systemctl restart zeta-bft-warden").expect_ok();
-    node.await_healthy();
+    await_forgotten_failure(&node);
     node.holds_for(Duration::from_secs(25), "the page stays open", || sent(&node, "resolved").is_none());
     Ok(())
 }
@@ -67,11 +72,12 @@ fn a_failed_job_stays_paged_across_a_reboot_until_it_has_run(stage: &'static Sta
     let node = with_failed_job(stage)?;
     node.off()?;
     node.boot()?;
-    node.await_healthy();
+    await_forgotten_failure(&node);
     node.holds_for(Duration::from_secs(25), "the page stays open", || sent(&node, "resolved").is_none());
 
     node.sh("touch /srv/ok && systemctl start backup").expect_ok();
     await_sent(&node, "backup works again");
+    node.await_healthy();
     Ok(())
 }
 

@@ -1,7 +1,8 @@
 //! Repair steps other than a restart, and page delivery.
 
 use crate::packages;
-use testkit::system::lab::Unavailable;
+use std::time::Duration;
+use testkit::system::lab::{Unavailable, await_lasting};
 use testkit::system::node::{Config, Node, PATIENCE};
 use testkit::system::stage::Stage;
 
@@ -397,7 +398,8 @@ fn a_damaged_cli_in_a_home_is_rolled_back_as_the_personas_user(stage: &'static S
     as_lior("rm -r .bun").expect_ok();
     let is_restore =
         |entry: &serde_json::Value| entry["detail"].as_str().is_some_and(|text| text.starts_with("restored"));
-    node.await_until("a rollback", || node.history().iter().any(is_restore));
+    // A missing program counts as an installation in progress, which is promised its rollback within 3 minutes.
+    assert!(await_lasting(Duration::from_mins(3), || node.history().iter().any(is_restore)), "no rollback");
     as_lior("rm ticked").expect_ok();
     node.await_until("a tick", || as_lior("test -e ticked").ok());
     node.await_healthy();
