@@ -24,7 +24,7 @@ use testkit::rng::Rng;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::SubjectName;
 
-const SEEDS: u64 = 8;
+const SEEDS: u64 = 24;
 
 struct Run {
     world: World,

@@ -128,7 +128,7 @@ impl Tracker {
         problems.extend_from_slice(surveyed);
         problems.extend(fleet::of_reports(&state.facts, surveyed, state.site.on_systemd));
         problems.extend(crashes::frequent(&state.facts, &state.site));
-        problems.extend(crashes::of_jobs(&state.facts, &state.problem_starts));
+        problems.extend(crashes::of_jobs(&state.facts, &state.problem_starts, &state.site));
         problems.extend(state.warnings.iter().chain(&state.unchecked).cloned());
         for subject in &view.subjects {
             let spent = spent_budget(subject, at).or_else(|| state.daily_limits.get(&subject.name).copied());

@@ -50,6 +50,8 @@ fn with_failed_job(stage: &'static Stage) -> Result<Node, Unavailable> {
 
 fn await_forgotten_failure(node: &Node) {
     node.await_lasting("status lists the job", || node.sh("zeta-bft status").out.contains("job has not succeeded"));
+    let explained = node.sh("zeta-bft explain backup").out;
+    assert!(explained.starts_with("backup's job has not succeeded"), "{explained}");
 }
 
 fn a_good_run_ends_a_jobs_page(stage: &'static Stage) -> Result<(), Unavailable> {

@@ -26,15 +26,17 @@ pub(crate) fn frequent(facts: &Facts, site: &Site) -> Vec<Problem> {
 }
 
 /// The jobs whose page is still open, although a reboot or `reset-failed` has made systemd forget their failure.
-pub(crate) fn of_jobs(facts: &Facts, starts: &BTreeMap<Topic, u64>) -> Vec<Problem> {
+pub(crate) fn of_jobs(facts: &Facts, starts: &BTreeMap<Topic, u64>, site: &Site) -> Vec<Problem> {
     let problem = |(topic, since_ms): (&Topic, &u64)| {
         let name = topic.subject.as_deref()?;
         let is_outage = Case::of(topic.known_cause()?, true).end() == End::SubjectWorks;
         facts.subject(name).filter(|job| is_outage && job.health.is_up() && job.runs.awaits_good_run())?;
 
         let text = format!("{name}'s job has not succeeded since it last failed");
-        let next_step = "Wait for its next run, or start its service with `systemctl start`.";
-        Some(Problem::new(Kind::Failing, Severity::Warning, text, next_step).about(name).since(Some(*since_ms)))
+        let unit = site.unit(name).unwrap_or(name);
+        let next_step = format!("See {}. To run the job now, run `systemctl start {unit}`.", advice::log(name, site));
+        let problem = Problem::new(Kind::Failing, Severity::Warning, text, next_step);
+        Some(Problem { is_explained: true, ..problem.about(name).since(Some(*since_ms)) })
     };
     starts.iter().filter_map(problem).collect()
 }

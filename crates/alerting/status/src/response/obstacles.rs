@@ -160,7 +160,7 @@ fn left_down(scene: Scene<'_>, cause: &DownCause, is_job: bool, is_forgotten: bo
     let (text, next_step) = match cause {
         DownCause::NeverStarted => ("it has not been started since the node booted".to_owned(), start_or_stop),
         DownCause::CleanExit | DownCause::AnnouncedStop | DownCause::PreventsRestart => (
-            "it exited without an error, although its unit was not stopped".to_owned(),
+            "it exited without an error, although its unit was not stopped, or its failure was reset".to_owned(),
             format!("See `journalctl -u {unit}`. {start_or_stop}"),
         ),
         DownCause::Signal(signal) => {

@@ -294,5 +294,5 @@ async fn damage_explains_only_an_error_about_its_own_file() {
 
     let keeper = home.keeper().await;
     assert!(keeper.explains(&format!("{}: Invalid JSON", home.file.display())));
-    assert!(!keeper.explains("/etc/claude-code/managed-settings.json: Invalid JSON"));
+    assert!(!keeper.explains("/etc/gemini-cli/settings.json: Invalid JSON"));
 }
