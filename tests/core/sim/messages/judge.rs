@@ -19,7 +19,8 @@ const LONG_SPELL: usize = 120;
 /// The time to recover, and for the notice to wait.
 const RESOLVE_WITHIN: usize = 30;
 const LOOP_CRASHES: usize = 3;
-/// The first page, and one each when the repairs halt and when a person must act. The cause itself never changes.
+/// The first page, and one each when the repairs halt and when a person must act.
+/// A page about a changed fault counts too, unless a dead service now runs, or a running one is now dead.
 const MAX_PAGES: usize = 3;
 
 pub struct Judge {
@@ -40,6 +41,8 @@ pub struct Judge {
     good_spell: usize,
     is_undisturbed: bool,
     told: Message,
+    /// Whether it had a process at its last page.
+    was_running: bool,
     pages_of_outage: usize,
     pub pages: usize,
     pub story: String,
@@ -60,6 +63,7 @@ impl Judge {
             good_spell: 0,
             is_undisturbed: true,
             told: Message::Works,
+            was_running: true,
             pages_of_outage: 0,
             pages: 0,
         }
@@ -144,7 +148,9 @@ impl Judge {
 
         self.told = Message::Down { needs_person };
         self.pages += 1;
-        self.pages_of_outage += usize::from(why != Why::Repeat);
+        let has_changed = std::mem::replace(&mut self.was_running, self.pid.is_some()) != self.was_running;
+        let is_other_fault = why == Why::Changed && has_changed && self.crashes == 0;
+        self.pages_of_outage += usize::from(why != Why::Repeat && !is_other_fault);
         if self.pages_of_outage > MAX_PAGES {
             Err(format!("it has had {} pages", self.pages_of_outage))
         } else {
