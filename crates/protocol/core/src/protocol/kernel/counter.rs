@@ -48,3 +48,20 @@ impl Count {
         self.voted >= self.required
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::roster::fixture::{roster, vendor};
+
+    #[test]
+    fn an_excluded_vendor_does_not_complete_a_quorum() {
+        let roster = roster();
+        let own = vendor("anthropic");
+        let other = vendor("openai");
+        let votes = [&own, &other, &other];
+
+        assert_eq!(Voters::all(&roster).count(votes), Count { voted: 2, required: 2 });
+        assert_eq!(Voters::except(&roster, Some(&own)).count(votes), Count { voted: 1, required: 2 });
+    }
+}
