@@ -168,7 +168,8 @@ impl SettingsKeeper {
     pub fn explains(&self, error: &str) -> bool {
         let words = error.split(|c: char| !c.is_alphanumeric() && !"._-/".contains(c));
         let words = words.map(|word| word.trim_start_matches("./")).filter(|word| !word.is_empty());
-        let is_named = |path: &Path| words.clone().any(|word| path.ends_with(word));
+        let is_named =
+            |path: &Path| error.contains(&*path.to_string_lossy()) || words.clone().any(|word| path.ends_with(word));
 
         let mut damaged = self.state.damaged_files().into_iter();
         damaged.any(|(path, _, finding)| is_named(path) || finding.missing.iter().any(|script| is_named(script.path())))

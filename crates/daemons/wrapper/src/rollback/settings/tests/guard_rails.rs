@@ -289,10 +289,12 @@ async fn a_restore_says_whether_a_tick_may_have_gone_on_without_a_restriction() 
 
 #[tokio::test]
 async fn damage_explains_only_an_error_about_its_own_file() {
-    let home = Home::with(JSON, RULE).await;
-    home.work(|| home.write("{")).await;
+    for name in [JSON, "my settings.json"] {
+        let home = Home::with(name, RULE).await;
+        home.work(|| home.write("{")).await;
 
-    let keeper = home.keeper().await;
-    assert!(keeper.explains(&format!("{}: Invalid JSON", home.file.display())));
-    assert!(!keeper.explains("/etc/gemini-cli/settings.json: Invalid JSON"));
+        let keeper = home.keeper().await;
+        assert!(keeper.explains(&format!("{}: Invalid JSON", home.file.display())), "{name}");
+        assert!(!keeper.explains("/etc/gemini-cli/settings.json: Invalid JSON"), "{name}");
+    }
 }
