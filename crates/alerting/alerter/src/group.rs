@@ -11,10 +11,10 @@ use super::told::{MIN_FAULT, Told, Trouble};
 use super::waits::Waits;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{Fault, Health, Next, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{Health, Next, SubjectFacts};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -34,15 +34,6 @@ impl Key {
 
 fn case_of(topic: &Topic) -> Case<'_> {
     Case::of(topic.known_cause().unwrap_or(PageCause::Other), topic.subject.is_some())
-}
-
-/// The subject's fault, unless that is a single crash after which the service runs again.
-fn present_fault(subject: &SubjectFacts) -> Option<Fault> {
-    let runs_again = subject.runs.since().zip(subject.outage).is_some_and(|(run, outage)| run > outage.since);
-    let is_loop = subject.restarts.is_some_and(|restarts| restarts.is_crash_loop) || subject.runs.loop_run().is_some();
-    let is_crash_over = subject.kind == SubjectKind::Unit && runs_again && !is_loop;
-
-    subject.fault.filter(|fault| fault.class != Some(FaultClass::Crash) || !is_crash_over)
 }
 
 /// A topic that has paged, and is not resolved.
@@ -138,7 +129,7 @@ impl Group {
         }
 
         let is_outage = subject.is_some_and(|it| it.health == Health::Down || self.downtime.is_overdue(context, it));
-        let trouble = Trouble { is_outage, fault: subject.and_then(present_fault) };
+        let trouble = Trouble { is_outage, fault: subject.and_then(SubjectFacts::present_fault) };
         let needs_person = conditions.iter().any(|condition| self.told.would_ask(condition));
         self.told.observe(context.now, trouble, needs_person);
         if let Some(subject) = subject.filter(|_| is_outage) {

@@ -111,6 +111,15 @@ impl SubjectFacts {
         matches!(self.next, Next::Votes { .. }) && self.health.is_up() && self.fault.is_none()
     }
 
+    /// [`Self::fault`], unless that is a single crash after which the service runs again.
+    pub fn present_fault(&self) -> Option<Fault> {
+        let runs_again = self.runs.since().zip(self.outage).is_some_and(|(run, outage)| run > outage.since);
+        let is_loop = self.restarts.is_some_and(|restarts| restarts.is_crash_loop) || self.runs.loop_run().is_some();
+        let is_crash_over = self.kind == SubjectKind::Unit && runs_again && !is_loop;
+
+        self.fault.filter(|fault| fault.class != Some(FaultClass::Crash) || !is_crash_over)
+    }
+
     /// Whether nothing will get better without a person. Every "a person must act" rests on this.
     pub fn needs_person(&self) -> bool {
         let is_planned = matches!(self.plan, Some(Plan::Restart { .. } | Plan::Runbook { .. }));
