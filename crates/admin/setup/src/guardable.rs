@@ -1,4 +1,7 @@
 //! Finds the unit that the operator names, and refuses one that the committee would not check or repair.
+//!
+//! A unit that only groups others has no process to guard. If another unit held the probe's port, the service would be
+//! restarted whenever that unit is down.
 
 use crate::guard::UNITS as K3S_UNITS;
 use zeta_bft_cli::error::Failure;

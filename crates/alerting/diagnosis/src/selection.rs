@@ -1,4 +1,6 @@
 //! Decides which pages lead to a question, and which personas get it. Pure.
+//!
+//! A held persona is not asked, and no model sees another's answer. If only one vendor is left, it is asked alone.
 
 use crate::inquiry::{Inquiry, Member, Target, has_responded};
 use std::collections::BTreeSet;

@@ -2,6 +2,11 @@
 //!
 //! A log line can steer a model, so a diagnosis is untrusted text. The check proves that its quotes are real, not that its
 //! cause is right.
+//!
+//! * **One quote that is not in the evidence drops the answer.** The comparison ignores only escaping and the amount of
+//!   white space.
+//! * At least one quote must be more than a heading, a number or words such as "level" and "error".
+//! * If `cause` is `"unknown"`, no quote is needed and the other fields are discarded.
 
 mod quotes;
 mod rendering;

@@ -2,6 +2,10 @@
 //!
 //! Posts never call each other. They share one state file ([`crate::store`]). If a post dies or freezes, any other post
 //! can collect the result of its tick ([`settle`]). Posts keep working while the warden is down.
+//!
+//! * Agents see a post crash, but not hang. systemd's watchdog restarts a hung post after 60 s; under `up` it only
+//!   counts as unstaffed.
+//! * If a wrapper hangs during a tick, that tick's persona waits until the wrapper is repaired.
 
 mod brief;
 mod call;

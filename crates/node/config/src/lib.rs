@@ -4,6 +4,15 @@
 //! `node.toml` is read first, then `conf.d/*.toml` by name. The last value of a key wins. Tables merge key by key;
 //! lists (a command, a ladder, patterns) are replaced whole. An unknown key is an error, so that a typo is not silently
 //! ignored.
+//!
+//! A configuration may be older than the signed roster, which stays in force. The *copy* is the last valid configuration.
+//!
+//! * **If the configuration lacks a member of the roster,** that member is an absent voter, and `no_vote` pages after 5
+//!   minutes. The others repair if they still reach the roster's quorum. Outside NixOS, a valid copy that has the
+//!   member is used instead.
+//! * **If it has another `f` or `q`,** the roster's values apply, and `doctor` warns.
+//! * **If it has a persona or vendor that the roster lacks,** it is invalid, so the copy is used. Without a valid copy,
+//!   agents cannot start and repairs stop. The personas keep working, and the warden starts and pages within 5 minutes.
 
 mod certificates;
 mod checks;

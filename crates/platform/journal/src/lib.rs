@@ -21,6 +21,10 @@
 //! * `durable` is the `seq` of the last record that had been synced when this record was written. An invalid record
 //!   that was once synced is damage, and the journal opens read-only. An invalid record that may never have been synced
 //!   is a torn write. The torn record and all later ones are erased, since no action depended on them.
+//!
+//! The warden archives and compacts the journal at a start with over 16 MiB of records, or after it has written 64 MiB.
+//! An archived file is named after its last record's number and hash. Once the reserve is used up on a full disk, the
+//! oldest one is deleted. If the archive cannot be written, the journal is still compacted beyond 128 MiB.
 
 pub mod archive;
 mod disk;

@@ -10,6 +10,9 @@
 //!
 //! A failure with no external cause is BROKEN. A command that is not a known CLI is judged by its exit status and by
 //! patterns over its last lines. But if its output is recognisably from the vendor's CLI, the list above applies.
+//!
+//! Exit 0 of an unknown program is `tick_hollow` if it comes within 250 ms with no output. It blocks the persona if the
+//! output has at most 300 bytes, with a known quota or login message. A script may pass on its CLI's structured output.
 
 use super::adapter::{Adapter, Layout};
 use super::capture::Capture;

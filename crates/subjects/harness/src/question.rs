@@ -2,6 +2,9 @@
 //!
 //! A vendor's CLI gets the evidence in its prompt, so it needs no tool. The command ignores the persona's `permissions`
 //! and prompt, and keeps only the options that select the model and its endpoint.
+//!
+//! Of the persona's own arguments, only `--model` and these are kept: claude's `--settings`; codex's `--profile` and
+//! its `-c` values for the model and provider; and qwen's `--auth-type` and `--openai-base-url`.
 
 mod answer;
 mod prompt;

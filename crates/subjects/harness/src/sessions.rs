@@ -2,6 +2,8 @@
 //!
 //! The paths were observed with the versions in docs/vendor-clis.md. agy's come from
 //! <https://github.com/tenequm/pond/issues/201> and <https://github.com/subinium/agf/pull/95>. kiro's are unknown.
+//!
+//! grok's own log is not removed, and grew by about 27 KiB a tick in tests.
 
 use super::adapter::option_words;
 use super::error_text::has_transcript;

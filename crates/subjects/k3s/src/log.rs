@@ -5,6 +5,9 @@
 //!
 //! Pods can influence this text. It may therefore explain a fault, trigger a page or prevent a restart, but it never
 //! causes a repair.
+//!
+//! When no rule matches a line, the page quotes the most frequent current error. A line that is marked as old comes
+//! from an earlier run, or is over a minute old. Its rule can still page and prevent a restart.
 
 pub mod fatal;
 pub(crate) mod journal;

@@ -1,4 +1,8 @@
 //! Says which destinations get each of the alerter's notices, and queues it for them.
+//!
+//! ntfy, Slack, Discord, Telegram and a command get one notice for an outage, however many pages it had. The webhook,
+//! Alertmanager and PagerDuty get one for each alert that they were sent. If another page about the subject stays open,
+//! a notice for people names it under `Still open`.
 
 use super::queue::Queue;
 use super::sent::{Message, Sent};

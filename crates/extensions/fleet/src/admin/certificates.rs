@@ -1,5 +1,8 @@
 //! The fleet's certificate authority. Keys are ECDSA P-256. Existing keys are kept, so issuing a certificate again
 //! renews it.
+//!
+//! Release 0.1.0 gave etcd members certificates for only a year. In a fleet from that release, the first `fleet renew`
+//! asks the operator to join their nodes again.
 
 use super::{SetupError, at, read, write};
 use crate::identity::trust::authority_name;

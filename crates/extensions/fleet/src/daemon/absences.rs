@@ -2,6 +2,9 @@
 //!
 //! * Every monitor reports a node that has stopped reporting, with the start and the number of its recent absences.
 //! * A node that has never reported is probably being installed. One monitor reports it, after a grace.
+//!
+//! A stale node pages `fleet_stale` after `page_after`, so a reboot wakes no one. Its third absence pages at once,
+//! unless the node has reported for an hour in between. For slots, a stale server counts as down at once.
 
 use crate::survey::Survey;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,7 @@
 //! The state that the fleet process keeps across restarts.
+//!
+//! A node that loses `/var/lib/zeta-bft/fleet` falls back to the list and certificate of its last `fleet join`. It
+//! then accepts any that were issued after those, even if they are not the newest.
 
 use crate::slot::Memory;
 use crate::switch::Switch;

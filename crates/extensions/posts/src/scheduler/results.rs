@@ -1,5 +1,11 @@
 //! Updates the scheduler's state when a tick ends: cool-downs, the return from a failover, cost, and when the next tick
 //! is due.
+//!
+//! * Guests leave a member that a quorum finds broken or down for 5 s, or that is quarantined. So does its own persona
+//!   if it can, which runs one tick there after each repair, to test it.
+//! * If a guest's tick fails for a reason other than quota, login or an outage, only that persona avoids that model and
+//!   harness. The member's health does not change.
+//! * A persona with no accepted member left retries after each cool-down.
 
 use super::Scheduler;
 use super::placing::ranked;

@@ -37,6 +37,9 @@
 //! * The seal is against bugs. It does not stop code that invents an input and passes it to `Warden::step`.
 //!
 //! Challenges, freezes, restraints and the fleet's slots are outside the kernel. They can only withhold a proposal.
+//!
+//! The kernel also relies on the definitions of signed messages and their checks (`statement`, `signing`, `session`,
+//! `equivocation`, `runbook::ballot`), and of a unit's state (`episode`, `crash_loop` and the policy crate).
 
 mod ballots;
 mod budgets;

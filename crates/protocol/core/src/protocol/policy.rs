@@ -2,6 +2,8 @@
 //!
 //! A policy comes only from root-owned configuration (rule S7 in docs/protocol.md). Messages carry its digest, never
 //! its content.
+//!
+//! The digest includes each user's uid, not the name.
 
 pub use zeta_bft_policy::action::{Action, ActionKind, Consent, RungPolicy};
 

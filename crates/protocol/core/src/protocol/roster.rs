@@ -4,6 +4,9 @@
 //! * A vendor cannot vote on its own agents.
 //! * With f faulty vendors, 2f+1 vendors in all suffice, because only the warden counts votes. The quorum size q must
 //!   be above f, and at most the number of vendors that may vote on a subject.
+//! * The warden journals each roster before using it, so receipts signed with earlier keys stay verifiable.
+//! * Each roster contains the digest of the previous one. The link does not depend on the signer, so root can replace a
+//!   lost operator key.
 
 use super::signing::{Domain, KeyError, VerifyingKey};
 use super::statement::{Codec, Envelope, OpenError, Statement, Verified};

@@ -1,4 +1,6 @@
 //! Warns before disk space, memory or process ids fall to the kubelet's eviction threshold.
+//!
+//! k3s sets no threshold for memory or process ids, so the warning then comes before the kernel runs out.
 
 use crate::probes::pressure::{Level, Rate};
 use crate::settings::discovery::eviction::usage::{Resource, Usage};

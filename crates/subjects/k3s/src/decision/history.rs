@@ -15,6 +15,7 @@
 //!   it sees began with a planned restart ([`History::has_found`]).
 //! * Fatal lines and tried steps are forgotten once k3s has been healthy for [`FORGET`]. A restart for an expiring
 //!   certificate is not forgotten, so one certificate never causes two restarts.
+//! * Crash counts and fill rates start again when an agent restarts.
 
 mod crashes;
 mod exits;

@@ -2,6 +2,9 @@
 //!
 //! A hook that runs and refuses ends just like one that is broken, so only its files can tell them apart. No hook is
 //! ever run here, and a command that is not fully understood counts as one that starts.
+//!
+//! The script of a hook is copied if it is in the home or the working directory, and the hook calls it without
+//! pipes, `&&` or unknown variables.
 
 use super::content::{checksum, read_settings};
 use super::document::Table;

@@ -1,5 +1,9 @@
 //! With guard posts, a persona's tick can run on another persona's wrapper. This check rules out the wrappers that
 //! could not run its prompt.
+//!
+//! On its own member, a persona's `command` always runs as written, so its prompt does not mention the brief or the
+//! memory. In preferences, such a member's harness is the CLI that the command calls, or else the vendor's usual CLI.
+//! If the vendor has none, the harness is `command`.
 
 use crate::command_line::CommandLine;
 use crate::plan::{Placement, RefusedPlacement};

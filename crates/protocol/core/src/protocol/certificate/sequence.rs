@@ -4,6 +4,8 @@
 //! * Adjacent receipts form a hash chain, and no two receipts share a journal position.
 //! * No repair attempt has two start receipts (INTENT).
 //! * Each INTENT is completed by at most one end receipt (OUTCOME or ABORT).
+//! * To bound its memory, `verify` finds a repeated repair only within the preceding 8,192 to 16,384 receipts of the
+//!   same file.
 
 use super::{CheckedReceipt, first_wrong};
 use crate::protocol::record::{Record, chain_hash};

@@ -14,6 +14,24 @@
 //!
 //! A command runs only after its INTENT is on disk, and never twice (rule S2). The step's INTENT holds the undo command.
 //! Just before the step, the executor checks that the unit has not restarted (rule S3) and that the precondition holds.
+//!
+//! The safety properties hold for runbooks as follows:
+//!
+//! * **S1, S4** Each voter signs a *ballot* with its fault class, its check results and its model's answer. The ballot
+//!   names the episode, a nonce, the incarnation and the question's digest. It counts for 3 s, and only while that
+//!   agent's latest heartbeat reports the same fault. A persona's own vendor has no ballot on a runbook that models
+//!   choose. A preventive runbook needs no fault, and the operator's order needs no ballots.
+//! * **S3** The executor checks the incarnation and the precondition before the step. A plain unit in a crash loop
+//!   keeps changing its incarnation, so there the ballots and the step apply to any incarnation of that loop. The undo
+//!   belongs to the same transaction, so it needs no new vote and applies to any incarnation.
+//! * **S5** The step and the undo each take a repair slot. The safety kernel starts no ladder step while a command runs
+//!   on the subject. The proposers also wait for the verification, except that of a preventive runbook, and except for
+//!   the copy of a damaged datastore. The node keeps its fleet slot while an undo may follow.
+//! * **S6** A runbook is charged to the daily limits, even if it helps.
+//! * **S7** A request holds only a step number: 1000 plus twice the runbook's index, plus 1 for the undo. If the
+//!   configured undo no longer equals the journaled one, the undo fails.
+//! * **S9** Question, answers, ballots and verdict are in receipts.
+//! * **S10** Time without a quorum's verdict does not count as healthy.
 
 mod commands;
 mod entries;

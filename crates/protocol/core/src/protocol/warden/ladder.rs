@@ -1,4 +1,7 @@
 //! Moves a subject along its ladder, and back to the first step once it works again.
+//!
+//! The quorum's reason can select the step: for k3s, a restart, a move or a copy. A BROKEN verdict with `resume_at` 0
+//! asks for a rollback.
 
 use super::{Refusal, State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;

@@ -18,6 +18,31 @@
 //!   probe's written `grace` is added to it.
 //! * A k3s that was BROKEN, and that a quorum finds in need of the operator when `settle` ends, was not helped.
 //! * When Unconfirmed ends without a verdict, the attempt gets a second OUTCOME, `unconfirmed`.
+//!
+//! All transitions of an episode:
+//!
+//! | State | Event | Next state |
+//! |---|---|---|
+//! | Healthy | A DOWN verdict or a vote | Suspect |
+//! | Suspect | q votes for CRASH, and systemd tells the warden the same | Certified |
+//! | Suspect | q votes for HANG or BROKEN | Challenged |
+//! | Challenged | The process answers. The votes are discarded, and its hang timeout doubles. | Healthy |
+//! | Challenged | It stays silent (HANG), or q agents see the fault again (BROKEN) | Certified |
+//! | Certified | The step needs approval | AwaitingApproval |
+//! | Certified | Slot, cool-down and budget allow it. INTENT is synced to disk. | Acting |
+//! | Acting | The unit changed since the vote: ABORT | Suspect, next round |
+//! | Acting | The step ran: OUTCOME | Settling |
+//! | Settling | q UP verdicts | Healthy |
+//! | Settling | q DOWN verdicts, or a crash | Next rung |
+//! | Settling | A different fault, after the subject has recovered | Healthy; the step counts as having helped |
+//! | Settling | Neither, by the deadline | Unconfirmed, then Healthy or the next rung |
+//! | Certified | The step cannot change anything | Next rung |
+//! | any before Acting | The repair would do harm | Healthy, with the reason `restrained`; it is paged |
+//! | any | No rung or budget is left | Held |
+//! | Held | A retry is due | Suspect, for one restart; then Held again |
+//! | Held | A quorum reports a damaged datastore that has not been copied | Suspect, for the copy |
+//! | Held | The subject recovers | Healthy |
+//! | any | The warden restarts and finds an INTENT with no outcome | Reconciling; the step is never repeated |
 
 use super::{State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;

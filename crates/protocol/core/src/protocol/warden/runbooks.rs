@@ -5,6 +5,9 @@
 //! 3. [`commands`] proposes its step or its undo to the kernel, and follows up on the result.
 //! 4. [`judgement`] verifies the step, and decides whether it is kept or undone. The subject's ladder waits meanwhile.
 //! 5. [`blame`] tells whether the step harmed another subject.
+//!
+//! The operator's order goes first. Next come those with `chosen_by = "check"`, sorted by name, and then
+//! the models' choice. Only one step or undo runs at a time on a node.
 
 mod blame;
 mod choice;

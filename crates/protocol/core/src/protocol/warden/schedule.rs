@@ -7,6 +7,9 @@
 //! * A freeze of at most `pair_freeze` applies to two vendors that report each other BROKEN. It also applies while q
 //!   vendors report most of the node's subjects down. "Most" leaves out the subjects of any f vendors, since f vendors
 //!   may fail on a healthy host.
+//!
+//! A pair is frozen only once within `ladder_reset`, so that a liar cannot block a repair. The node is frozen again
+//! only after such reports have been absent for `pair_freeze`.
 
 use super::{State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
