@@ -73,9 +73,8 @@ pub(super) struct Told {
 /// The error lines of one open page. Most programs exit with 1 whatever the cause, so only these tell their faults apart.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lines {
-    /// When the last page went out that was not a repeat. The first line that is read after it is the one it quoted.
-    paged_at: Option<Moment>,
-    has_first: bool,
+    /// When a page went out whose line is not known yet. The first line that is read after it is the one it quoted.
+    awaited_since: Option<Moment>,
     pub(super) quoted: BTreeSet<u64>,
     latest: Option<ErrorDigest>,
     /// A line that no page has quoted, and that two reads in a row have found.
@@ -85,19 +84,20 @@ pub(super) struct Lines {
 
 impl Lines {
     pub(super) fn recall(&mut self, quoted: BTreeSet<u64>, pages: usize) {
-        self.has_first = !quoted.is_empty();
+        self.awaited_since = self.awaited_since.filter(|_| quoted.is_empty());
         self.quoted = quoted;
         self.pages = pages;
     }
 
     pub(super) fn observe(&mut self, read: ErrorDigest, may_be_news: bool) {
         let is_after_page = |at: Moment| at.since_boot_time(Timestamp::from_nanos(read.read_ns)).is_zero();
-        if self.latest == Some(read) || !self.paged_at.is_some_and(is_after_page) {
+        let follows_page = self.awaited_since.map_or(!self.quoted.is_empty(), is_after_page);
+        if self.latest == Some(read) || !follows_page {
             return;
         }
 
         let is_steady = self.latest.replace(read).is_some_and(|previous| previous.digest == read.digest);
-        if !std::mem::replace(&mut self.has_first, true) || (!may_be_news && self.quoted.len() < MAX_REMEMBERED) {
+        if self.awaited_since.take().is_some() || (!may_be_news && self.quoted.len() < MAX_REMEMBERED) {
             self.quoted.insert(read.digest);
         }
         self.unquoted = Some(read.digest).filter(|digest| may_be_news && is_steady && !self.quoted.contains(digest));
@@ -107,7 +107,7 @@ impl Lines {
 impl Told {
     /// Continues after a page of an earlier warden.
     pub(super) fn resume(&mut self, now: Moment) {
-        self.lines.paged_at = Some(now);
+        self.lines.awaited_since = Some(now);
     }
 
     pub(super) fn observe(&mut self, now: Moment, trouble: Trouble, needs_person: bool) {
@@ -217,9 +217,8 @@ impl Told {
 
         self.lines.quoted.extend(self.lines.unquoted.take());
         self.lines.pages += usize::from(why == Why::ErrorLine);
-        if why != Why::Repeat || self.lines.paged_at.is_none() {
-            self.lines.paged_at = Some(now);
-            self.lines.has_first = why == Why::ErrorLine;
+        if !matches!(why, Why::Repeat | Why::ErrorLine) {
+            self.lines.awaited_since = Some(now);
         }
     }
 }
