@@ -117,7 +117,9 @@ impl Bench {
         let all = || policy.subjects.keys().cloned().collect();
         let mut limits = DefaultLimits { budgets: all(), per_day: all(), node_per_day: true };
         write(&mut limits);
-        Self::start_warden(policy, recovered, fixture::roster(), limits, Self::start).with_sessions(&[])
+
+        let options = WardenOptions { default_limits: limits, ..WardenOptions::default() };
+        Self::start_warden(policy, recovered, fixture::roster(), options, Self::start).with_sessions(&[])
     }
 
     /// No agent has a session yet.
@@ -125,7 +127,7 @@ impl Bench {
         policy: Policy,
         recovered: Recovered,
         roster: Roster,
-        default_limits: DefaultLimits,
+        options: WardenOptions,
         begin: impl Fn(&mut Self, &str),
     ) -> Self {
         let roster = Arc::new(roster);
@@ -142,7 +144,7 @@ impl Bench {
             codec: Proto,
             entropy: [5; 32],
             recovered,
-            options: WardenOptions { default_limits, ..WardenOptions::default() },
+            options,
         };
         let (warden, effects) = Warden::new(config, now, 1_700_000_000_000);
 

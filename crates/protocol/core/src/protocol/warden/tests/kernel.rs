@@ -2,7 +2,47 @@
 
 use super::bench::*;
 use super::*;
+use crate::protocol::episode::{Certified, State};
+use crate::protocol::kernel::{Count, Denial, Proposal, StepKind};
 use crate::protocol::runbook::entry::Event;
+use crate::protocol::runbook::{ChosenBy, Runbook};
+
+#[test]
+fn a_step_is_refused_on_one_vendors_vote() {
+    let mut bench = Bench::new();
+    let class = FaultClass::Crash;
+    bench.kill("otto");
+    bench.vote("vera", "otto", class);
+
+    let otto = subject("otto");
+    let at = bench.now;
+    let certified = Certified { class, at, order: 0, place: None, challenge: None, detection: S, deadline: at + S };
+    bench.warden.kernel.enter(&otto, State::Certified(certified), "test");
+
+    let answer = bench.warden.kernel.authorise_step(&otto, StepKind::Ladder);
+    assert_eq!(answer, Err(Denial::NotEnoughVendors(Count { voted: 1, required: 2 })));
+}
+
+#[test]
+fn a_runbook_is_refused_without_ballots() {
+    let runbook = Runbook {
+        name: "clear-lock".into(),
+        subject: subject("otto"),
+        description: "Move a stale lock aside.".into(),
+        undo: Vec::new(),
+        limit: S,
+        verify: S,
+        chosen_by: ChosenBy::Check,
+        preventive: false,
+    };
+    let options = WardenOptions { runbooks: vec![runbook], ..WardenOptions::default() };
+    let mut bench = Bench::start_warden(policy(|_| {}), Recovered::default(), fixture::roster(), options, Bench::start);
+    bench.kill("otto");
+
+    let proposal = Proposal { index: 0, class: FaultClass::Crash, choice: None };
+    let answer = bench.warden.kernel.authorise_runbook(&proposal, Vec::new());
+    assert_eq!(answer, Err(Denial::NotEnoughVendors(Count { voted: 0, required: 2 })));
+}
 
 #[test]
 fn the_ladder_is_not_refunded_without_a_runbook_that_helped() {

@@ -391,7 +391,7 @@ fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
         policy(|_| {}),
         recovered.clone(),
         fixture::roster(),
-        DefaultLimits::default(),
+        WardenOptions::default(),
         Bench::start,
     )
     .with_sessions(&["lior"]);

@@ -214,7 +214,7 @@ fn repairing_one_persona_cancels_the_pending_hang_repair_of_another() {
     let five = [&PERSONAS[..], &[("alexa", "alibaba-qwen"), ("riven", "xai-grok")]].concat();
     let statement = RosterStatement { f: 2, q: 3, ..fixture::statement(&five) };
     let roster = Roster::new(statement, fixture::DIGEST).unwrap();
-    let mut bench = Bench::start_warden(policy, Recovered::default(), roster, DefaultLimits::default(), Bench::start)
+    let mut bench = Bench::start_warden(policy, Recovered::default(), roster, WardenOptions::default(), Bench::start)
         .with_sessions(&[]);
     let vote = |bench: &mut Bench, about: &str, class| {
         for (voter, _) in PERSONAS {
