@@ -251,6 +251,33 @@ fn three_crashed_personas_are_repaired_one_at_a_time() {
 }
 
 #[test]
+fn waiting_repairs_run_in_the_order_of_their_faults() {
+    let mut bench = Bench::new();
+    bench.on_act = |_, _| {};
+    for name in ["otto", "vera", "lior"] {
+        bench.crash_and_certify(name);
+    }
+    bench.start("otto");
+
+    let order: Vec<_> = bench.acts.iter().map(|(name, ..)| name.to_string()).collect();
+    assert_eq!(order, ["otto", "vera"]);
+}
+
+#[test]
+fn a_repair_does_not_end_before_its_outcome_is_on_disk() {
+    let mut bench = Bench::new();
+    bench.on_act = |_, _| {};
+    bench.crash_and_certify("otto");
+    bench.stalled = true;
+    bench.start("otto");
+    assert_eq!(bench.receipts(ReceiptKind::Outcome).len(), 1);
+
+    assert!(bench.warden.kernel.next_round(&subject("otto")).is_none());
+    bench.unstall();
+    assert_eq!(bench.state("otto"), StateName::Settling);
+}
+
+#[test]
 fn a_subject_in_cool_down_does_not_block_its_vendors_other_subjects() {
     let mut bench = Bench::new();
     for _ in 0..4 {

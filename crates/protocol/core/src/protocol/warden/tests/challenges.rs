@@ -188,3 +188,19 @@ fn a_broken_persona_is_repaired_only_after_the_voters_answer_the_challenge() {
     bench.accuse("otto", FaultClass::Broken);
     assert_eq!(bench.acts.len(), 1);
 }
+
+#[test]
+fn one_answered_challenge_is_no_obstacle_and_is_forgotten_once_a_quorum_reports_up() {
+    let mut bench = Bench::new();
+    let hung = [("otto", FaultClass::Hang)];
+    bench.pass_saying(S, &hung);
+    bench.accuse("otto", FaultClass::Hang);
+    let (pid, nonce) = bench.challenges.pop().expect("it is asked");
+    bench.step(WardenInput::ChallengeAnswered { pid, nonce });
+
+    bench.pass_saying(S, &hung);
+    assert_ne!(bench.facts("otto").next, Next::NoRepair(Obstacle::Unheard));
+
+    bench.pass(S);
+    assert!(bench.warden.subject(&subject("otto")).plan.accused.is_none_or(|accused| !accused.answered));
+}
