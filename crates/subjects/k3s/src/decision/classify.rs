@@ -46,7 +46,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{
     Activity, Evidence, ExitZero, FaultClass, Reason, UnitReading, UnitState, Verdict, classify_unit,
 };
-use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 
 /// The value of [`Finding::row`] when no rule applies.
 pub const NO_RULE: &str = "none";
@@ -130,6 +130,8 @@ pub struct Finding {
     pub(crate) fault_name: Option<String>,
     /// The signature of a crash loop's fatal line that only one run has logged. A rule may match once it repeats.
     new_fatal: Option<String>,
+    /// The run of a crash loop that has ended without a fatal line, which the journal may have lost.
+    silent_run: Option<Incarnation>,
     /// Whether the rule names the cause, or finds it outside k3s.
     pub(crate) is_explained: bool,
     /// The cause that the repair step should remove, if known.
@@ -166,6 +168,7 @@ impl Finding {
             withheld: None,
             fault_name: None,
             new_fatal: None,
+            silent_run: None,
             is_explained: false,
             lasting: None,
             ended: false,
@@ -268,6 +271,8 @@ impl Draft {
         let on_error_line = matches!(quote, Some(Quote::Error(_)));
         let is_unknown = rule.class == Some(FaultClass::Unknown);
         let may_repeat = facts.same_fatal == 1 && facts.unit != UnitWord::Failed;
+        let is_bare_loop = is_unknown && cause::is_any_exit(table, rule);
+        let is_silent_exit = facts.unit == UnitWord::AutoRestart && facts.fatal().is_none();
         let is_about_earlier_runs = detected == Some(Detected::CrashLoop) || rule.when.ended_runs.is_some();
 
         let finding = Finding {
@@ -277,10 +282,8 @@ impl Draft {
             says,
             detail,
             fault_name,
-            new_fatal: facts
-                .fatal()
-                .filter(|_| is_unknown && may_repeat && cause::is_any_exit(table, rule))
-                .map(signature),
+            new_fatal: facts.fatal().filter(|_| is_bare_loop && may_repeat).map(signature),
+            silent_run: facts.sample.run.filter(|_| is_bare_loop && is_silent_exit),
             is_explained: rule.class == Some(FaultClass::Environment) || table.is_specific(rule),
             lasting,
             ended,

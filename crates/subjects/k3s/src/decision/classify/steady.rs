@@ -4,14 +4,15 @@
 //! finding of the last exit stands in for such findings. It never asks for a step, which needs a sample of the run.
 //!
 //! It also stands in for the first exit with a new fatal line that no rule explains yet. Many rules match only a line
-//! that repeats, and a page about a bare crash loop would be outdated by the next exit.
+//! that repeats, and a page about a bare crash loop would be outdated by the next exit. The same goes for a single exit
+//! with no fatal line, because a busy journal can miss the last lines of a run.
 
 use super::Finding;
 use crate::probes::COLLECTOR_WAIT;
 use crate::settings::rules::Act;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
-use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 
 #[derive(Debug)]
 pub(crate) struct SteadyCause {
@@ -20,11 +21,13 @@ pub(crate) struct SteadyCause {
     last_exit: Option<(Finding, Timestamp)>,
     /// The signature of the first new fatal line since `last_exit`.
     new_fatal: Option<String>,
+    /// A run that has ended without one, unless a later exit had one.
+    silent_run: Option<Incarnation>,
 }
 
 impl SteadyCause {
     pub(crate) fn new(grace: Duration) -> Self {
-        Self { patience: grace.max(COLLECTOR_WAIT), last_exit: None, new_fatal: None }
+        Self { patience: grace.max(COLLECTOR_WAIT), last_exit: None, new_fatal: None, silent_run: None }
     }
 
     /// Call this when the crash loop is broken.
@@ -41,6 +44,9 @@ impl SteadyCause {
         if !is_inconclusive || finding.class == Some(FaultClass::Operator) {
             self.last_exit = finding.explains_exit().then(|| (finding.clone(), now));
             self.new_fatal = None;
+            if finding.ended {
+                self.silent_run = finding.silent_run;
+            }
             return finding.clone();
         }
 
@@ -55,7 +61,12 @@ impl SteadyCause {
 
     /// Whether `finding` should wait for the next exit. Only one line is waited for, because every exit may log another.
     fn awaits_repeat(&mut self, finding: &Finding) -> bool {
-        let (Some(line), Some((exit, _))) = (&finding.new_fatal, &self.last_exit) else { return false };
+        let Some((exit, _)) = &self.last_exit else { return false };
+        if let Some(run) = finding.silent_run {
+            return exit.silent_run.is_none() && *self.silent_run.get_or_insert(run) == run;
+        }
+
+        let Some(line) = &finding.new_fatal else { return false };
         let has_changed = exit.new_fatal.is_none() && exit.fault_name.as_ref() != Some(line);
         has_changed && self.new_fatal.get_or_insert_with(|| line.clone()) == line
     }

@@ -107,6 +107,20 @@ fn the_fault_after_a_fixed_one_is_not_given_its_cause() {
 }
 
 #[test]
+fn a_crash_loop_keeps_its_cause_through_one_exit_without_a_line_but_not_through_two() {
+    let mut node = Node::new();
+    for _ in 0..2 {
+        node.loops(TYPO, 8);
+        for finding in [node.starts(true), node.exits(None)].concat() {
+            assert_eq!(finding.row, "configuration-refused");
+        }
+    }
+
+    node.starts(true);
+    assert_eq!(node.exits(None)[1].row, "ends-again-and-again");
+}
+
+#[test]
 fn starts_by_hand_and_a_single_exit_are_no_crash_loop() {
     let mut node = Node::new();
     node.loops(UNKNOWN, 3);
