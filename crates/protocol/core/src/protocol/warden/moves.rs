@@ -219,7 +219,7 @@ impl<C: StatementCodec> Warden<C> {
 
         if subject.is_retrying() {
             let is_wanted = self.quorum_votes(&tally, |seen| subject.is_worth_a_retry(seen));
-            let may_run = is_wanted && self.kernel.can_pay_retry(subject).is_ok();
+            let may_run = is_wanted && subject.auto_restart().is_none() && self.kernel.can_pay_retry(subject).is_ok();
             return if may_run { self.start_move(subject, certified) } else { Some(Move::EndRetry) };
         }
         if let Some(detour) = self.rollback_move(subject, &tally) {

@@ -242,6 +242,25 @@ fn no_retry_follows_a_hold_or_a_stop_or_competes_with_systemd() {
 }
 
 #[test]
+fn a_retry_is_called_off_if_systemd_schedules_a_restart_during_the_vote() {
+    let mut bench = with_defaults(|_| {});
+    spend_ladder(&mut bench, "tunnel");
+    bench.tick(MIN);
+    for voter in ["lior", "vera"] {
+        bench.heartbeat(voter, &[("tunnel", FaultClass::Crash)]);
+    }
+    assert_eq!(bench.state("tunnel"), StateName::Suspect);
+
+    let due = bench.now + 30 * S;
+    bench.set("tunnel", |unit| unit.activity = Activity::AutoRestart { due, wait: 30 * S });
+    stays_crashed(&mut bench, "tunnel", 20 * S, S);
+
+    assert_eq!(bench.acts, []);
+    assert_eq!(bench.state("tunnel"), StateName::Held);
+    assert_eq!(bench.pages, ["ladder_spent"]);
+}
+
+#[test]
 fn no_retry_follows_a_stop_step_or_a_ladder_without_a_restart() {
     let changes: [fn(&mut SubjectPolicy); 2] =
         [|tunnel| tunnel.ladder[1].action = Action::Stop, |tunnel| drop(tunnel.ladder.drain(..2))];
