@@ -14,7 +14,7 @@ use zeta_bft_status::problems::{Kind, Node, Problem, Severity, executor, journal
 use zeta_bft_status::tracker::{START_LIMIT, Tracker};
 
 const POLL: Duration = Duration::from_secs(2);
-/// Once no problem has been found for [`CALM`].
+/// Once no problem has been found for [`CALM`]. It must stay below the alerter's `NOTES_LAG`.
 const POLL_WHEN_CALM: Duration = Duration::from_secs(4);
 const CALM: Duration = Duration::from_mins(2);
 const POLL_AT_START: Duration = Duration::from_secs(1);

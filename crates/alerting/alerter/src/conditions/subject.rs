@@ -21,6 +21,8 @@ const AUTO_RESTART_WAIT: Duration = Duration::from_secs(60);
 const AUTO_RESTART_CONFIRMED: Duration = Duration::from_secs(80);
 /// A warning about k3s takes a few seconds to be listed, and belongs in the request to approve its runbook.
 const WARNING_LAG: Duration = Duration::from_secs(10);
+/// The warden reads a wrapper's notes at least every 4 s. They give a page the command that restores a CLI or its settings.
+const NOTES_LAG: Duration = Duration::from_secs(5);
 
 /// `start` is that of the subject's outage. `is_overdue` says that it has lasted too long, so a condition is due.
 pub(in super::super) fn of_subject(
@@ -57,6 +59,10 @@ impl Reader<'_> {
     fn condition(&self, cause: PageCause, reason: Option<Reason>) -> Condition {
         let is_persona = matches!(self.subject.kind, SubjectKind::Wrapper(_));
         let case = Case { is_persona, detail: reason.map(Reason::as_str), ..Case::of(cause, true) };
+        let mut rule = case.rule(self.context.settings);
+        if is_persona && self.needs_notes(cause, reason) {
+            rule.wait = self.context.limit(NOTES_LAG);
+        }
 
         let subject = Some(self.subject.name.to_string());
         let topic = Topic { cause: cause.to_string(), subject, reason: reason.map(|reason| reason.to_string()) };
@@ -68,7 +74,16 @@ impl Reader<'_> {
                 _ => Repair::Undecided,
             },
             round: self.subject.orders,
-            ..Condition::new(topic, case.rule(self.context.settings))
+            ..Condition::new(topic, rule)
+        }
+    }
+
+    /// Whether a persona's page would go out at once, although its next step comes from the wrapper's notes.
+    fn needs_notes(&self, cause: PageCause, reason: Option<Reason>) -> bool {
+        match cause {
+            PageCause::Failing => self.subject.fault.is_some_and(|fault| fault.class == Some(FaultClass::Broken)),
+            PageCause::Environment => reason == Some(Reason::Setup),
+            _ => false,
         }
     }
 

@@ -201,3 +201,13 @@ fn a_failed_job_works_again_only_after_a_good_run() {
     bench.with("db", run(2, Activity::Active, true)).run(20);
     assert_eq!(bench.sent, ["0 ladder_spent", "310 end of ladder_spent"]);
 }
+
+#[test]
+fn a_page_about_a_personas_ticks_or_settings_waits_until_its_wrappers_notes_have_been_read() {
+    let observed = || Next::NoRepair(Obstacle::ObserveMode { is_confirmed: true });
+    assert_eq!(Bench::new().fails("otto", "BROKEN tick_failed", observed()).run(60).sent, ["5 failing"]);
+    assert_eq!(Bench::new().is_blocked("otto", Reason::Setup).run(60).sent, ["5 environment"]);
+
+    assert_eq!(Bench::new().fails("otto", EXIT_1, observed()).run(60).sent, ["0 failing"]);
+    assert_eq!(Bench::new().is_blocked("k3s", Reason::Setup).run(60).sent, ["0 environment"]);
+}
