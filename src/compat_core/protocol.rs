@@ -56,8 +56,8 @@ pub mod policy {
 
 pub mod warden {
     pub use zeta_bft_alerter::compat::Warden;
-    pub use zeta_bft_core::compat::warden::{ActionPermit, Answer, Page, WardenConfig, WardenEffect, WardenInput};
-    pub use zeta_bft_core::protocol::warden::{
-        Attempt, NotDone, PeerFacts, PeerUnit, PlacedHold, Recovered, ReplyTo, WardenEvent,
+    pub use zeta_bft_core::compat::warden::{
+        ActionPermit, Answer, Page, WardenConfig, WardenEffect, WardenEvent, WardenInput,
     };
+    pub use zeta_bft_core::protocol::warden::{Attempt, NotDone, PeerFacts, PeerUnit, PlacedHold, Recovered, ReplyTo};
 }

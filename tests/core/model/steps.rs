@@ -155,7 +155,7 @@ impl Node {
         match event {
             WardenEvent::StateChanged { to, reason, .. } => {
                 self.fact(to.as_str());
-                self.fact(reason);
+                self.fact(reason.as_str());
             }
             WardenEvent::Refused { reason, .. } => self.fact(format!("refused {reason}")),
             WardenEvent::Rejected { reason, .. } => self.fact(format!("rejected {reason}")),

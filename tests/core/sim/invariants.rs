@@ -32,6 +32,7 @@ use zeta_bft_core::protocol::statement::{Choice, Heartbeat, Receipt, ReceiptKind
 use zeta_bft_core::protocol::types::{EpisodeId, Incarnation, Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::{HeldBy, WardenView};
 use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, PageCause, Recovered};
+use zeta_bft_core::protocol::why;
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -442,8 +443,8 @@ impl Checker {
     }
 
     /// Records the start or end of a retry.
-    pub fn state_changed(&mut self, subject: &SubjectName, to: StateName, reason: &str) {
-        if reason == "retry" {
+    pub fn state_changed(&mut self, subject: &SubjectName, to: StateName, reason: why::Why) {
+        if reason == why::Why::Retry {
             self.retrying.insert(subject.clone());
         } else if matches!(to, StateName::Healthy | StateName::Held) {
             self.retrying.remove(subject);

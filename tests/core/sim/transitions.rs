@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::warden::WardenEvent;
+use zeta_bft_core::protocol::why::Why;
 
 /// The old state, the new state, and the warden's reason.
-type Transition = (StateName, StateName, &'static str);
+type Transition = (StateName, StateName, Why);
 
 /// How often each transition occurred.
 #[derive(Clone, Debug, Default)]
@@ -96,7 +97,7 @@ impl Seen {
     /// Counts the event if it is a state change.
     pub fn event(&mut self, event: &WardenEvent) {
         if let WardenEvent::StateChanged { from, to, reason, .. } = event {
-            *self.taken.entry((*from, *to, reason)).or_default() += 1;
+            *self.taken.entry((*from, *to, *reason)).or_default() += 1;
         }
     }
 

@@ -8,6 +8,7 @@ use zeta_bft_core::protocol::statement::{Outcome, StateName};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::WardenEvent;
+use zeta_bft_core::protocol::why::Why;
 use zeta_bft_core::wire::v1::{ActionView, EpisodeResult, Finding, HistoryEntry, QuorumView};
 use zeta_bft_core::wire::{Known, OpenEnum};
 use zeta_bft_host::paths::Paths;
@@ -63,8 +64,8 @@ impl Results {
                 Some(Finding::Pending)
             }
             (Settling, Unconfirmed, _) => return false,
-            (Settling | Unconfirmed, _, "recovered") => Some(Finding::Helped),
-            (Settling | Unconfirmed, _, "not_helped" | "crashed_while_settling" | "not_active") => {
+            (Settling | Unconfirmed, _, Why::Recovered) => Some(Finding::Helped),
+            (Settling | Unconfirmed, _, Why::NotHelped | Why::CrashedWhileSettling | Why::NotActive) => {
                 Some(Finding::DidNotHelp)
             }
             (Settling | Unconfirmed, ..) => None,

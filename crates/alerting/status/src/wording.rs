@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::policy::{Action, KindName, Mode};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::view::HeldBy;
-use zeta_bft_core::protocol::warden::gate::WAITS_FOR_SLOT;
+use zeta_bft_core::protocol::why::Why;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView, VerdictView};
 use zeta_bft_settings::duration::span;
@@ -193,7 +193,7 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
     let left = subject.deadline_ms.map(|ms| format!(" ({} left)", span(Duration::from_millis(ms)))).unwrap_or_default();
     let outlook = match subject.deadline_ms {
         Some(ms) => format!("If {name} stays down, it is tried again in {}", span(Duration::from_millis(ms))),
-        None if matches!(subject.reason.as_deref(), Some("budget_node" | "budget_vendor")) => {
+        None if matches!(subject.why(), Some(Why::BudgetNode | Why::BudgetVendor)) => {
             "A person must act: fix the cause, then run `zeta-bft release --all`".to_owned()
         }
         None => format!("A person must act: fix the cause, then run `zeta-bft release {name}`"),
@@ -204,7 +204,7 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
         StateName::Healthy | StateName::Operator => return None,
         StateName::Suspect => format!("collecting votes for {class}: {} cast, {threshold} needed", subject.votes.len()),
         StateName::Challenged => format!("checking {class} again before a repair"),
-        StateName::Certified if subject.reason.as_deref() == Some(WAITS_FOR_SLOT) => {
+        StateName::Certified if subject.why() == Some(Why::FleetSlot) => {
             format!("{class} confirmed; waiting for a fleet slot. See `zeta-bft fleet`")
         }
         StateName::Certified => format!("{class} confirmed; a repair follows"),

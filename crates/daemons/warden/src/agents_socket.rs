@@ -163,7 +163,7 @@ impl<B: Backend> AgentsSocket<B> {
     }
 
     fn reject(&self, reason: Rejection) {
-        self.metrics.on_event(&WardenEvent::Rejected { reason, persona: None });
+        self.metrics.record(&WardenEvent::Rejected { reason, persona: None });
     }
 
     async fn enqueue(&self, submission: Option<Submission>) -> Result<(), Stopping> {

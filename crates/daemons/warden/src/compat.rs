@@ -11,7 +11,7 @@ use crate::timeline::Timelines;
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use zeta_bft_core::compat::policy::{Policy, current_policy};
-use zeta_bft_core::compat::warden::{Answer, Page, WardenInput};
+use zeta_bft_core::compat::warden::{Answer, Page, WardenEvent, WardenInput, current_event};
 use zeta_bft_core::compat::wire::{recode, v1};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{EpisodeId, PersonaId, SubjectName};
@@ -45,12 +45,26 @@ impl WardenMetrics {
         Self::of_policy(&current_policy(policy), personas, isolation)
     }
 
+    pub fn on_event(&self, event: &WardenEvent) {
+        self.record(&current_event(event));
+    }
+
     pub fn set_view(&self, view: &v1::QuorumView) {
         self.show_view(&recode(view));
     }
 }
 
 impl Timelines {
+    /// Records an event from the core.
+    pub fn on_event(&mut self, wall_ms: u64, event: &WardenEvent) {
+        match event {
+            WardenEvent::StateChanged { subject, from, to, episode, reason } => {
+                self.add_change(subject, wall_ms, (*from, *to), *episode, reason);
+            }
+            other => self.record(wall_ms, &current_event(other), None),
+        }
+    }
+
     pub fn on_page(&mut self, wall_ms: u64, page: &Page) {
         if let Some(subject) = &page.subject {
             self.add_page(subject, wall_ms, page.cause, &page.text);

@@ -413,7 +413,7 @@ impl<B: Backend> Engine<B> {
             return;
         }
 
-        self.parts.metrics.on_event(event);
+        self.parts.metrics.record(event);
         self.parts.tracker.on_event(event);
         let step = self.finished_step(event);
         self.timelines.record(clock::unix_ms(), event, step.as_deref());
@@ -426,9 +426,9 @@ impl<B: Backend> Engine<B> {
             WardenEvent::StateChanged { subject, from, to, episode, reason } => match (from, to) {
                 // Debug level only: one faulty agent can cause this change with every heartbeat.
                 (StateName::Healthy, StateName::Suspect) | (StateName::Suspect, StateName::Healthy) => {
-                    debug!(%subject, %from, %to, %episode, reason, "state changed");
+                    debug!(%subject, %from, %to, %episode, reason = reason.as_str(), "state changed");
                 }
-                _ => info!(%subject, %from, %to, %episode, reason, "state changed"),
+                _ => info!(%subject, %from, %to, %episode, reason = reason.as_str(), "state changed"),
             },
             WardenEvent::Rejected { reason, persona } => {
                 debug!(%reason, persona = persona.as_ref().map(|p| p.as_str()), "statement rejected");

@@ -125,7 +125,7 @@ impl WardenMetrics {
     }
 
     /// Updates the metrics for an event from the core.
-    pub fn on_event(&self, event: &WardenEvent) {
+    pub(crate) fn record(&self, event: &WardenEvent) {
         match event {
             WardenEvent::StateChanged { subject, to, .. } => self.committee.show_state(subject.as_str(), Some(*to)),
             WardenEvent::Rejected { reason, .. } => self.committee.reject(*reason),

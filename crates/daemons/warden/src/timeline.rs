@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{EpisodeId, PersonaId, SubjectName};
-use zeta_bft_core::protocol::warden::WardenEvent;
+use zeta_bft_core::protocol::warden::{Refusal, WardenEvent};
+use zeta_bft_core::protocol::why::Why;
 use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_net::v1;
 use zeta_bft_status::runbooks::record::RunbookRecord;
@@ -50,27 +51,32 @@ impl Timelines {
         Self { subjects }
     }
 
-    /// Records an event from the core.
-    pub fn on_event(&mut self, wall_ms: u64, event: &WardenEvent) {
-        self.record(wall_ms, event, None);
+    pub(super) fn add_change(
+        &mut self,
+        subject: &SubjectName,
+        wall_ms: u64,
+        (from, to): (StateName, StateName),
+        episode: EpisodeId,
+        reason: &str,
+    ) {
+        if (from, to) == (StateName::Suspect, StateName::Healthy) && self.forget_suspicion(subject) {
+            return;
+        }
+        let text = format!("{} → {} ({})", state_text(from), state_text(to), reason_text(reason));
+        self.push(subject, Entry { wall_ms, episode: Some(episode), text, kind: Kind::Change(from, to) });
     }
 
     /// Records an event. If it is the end of a repair, `step` is the name of that repair's step.
     pub(super) fn record(&mut self, wall_ms: u64, event: &WardenEvent, step: Option<&str>) {
         match event {
             WardenEvent::StateChanged { subject, from, to, episode, reason } => {
-                if (*from, *to) == (StateName::Suspect, StateName::Healthy) && self.forget_suspicion(subject) {
-                    return;
-                }
-                let text = format!("{} → {} ({})", state_text(*from), state_text(*to), reason_text(reason));
-                let entry = Entry { wall_ms, episode: Some(*episode), text, kind: Kind::Change(*from, *to) };
-                self.push(subject, entry);
+                self.add_change(subject, wall_ms, (*from, *to), *episode, reason.as_str());
             }
             WardenEvent::VoteCounted { subject, persona, kind } => {
                 self.add(subject, wall_ms, Kind::Vote, format!("{persona} votes {kind}"));
             }
             WardenEvent::Refused { subject, reason } => {
-                self.add(subject, wall_ms, Kind::Fact, format!("repair not started: {}", reason_text(reason)));
+                self.add(subject, wall_ms, Kind::Fact, format!("repair not started: {}", refusal_text(reason)));
             }
             WardenEvent::Repaired { subject, action, outcome, took, detection } => {
                 let action = step.unwrap_or(action.as_str());
@@ -164,20 +170,29 @@ fn state_text(state: StateName) -> &'static str {
 }
 
 fn reason_text(label: &str) -> String {
-    let text = match label {
-        "quorum" => "quorum reached",
-        "intent" => "repair started",
-        "acted" => "repair step finished",
-        "new_incarnation" | "other_incarnation" => "the unit has restarted",
-        "ladder" | "ladder_spent" => "no repair step left",
-        "futile_step" => "skipped a step that cannot change anything",
-        "well_again" => "recovered",
-        "blocked" => "an outside cause hides whether the repair helped",
-        "would_act" => "observe mode: repair recorded but not run",
-        "unit_unseen" => "unit state unavailable",
-        "not_asked" => "executor unavailable or misconfigured",
-        "untouched" => "cancelled by the executor",
-        other => other,
+    let text = match Why::from_word(label) {
+        Some(Why::Quorum) => "quorum reached",
+        Some(Why::Intent) => "repair started",
+        Some(Why::Acted) => "repair step finished",
+        Some(Why::NewIncarnation) => "the unit has restarted",
+        Some(Why::LadderSpent) => "no repair step left",
+        Some(Why::FutileStep) => "skipped a step that cannot change anything",
+        Some(Why::WellAgain) => "recovered",
+        Some(Why::Blocked) => "an outside cause hides whether the repair helped",
+        Some(Why::WouldAct) => "observe mode: repair recorded but not run",
+        _ => label,
+    };
+    text.replace('_', " ")
+}
+
+fn refusal_text(label: &str) -> String {
+    let text = match Refusal::from_word(label) {
+        Some(Refusal::OtherIncarnation) => "the unit has restarted",
+        Some(Refusal::Ladder) => "no repair step left",
+        Some(Refusal::UnitUnseen) => "unit state unavailable",
+        Some(Refusal::NotAsked) => "executor unavailable or misconfigured",
+        Some(Refusal::Untouched) => "cancelled by the executor",
+        _ => label,
     };
     text.replace('_', " ")
 }
@@ -202,7 +217,7 @@ mod tests {
 
     fn changed(counter: u32, from: StateName, to: StateName) -> WardenEvent {
         let episode = EpisodeId::new(WardenInstance(1), counter);
-        WardenEvent::StateChanged { subject: otto(), from, to, episode, reason: "vote_counted" }
+        WardenEvent::StateChanged { subject: otto(), from, to, episode, reason: Why::Accused }
     }
 
     #[test]
@@ -211,16 +226,16 @@ mod tests {
         let mut timelines = Timelines::new([otto()]);
         let certified = [vote("vera"), changed(1, Healthy, Suspect), vote("lior"), changed(1, Suspect, Certified)];
         let came_back = [changed(1, Certified, Suspect), changed(1, Suspect, Healthy)];
-        certified.iter().chain(&came_back).for_each(|event| timelines.on_event(0, event));
+        certified.iter().chain(&came_back).for_each(|event| timelines.record(0, event, None));
         let told = timelines.entries(&otto(), None);
         assert_eq!(told.len(), 6, "a certified episode is listed in full");
         for _ in 0..1000 {
             for event in [vote("lior"), changed(2, Healthy, Suspect), vote("lior"), changed(2, Suspect, Healthy)] {
-                timelines.on_event(1, &event);
+                timelines.record(1, &event, None);
             }
         }
         assert_eq!(timelines.entries(&otto(), None), told);
-        certified.iter().for_each(|event| timelines.on_event(2, event));
+        certified.iter().for_each(|event| timelines.record(2, event, None));
         assert_eq!(timelines.entries(&otto(), None).len(), 10, "a later certified episode is listed too");
     }
 
@@ -228,7 +243,7 @@ mod tests {
     fn a_renewed_vote_is_listed_once_between_two_state_changes() {
         let mut timelines = Timelines::new([otto()]);
         for event in [change(1), vote("vera"), vote("lior"), vote("vera"), change(2), vote("vera")] {
-            timelines.on_event(0, &event);
+            timelines.record(0, &event, None);
         }
         let told: Vec<_> = timelines.entries(&otto(), None).into_iter().map(|entry| entry.text).collect();
         let changed = "idle → suspect (vote counted)";
@@ -242,7 +257,7 @@ mod tests {
     fn a_timeline_never_grows_past_its_length() {
         let mut timelines = Timelines::new([otto()]);
         for counter in 0..1000 {
-            timelines.on_event(u64::from(counter), &change(counter));
+            timelines.record(u64::from(counter), &change(counter), None);
         }
         let told = timelines.entries(&otto(), None);
         assert_eq!(told.len(), Timelines::LENGTH);
@@ -252,7 +267,7 @@ mod tests {
     #[test]
     fn an_unconfigured_subject_has_no_timeline() {
         let mut timelines = Timelines::new([]);
-        timelines.on_event(0, &change(1));
+        timelines.record(0, &change(1), None);
         assert!(timelines.entries(&otto(), None).is_empty());
     }
 }

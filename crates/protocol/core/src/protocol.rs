@@ -28,3 +28,4 @@ pub mod statement;
 pub mod types;
 pub mod view;
 pub mod warden;
+pub mod why;

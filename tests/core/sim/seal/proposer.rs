@@ -16,6 +16,7 @@ use zeta_bft_core::protocol::statement::{Outcome, StateName};
 use zeta_bft_core::protocol::types::{Rung, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::{Warden, WardenEffect, WardenInput};
+use zeta_bft_core::protocol::why::Why;
 
 struct Proposer {
     rng: Rng,
@@ -78,16 +79,17 @@ impl Proposer {
     }
 
     fn propose_step<P>(&mut self, kernel: &mut Kernel<Scheme, P>, name: &SubjectName, class: FaultClass) {
-        let (kind, reason) = *self.rng.pick(&[(StepKind::Ladder, "step"), (StepKind::Retry, "retry")]);
+        let (kind, why, reason) =
+            *self.rng.pick(&[(StepKind::Ladder, Why::Quorum, "step"), (StepKind::Retry, Why::Retry, "retry")]);
         let now = kernel.now();
         let deadline = now + Duration::from_secs(5);
         let certified =
             Certified { class, at: now, order: 0, place: None, challenge: None, detection: Duration::ZERO, deadline };
 
         // The checker learns of a retry from these two changes of state.
-        kernel.enter(name, State::Held(HeldBy::Ladder), "random");
+        kernel.enter(name, State::Held(HeldBy::Ladder), Why::Accused);
         if self.rng.chance(95) {
-            kernel.enter(name, State::Certified(certified), reason);
+            kernel.enter(name, State::Certified(certified), why);
         }
 
         let answer = kernel.authorise_step(name, kind);
@@ -96,7 +98,7 @@ impl Proposer {
             self.count("would act", kernel.record_would_act(name));
         }
         if answer == Err(Denial::NotApproved) {
-            kernel.enter(name, State::AwaitingApproval { class, until: deadline }, "random");
+            kernel.enter(name, State::AwaitingApproval { class, until: deadline }, Why::Accused);
         }
     }
 
@@ -123,13 +125,13 @@ impl Proposer {
             11 => _ = kernel.follow_step(name),
             12 => self.propose_step(kernel, name, class),
             13 => {
-                kernel.enter(name, State::Unconfirmed { attempt, class, until, incarnation }, "random");
+                kernel.enter(name, State::Unconfirmed { attempt, class, until, incarnation }, Why::Accused);
                 kernel.record_unconfirmed(name);
             }
             _ => {
                 // Another subject's state may be one of a step that is under way.
                 let states = Vec::from_iter(kernel.subjects().values().map(|other| other.state.clone()));
-                kernel.enter(name, self.rng.pick(&states).clone(), "random");
+                kernel.enter(name, self.rng.pick(&states).clone(), Why::Accused);
             }
         }
     }

@@ -351,7 +351,7 @@ impl World {
                 }
                 self.transitions.event(&event);
                 if let WardenEvent::StateChanged { subject, to, reason, .. } = &event {
-                    self.checker.state_changed(subject, *to, reason);
+                    self.checker.state_changed(subject, *to, *reason);
                 }
                 self.note(|| format!("warden: {event:?}"));
             }

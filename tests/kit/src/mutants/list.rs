@@ -135,7 +135,7 @@ pub const MUTANTS: &[Mutant] = &[
     m("warden/orders.rs", "if ⟦earlier.is_some_and(|asked| !is_same(asked))⟧ {", Becomes("false")),
     m("warden/orders.rs", "if ⟦earlier.is_some_and(|asked| !is_same(asked))⟧ {", Becomes("true")),
     m("warden/view.rs", "self.is_live(agent, now) && ⟦agent.policy_matches != Some(false)⟧", Becomes("true")),
-    m("warden/moves.rs", "is_ladder_spent() => ⟦Some(Move::NewRound(State::Healthy, \"well_again\"))⟧", Becomes("None")),
+    m("warden/moves.rs", "is_ladder_spent() => ⟦Some(Move::NewRound(State::Healthy, Why::WellAgain))⟧", Becomes("None")),
     m("warden/moves.rs", "&& ⟦subject.plan.unjudged == Some(subject.episode.rung)⟧ {", Becomes("false")),
     m("warden/moves.rs", "if can_judge && ⟦self.is_hung_instead(subject, class)⟧ {", Becomes("false")),
     m("warden/facts/next.rs", "⟦*times >= MAX_FRUITLESS_QUORUMS⟧", Becomes("true")),

@@ -5,14 +5,14 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::entry::{Mark, Phase, Transaction};
 use zeta_bft_core::protocol::runbook::status::{RunbookStatus, Status};
 use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::protocol::why::Why;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 use zeta_bft_settings::duration::span;
 
 /// Whether a runbook of the subject has started and is not yet kept or undone.
 pub fn is_under_way(subject: &SubjectView) -> bool {
-    subject.reason.as_deref() == Some("runbook")
-        && matches!(subject.state, Known(StateName::Acting | StateName::Settling))
+    subject.why() == Some(Why::Runbook) && matches!(subject.state, Known(StateName::Acting | StateName::Settling))
 }
 
 /// Whether the warden is currently asking the models to choose a runbook for the subject.

@@ -5,12 +5,17 @@ use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
 use crate::protocol::evidence::{FaultClass, UnitState};
 use crate::protocol::record::{OperatorOrder, Record};
+use crate::protocol::rejection::Rejection;
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::SigningKey;
-use crate::protocol::statement::{Envelope, EquivocationProof, JournalHead};
-use crate::protocol::types::{BootId, Digest, Incarnation, Nonce, SubjectName};
-use crate::protocol::warden::{self as current, Attempt, NotDone, PeerFacts, Recovered, ReplyTo, WardenEvent};
+use crate::protocol::statement::{ActionKind, Envelope, EquivocationProof, JournalHead, Outcome, StateName};
+use crate::protocol::types::{
+    BootId, Digest, EpisodeId, Incarnation, Nonce, PersonaId, SessionIncarnation, SubjectName,
+};
+use crate::protocol::warden::{self as current, Attempt, NotDone, PeerFacts, Recovered, ReplyTo};
+use crate::protocol::why::Why;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Everything needed to start a warden.
 pub struct WardenConfig<C: StatementCodec> {
@@ -118,8 +123,58 @@ impl From<current::WardenEffect> for WardenEffect {
             current::WardenEffect::ReadCpu { pid, nonce, hear_out } => Self::ReadCpu { pid, nonce, hear_out },
             current::WardenEffect::Reread { attempt, subject } => Self::Reread { attempt, subject },
             current::WardenEffect::Act(permit) => Self::Act(permit.into()),
-            current::WardenEffect::Event(value) => Self::Event(value),
+            current::WardenEffect::Event(value) => Self::Event(value.into()),
         }
+    }
+}
+
+/// Facts for logs and metrics.
+#[derive(Clone, Debug, PartialEq)]
+pub enum WardenEvent {
+    StateChanged { subject: SubjectName, from: StateName, to: StateName, episode: EpisodeId, reason: &'static str },
+    Rejected { reason: Rejection, persona: Option<PersonaId> },
+    VoteCounted { subject: SubjectName, persona: PersonaId, kind: &'static str },
+    SessionOpened { persona: PersonaId, incarnation: SessionIncarnation },
+    Refused { subject: SubjectName, reason: &'static str },
+    Repaired { subject: SubjectName, action: ActionKind, outcome: Outcome, took: Duration, detection: Duration },
+    Equivocated { persona: PersonaId },
+}
+
+impl From<current::WardenEvent> for WardenEvent {
+    fn from(it: current::WardenEvent) -> Self {
+        use current::WardenEvent as Current;
+        match it {
+            Current::StateChanged { subject, from, to, episode, reason } => {
+                Self::StateChanged { subject, from, to, episode, reason: reason.as_str() }
+            }
+            Current::Rejected { reason, persona } => Self::Rejected { reason, persona },
+            Current::VoteCounted { subject, persona, kind } => Self::VoteCounted { subject, persona, kind },
+            Current::SessionOpened { persona, incarnation } => Self::SessionOpened { persona, incarnation },
+            Current::Refused { subject, reason } => Self::Refused { subject, reason },
+            Current::Repaired { subject, action, outcome, took, detection } => {
+                Self::Repaired { subject, action, outcome, took, detection }
+            }
+            Current::Equivocated { persona } => Self::Equivocated { persona },
+        }
+    }
+}
+
+/// A reason that no warden gives becomes [`Why::Started`], so read its text from the released event.
+pub fn current_event(released: &WardenEvent) -> current::WardenEvent {
+    use current::WardenEvent as Current;
+    match released.clone() {
+        WardenEvent::StateChanged { subject, from, to, episode, reason } => {
+            let reason = Why::from_word(reason).unwrap_or(Why::Started);
+            Current::StateChanged { subject, from, to, episode, reason }
+        }
+        WardenEvent::Rejected { reason, persona } => Current::Rejected { reason, persona },
+        WardenEvent::VoteCounted { subject, persona, kind } => Current::VoteCounted { subject, persona, kind },
+        WardenEvent::SessionOpened { persona, incarnation } => Current::SessionOpened { persona, incarnation },
+        WardenEvent::Refused { subject, reason } => Current::Refused { subject, reason },
+        WardenEvent::Repaired { subject, action, outcome, took, detection } => {
+            Current::Repaired { subject, action, outcome, took, detection }
+        }
+        WardenEvent::Equivocated { persona } => Current::Equivocated { persona },
     }
 }
 

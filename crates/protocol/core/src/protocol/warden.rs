@@ -59,6 +59,7 @@ use super::kernel::{self, Kernel, VOTABLE};
 use super::policy::Policy;
 use super::statement::StateName;
 use super::types::{SubjectName, Timestamp, VendorId};
+use super::why::Why;
 use plan::Plan;
 use schedule::MassAccusation;
 use std::collections::BTreeMap;
@@ -168,7 +169,7 @@ impl<C: StatementCodec> Warden<C> {
         plan.follow_new_run(soft_from);
         plan.has_lost_credit |= is_being_judged;
         if is_open {
-            self.enter(name, State::Healthy, "new_incarnation");
+            self.enter(name, State::Healthy, Why::NewIncarnation);
         }
     }
 
@@ -176,11 +177,11 @@ impl<C: StatementCodec> Warden<C> {
         self.soft_from = self.now() + self.policy.timing.resume_grace;
         for name in &self.names_where(|subject| subject.state.is_open()) {
             self.kernel.new_round(name);
-            self.enter(name, State::Healthy, "resumed");
+            self.enter(name, State::Healthy, Why::Resumed);
         }
     }
 
-    fn enter(&mut self, name: &SubjectName, state: State, reason: &'static str) {
+    fn enter(&mut self, name: &SubjectName, state: State, reason: Why) {
         let now = self.now();
         let was_asking = matches!(self.subject(name).state, State::AwaitingApproval { .. });
         let plan = self.plan_mut(name);

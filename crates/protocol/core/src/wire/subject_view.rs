@@ -4,8 +4,14 @@ use super::Known;
 use super::v1::{QuorumView, SubjectView};
 use crate::protocol::policy::KindName;
 use crate::protocol::view::HeldBy;
+use crate::protocol::why::Why;
 
 impl SubjectView {
+    /// The reason for its state. `None` if the warden gave none, or one that this version does not know.
+    pub fn why(&self) -> Option<Why> {
+        self.reason.as_deref().and_then(Why::from_word)
+    }
+
     /// Whether agents check the subject with probes, and not with pings.
     pub fn is_probed(&self) -> bool {
         matches!(self.kind, Known(KindName::K3s | KindName::Unit))

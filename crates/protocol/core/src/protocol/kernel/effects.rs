@@ -8,6 +8,7 @@ use crate::protocol::record::Record;
 use crate::protocol::rejection::Rejection;
 use crate::protocol::statement::{ActionKind, Envelope, Outcome, StateName};
 use crate::protocol::types::{Digest, EpisodeId, Nonce, PersonaId, SessionIncarnation, SubjectName, Timestamp};
+use crate::protocol::why::Why;
 use std::time::Duration;
 
 /// Identifies the caller that waits for a [`WardenEffect::Reply`]. The daemon chooses the number.
@@ -105,7 +106,7 @@ pub struct GateStatus {
 #[derive(Clone, Debug, PartialEq)]
 pub enum WardenEvent {
     /// A subject's state changed.
-    StateChanged { subject: SubjectName, from: StateName, to: StateName, episode: EpisodeId, reason: &'static str },
+    StateChanged { subject: SubjectName, from: StateName, to: StateName, episode: EpisodeId, reason: Why },
     /// A statement was refused.
     Rejected {
         reason: Rejection,

@@ -14,6 +14,7 @@ use crate::protocol::policy::{Action, SubjectKind};
 use crate::protocol::statement::{Envelope, EpisodeStatement, StateName};
 use crate::protocol::types::{EpisodeId, Incarnation, Nonce, Round, Rung, SetEpoch, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
+use crate::protocol::why::Why;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl<C: StatementCodec, P> Kernel<C, P> {
@@ -55,7 +56,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             approved: None,
             state: State::Healthy,
             since: self.now,
-            reason: "started",
+            reason: Why::Started,
             under_way: None,
             ledger,
             copies: BTreeSet::new(),
@@ -69,7 +70,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         subject.copies = subject.steps().filter(has_copied).collect();
         if subject.is_ladder_spent() {
             subject.state = State::Held(HeldBy::Ladder);
-            subject.reason = "ladder_spent";
+            subject.reason = Why::LadderSpent;
         }
         subject
     }
@@ -101,13 +102,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Enters any state but those of a step that is under way.
-    pub fn enter(&mut self, name: &SubjectName, state: State, reason: &'static str) {
+    pub fn enter(&mut self, name: &SubjectName, state: State, reason: Why) {
         if self.idle_mut(name).is_some() && !state.is_committed() {
             self.set_state(name, state, reason);
         }
     }
 
-    pub(super) fn set_state(&mut self, name: &SubjectName, state: State, reason: &'static str) {
+    pub(super) fn set_state(&mut self, name: &SubjectName, state: State, reason: Why) {
         let now = self.now;
         let subject = self.subject_mut(name);
         let from = subject.state.name();

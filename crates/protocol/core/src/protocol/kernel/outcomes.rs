@@ -12,6 +12,7 @@ use crate::protocol::record::OpenIntent;
 use crate::protocol::runbook::entry::Entry;
 use crate::protocol::statement::{ActionKind, Outcome, Receipt, ReceiptKind};
 use crate::protocol::types::{Incarnation, Rung, SubjectName};
+use crate::protocol::why::Why;
 use std::time::Duration;
 
 /// How long the end of a repair's systemd job is awaited.
@@ -51,8 +52,8 @@ pub enum Ending {
 pub struct NextRound {
     pub attempt: Attempt,
     pub class: FaultClass,
-    /// Set if the step did not run, to a label that says why.
-    pub not_run: Option<&'static str>,
+    /// Set if the step did not run.
+    pub not_run: Option<Why>,
     /// The invocation that the episode followed until now, if the unit has a new one.
     pub replaced_run: Option<Incarnation>,
 }
@@ -195,10 +196,10 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let subject = &self.subjects[name];
         let (record, attempt, class, not_run) = match subject.state {
             State::Acting(Acting { phase: Phase::Closing { record, aborted }, attempt, class, .. }) => {
-                (record, attempt, class, aborted.then_some("aborted"))
+                (record, attempt, class, aborted.then_some(Why::Aborted))
             }
             State::Reconciling { closing: Some((record, outcome)), attempt, class, .. } => {
-                (record, attempt, class, (outcome != Outcome::Inferred).then_some("abandoned"))
+                (record, attempt, class, (outcome != Outcome::Inferred).then_some(Why::Abandoned))
             }
             _ => return None,
         };
@@ -247,7 +248,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let until = self.now + self.policy.timing.act_timeout;
         if let Some(subject) = self.subjects.get_mut(name) {
             subject.under_way = Some(StepKind::Ladder);
-            subject.reason = "warden_restarted";
+            subject.reason = Why::WardenRestarted;
             subject.state =
                 State::Reconciling { intent: open.seq, attempt, before, class, action, until, closing: None };
         } else {

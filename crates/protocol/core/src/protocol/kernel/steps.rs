@@ -8,6 +8,7 @@ use crate::protocol::evidence::{Activity, FaultClass, UnitReading, UnitState, cl
 use crate::protocol::policy::{Action, Consent, Mode};
 use crate::protocol::statement::{ActionCertificate, Outcome, Receipt, ReceiptKind};
 use crate::protocol::types::SubjectName;
+use crate::protocol::why::Why;
 use std::time::Duration;
 
 /// Selects the [budgets](super::budgets) that a step counts against.
@@ -130,7 +131,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             charged_at: self.accumulated(),
             output: None,
         };
-        self.set_state(name, State::Acting(acting), "intent");
+        self.set_state(name, State::Acting(acting), Why::Intent);
         self.subject_mut(name).under_way = Some(kind);
         Ok(())
     }

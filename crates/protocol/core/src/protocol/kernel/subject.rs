@@ -12,6 +12,7 @@ use crate::protocol::evidence::{Activity, UnitReading, UnitState, read_unit};
 use crate::protocol::policy::{Action, RungPolicy, SubjectKind, SubjectPolicy};
 use crate::protocol::statement::{ActionKind, Envelope, EpisodeStatement};
 use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp};
+use crate::protocol::why::Why;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The kernel never hands out a mutable reference to it, so the public fields can only be read.
@@ -40,8 +41,8 @@ pub struct Subject<P> {
     pub state: State,
     /// When the subject entered `state`.
     pub since: Timestamp,
-    /// Why the subject entered `state`, as a label from a fixed set.
-    pub reason: &'static str,
+    /// Why the subject entered `state`.
+    pub reason: Why,
     /// Set from a step's INTENT until its end is on disk. Meanwhile, no proposer can change the state or the episode.
     pub(super) under_way: Option<StepKind>,
 

@@ -9,6 +9,7 @@ use crate::protocol::kernel::{Ending, NextRound, StepEnd, StepKind};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::statement::{ActionKind, Outcome};
 use crate::protocol::types::SubjectName;
+use crate::protocol::why::Why;
 
 impl<C: StatementCodec> Warden<C> {
     /// If the kernel refuses, the subject stays certified until its deadline.
@@ -111,9 +112,9 @@ impl<C: StatementCodec> Warden<C> {
 
         if self.kernel.hold_on(name).is_some() {
             self.new_episode(name);
-            self.enter(name, State::Healthy, "hold");
+            self.enter(name, State::Healthy, Why::Hold);
         } else {
-            self.enter(name, State::Settling { attempt, class, until }, "acted");
+            self.enter(name, State::Settling { attempt, class, until }, Why::Acted);
         }
     }
 
@@ -138,7 +139,7 @@ impl<C: StatementCodec> Warden<C> {
         plan.would_have_acted(run, class);
         plan.acted = true;
         plan.accused = None;
-        self.enter(name, State::Suspect, "would_act");
+        self.enter(name, State::Suspect, Why::WouldAct);
     }
 
     /// Observe mode: reports that no step applies to the fault. The saved budget and ladder position do not change, so
@@ -150,6 +151,6 @@ impl<C: StatementCodec> Warden<C> {
             self.plan_mut(name).would_have_acted(run, class);
         }
         self.report_refusal(name, Refusal::Ladder);
-        self.enter(name, State::Suspect, "ladder_spent");
+        self.enter(name, State::Suspect, Why::LadderSpent);
     }
 }

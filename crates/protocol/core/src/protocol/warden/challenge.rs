@@ -20,6 +20,7 @@ use crate::protocol::evidence::{Evidence, FaultClass, UnitReading};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::rejection::Rejection;
 use crate::protocol::types::{Nonce, SubjectName};
+use crate::protocol::why::Why;
 use std::time::Duration;
 
 /// Page after this many consecutive challenges that the process had no chance to answer.
@@ -67,7 +68,7 @@ impl<C: StatementCodec> Warden<C> {
             self.kernel.send_challenge(pid, nonce);
         }
         let challenged = Challenged { class, nonce, pid, deadline, detection, cpu_before: None, silent: false };
-        self.enter(name, State::Challenged(challenged), "challenged");
+        self.enter(name, State::Challenged(challenged), Why::Challenged);
     }
 
     /// Restarts the challenge's time limit and takes a new CPU baseline once the challenge is actually sent. The warden
@@ -112,7 +113,7 @@ impl<C: StatementCodec> Warden<C> {
 
         self.note_obstacle(&name, None);
         self.report_refusal(&name, Refusal::ChallengeAnswered);
-        self.enter(&name, State::Healthy, "challenge_answered");
+        self.enter(&name, State::Healthy, Why::ChallengeAnswered);
     }
 
     /// Delays the next challenge after an inconclusive challenge.
@@ -146,7 +147,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn excuse_silence(&mut self, nonce: Nonce) {
         let Some(name) = self.silent_process(nonce).map(|(name, _)| name.clone()) else { return };
         self.note_obstacle(&name, Some(Obstacle::ConnectionRefused));
-        self.dismiss_challenge(&name, Refusal::ConnectionRefused);
+        self.dismiss_challenge(&name, Refusal::ConnectionRefused, Why::ConnectionRefused);
     }
 
     /// Handles a CPU reading. A reading from before the challenge is stored as the baseline. A reading from after the
@@ -165,7 +166,7 @@ impl<C: StatementCodec> Warden<C> {
         let detection = challenged.detection;
         let Some((before, after)) = challenged.cpu_before.zip(reading) else {
             self.note_obstacle(&name, Some(Obstacle::CpuTimeUnknown));
-            return self.dismiss_challenge(&name, Refusal::CpuTimeUnknown);
+            return self.dismiss_challenge(&name, Refusal::CpuTimeUnknown, Why::CpuTimeUnknown);
         };
 
         match after.kept_since(before, time) {
@@ -183,18 +184,18 @@ impl<C: StatementCodec> Warden<C> {
                 if plan.kept >= MAX_STARVED_CHALLENGES {
                     self.note_obstacle(&name, Some(Obstacle::KeptFromAnswering(kept)));
                 }
-                self.dismiss_challenge(&name, kept.into());
+                self.dismiss_challenge(&name, kept.into(), kept.into());
             }
         }
     }
 
     /// Ends an inconclusive challenge: discards the votes and delays the next challenge.
-    fn dismiss_challenge(&mut self, name: &SubjectName, reason: Refusal) {
-        self.report_refusal(name, reason);
+    fn dismiss_challenge(&mut self, name: &SubjectName, refusal: Refusal, reason: Why) {
+        self.report_refusal(name, refusal);
         self.kernel.new_round(name);
         self.delay_next_challenge(name, self.policy.timing.hang.patience);
         self.plan_mut(name).accused = None;
-        self.enter(name, State::Suspect, reason.as_str());
+        self.enter(name, State::Suspect, reason);
     }
 
     pub(super) fn challenged_move(
@@ -205,22 +206,22 @@ impl<C: StatementCodec> Warden<C> {
     ) -> Option<Move> {
         let Challenged { class, nonce, deadline, detection, silent, pid, .. } = challenged;
         if !Self::may_be_unwell(subject, reading) || subject.main_pid() != *pid {
-            return Some(Move::To(State::Suspect, "unit_changed"));
+            return Some(Move::To(State::Suspect, Why::UnitChanged));
         }
         if self.is_frozen(subject) {
-            return Some(Move::To(State::Suspect, "frozen"));
+            return Some(Move::To(State::Suspect, Why::Frozen));
         }
 
         let tally = self.kernel.tally(subject, *class);
         if !tally.is_quorum(self.kernel.roster()) {
-            return Some(Move::To(State::Suspect, "votes_gone"));
+            return Some(Move::To(State::Suspect, Why::VotesGone));
         }
 
         if *class == FaultClass::Broken {
             if self.is_confirmed_by_voters(&tally, *nonce) {
                 return Some(Move::Certify(*class, Some(*nonce), *detection));
             }
-            return (self.now() >= *deadline).then_some(Move::To(State::Suspect, "not_observed_again"));
+            return (self.now() >= *deadline).then_some(Move::To(State::Suspect, Why::NotObservedAgain));
         }
 
         match (self.now() >= *deadline, silent) {
@@ -228,10 +229,10 @@ impl<C: StatementCodec> Warden<C> {
             // The warden itself is running late, so an answer may have arrived in time and still be unread. Ignore the
             // timeout.
             (true, false) if self.now().saturating_since(*deadline) > self.policy.timing.hang.challenge / 2 => {
-                Some(Move::To(State::Suspect, "warden_late"))
+                Some(Move::To(State::Suspect, Why::WardenLate))
             }
             (true, false) => Some(Move::ChallengeTimedOut),
-            (true, true) => Some(Move::To(State::Suspect, "cpu_time_unknown")),
+            (true, true) => Some(Move::To(State::Suspect, Why::CpuTimeUnknown)),
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::protocol::meaning::Meaning;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::types::{Incarnation, Rung, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
+use crate::protocol::why::Why;
 use std::time::Duration;
 
 const RECOVERY: Duration = Duration::from_secs(10);
@@ -176,7 +177,7 @@ impl<C: StatementCodec> Warden<C> {
         let is_due = subject.needs_new_ladder() || subject.state == State::Held(HeldBy::Budget);
         self.plan_mut(name).retries = None;
         if is_due {
-            self.end_judgement(name, "well_again");
+            self.end_judgement(name, Why::WellAgain);
         }
     }
 }

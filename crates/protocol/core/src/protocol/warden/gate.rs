@@ -18,6 +18,7 @@ use crate::protocol::evidence::{FaultClass, UnitReading};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::statement::{Codec, Receipt, ReceiptKind};
 use crate::protocol::types::{EpisodeId, SubjectName, Timestamp};
+use crate::protocol::why::Why;
 use std::time::Duration;
 
 /// How long a permission to restart k3s ([`Grant`]) stays valid at most. The time counts from just before the fleet
@@ -26,8 +27,6 @@ pub const GRANT_LIFE: Duration = Duration::from_secs(5);
 /// `zeta-bft fleet override` lets a k3s repair run without a fleet slot. The repair still needs fresh votes, and the
 /// override expires after this long.
 const OVERRIDE_TTL: Duration = Duration::from_secs(600);
-/// The reason shown in the status while k3s waits for the fleet's permission to restart (a slot).
-pub const WAITS_FOR_SLOT: &str = "fleet_slot";
 
 /// The fleet process's permission for one k3s restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -207,7 +206,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether the subject's repair has passed every other check and is waiting for a fleet slot.
     pub(super) fn awaits_slot(&self, subject: &Subject) -> bool {
-        (self.gate.is_some() && matches!(subject.state, State::Certified(_)) && subject.reason == WAITS_FOR_SLOT)
+        (self.gate.is_some() && matches!(subject.state, State::Certified(_)) && subject.reason == Why::FleetSlot)
             || self.runbooks.wants_slot.as_ref() == Some(&subject.name)
     }
 
@@ -224,7 +223,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Returns the transition that marks the subject as waiting for this node's turn to restart k3s (a fleet slot), or
     /// `None` if it is already waiting.
     pub(super) fn gated_move(&self, subject: &Subject) -> Option<Move> {
-        (!self.awaits_slot(subject)).then(|| Move::To(subject.state.clone(), WAITS_FOR_SLOT))
+        (!self.awaits_slot(subject)).then(|| Move::To(subject.state.clone(), Why::FleetSlot))
     }
 
     /// Keeps a confirmed k3s fault from expiring while this node waits for its turn to restart (a fleet slot). An

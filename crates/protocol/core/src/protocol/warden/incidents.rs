@@ -18,6 +18,7 @@ use crate::protocol::policy::SubjectKind;
 use crate::protocol::statement::{Codec, Receipt, ReceiptKind, Vote};
 use crate::protocol::types::{SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
+use crate::protocol::why::Why;
 use std::time::Duration;
 
 /// A run that ends sooner does not show that the repair before it helped.
@@ -214,7 +215,7 @@ impl<C: StatementCodec> Warden<C> {
 
         match subject.state {
             State::Settling { .. } if repairs.has_moved_on() => {
-                Some(Move::EndJudgement(if has_credit { "recovered" } else { "recovered_later" }))
+                Some(Move::EndJudgement(if has_credit { Why::Recovered } else { Why::RecoveredLater }))
             }
             State::Healthy
             | State::Suspect
@@ -250,7 +251,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Ends the judgement of a repair from which the subject has recovered. As after any recovery, a ladder that was
     /// used up starts over.
-    pub(super) fn end_judgement(&mut self, name: &SubjectName, reason: &'static str) {
+    pub(super) fn end_judgement(&mut self, name: &SubjectName, reason: Why) {
         if self.subject(name).needs_new_ladder() {
             self.kernel.restart_ladder(name);
         }
@@ -262,6 +263,6 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn renew_steps(&mut self, name: &SubjectName) {
         self.plan_mut(name).incidents.repairs.aftermath = Aftermath::Settled;
         self.kernel.restart_ladder(name);
-        self.end_judgement(name, "new_incident");
+        self.end_judgement(name, Why::NewIncident);
     }
 }

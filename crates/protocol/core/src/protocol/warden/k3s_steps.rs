@@ -15,6 +15,7 @@ use crate::protocol::evidence::{Attestation, FaultClass, Reason, Remedy};
 use crate::protocol::meaning::Meaning;
 use crate::protocol::policy::{Action, Mode, SubjectKind};
 use crate::protocol::types::{Rung, SubjectName};
+use crate::protocol::why::Why;
 
 impl Subject {
     fn datastore_copies(&self) -> impl Iterator<Item = Rung> {
@@ -47,7 +48,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Asks for votes on the copy, although the ladder or the budget is spent.
     pub(super) fn late_copy_move(&self, subject: &Subject) -> Option<Move> {
-        self.due_datastore_copy(subject).map(|step| Move::Rung(step.0 as usize, "datastore_damaged"))
+        self.due_datastore_copy(subject).map(|step| Move::Rung(step.0 as usize, Why::DatastoreDamaged))
     }
 
     pub(super) fn note_release(&mut self, name: &SubjectName) {

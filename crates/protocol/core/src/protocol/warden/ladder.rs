@@ -9,9 +9,10 @@ use crate::protocol::evidence::FaultClass;
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::types::{Rung, SubjectName};
 use crate::protocol::view::HeldBy;
+use crate::protocol::why::Why;
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn advance_ladder(&mut self, name: &SubjectName, reason: &'static str) {
+    pub(super) fn advance_ladder(&mut self, name: &SubjectName, reason: Why) {
         let subject = self.subject(name);
         if subject.is_retrying() {
             return self.end_retry(name, reason);
@@ -30,7 +31,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Starts a new round at repair step `rung`. If `rung` is past the last step, repairs of the subject are paused.
-    pub(super) fn go_to_step(&mut self, name: &SubjectName, rung: usize, reason: &'static str) {
+    pub(super) fn go_to_step(&mut self, name: &SubjectName, rung: usize, reason: Why) {
         self.kernel.new_round(name);
         let is_exhausted = rung >= self.subject(name).policy.ladder.len();
         if is_exhausted && self.policy.mode == Mode::Observe {
@@ -54,7 +55,7 @@ impl<C: StatementCodec> Warden<C> {
         if next < subject.policy.ladder.len() {
             self.note_page_step(name);
         }
-        self.go_to_step(name, next, "called_human");
+        self.go_to_step(name, next, Why::CalledHuman);
     }
 
     /// Ends the episode, because the fault is gone after a repair. The reason says whether the repair has earned the
@@ -64,9 +65,9 @@ impl<C: StatementCodec> Warden<C> {
         let was_broken = subject.state.class() == Some(FaultClass::Broken);
         let works = self.quorum_reports_working(subject);
         let reason = match subject.plan.has_lost_credit {
-            _ if was_broken && !works => "blocked",
-            true => "recovered_later",
-            false => "recovered",
+            _ if was_broken && !works => Why::Blocked,
+            true => Why::RecoveredLater,
+            false => Why::Recovered,
         };
 
         // After a BROKEN fault, reset the ladder only if a quorum reports that the subject does its work again. A
@@ -82,7 +83,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn end_unconfirmed(&mut self, name: &SubjectName) {
         self.kernel.record_unconfirmed(name);
         self.new_episode(name);
-        self.enter(name, State::Healthy, "unconfirmed");
+        self.enter(name, State::Healthy, Why::Unconfirmed);
     }
 
     /// Notes a confirmed fault. For a wrapper, BROKEN means that its ticks fail.

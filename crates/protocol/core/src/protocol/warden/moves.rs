@@ -54,15 +54,16 @@ use crate::protocol::kernel::{Cost, StepKind};
 use crate::protocol::policy::{Action, Consent, Mode, RungPolicy, SubjectKind};
 use crate::protocol::types::{Incarnation, Nonce, Rung, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
+use crate::protocol::why::Why;
 use std::time::Duration;
 
 /// A transition, chosen by [`Warden::next_move`] and applied by [`Warden::apply_move`].
 #[derive(Debug)]
 pub(super) enum Move {
     /// Enters a state and keeps the votes.
-    To(State, &'static str),
+    To(State, Why),
     /// Enters a state in a new round, which discards the votes.
-    NewRound(State, &'static str),
+    NewRound(State, Why),
     /// Returns to Healthy, because no DOWN verdict or vote remains.
     ClearSuspicion,
     /// Re-checks the fault before a repair. For HANG the process itself must answer; for BROKEN the voters must observe
@@ -83,11 +84,11 @@ pub(super) enum Move {
     /// The kernel has to handle a step that has missed its deadline, or that an earlier warden began.
     FollowStep,
     /// The repair did not help; go to the next step.
-    NextStep(&'static str),
+    NextStep(Why),
     /// Jumps to the repair step that suits the fault. An index past the last step means that no step is suitable.
-    Rung(usize, &'static str),
+    Rung(usize, Why),
     /// Runs this repair step out of order, in a new round. The saved position in the ladder does not change.
-    Detour(Rung, &'static str),
+    Detour(Rung, Why),
     /// The current step cannot change anything; go to the next one.
     Skip,
     /// Asks for votes on this restart step, although the ladder or the budget is spent.
@@ -97,7 +98,7 @@ pub(super) enum Move {
     /// The repair helped: the episode ends.
     Recover,
     /// The subject has recovered since its repair, and now has a different fault: the episode ends.
-    EndJudgement(&'static str),
+    EndJudgement(Why),
     /// Makes the steps that an earlier incident has used available again.
     RenewSteps,
     /// The subject hung before a tick showed whether the repair helped. Handle the hang first.
@@ -124,7 +125,7 @@ impl<C: StatementCodec> Warden<C> {
             State::Healthy | State::Operator(_) if subject.is_retrying() => Some(Move::EndRetry),
             State::Suspect if subject.is_retrying() && !self.quorum_wants_retry(subject) => Some(Move::EndRetry),
             State::Healthy | State::Held(_) if self.awaits_runbook(subject) => None,
-            State::Suspect if self.awaits_runbook(subject) => Some(Move::NewRound(State::Healthy, "runbook")),
+            State::Suspect if self.awaits_runbook(subject) => Some(Move::NewRound(State::Healthy, Why::Runbook)),
             State::Healthy => self.healthy_move(subject),
             State::Suspect => self.suspect_move(subject, reading),
             State::Challenged(challenged) => self.challenged_move(subject, challenged, reading),
@@ -146,14 +147,14 @@ impl<C: StatementCodec> Warden<C> {
     fn yield_to_operator(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
         if subject.state.is_open() || matches!(subject.state, State::Settling { .. } | State::Unconfirmed { .. }) {
             if let Some(UnitReading::Operator(reason)) = reading {
-                return Some(Move::NewRound(State::Operator(subject.episode.incarnation), reason.as_str()));
+                return Some(Move::NewRound(State::Operator(subject.episode.incarnation), Why::left_alone(reason)));
             }
             if self.kernel.hold_on(&subject.name).is_some() && subject.state != State::Healthy {
-                return Some(Move::NewRound(State::Healthy, "hold"));
+                return Some(Move::NewRound(State::Healthy, Why::Hold));
             }
         }
         if subject.state.is_open() && subject.state != State::Healthy && self.is_held_back(subject) {
-            return Some(Move::NewRound(State::Healthy, "restrained"));
+            return Some(Move::NewRound(State::Healthy, Why::Restrained));
         }
         None
     }
@@ -165,7 +166,7 @@ impl<C: StatementCodec> Warden<C> {
     fn healthy_move(&self, subject: &Subject) -> Option<Move> {
         let held = self.kernel.hold_on(&subject.name).is_some();
         (!held && self.is_accused(subject) && !self.is_held_back(subject))
-            .then_some(Move::To(State::Suspect, "accused"))
+            .then_some(Move::To(State::Suspect, Why::Accused))
     }
 
     fn suspect_move(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
@@ -208,13 +209,13 @@ impl<C: StatementCodec> Warden<C> {
             return None;
         }
         if !fault_persists || !agreed {
-            return Some(Move::To(State::Suspect, "votes_gone"));
+            return Some(Move::To(State::Suspect, Why::VotesGone));
         }
         if class != FaultClass::Crash && self.is_frozen(subject) {
-            return Some(Move::To(State::Suspect, "frozen"));
+            return Some(Move::To(State::Suspect, Why::Frozen));
         }
         if self.now() >= certified.deadline {
-            return Some(Move::NewRound(State::Suspect, "waited_too_long"));
+            return Some(Move::NewRound(State::Suspect, Why::WaitedTooLong));
         }
 
         if subject.is_retrying() {
@@ -230,10 +231,10 @@ impl<C: StatementCodec> Warden<C> {
         // `None`, and the warden waits for more votes until `certified.deadline`.
         let wanted = self.wanted_step(subject, &tally)?;
         if wanted != subject.episode.rung.0 as usize {
-            return Some(Move::Rung(wanted, "another_rung_answers"));
+            return Some(Move::Rung(wanted, Why::AnotherRungAnswers));
         }
         let Some(rung) = subject.policy.ladder.get(wanted) else {
-            return Some(Move::NextStep("ladder_spent"));
+            return Some(Move::NextStep(Why::LadderSpent));
         };
 
         let cooled_down = self.kernel.cool_down_left(subject).is_zero();
@@ -241,10 +242,10 @@ impl<C: StatementCodec> Warden<C> {
             return cooled_down.then_some(Move::WouldAct);
         }
         if class == FaultClass::Broken && subject.plan.unjudged == Some(subject.episode.rung) {
-            return Some(Move::NextStep("not_helped"));
+            return Some(Move::NextStep(Why::NotHelped));
         }
         if class == FaultClass::Broken && self.has_step_failed(subject) {
-            return Some(Move::NextStep("not_helped"));
+            return Some(Move::NextStep(Why::NotHelped));
         }
         if self.is_futile(subject, subject.episode.rung, &tally) {
             return Some(Move::Skip);
@@ -258,7 +259,7 @@ impl<C: StatementCodec> Warden<C> {
 
         if rung.consent == Consent::QuorumAndOperator && !self.kernel.is_approved(subject, class) {
             let until = self.now() + self.policy.timing.approval;
-            return Some(Move::To(State::AwaitingApproval { class, until }, "needs_approval"));
+            return Some(Move::To(State::AwaitingApproval { class, until }, Why::NeedsApproval));
         }
         if let Err(spent) = self.kernel.can_pay(subject, Cost::of_step(subject, subject.episode.rung, StepKind::Ladder))
         {
@@ -290,9 +291,9 @@ impl<C: StatementCodec> Warden<C> {
         let is_down =
             matches!(reading, Some(UnitReading::Crashed(_))) || self.kernel.quorum_reports_down(subject, class);
         if !is_down && self.quorum_reports_up(subject, class) {
-            Some(Move::NewRound(State::Healthy, "recovered"))
+            Some(Move::NewRound(State::Healthy, Why::Recovered))
         } else {
-            (self.now() >= until).then_some(Move::NewRound(State::Suspect, "approval_expired"))
+            (self.now() >= until).then_some(Move::NewRound(State::Suspect, Why::ApprovalExpired))
         }
     }
 
@@ -308,7 +309,7 @@ impl<C: StatementCodec> Warden<C> {
         let due = self.now() >= until;
         if matches!(reading, Some(UnitReading::Crashed(_))) {
             let may_be_unrelated = !due && self.awaits_new_fault(subject);
-            return (!may_be_unrelated).then_some(Move::NextStep("crashed_while_settling"));
+            return (!may_be_unrelated).then_some(Move::NextStep(Why::CrashedWhileSettling));
         }
 
         // A BROKEN persona's repair can be judged as soon as a tick ends. Other repairs first get their
@@ -327,7 +328,7 @@ impl<C: StatementCodec> Warden<C> {
             Some(Move::DeferJudgement)
         } else if can_judge && self.quorum_reports_not_helped(subject, class, subject.since + self.kernel.verdict_ttl())
         {
-            Some(Move::NextStep("not_helped"))
+            Some(Move::NextStep(Why::NotHelped))
         } else {
             due.then(|| {
                 let state = State::Unconfirmed {
@@ -336,7 +337,7 @@ impl<C: StatementCodec> Warden<C> {
                     until: self.now() + self.policy.timing.unconfirmed_max,
                     incarnation: subject.episode.incarnation,
                 };
-                Move::To(state, "no_quorum_of_verdicts")
+                Move::To(state, Why::NoQuorumOfVerdicts)
             })
         }
     }
@@ -351,19 +352,19 @@ impl<C: StatementCodec> Warden<C> {
         reading: Option<UnitReading>,
     ) -> Option<Move> {
         if matches!(reading, Some(UnitReading::Crashed(_))) {
-            Some(Move::NextStep("crashed_while_settling"))
+            Some(Move::NextStep(Why::CrashedWhileSettling))
         } else if self.quorum_reports_up(subject, class) {
             Some(Move::Recover)
         } else if self.is_hung_instead(subject, class) {
             Some(Move::DeferJudgement)
         } else if self.quorum_reports_not_helped(subject, class, Timestamp::ZERO) {
-            Some(Move::NextStep("not_helped"))
+            Some(Move::NextStep(Why::NotHelped))
         } else if self.now() < until || reading.is_none() {
             None
         } else if reading == Some(UnitReading::Running) && subject.episode.incarnation == incarnation {
             Some(Move::Unconfirmed)
         } else {
-            Some(Move::NextStep("not_active"))
+            Some(Move::NextStep(Why::NotActive))
         }
     }
 
@@ -374,10 +375,10 @@ impl<C: StatementCodec> Warden<C> {
 
         match held_by {
             HeldBy::Budget if self.budget_allows(subject).is_ok() => {
-                Some(Move::NewRound(State::Healthy, "budget_refilled"))
+                Some(Move::NewRound(State::Healthy, Why::BudgetRefilled))
             }
             HeldBy::Budget => self.retry_move(subject),
-            _ if !subject.is_ladder_spent() => Some(Move::NewRound(State::Healthy, "well_again")),
+            _ if !subject.is_ladder_spent() => Some(Move::NewRound(State::Healthy, Why::WellAgain)),
             _ => self.late_rollback_move(subject).or_else(|| self.retry_move(subject)),
         }
     }
@@ -385,13 +386,13 @@ impl<C: StatementCodec> Warden<C> {
     /// Resumes guarding a unit that was left alone, once it has started again or needs a repair after all.
     fn stopped_move(&self, subject: &Subject, stopped: Incarnation, reading: Option<UnitReading>) -> Option<Move> {
         if subject.episode.incarnation == stopped && self.has_become_a_crash(subject) {
-            return Some(Move::NewRound(State::Healthy, "not_stopped"));
+            return Some(Move::NewRound(State::Healthy, Why::NotStopped));
         }
 
         let restarted = subject.episode.incarnation != stopped;
         let running = matches!(reading, Some(UnitReading::Running));
         let stopped_or_unknown = matches!(reading, Some(UnitReading::Operator(_)) | None);
-        (running || (restarted && !stopped_or_unknown)).then_some(Move::NewRound(State::Healthy, "started_again"))
+        (running || (restarted && !stopped_or_unknown)).then_some(Move::NewRound(State::Healthy, Why::StartedAgain))
     }
 
     /// Applies the transition that [`Self::next_move`] picked.
@@ -419,7 +420,7 @@ impl<C: StatementCodec> Warden<C> {
                 if self.subject(name).plan.acted {
                     self.new_episode(name);
                 }
-                self.enter(name, State::Healthy, "quiet");
+                self.enter(name, State::Healthy, Why::Quiet);
             }
             Move::Challenge(class, detection) => self.challenge(name, class, detection),
             Move::ChallengeTimedOut => self.challenge_timed_out(name),
@@ -429,7 +430,7 @@ impl<C: StatementCodec> Warden<C> {
             Move::Page => self.pass_page_step(name),
             Move::OutOfBudget(spent) => {
                 self.report_refusal(name, spent.into());
-                self.enter(name, State::Held(HeldBy::Budget), spent.as_str());
+                self.enter(name, State::Held(HeldBy::Budget), spent.into());
             }
             Move::FollowStep => {
                 let end = self.kernel.follow_step(name);
@@ -438,16 +439,16 @@ impl<C: StatementCodec> Warden<C> {
             Move::NextStep(reason) => self.advance_ladder(name, reason),
             Move::Rung(rung, reason) => self.go_to_step(name, rung, reason),
             Move::Detour(rung, reason) => self.detour(name, rung, reason),
-            Move::Skip => self.advance_ladder(name, "futile_step"),
+            Move::Skip => self.advance_ladder(name, Why::FutileStep),
             Move::Retry(step) => self.start_retry(name, step),
-            Move::EndRetry => self.end_retry(name, "retry_ended"),
+            Move::EndRetry => self.end_retry(name, Why::RetryEnded),
             Move::Recover => self.recover(name),
             Move::EndJudgement(reason) => self.end_judgement(name, reason),
             Move::RenewSteps => self.renew_steps(name),
             Move::DeferJudgement => {
                 self.plan_mut(name).unjudged = Some(self.subject(name).episode.rung);
                 self.kernel.new_round(name);
-                self.enter(name, State::Suspect, "silent_while_settling");
+                self.enter(name, State::Suspect, Why::SilentWhileSettling);
             }
             Move::Unconfirmed => self.end_unconfirmed(name),
         }

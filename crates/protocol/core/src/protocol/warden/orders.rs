@@ -12,6 +12,7 @@ use crate::protocol::kernel::{Applied, Release, SAME_FAULT_WINDOW};
 use crate::protocol::record::OperatorOrder;
 use crate::protocol::types::{EpisodeId, SubjectName};
 use crate::protocol::view::HeldBy;
+use crate::protocol::why::Why;
 
 /// Maximum length of `--reason` in bytes. The limit exists because the reason is written to the journal.
 const MAX_REASON: usize = 1024;
@@ -71,7 +72,7 @@ impl<C: StatementCodec> Warden<C> {
             Applied::Approved(episode, None) => self.not_waiting_error(*episode),
             Applied::Approved(episode, Some(name)) => {
                 self.note_order(name);
-                self.enter(name, State::Suspect, "approved");
+                self.enter(name, State::Suspect, Why::Approved);
                 format!("episode {episode} of {name} is approved; the repair starts when a quorum votes for it again")
             }
             Applied::Readmitted(persona) => format!(
@@ -128,7 +129,7 @@ impl<C: StatementCodec> Warden<C> {
         if !self.subject(name).state.is_committed() {
             self.plan_mut(name).retries = None;
             self.new_episode(name);
-            self.enter(name, State::Healthy, "released");
+            self.enter(name, State::Healthy, Why::Released);
         }
     }
 

@@ -18,6 +18,7 @@ use crate::protocol::runbook::fault_in;
 use crate::protocol::statement::ActionKind;
 use crate::protocol::types::{Rung, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
+use crate::protocol::why::Why;
 use std::time::Duration;
 
 const FIRST_INTERVAL: Duration = Duration::from_secs(60);
@@ -203,7 +204,7 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(retries) = &mut self.plan_mut(name).retries {
             retries.is_under_way = true;
         }
-        self.detour(name, step, "retry");
+        self.detour(name, step, Why::Retry);
     }
 
     /// Lengthens the interval, if the repair that has just run was a retry.
@@ -215,7 +216,7 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    pub(super) fn end_retry(&mut self, name: &SubjectName, reason: &'static str) {
+    pub(super) fn end_retry(&mut self, name: &SubjectName, reason: Why) {
         let state = self.paused_by(self.subject(name)).map_or(State::Healthy, State::Held);
         let earliest = self.now() + POSTPONEMENT;
         if let Some(retries) = &mut self.plan_mut(name).retries {

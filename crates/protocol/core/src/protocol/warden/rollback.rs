@@ -17,6 +17,7 @@ use crate::protocol::markers::CliReport as _;
 use crate::protocol::policy::Mode;
 use crate::protocol::statement::Outcome;
 use crate::protocol::types::{Rung, SubjectName};
+use crate::protocol::why::Why;
 
 impl Subject {
     /// Whether the current repair step is a rollback that runs out of ladder order.
@@ -43,10 +44,10 @@ impl<C: StatementCodec> Warden<C> {
         let blaming = self.kernel.count_votes(tally, |vote| vote.attestation.blames_update());
         let may_run = self.may_roll_back(subject);
         if subject.is_on_detour() {
-            (blaming.voted == 0 || !may_run).then_some(Move::Detour(subject.ledger.rung, "ladder_continues"))
+            (blaming.voted == 0 || !may_run).then_some(Move::Detour(subject.ledger.rung, Why::LadderContinues))
         } else {
             let is_due = blaming.is_quorum() && subject.episode.rung != step && may_run;
-            is_due.then_some(Move::Detour(step, "rollback_first"))
+            is_due.then_some(Move::Detour(step, Why::RollbackFirst))
         }
     }
 
@@ -59,7 +60,7 @@ impl<C: StatementCodec> Warden<C> {
                 .kernel
                 .quorum_reports(subject, |verdict| verdict.blames_update() && verdict.repairable_fault().is_some())
             && !self.kernel.is_with_operator(subject);
-        is_due.then_some(Move::Detour(step, "rollback_first"))
+        is_due.then_some(Move::Detour(step, Why::RollbackFirst))
     }
 
     fn may_roll_back(&self, subject: &Subject) -> bool {
@@ -70,7 +71,7 @@ impl<C: StatementCodec> Warden<C> {
         self.plan_mut(name).was_rolled_back = matches!(outcome, Outcome::Ok | Outcome::Inferred | Outcome::Unconfirmed);
     }
 
-    pub(super) fn detour(&mut self, name: &SubjectName, step: Rung, reason: &'static str) {
+    pub(super) fn detour(&mut self, name: &SubjectName, step: Rung, reason: Why) {
         self.kernel.new_round(name);
         self.kernel.ask_for_step(name, step);
         self.plan_mut(name).unjudged = None;

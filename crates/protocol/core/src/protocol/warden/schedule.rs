@@ -17,6 +17,7 @@ use crate::protocol::episode::Certified;
 use crate::protocol::evidence::{Attestation, Evidence, FaultClass, Reason};
 use crate::protocol::types::{Nonce, SubjectName, Timestamp, VendorId};
 use crate::protocol::view::HeldBy;
+use crate::protocol::why::Why;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -100,7 +101,7 @@ impl<C: StatementCodec> Warden<C> {
             detection,
             deadline: self.now() + self.policy.timing.act_timeout + cool_down,
         };
-        self.enter(name, State::Certified(certified), "quorum");
+        self.enter(name, State::Certified(certified), Why::Quorum);
     }
 
     /// Whether HANG and BROKEN reports on this subject are ignored now, because the host or the reporting agents may be

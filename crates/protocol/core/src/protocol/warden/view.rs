@@ -10,6 +10,7 @@ use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::statement::StateName;
 use crate::protocol::types::{PersonaId, SubjectName, Timestamp, VendorId};
 use crate::protocol::view::{HeldBy, HoldStatus, PersonaStatus, SubjectStatus, WardenView};
+use crate::protocol::why::Why;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl<C: StatementCodec> Warden<C> {
@@ -114,6 +115,25 @@ impl<C: StatementCodec> Warden<C> {
         self.subjects().filter_map(|subject| Some((subject.name.clone(), self.budget_allows(subject).err()?)))
     }
 
+    /// The reason for [`Self::state_name`].
+    fn shown_reason(&self, subject: &Subject) -> Why {
+        match self.held_by(subject) {
+            Some(HeldBy::Operator) => Why::Hold,
+            Some(HeldBy::Journal) => Why::Journal,
+            None if self.kernel.runbooks().state_of(&subject.name, &subject.state).is_some() => Why::Runbook,
+            Some(_) if self.kernel.reading(subject) == Some(UnitReading::Operator(Reason::Stopped)) => Why::Stopped,
+            Some(_) if matches!(subject.state, State::Held(_)) => {
+                self.limit_in_the_way(subject).map_or(subject.reason, Why::from)
+            }
+            // Why a unit is left alone can change, as when the unit that it was stopped with runs again.
+            None if matches!(subject.state, State::Operator(_)) => match self.kernel.reading(subject) {
+                Some(UnitReading::Operator(reason)) => Why::left_alone(reason),
+                _ => subject.reason,
+            },
+            Some(HeldBy::Ladder | HeldBy::Budget) | None => subject.reason,
+        }
+    }
+
     fn subject_status(&self, subject: &Subject, live: &BTreeSet<VendorId>) -> SubjectStatus {
         let voters = self.kernel.voters_on(subject).count(live);
         let margin =
@@ -128,23 +148,7 @@ impl<C: StatementCodec> Warden<C> {
             subject: subject.name.clone(),
             state: self.state_name(subject),
             held_by: self.held_by(subject),
-            reason: match self.held_by(subject) {
-                Some(HeldBy::Operator) => "hold",
-                Some(HeldBy::Journal) => "journal",
-                None if self.kernel.runbooks().state_of(&subject.name, &subject.state).is_some() => "runbook",
-                Some(_) if self.kernel.reading(subject) == Some(UnitReading::Operator(Reason::Stopped)) => {
-                    Reason::Stopped.as_str()
-                }
-                Some(_) if matches!(subject.state, State::Held(_)) => {
-                    self.limit_in_the_way(subject).map_or(subject.reason, |spent| spent.as_str())
-                }
-                // Why a unit is left alone can change, as when the unit that it was stopped with runs again.
-                None if matches!(subject.state, State::Operator(_)) => match self.kernel.reading(subject) {
-                    Some(UnitReading::Operator(reason)) => reason.as_str(),
-                    _ => subject.reason,
-                },
-                Some(HeldBy::Ladder | HeldBy::Budget) | None => subject.reason,
-            },
+            reason: self.shown_reason(subject).as_str(),
             episode: subject.episode.id,
             round: subject.episode.round,
             rung: subject.episode.rung,

@@ -11,6 +11,7 @@ use crate::protocol::runbook::entry::{Order, Phase, Transaction};
 use crate::protocol::runbook::verification::{Health, Verification};
 use crate::protocol::statement::Outcome;
 use crate::protocol::types::{Incarnation, SubjectName};
+use crate::protocol::why::Why;
 
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn propose_runbook(&mut self, name: &SubjectName, proposal: &Proposal) {
@@ -52,7 +53,7 @@ impl<C: StatementCodec> Warden<C> {
         }
         self.note_fault(name, class);
         if !matches!(self.subject(name).state, State::Held(_) | State::Operator(_)) {
-            self.enter(name, State::Healthy, "runbook");
+            self.enter(name, State::Healthy, Why::Runbook);
         }
     }
 

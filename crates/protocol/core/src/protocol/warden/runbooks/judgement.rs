@@ -26,6 +26,7 @@ use crate::protocol::runbook::entry::{Event, Phase, Transaction};
 use crate::protocol::runbook::verification::{Decision, Health, MAX_PAUSE, Sample};
 use crate::protocol::runbook::{ChosenBy, Runbook};
 use crate::protocol::statement::Outcome;
+use crate::protocol::why::Why;
 use std::time::Duration;
 
 impl<C: StatementCodec> Warden<C> {
@@ -243,7 +244,7 @@ impl<C: StatementCodec> Warden<C> {
                 let plan = self.plan_mut(subject);
                 plan.unjudged = None;
                 plan.retries = None;
-                self.enter(subject, State::Healthy, "runbook_helped");
+                self.enter(subject, State::Healthy, Why::RunbookHelped);
                 self.kernel.refund_ladder(subject);
             }
             self.new_episode(subject);

@@ -87,7 +87,7 @@ impl Bench {
     /// The reason with which each judgement of a repair ended.
     fn judgements(&self) -> Vec<&'static str> {
         let ends = self.events.iter().filter_map(|event| match event {
-            WardenEvent::StateChanged { from: StateName::Settling, reason, .. } => Some(*reason),
+            WardenEvent::StateChanged { from: StateName::Settling, reason, .. } => Some(reason.as_str()),
             _ => None,
         });
         ends.collect()

@@ -6,6 +6,7 @@ use crate::protocol::episode::{Certified, State};
 use crate::protocol::kernel::{Count, Denial, Proposal, StepKind};
 use crate::protocol::runbook::entry::Event;
 use crate::protocol::runbook::{ChosenBy, Runbook};
+use crate::protocol::why::Why;
 
 #[test]
 fn a_step_is_refused_on_one_vendors_vote() {
@@ -17,7 +18,7 @@ fn a_step_is_refused_on_one_vendors_vote() {
     let otto = subject("otto");
     let at = bench.now;
     let certified = Certified { class, at, order: 0, place: None, challenge: None, detection: S, deadline: at + S };
-    bench.warden.kernel.enter(&otto, State::Certified(certified), "test");
+    bench.warden.kernel.enter(&otto, State::Certified(certified), Why::Quorum);
 
     let answer = bench.warden.kernel.authorise_step(&otto, StepKind::Ladder);
     assert_eq!(answer, Err(Denial::NotEnoughVendors(Count { voted: 1, required: 2 })));

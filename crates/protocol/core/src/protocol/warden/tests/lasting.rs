@@ -467,7 +467,7 @@ fn a_restart_after_which_the_probe_still_failed_gets_no_credit_for_the_recovery(
         bench.pass_saying(failing, &[("tunnel", FaultClass::Broken)]);
         bench.pass(S);
         let judged = bench.events.iter().find_map(|event| match event {
-            WardenEvent::StateChanged { from: StateName::Settling, reason, .. } => Some(*reason),
+            WardenEvent::StateChanged { from: StateName::Settling, reason, .. } => Some(reason.as_str()),
             _ => None,
         });
         assert_eq!((bench.acts.len(), judged), (1, Some(reason)));

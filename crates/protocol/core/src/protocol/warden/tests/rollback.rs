@@ -4,6 +4,7 @@ use super::bench::*;
 use super::*;
 use crate::protocol::markers::{Cli, CliReport as _};
 use crate::protocol::policy::Mode;
+use crate::protocol::why::Why;
 
 const BOTH: [&str; 2] = ["lior", "vera"];
 
@@ -167,7 +168,7 @@ fn a_rollback_has_helped_only_if_a_tick_succeeds() {
         let mut bench = with_rollback(|_| {});
         vote_broken(&mut bench, &BOTH);
         a_tick_ends(&mut bench, class, reason);
-        let helped = |event: &WardenEvent| matches!(event, WardenEvent::StateChanged { reason: "recovered", .. });
+        let helped = |event: &WardenEvent| matches!(event, WardenEvent::StateChanged { reason: Why::Recovered, .. });
         assert_eq!((bench.state("otto"), bench.events.iter().any(helped)), (StateName::Healthy, class.is_none()));
     }
 }
