@@ -101,10 +101,14 @@ impl Results {
         self
     }
 
+    /// Whether the last step of `episode` helped.
+    pub fn finding(&self, episode: &str) -> Option<Finding> {
+        self.episodes.iter().find(|(known, _)| known == episode).map(|(_, finding)| *finding)
+    }
+
     /// The display text for the outcome of the last step of `episode`.
     pub fn outcome<'a>(&self, episode: &str, outcome: &'a OpenEnum<Outcome>) -> &'a str {
-        let finding = self.episodes.iter().find(|(known, _)| known == episode).map(|(_, finding)| *finding);
-        words(outcome, finding)
+        words(outcome, self.finding(episode))
     }
 
     /// The display text for the outcome of a subject's last repair.

@@ -8,6 +8,7 @@ use super::forecasts::Forecasts;
 use super::inspect_socket::Committee;
 use super::journal_thread::{Append, JournalThread};
 use super::mailbox::{Call, Facts, Inbox};
+use super::outages::Outages;
 use super::subscribers::Subscribers;
 use super::timeline::Timelines;
 use crate::metrics::WardenMetrics;
@@ -29,6 +30,7 @@ use zeta_bft_core::protocol::warden::{
     ActionPermit, Answer, Attempt, NotDone, ReplyTo, Warden, WardenEffect, WardenEvent, WardenInput,
 };
 use zeta_bft_core::wire::Proto;
+use zeta_bft_core::wire::v1::HistoryEntry;
 use zeta_bft_host::clock;
 use zeta_bft_host::service_manager::{notify, set_status};
 use zeta_bft_net::grpc::refusals::Refusals;
@@ -79,6 +81,7 @@ pub(super) struct Parts<B> {
     pub(super) refusals: Refusals,
     pub(super) tracker: Tracker,
     pub(super) forecasts: Forecasts,
+    pub(super) outages: Outages,
 }
 
 pub(super) struct Engine<B> {
@@ -199,16 +202,24 @@ impl<B: Backend> Engine<B> {
             if std::mem::take(&mut self.has_changed) || self.stepped_at.saturating_since(self.notified_at) >= REFRESH {
                 self.notified_at = clock::now();
                 inbox.news.send_replace(());
+                self.record_health();
             }
             if self.parts.bytes_until_compaction == 0 && self.is_idle() {
                 break Err(EngineError::JournalGrown);
             }
         };
 
+        self.parts.outages.close();
         if let Some(journal) = self.parts.journal.take() {
             journal.finish();
         }
         ended
+    }
+
+    /// Runs after every change, because an outage can be over before the next update of the status.
+    fn record_health(&mut self) {
+        let facts = self.core.facts_with(self.parts.forecasts.latest());
+        self.parts.outages.recorder.observe(self.stepped_ms, &facts);
     }
 
     /// Tells the core about a suspend, before it sees the time that has passed.
@@ -373,6 +384,7 @@ impl<B: Backend> Engine<B> {
                 if let Some(record) = runbook.filter(|record| record.event != Kind::Checkpoint) {
                     info!(subject = %record.receipt.subject, episode = %record.receipt.episode, "{}", record.headline());
                     self.timelines.on_runbook(&record);
+                    self.parts.outages.on_runbook(self.stepped_ms, &record);
                 }
             }
             _ => {}
@@ -416,7 +428,11 @@ impl<B: Backend> Engine<B> {
         self.parts.metrics.record(event);
         self.parts.tracker.on_event(event);
         let step = self.finished_step(event);
-        self.timelines.record(clock::unix_ms(), event, step.as_deref());
+        self.timelines.record(clock::unix_ms(), event, step.as_ref().map(|step| step.action.as_str()));
+        if let (WardenEvent::Repaired { outcome, .. }, Some(step)) = (event, &step) {
+            let recorder = &mut self.parts.outages.recorder;
+            recorder.add_repair(self.stepped_ms, &step.subject, &step.action, *outcome, Some(&step.episode));
+        }
         if matches!(event, WardenEvent::StateChanged { to: StateName::Acting, .. }) {
             self.episodes_due.get_or_insert(self.stepped_at + EPISODE_DELAY);
             self.subscribers.hold_back_episodes();
@@ -447,11 +463,11 @@ impl<B: Backend> Engine<B> {
         }
     }
 
-    /// The name of the step whose end `event` reports. The core appends that step's receipt just before the event.
-    fn finished_step(&self, event: &WardenEvent) -> Option<String> {
+    /// The step whose end `event` reports, under its name in text. The core appends that step's receipt just before the event.
+    fn finished_step(&self, event: &WardenEvent) -> Option<HistoryEntry> {
         let WardenEvent::Repaired { subject, .. } = event else { return None };
         let entry = inspect::receipts::newest_entry(&self.parts.receipts, subject)?;
-        Some(StepNames::new(&self.parts.committee.policy).name(&entry).to_owned())
+        Some(StepNames::new(&self.parts.committee.policy).for_text(entry))
     }
 
     fn spawn(&self, work: impl Future<Output = WardenInput> + Send + 'static) {
@@ -489,6 +505,8 @@ impl<B: Backend> Engine<B> {
                 return Some(WardenInput::Timer);
             }
             Call::Paged { topic, headline } => {
+                self.parts.outages.on_page(&topic);
+                self.record_health();
                 if let Some(subject) = topic.subject.and_then(|name| SubjectName::new(&name).ok()) {
                     self.timelines.add_page(&subject, clock::unix_ms(), &topic.cause, &headline);
                 }
@@ -526,6 +544,8 @@ impl<B: Backend> Engine<B> {
         let facts = self.parts.forecasts.fresh_facts(&self.core, &self.parts.committee.roster);
         let overview = self.overview(&facts);
         self.parts.metrics.set_overview(&overview);
+        self.parts.outages.recorder.judge_steps(|episode| overview.results.finding(episode));
+        self.parts.outages.write_if_due();
         set_status(|| inspect::wording::status_line(overview.word(), &overview.view, facts.journal.is_some()));
 
         let is_down = overview.problems.iter().any(|problem| problem.kind == inspect::problems::Kind::ExecutorDown);

@@ -30,6 +30,7 @@ pub mod mailbox;
 pub mod metrics;
 mod open_journal;
 pub mod operator_socket;
+mod outages;
 mod page_socket;
 mod paging;
 mod results;
@@ -170,6 +171,7 @@ pub async fn run<B: Backend>(
     let paging = pager::run(paging::settings(&settings), pager.clone(), link, page_events, ended(stop.subscribe()));
     let paging = tokio::spawn(paging);
 
+    let (outages, outage_writers) = outages::Outages::open(paths);
     let parts = Parts {
         committee,
         backend,
@@ -184,6 +186,7 @@ pub async fn run<B: Backend>(
         refusals: refusals_of(&agents),
         forecasts: forecasts::Forecasts::new(settings.paths.clone()),
         tracker,
+        outages,
     };
     let (core, initial_effects) = start_core(&settings, roster, key, open.recovered)?;
     info!(scrape = %scrape.addr, operator = %paths.operator_socket().display(), "warden listening");
@@ -199,7 +202,7 @@ pub async fn run<B: Backend>(
     let _ = stop.send(true);
     // Stop the servers concurrently, so that clients that stay connected delay the exit by only one second in total.
     tokio::join!(agents.stop(), operator.stop(), inspect.stop());
-    let _ = tokio::join!(scrape.task, paging);
+    let _ = tokio::join!(scrape.task, paging, outage_writers.flush());
     info!("warden stopped");
     ended
 }

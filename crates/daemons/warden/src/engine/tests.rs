@@ -98,6 +98,7 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
         returns,
         tracker: Tracker::new(zeta_bft_status::site::Site::default(), clock::now()),
         refusals: zeta_bft_net::grpc::refusals::Refusals::default(),
+        outages: Outages::new(Default::default()),
         forecasts: crate::forecasts::Forecasts::new(zeta_bft_host::paths::Paths::below("/nonexistent".as_ref())),
     };
 

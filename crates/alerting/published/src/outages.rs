@@ -1,0 +1,225 @@
+//! The record of outages: when each subject was up or down, why, and which repairs were tried.
+//!
+//! The warden stores it in its private state directory, and publishes a copy in its runtime directory. It holds no text
+//! from a subject, and no repair or page depends on it. All times are Unix milliseconds.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use zeta_bft_host::paths::Paths;
+use zeta_bft_host::polled::PolledFile;
+use zeta_bft_host::stored::StoredFile;
+
+const VERSION: u32 = 1;
+const FILE_NAME: &str = "outages.json";
+pub const MAX_BYTES: u64 = 8 * 1024 * 1024;
+/// A running warden renews the published copy this often, even if nothing has changed.
+pub const RENEWAL_MS: u64 = 60_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    version: u32,
+    /// When the warden last looked at its subjects.
+    pub alive_ms: u64,
+    pub subjects: BTreeMap<String, Subject>,
+}
+
+/// One subject's history. Each list is sorted oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subject {
+    /// The time before `since_ms`. Time that no span covers was not recorded.
+    pub spans: Vec<Span>,
+    pub state: State,
+    pub since_ms: u64,
+    pub outages: Vec<Outage>,
+    /// Whether a new failure continues the last outage, because the subject has not recovered from it yet.
+    pub is_in_outage: bool,
+    pub repairs: Vec<Repair>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    Up,
+    Down,
+    /// Stopped, or held and not working.
+    Off,
+    /// Not shown to work, as during a restart. This becomes downtime if the subject then goes down or pages.
+    Unproven,
+    /// The warden did not run, or could not see the subject.
+    #[default]
+    Unseen,
+}
+
+/// A period, and how much of it was spent in each state. It has several states only if it was merged to save space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Span {
+    pub start_ms: u64,
+    pub end_ms: u64,
+    pub up_ms: u64,
+    pub down_ms: u64,
+    pub off_ms: u64,
+}
+
+/// A period in one state, for display.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Period {
+    pub state: State,
+    pub start_ms: u64,
+    pub end_ms: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    pub start_ms: u64,
+    pub end: Option<End>,
+    /// Without the time that was not recorded, and without the subject's present state.
+    pub down_ms: u64,
+    /// The first fault on which a quorum agreed.
+    pub cause: Option<Cause>,
+    pub repair_count: u32,
+    pub paged: bool,
+    /// How many later outages were merged into this one to save space.
+    pub merged: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct End {
+    pub at_ms: u64,
+    pub by: Ending,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Ending {
+    Recovery,
+    Hold,
+    Stop,
+    /// The subject was removed from the configuration.
+    Removal,
+}
+
+/// The names of a fault's class and reason, such as `CRASH` and `exited`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cause {
+    pub class: String,
+    pub reason: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repair {
+    pub at_ms: u64,
+    /// A ladder step such as `restart`, or `runbook NAME`.
+    pub action: String,
+    pub result: RepairResult,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RepairResult {
+    Helped,
+    DidNotHelp,
+    Failed,
+    /// It is not known, or not known yet, whether the repair helped.
+    Unknown,
+    /// Observe mode only recorded it.
+    NotRun,
+}
+
+impl RepairResult {
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::Helped => "helped",
+            Self::DidNotHelp => "did not help",
+            Self::Failed => "failed",
+            Self::Unknown => "not known to have helped",
+            Self::NotRun => "not run (observe mode)",
+        }
+    }
+}
+
+impl Default for Record {
+    fn default() -> Self {
+        Self { version: VERSION, alive_ms: 0, subjects: BTreeMap::new() }
+    }
+}
+
+pub fn stored_file(paths: &Paths) -> StoredFile<Record> {
+    StoredFile::new(paths.journal().with_file_name(FILE_NAME)).max_bytes(MAX_BYTES)
+}
+
+pub fn published_file(paths: &Paths) -> PolledFile<Record> {
+    PolledFile::new(paths.warden_socket().with_file_name(FILE_NAME), MAX_BYTES)
+}
+
+impl Record {
+    /// Reads the published copy or, without one, the stored file. The error is that of the stored file.
+    pub fn read(paths: &Paths) -> io::Result<Self> {
+        Self::published(paths).map_or_else(|| Self::stored(paths), Ok)
+    }
+
+    pub fn published(paths: &Paths) -> Option<Self> {
+        published_file(paths).read().ok()?.checked().ok()
+    }
+
+    pub fn stored(paths: &Paths) -> io::Result<Self> {
+        stored_file(paths).read()?.checked()
+    }
+
+    fn checked(self) -> io::Result<Self> {
+        if self.version != VERSION {
+            let text = format!("it has format version {}, and this release reads version {VERSION}", self.version);
+            return Err(io::Error::new(ErrorKind::InvalidData, text));
+        }
+        Ok(self)
+    }
+
+    /// Whether a warden that answers at `now_ms` keeps this copy up to date. The subjects' states then still hold.
+    pub const fn is_current(&self, now_ms: u64) -> bool {
+        now_ms.abs_diff(self.alive_ms) <= RENEWAL_MS + RENEWAL_MS / 2
+    }
+}
+
+impl Subject {
+    /// The time in the present state, if that lasts until `end_ms`. `None` if this time is not recorded.
+    pub fn present_span(&self, end_ms: u64) -> Option<Span> {
+        let length = end_ms.checked_sub(self.since_ms).filter(|length| *length > 0)?;
+        let span = Span { start_ms: self.since_ms, end_ms, ..Span::default() };
+        match self.state {
+            State::Up => Some(Span { up_ms: length, ..span }),
+            State::Down => Some(Span { down_ms: length, ..span }),
+            State::Off => Some(Span { off_ms: length, ..span }),
+            State::Unproven | State::Unseen => None,
+        }
+    }
+
+    /// The recorded time from `from_ms` on. The states of a merged span have their true lengths, but not their order.
+    pub fn periods(&self, from_ms: u64, until_ms: u64) -> Vec<Period> {
+        let mut periods = Vec::new();
+        for span in self.spans.iter().copied().chain(self.present_span(until_ms)) {
+            let mut end_ms = span.start_ms;
+            for (state, length) in [(State::Down, span.down_ms), (State::Off, span.off_ms), (State::Up, span.up_ms)] {
+                let start_ms = end_ms.max(from_ms);
+                end_ms = end_ms.saturating_add(length);
+                periods.extend((start_ms < end_ms).then_some(Period { state, start_ms, end_ms }));
+            }
+        }
+        periods
+    }
+
+    /// The outages that lasted until `from_ms` or later. The downtime of an open one is counted up to `until_ms`.
+    pub fn outages_since(&self, from_ms: u64, until_ms: u64) -> impl Iterator<Item = Outage> {
+        let present_ms = self.present_span(until_ms).map_or(0, |span| span.down_ms);
+        let completed = move |outage: &Outage| Outage {
+            down_ms: outage.down_ms.saturating_add(if outage.end.is_none() { present_ms } else { 0 }),
+            ..outage.clone()
+        };
+        self.outages.iter().filter(move |outage| outage.end.is_none_or(|end| end.at_ms >= from_ms)).map(completed)
+    }
+
+    /// The repairs of `outage` that are still kept.
+    pub fn repairs_of(&self, outage: &Outage) -> impl Iterator<Item = &Repair> {
+        let time = outage.start_ms..=outage.end.map_or(u64::MAX, |end| end.at_ms);
+        self.repairs.iter().filter(move |repair| time.contains(&repair.at_ms))
+    }
+}

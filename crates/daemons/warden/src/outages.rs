@@ -1,0 +1,189 @@
+//! Keeps the [record of outages](zeta_bft_published::outages). The engine updates it in memory, and two tasks write it,
+//! so a slow or full disk delays neither the engine nor the published copy.
+
+mod recorder;
+mod retention;
+
+use recorder::{Recorder, Write};
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing::warn;
+use zeta_bft_alerter::Topic;
+use zeta_bft_alerter::rules::{Case, End};
+use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_published::outages::{Record, RepairResult, published_file, stored_file};
+use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
+
+/// How soon a failed write is tried again, if the record does not change before.
+const RETRY: Duration = Duration::from_secs(60);
+/// How long a stopping warden waits for the last write.
+const FLUSH_LIMIT: Duration = Duration::from_secs(2);
+
+pub(super) struct Outages {
+    pub(super) recorder: Recorder,
+    to_publish: watch::Sender<Arc<Record>>,
+    to_store: watch::Sender<Arc<Record>>,
+}
+
+/// The tasks that write the record. They end once the [`Outages`] are dropped.
+pub(super) struct Writers(JoinSet<()>);
+
+impl Writers {
+    pub(super) async fn flush(self) {
+        let _ = tokio::time::timeout(FLUSH_LIMIT, self.0.join_all()).await;
+    }
+}
+
+impl Outages {
+    pub(super) fn new(earlier: Record) -> Self {
+        let recorder = Recorder::resume(earlier);
+        Self { recorder, to_publish: watch::Sender::default(), to_store: watch::Sender::default() }
+    }
+
+    /// Continues the node's record, and starts its writers.
+    pub(super) fn open(paths: &Paths) -> (Self, Writers) {
+        let mut outages = Self::new(load(paths));
+
+        let mut writers = JoinSet::new();
+        let published = published_file(paths);
+        let stored = stored_file(paths);
+        writers.spawn(keep_written("publish", outages.to_publish.subscribe(), move |it| published.write(it)));
+        writers.spawn(keep_written("store", outages.to_store.subscribe(), move |it| stored.write(it)));
+
+        outages.write_if_due();
+        (outages, Writers(writers))
+    }
+
+    /// Warnings, and other pages that do not end when their subject works, are no outage.
+    pub(super) fn on_page(&mut self, topic: &Topic) {
+        let is_outage = topic.known_cause().is_some_and(|cause| Case::of(cause, true).end() == End::SubjectWorks);
+        if let Some(name) = topic.subject.as_ref().filter(|_| is_outage) {
+            self.recorder.add_page(name);
+        }
+    }
+
+    pub(super) fn on_runbook(&mut self, now_ms: u64, record: &RunbookRecord) {
+        let Some((name, outcome)) = record.name.as_ref().zip(record.receipt.outcome) else { return };
+        let action = format!("runbook {name}");
+        let subject = record.receipt.subject.as_str();
+
+        match record.event {
+            Kind::Step => self.recorder.add_repair(now_ms, subject, &action, outcome, None),
+            Kind::Kept if outcome == Outcome::Ok => self.recorder.judge_runbook(subject, &action, RepairResult::Helped),
+            Kind::Undo => self.recorder.judge_runbook(subject, &action, RepairResult::DidNotHelp),
+            _ => {}
+        }
+    }
+
+    pub(super) fn write_if_due(&mut self) {
+        let Some(write) = self.recorder.take_write() else { return };
+        let record = Arc::new(self.recorder.record().clone());
+
+        if write == Write::PublishAndStore {
+            self.to_store.send_replace(Arc::clone(&record));
+        }
+        self.to_publish.send_replace(record);
+    }
+
+    /// Records that the warden stops.
+    pub(super) fn close(&mut self) {
+        self.recorder.interrupt();
+        self.write_if_due();
+    }
+}
+
+/// The earlier warden's record. After a crash, its published copy is newer than the stored file.
+fn load(paths: &Paths) -> Record {
+    let stored = match Record::stored(paths) {
+        Ok(stored) => stored,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Record::default(),
+        Err(error) => {
+            let file = stored_file(paths);
+            let aside = file.path().with_added_extension("bad");
+            let is_moved = std::fs::rename(file.path(), &aside).is_ok();
+            warn!(%error, aside = %aside.display(), is_moved, "cannot read the record of outages; setting it aside");
+            Record::default()
+        }
+    };
+    Record::published(paths).filter(|copy| copy.alive_ms > stored.alive_ms).unwrap_or(stored)
+}
+
+async fn keep_written(
+    verb: &'static str,
+    mut records: watch::Receiver<Arc<Record>>,
+    write: impl Fn(&Record) -> io::Result<()> + Clone + Send + 'static,
+) {
+    let mut is_failing = false;
+    loop {
+        tokio::select! {
+            changed = records.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(RETRY), if is_failing => {}
+        }
+
+        let record = Arc::clone(&records.borrow_and_update());
+        let write = write.clone();
+        let Ok(written) = tokio::task::spawn_blocking(move || write(&record)).await else { return };
+
+        if let Some(error) = written.as_ref().err().filter(|_| !is_failing) {
+            warn!(%error, "cannot {verb} the record of outages; repairs and pages are not affected");
+        }
+        is_failing = written.is_err();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node whose stored record was last alive at 1000 ms.
+    fn node() -> (tempfile::TempDir, Paths) {
+        let directory = tempfile::tempdir().unwrap();
+        let paths = Paths::below(directory.path());
+        for file in [paths.journal(), paths.warden_socket()] {
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        }
+        stored_file(&paths).write(&alive_at(1000)).unwrap();
+        (directory, paths)
+    }
+
+    fn alive_at(alive_ms: u64) -> Record {
+        let mut record = Record::default();
+        record.alive_ms = alive_ms;
+        record
+    }
+
+    #[test]
+    fn a_new_warden_continues_the_newer_of_the_two_files() {
+        let (_directory, paths) = node();
+        for (published_ms, expected_ms) in [(500, 1000), (2000, 2000)] {
+            published_file(&paths).write(&alive_at(published_ms)).unwrap();
+            assert_eq!(load(&paths).alive_ms, expected_ms);
+        }
+    }
+
+    #[test]
+    fn a_damaged_file_or_one_of_another_version_is_kept_aside() {
+        let (_directory, paths) = node();
+        let file = stored_file(&paths);
+        for text in ["", r#"{"version":1,"alive"#, r#"{"version":2,"alive_ms":7,"subjects":{}}"#] {
+            std::fs::write(file.path(), text).unwrap();
+            assert_eq!(load(&paths), Record::default());
+            assert_eq!(std::fs::read_to_string(file.path().with_added_extension("bad")).unwrap(), text);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_record_is_published_although_it_cannot_be_stored() {
+        let (_directory, paths) = node();
+        std::fs::remove_dir_all(paths.state()).unwrap();
+
+        let (outages, writers) = Outages::open(&paths);
+        drop(outages);
+        writers.0.join_all().await;
+        assert_eq!(Record::published(&paths), Some(Record::default()));
+    }
+}

@@ -1,0 +1,266 @@
+//! Builds the record of outages from the core's facts. It has no clock, I/O or timer.
+//!
+//! * An outage is recorded once the subject is `Down`, or pages while it is not shown to work. The core dates its start.
+//! * It ends when the subject first works, is held or is stopped. A failure before the core has confirmed the recovery
+//!   continues it, and so does one that outlasts a restart of the warden.
+//! * Time in which the warden did not run or could not see is neither up nor down.
+
+use super::retention;
+use std::collections::BTreeMap;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::protocol::warden::facts::{Facts, Health, SubjectFacts};
+use zeta_bft_core::wire::v1::Finding;
+use zeta_bft_published::outages::{
+    Cause, End, Ending, Outage, RENEWAL_MS, Record, Repair, RepairResult, State, Subject,
+};
+
+/// The engine reports its facts every few seconds. After a longer silence the warden was suspended, or the clock was set.
+const MAX_SILENCE_MS: u64 = 15_000;
+/// How often an unchanged record is stored. A power cut loses the time since then.
+const SAVE_WHEN_QUIET_MS: u64 = 24 * 3_600_000;
+const SAVE_WHEN_DOWN_MS: u64 = 5 * 60_000;
+
+/// Where the record must be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Write {
+    Publish,
+    PublishAndStore,
+}
+
+pub(crate) struct Recorder {
+    record: Record,
+    notes: BTreeMap<String, Notes>,
+    has_changed: bool,
+    published_ms: u64,
+    stored_ms: u64,
+}
+
+/// What only the running warden needs to know about a subject.
+#[derive(Default)]
+struct Notes {
+    /// No outage starts earlier, although the core may date one from before a hold or while it was blind.
+    earliest_start_ms: u64,
+    has_new_page: bool,
+    /// The episode of the subject's last repair, if that was a ladder step that ran.
+    episode: Option<String>,
+}
+
+impl Recorder {
+    /// Continues the record of an earlier warden.
+    pub(super) fn resume(record: Record) -> Self {
+        let mut recorder = Self { record, notes: BTreeMap::new(), has_changed: true, published_ms: 0, stored_ms: 0 };
+        recorder.interrupt();
+        recorder
+    }
+
+    pub(super) const fn record(&self) -> &Record {
+        &self.record
+    }
+
+    /// Ends every subject's present state at the time when it was last seen.
+    pub(super) fn interrupt(&mut self) {
+        for subject in self.record.subjects.values_mut().filter(|subject| subject.state != State::Unseen) {
+            enter(subject, State::Unseen, self.record.alive_ms);
+            self.has_changed = true;
+        }
+    }
+
+    pub(crate) fn observe(&mut self, now_ms: u64, facts: &Facts) {
+        if now_ms < self.record.alive_ms || now_ms - self.record.alive_ms > MAX_SILENCE_MS {
+            self.interrupt();
+        }
+
+        for (name, subject) in self.record.subjects.iter_mut().filter(|(_, subject)| subject.is_in_outage) {
+            if facts.subject(name).is_none() {
+                end_outage(subject, End { at_ms: self.record.alive_ms, by: Ending::Removal });
+                subject.is_in_outage = false;
+            }
+        }
+        self.record.alive_ms = now_ms;
+
+        for facts in &facts.subjects {
+            let subject = self.record.subjects.entry(facts.name.to_string()).or_default();
+            let notes = self.notes.entry(facts.name.to_string()).or_default();
+            let summary = |it: &Subject| (it.state, it.is_in_outage, it.outages.last().cloned());
+
+            let before = summary(subject);
+            follow(subject, notes, facts, now_ms);
+            self.has_changed |= summary(subject) != before;
+        }
+    }
+
+    /// Notes a page about the subject's health. It takes effect with the next facts.
+    pub(crate) fn add_page(&mut self, name: &str) {
+        self.notes.entry(name.to_owned()).or_default().has_new_page = true;
+    }
+
+    /// Adds a repair that has ended. `episode` is `None` for a runbook.
+    pub(crate) fn add_repair(
+        &mut self,
+        now_ms: u64,
+        name: &str,
+        action: &str,
+        outcome: Outcome,
+        episode: Option<&str>,
+    ) {
+        let result = match outcome {
+            Outcome::Ok | Outcome::Inferred | Outcome::Unconfirmed => RepairResult::Unknown,
+            Outcome::Failed => RepairResult::Failed,
+            Outcome::WouldAct => RepairResult::NotRun,
+            Outcome::Aborted | Outcome::Abandoned => return,
+        };
+        let subject = self.record.subjects.entry(name.to_owned()).or_default();
+        let notes = self.notes.entry(name.to_owned()).or_default();
+
+        let is_next_step = episode.is_some() && notes.episode.as_deref() == episode;
+        if let Some(last) = subject.repairs.last_mut().filter(|_| is_next_step) {
+            last.result = RepairResult::DidNotHelp;
+        }
+        notes.episode = episode.filter(|_| result == RepairResult::Unknown).map(str::to_owned);
+
+        // A command may return after the subject works again, and still belongs to its outage.
+        let mut at_ms = now_ms;
+        if let Some(outage) = subject.outages.last_mut().filter(|_| subject.is_in_outage) {
+            outage.repair_count = outage.repair_count.saturating_add(1);
+            at_ms = outage.end.map_or(now_ms, |end| end.at_ms);
+        }
+        subject.repairs.push(Repair { at_ms, action: action.to_owned(), result });
+        self.has_changed = true;
+    }
+
+    /// Takes over the warden's `finding` on the episode of each subject's last step, as `history` shows it.
+    pub(crate) fn judge_steps(&mut self, finding: impl Fn(&str) -> Option<Finding>) {
+        for (name, subject) in &mut self.record.subjects {
+            let episode = self.notes.get(name).and_then(|notes| notes.episode.as_deref());
+            let Some((episode, last)) = episode.zip(subject.repairs.last_mut()) else { continue };
+
+            let result = match finding(episode) {
+                Some(Finding::Helped) => RepairResult::Helped,
+                Some(Finding::DidNotHelp) => RepairResult::DidNotHelp,
+                Some(Finding::Pending | Finding::Unspecified) | None => RepairResult::Unknown,
+            };
+            self.has_changed |= std::mem::replace(&mut last.result, result) != result;
+        }
+    }
+
+    /// Sets the result of the last run of the runbook that `action` names, unless it has one.
+    pub(super) fn judge_runbook(&mut self, name: &str, action: &str, result: RepairResult) {
+        let Some(subject) = self.record.subjects.get_mut(name) else { return };
+        let last = subject.repairs.iter_mut().rfind(|repair| repair.action == action);
+        if let Some(last) = last.filter(|last| last.result == RepairResult::Unknown) {
+            last.result = result;
+            self.has_changed = true;
+        }
+    }
+
+    /// The write that is due, if any. The record is then within its size limit.
+    pub(super) fn take_write(&mut self) -> Option<Write> {
+        let now_ms = self.record.alive_ms;
+        let is_down = self.record.subjects.values().any(|subject| subject.state == State::Down);
+        let interval_ms = if is_down { SAVE_WHEN_DOWN_MS } else { SAVE_WHEN_QUIET_MS };
+
+        let write = if std::mem::take(&mut self.has_changed) || now_ms.abs_diff(self.stored_ms) >= interval_ms {
+            retention::apply(&mut self.record);
+            self.stored_ms = now_ms;
+            Write::PublishAndStore
+        } else if now_ms.abs_diff(self.published_ms) >= RENEWAL_MS {
+            Write::Publish
+        } else {
+            return None;
+        };
+        self.published_ms = now_ms;
+        Some(write)
+    }
+}
+
+/// Brings one subject's history up to `now_ms`.
+fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms: u64) {
+    let has_paged = std::mem::take(&mut notes.has_new_page);
+    let is_failing = (facts.health == Health::Down || (has_paged && !facts.health.is_up())) && facts.outage.is_some();
+    let is_unended = subject.outages.last().is_some_and(|outage| outage.end.is_none());
+    let state = match facts.health {
+        Health::Works | Health::Runs | Health::Recovering => State::Up,
+        Health::Stopped { .. } => State::Off,
+        _ if facts.is_held => State::Off,
+        Health::Unseen => State::Unseen,
+        Health::Unproven if !is_failing && !is_unended => State::Unproven,
+        Health::Unproven | Health::Down => State::Down,
+    };
+
+    let since_ms = facts.outage.map_or(now_ms, |outage| outage.since_ms);
+    let is_settled = match subject.state {
+        State::Off | State::Unseen => true,
+        State::Down | State::Unproven => state == State::Up,
+        // The core's outage goes on through a short good spell, which stays uptime.
+        State::Up => state != State::Up && since_ms < notes.earliest_start_ms,
+    };
+    if is_settled {
+        notes.earliest_start_ms = now_ms;
+    }
+    if state != subject.state {
+        enter(subject, state, now_ms);
+    }
+
+    if is_failing || state == State::Down {
+        continue_outage(subject, since_ms.max(notes.earliest_start_ms).min(now_ms));
+    }
+    if let Some(outage) = subject.outages.last_mut().filter(|_| subject.is_in_outage) {
+        outage.paged |= has_paged;
+        outage.cause = outage.cause.take().or_else(|| cause(facts));
+    }
+
+    let ending = match facts.health {
+        _ if state == State::Up => Ending::Recovery,
+        _ if facts.is_held => Ending::Hold,
+        Health::Stopped { .. } => Ending::Stop,
+        _ => return,
+    };
+    end_outage(subject, End { at_ms: now_ms, by: ending });
+    subject.is_in_outage &= matches!(facts.health, Health::Runs | Health::Recovering) && !facts.is_held;
+}
+
+fn enter(subject: &mut Subject, state: State, now_ms: u64) {
+    if let Some(span) = subject.present_span(now_ms) {
+        subject.spans.push(span);
+        if let Some(outage) = subject.outages.last_mut() {
+            outage.down_ms = outage.down_ms.saturating_add(span.down_ms);
+        }
+    }
+    subject.state = state;
+    subject.since_ms = now_ms;
+}
+
+/// Opens an outage or keeps the last one open, and counts the time from `start_ms` on as part of it.
+fn continue_outage(subject: &mut Subject, start_ms: u64) {
+    if !std::mem::replace(&mut subject.is_in_outage, true) {
+        subject.outages.push(Outage { start_ms, ..Outage::default() });
+    }
+    if let Some(outage) = subject.outages.last_mut() {
+        outage.end = None;
+        outage.start_ms = outage.start_ms.min(start_ms);
+    }
+
+    // Failing ticks, or k3s's failing checks, begin while the subject still counts as up.
+    subject.since_ms = subject.since_ms.min(start_ms);
+    if let Some(last) = subject.spans.last_mut().filter(|last| (last.start_ms..last.end_ms).contains(&start_ms)) {
+        last.up_ms = last.up_ms.saturating_sub(last.end_ms - start_ms);
+        last.end_ms = start_ms;
+    }
+}
+
+fn end_outage(subject: &mut Subject, end: End) {
+    if let Some(outage) = subject.outages.last_mut() {
+        outage.end.get_or_insert(end);
+    }
+}
+
+fn cause(facts: &SubjectFacts) -> Option<Cause> {
+    let agreed = facts.fault.and_then(|fault| Some((fault.class?, fault.reason)));
+    // systemd may restart a crashed unit before a quorum has reported it.
+    let (class, reason) = agreed.or(facts.restarts.map(|_| (FaultClass::Crash, Reason::Exited)))?;
+    Some(Cause { class: class.to_string(), reason: reason.to_string() })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,315 @@
+use super::*;
+use crate::outages::retention::{MAX_OUTAGES, MAX_REPAIRS, MAX_SPANS, MAX_SUBJECTS};
+use Health::{Down, Recovering, Runs, Unproven, Unseen, Works};
+use zeta_bft_core::fixture;
+use zeta_bft_core::protocol::roster::fixture::{key, roster};
+use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
+use zeta_bft_core::protocol::warden::facts::{self, Fault};
+use zeta_bft_core::protocol::warden::{Warden, WardenConfig};
+use zeta_bft_core::wire::Proto;
+use zeta_bft_published::outages::{MAX_BYTES, Span};
+
+const START_MS: u64 = 1_800_000_000_000;
+const DAY: u64 = 86_400;
+const STOPPED: Health = Health::Stopped { is_own_stop: true };
+
+/// A recorder with two subjects: `shop`, whose facts a test sets, and `other`. Times are seconds since the start.
+struct Scene {
+    recorder: Recorder,
+    facts: Facts,
+    now: u64,
+    writes: Vec<Write>,
+}
+
+const fn ms(seconds: u64) -> u64 {
+    START_MS + seconds * 1000
+}
+
+const fn seconds(ms: u64) -> u64 {
+    (ms - START_MS) / 1000
+}
+
+impl Scene {
+    /// Both subjects have worked for 10 s.
+    fn new() -> Self {
+        let config = WardenConfig {
+            key: key("warden"),
+            roster: roster().into(),
+            policy: fixture::policy().into(),
+            boot: Default::default(),
+            codec: Proto,
+            entropy: [7; 32],
+            recovered: Default::default(),
+            options: Default::default(),
+        };
+        let mut facts = Warden::new(config, Timestamp::ZERO, START_MS).0.facts();
+        let working = SubjectFacts { health: Works, outage: None, ..facts.subjects[0].clone() };
+        let named = |name| SubjectFacts { name: SubjectName::new(name).unwrap(), ..working.clone() };
+        facts.subjects = vec![named("shop"), named("other")];
+
+        let mut scene = Self { recorder: Recorder::resume(Record::default()), facts, now: 0, writes: Vec::new() };
+        scene.pass(10);
+        scene
+    }
+
+    fn pass(&mut self, length: u64) {
+        let end = self.now + length;
+        while self.now < end {
+            self.recorder.observe(ms(self.now), &self.facts);
+            self.writes.extend(self.recorder.take_write());
+            self.now = end.min(self.now + 10);
+        }
+    }
+
+    /// Gives `shop` each health for its time, and dates its outage as the core does.
+    fn play(&mut self, script: &[(Health, u64)]) {
+        for (health, length) in script {
+            let since_ms = self.facts.subjects[0].outage.map_or(ms(self.now), |outage| outage.since_ms);
+            self.set(*health, since_ms);
+            self.pass(*length);
+        }
+    }
+
+    fn set(&mut self, health: Health, since_ms: u64) {
+        let shop = &mut self.facts.subjects[0];
+        let has_outage = matches!(health, Down | Recovering | Unproven | Unseen) && !shop.is_held;
+        shop.health = health;
+        shop.outage = has_outage.then_some(facts::Outage { since: Timestamp::ZERO, since_ms, is_inherited: false });
+    }
+
+    /// Stops the warden, and starts another from the stored bytes after `pause`.
+    fn restart(&mut self, pause: u64) {
+        self.recorder.observe(ms(self.now), &self.facts);
+        let bytes = serde_json::to_vec(self.recorder.record()).unwrap();
+        self.recorder = Recorder::resume(serde_json::from_slice(&bytes).unwrap());
+        self.now += pause;
+        self.facts.subjects[0].outage = None;
+    }
+
+    fn shop(&self) -> &Subject {
+        &self.recorder.record().subjects["shop"]
+    }
+
+    /// Each outage's start, end and downtime.
+    fn outages(&self) -> Vec<(u64, Option<u64>, u64)> {
+        let row = |it: Outage| (seconds(it.start_ms), it.end.map(|end| seconds(end.at_ms)), it.down_ms / 1000);
+        self.shop().outages_since(0, ms(self.now)).map(row).collect()
+    }
+
+    fn periods(&self) -> Vec<(State, u64, u64)> {
+        let periods = self.shop().periods(0, ms(self.now));
+        periods.iter().map(|it| (it.state, seconds(it.start_ms), seconds(it.end_ms))).collect()
+    }
+
+    fn results(&self) -> Vec<RepairResult> {
+        self.shop().repairs.iter().map(|repair| repair.result).collect()
+    }
+}
+
+#[test]
+fn an_outage_lasts_from_the_cores_start_until_the_subject_first_worked() {
+    let mut scene = Scene::new();
+    scene.play(&[(Unproven, 5), (Down, 60), (Unproven, 3), (Recovering, 10), (Works, 12)]);
+
+    assert_eq!(scene.outages(), [(10, Some(78), 68)]);
+    assert_eq!(scene.periods(), [(State::Up, 0, 10), (State::Down, 10, 78), (State::Up, 78, 100)]);
+}
+
+#[test]
+fn a_failure_continues_the_outage_only_until_the_recovery_is_confirmed() {
+    let mut scene = Scene::new();
+    scene.play(&[(Down, 20), (Recovering, 5), (Down, 20), (Runs, 5), (Down, 10), (Works, 5), (Down, 7)]);
+
+    assert_eq!(scene.outages(), [(10, Some(70), 50), (75, None, 7)]);
+}
+
+#[test]
+fn a_restart_of_a_healthy_subject_or_of_the_warden_is_no_outage_and_is_not_up() {
+    let mut scene = Scene::new();
+    scene.play(&[(Unproven, 4), (Works, 6)]);
+    scene.restart(2);
+    scene.play(&[(Unseen, 2), (Unproven, 1), (Works, 5)]);
+
+    assert_eq!(scene.outages(), []);
+    assert_eq!(scene.periods(), [(State::Up, 0, 10), (State::Up, 14, 20), (State::Up, 25, 30)]);
+}
+
+#[test]
+fn a_subject_that_pages_without_being_down_has_an_outage_unless_it_works() {
+    let mut scene = Scene::new();
+    scene.recorder.add_page("shop");
+    scene.play(&[(Works, 10), (Unproven, 300)]);
+    assert_eq!(scene.outages(), []);
+
+    scene.recorder.add_page("shop");
+    scene.play(&[(Unproven, 30), (Works, 1)]);
+    assert_eq!(scene.outages(), [(20, Some(350), 330)]);
+    assert!(scene.shop().outages[0].paged);
+}
+
+#[test]
+fn a_start_that_the_core_moves_back_replaces_uptime() {
+    let mut scene = Scene::new();
+    scene.play(&[(Runs, 50), (Down, 1)]);
+    scene.set(Down, ms(30));
+    scene.pass(9);
+
+    assert_eq!(scene.outages(), [(30, None, 40)]);
+    assert_eq!(scene.periods(), [(State::Up, 0, 30), (State::Down, 30, 70)]);
+}
+
+#[test]
+fn a_hold_or_a_stop_ends_the_outage_and_is_no_downtime() {
+    let mut scene = Scene::new();
+    scene.play(&[(Down, 20)]);
+    scene.facts.subjects[0].is_held = true;
+    scene.play(&[(Down, 100)]);
+
+    // After the release, the core dates the outage from before the hold.
+    scene.facts.subjects[0].is_held = false;
+    scene.set(Down, ms(10));
+    scene.play(&[(Down, 5), (STOPPED, 50), (Unproven, 2), (Works, 3)]);
+
+    assert_eq!(scene.outages(), [(10, Some(30), 20), (130, Some(135), 5)]);
+    let endings: Vec<_> = scene.shop().outages.iter().map(|outage| outage.end.unwrap().by).collect();
+    assert_eq!(endings, [Ending::Hold, Ending::Stop]);
+    assert_eq!(scene.periods()[2], (State::Off, 30, 130));
+}
+
+#[test]
+fn an_outage_outlasts_a_reboot_whose_time_is_not_counted() {
+    let mut scene = Scene::new();
+    scene.play(&[(Down, 20)]);
+    scene.restart(600);
+    scene.play(&[(Unseen, 10), (Down, 30), (Works, 1)]);
+
+    assert_eq!(scene.outages(), [(10, Some(670), 50)]);
+    assert_eq!(scene.periods()[1..3], [(State::Down, 10, 30), (State::Down, 640, 670)]);
+}
+
+#[test]
+fn blindness_a_suspend_and_a_step_of_the_clock_are_not_recorded() {
+    let mut scene = Scene::new();
+    scene.play(&[(Unseen, 100), (Down, 10), (Works, 11)]);
+    scene.now += 3600;
+    scene.pass(11);
+    scene.now -= 1000;
+    scene.pass(5);
+
+    assert_eq!(scene.outages(), [(110, Some(120), 10)]);
+    assert_eq!(scene.periods()[2..], [(State::Up, 120, 130), (State::Up, 3731, 3741), (State::Up, 2742, 2747)]);
+}
+
+#[test]
+fn the_outage_of_a_removed_subject_ends_and_is_forgotten_after_90_days() {
+    let mut scene = Scene::new();
+    scene.play(&[(Down, 20)]);
+    scene.restart(5);
+    scene.facts.subjects.remove(0);
+
+    scene.now += 89 * DAY;
+    scene.pass(1);
+    assert_eq!(scene.shop().outages[0].end, Some(End { at_ms: ms(30), by: Ending::Removal }));
+
+    scene.now += 2 * DAY;
+    scene.pass(1);
+    assert_eq!(scene.recorder.record().subjects.keys().collect::<Vec<_>>(), ["other"]);
+}
+
+#[test]
+fn an_outage_keeps_its_first_cause_and_each_repair_with_its_result() {
+    let mut scene = Scene::new();
+    scene.facts.subjects[0].fault = Fault::parse("HANG ping_silent");
+    scene.play(&[(Down, 5)]);
+    scene.facts.subjects[0].fault = Fault::parse("CRASH exited code 1");
+    for outcome in [Outcome::Failed, Outcome::Aborted, Outcome::Ok, Outcome::Ok] {
+        scene.recorder.add_repair(ms(scene.now), "shop", "restart", outcome, Some("1.1"));
+        scene.play(&[(Down, 5)]);
+    }
+    assert_eq!(scene.results(), [RepairResult::Failed, RepairResult::DidNotHelp, RepairResult::Unknown]);
+
+    scene.recorder.judge_steps(|episode| (episode == "1.1").then_some(Finding::DidNotHelp));
+    scene.play(&[(Recovering, 5)]);
+    scene.recorder.add_repair(ms(scene.now), "shop", "runbook unlock", Outcome::Ok, None);
+    scene.recorder.judge_runbook("shop", "runbook unlock", RepairResult::Helped);
+    scene.recorder.judge_steps(|_| Some(Finding::DidNotHelp));
+    assert_eq!(scene.results()[2..], [RepairResult::DidNotHelp, RepairResult::Helped]);
+
+    let outage = &scene.shop().outages[0];
+    assert_eq!(outage.cause, Some(Cause { class: "HANG".into(), reason: "ping_silent".into() }));
+    assert_eq!((outage.repair_count, scene.shop().repairs_of(outage).count()), (4, 4));
+}
+
+#[test]
+fn a_quiet_node_stores_the_record_once_a_day() {
+    let mut scene = Scene::new();
+    scene.writes.clear();
+    scene.pass(2 * DAY);
+
+    assert_eq!(scene.writes.iter().filter(|write| **write == Write::PublishAndStore).count(), 2);
+    assert_eq!(scene.writes.len(), 2 * 24 * 60, "the copy is renewed each minute");
+}
+
+#[test]
+fn a_flapping_subject_keeps_its_total_and_its_newest_outages_and_costs_others_nothing() {
+    let mut scene = Scene::new();
+    scene.facts.subjects[1].health = Down;
+    scene.pass(10);
+    scene.facts.subjects[1].health = Works;
+    for _ in 0..1000 {
+        scene.play(&[(Down, 9), (Works, 3)]);
+    }
+
+    let outages = scene.outages();
+    assert_eq!((outages.len(), scene.shop().spans.len()), (MAX_OUTAGES, MAX_SPANS));
+    assert_eq!(outages[0].0, 20);
+    assert!(outages[MAX_OUTAGES / 2..].iter().all(|(_, _, down)| *down == 9));
+    assert_eq!(scene.shop().outages.iter().map(|outage| 1 + outage.merged).sum::<u32>(), 1000);
+
+    let down = scene.periods().into_iter().filter(|(state, ..)| *state == State::Down);
+    assert_eq!(down.map(|(_, start, end)| end - start).sum::<u64>(), 9000);
+    assert_eq!(outages.iter().map(|(_, _, down)| down).sum::<u64>(), 9000);
+    assert_eq!(scene.recorder.record().subjects["other"].outages[0].down_ms, 10_000);
+}
+
+#[test]
+fn the_largest_record_fits_its_size_limit() {
+    let long = 90 * DAY * 1000;
+    let outage = Outage {
+        start_ms: START_MS,
+        end: Some(End { at_ms: START_MS, by: Ending::Recovery }),
+        down_ms: long,
+        cause: Some(Cause { class: "ENVIRONMENT".into(), reason: "certificate_ends".into() }),
+        repair_count: u32::MAX,
+        paged: false,
+        merged: u32::MAX,
+    };
+    let span = Span { start_ms: START_MS, end_ms: START_MS, up_ms: long, down_ms: long, off_ms: long };
+    let repair = Repair { at_ms: START_MS, action: "r".repeat(72), result: RepairResult::DidNotHelp };
+    let subject = Subject {
+        spans: vec![span; MAX_SPANS + 1],
+        outages: vec![outage; MAX_OUTAGES + 1],
+        repairs: vec![repair; MAX_REPAIRS + 1],
+        ..Subject::default()
+    };
+
+    let mut record = Record::default();
+    record.subjects = (0..2 * MAX_SUBJECTS).map(|number| (format!("{number:070}"), subject.clone())).collect();
+    retention::apply(&mut record);
+
+    assert_eq!(record.subjects.len(), MAX_SUBJECTS);
+    assert!(serde_json::to_vec(&record).unwrap().len() as u64 <= MAX_BYTES);
+}
+
+/// A constructed file of format version 1.
+#[test]
+fn version_1_of_the_file_is_read() {
+    let text = r#"{"version":1,"alive_ms":9,"subjects":{"shop":{
+        "spans":[{"start_ms":1,"end_ms":5,"up_ms":1,"down_ms":2,"off_ms":1}],"state":"down","since_ms":5,
+        "outages":[{"start_ms":1,"end":{"at_ms":3,"by":"hold"},"down_ms":2,"cause":{"class":"CRASH","reason":"exited"},
+        "repair_count":1,"paged":true,"merged":0}],"is_in_outage":false,
+        "repairs":[{"at_ms":2,"action":"restart","result":"did_not_help"}]}}}"#;
+    let record: Record = serde_json::from_str(text).unwrap();
+
+    assert_eq!(serde_json::to_string(&record).unwrap(), text.split_whitespace().collect::<String>());
+}

@@ -1,0 +1,61 @@
+//! Keeps the record of outages within 90 days and its size limit.
+//!
+//! Each subject has limits of its own, so one that flaps costs the others nothing. Beyond them, its older entries are
+//! merged instead of dropped, so that its total downtime stays exact.
+
+use std::cmp::Reverse;
+use zeta_bft_published::outages::{Outage, Record, Span, State, Subject};
+
+const KEPT_MS: u64 = 90 * 24 * 3_600_000;
+/// A node has at most 64 subjects. The rest is for removed ones.
+pub(super) const MAX_SUBJECTS: usize = 100;
+pub(super) const MAX_SPANS: usize = 300;
+pub(super) const MAX_OUTAGES: usize = 100;
+pub(super) const MAX_REPAIRS: usize = 100;
+
+pub(super) fn apply(record: &mut Record) {
+    let oldest_ms = record.alive_ms.saturating_sub(KEPT_MS);
+    for subject in record.subjects.values_mut() {
+        subject.spans.retain(|span| span.end_ms >= oldest_ms);
+        subject.outages.retain(|outage| outage.end.is_none_or(|end| end.at_ms >= oldest_ms));
+        subject.is_in_outage &= !subject.outages.is_empty();
+        subject.repairs.retain(|repair| repair.at_ms >= oldest_ms);
+
+        merge_down_to(MAX_SPANS, &mut subject.spans, |span| span.start_ms, merge_spans);
+        merge_down_to(MAX_OUTAGES, &mut subject.outages, |outage| outage.start_ms, merge_outages);
+        subject.repairs.drain(..subject.repairs.len().saturating_sub(MAX_REPAIRS));
+    }
+
+    let last_seen_ms = |it: &Subject| if it.state == State::Unseen { it.since_ms } else { u64::MAX };
+    let mut subjects: Vec<_> = std::mem::take(&mut record.subjects).into_iter().collect();
+    subjects.retain(|(_, subject)| subject.is_in_outage || last_seen_ms(subject) >= oldest_ms);
+    subjects.sort_by_key(|(_, subject)| Reverse(last_seen_ms(subject)));
+    record.subjects = subjects.into_iter().take(MAX_SUBJECTS).collect();
+}
+
+/// Merges the neighbours that cover the least time, until `limit` entries are left. The newer half stays as it is.
+fn merge_down_to<T>(limit: usize, entries: &mut Vec<T>, start_ms: fn(&T) -> u64, merge: fn(&mut T, T)) {
+    while entries.len() > limit {
+        let covered_ms = |at: &usize| start_ms(&entries[at + 2]).abs_diff(start_ms(&entries[*at]));
+        let first = (0..limit / 2).min_by_key(covered_ms).unwrap_or_default();
+
+        let second = entries.remove(first + 1);
+        merge(&mut entries[first], second);
+    }
+}
+
+fn merge_spans(span: &mut Span, next: Span) {
+    span.end_ms = next.end_ms;
+    span.up_ms = span.up_ms.saturating_add(next.up_ms);
+    span.down_ms = span.down_ms.saturating_add(next.down_ms);
+    span.off_ms = span.off_ms.saturating_add(next.off_ms);
+}
+
+fn merge_outages(outage: &mut Outage, next: Outage) {
+    outage.end = next.end;
+    outage.down_ms = outage.down_ms.saturating_add(next.down_ms);
+    outage.cause = outage.cause.take().or(next.cause);
+    outage.repair_count = outage.repair_count.saturating_add(next.repair_count);
+    outage.paged |= next.paged;
+    outage.merged = outage.merged.saturating_add(next.merged).saturating_add(1);
+}
