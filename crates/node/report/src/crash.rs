@@ -3,7 +3,6 @@
 //! This needs the system journal and other users' processes, so only root gets all of it. A page asks the [`service`].
 
 mod port;
-mod quote;
 pub mod service;
 mod usual;
 
@@ -13,9 +12,13 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_host::clock;
 use zeta_bft_host::tools::{Limits, journalctl, systemctl};
+use zeta_bft_untrusted::quote::{self, Always};
+use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
 /// How many of a run's last log entries are searched for its error line.
 const LOG_ENTRIES: usize = 40;
+/// As many as `systemctl status` shows.
+const LAST_LINES: usize = 10;
 /// How far a run's own lines may lie outside systemd's entries about it. The default `RestartSec=` is twice that.
 const SLACK_US: u64 = 50_000;
 const SHOW_LIMIT: Duration = Duration::from_secs(1);
@@ -46,6 +49,9 @@ pub(crate) struct Crash {
     pub(crate) error_line: Option<String>,
     /// Such as `8080 is held by node (pid 7, shop.service)`.
     pub(crate) port_holder: Option<String>,
+    /// The end of the run's log. The [`service`] never sends it, so only a user who can read the journal has it.
+    #[serde(skip)]
+    pub(crate) last_lines: Vec<String>,
 }
 
 impl Crash {
@@ -75,6 +81,7 @@ pub(crate) async fn read(settings: &Settings, run: &Run) -> Option<Crash> {
     Some(Crash {
         error_line: error_line(&log, &crash, &policy.kind),
         port_holder: port::holder(unit, &log.text, &probe, run.invocation.is_some()).await,
+        last_lines: last_lines(&log.text),
         ..crash
     })
 }
@@ -156,12 +163,33 @@ async fn own_lines(unit: &str, filters: &[String]) -> String {
 fn error_line(log: &Log, crash: &Crash, kind: &SubjectKind) -> Option<String> {
     // A killed process had no chance to log the cause.
     let text = if crash.signal == Some(SIGKILL) { "" } else { &usual::without(&log.text, &log.usual) };
-    // k3s and our own daemons log errors that they survive, and end with the one that they do not.
-    let errors = if *kind == SubjectKind::Unit { quote::first_errors(text) } else { quote::last_error(text) };
+    let lines = quote::lines(text);
+    let Some(last_error) = lines.iter().rfind(|line| quote::is_error(line)) else {
+        let last_line = lines.last().filter(|_| crash.has_failed());
+        return reason_of_systemd(&log.warnings).or(last_line).map(|line| untrusted::line(line));
+    };
 
-    errors
-        .or_else(|| quote::reason_of_systemd(&log.warnings))
-        .or_else(|| quote::last_line(text).filter(|_| crash.has_failed()))
+    // k3s and our own daemons log errors that they survive, and end with the one that they do not.
+    if *kind != SubjectKind::Unit {
+        return Some(untrusted::line(last_error));
+    }
+    quote::errors(text, if crash.has_failed() { Always::LastLine } else { Always::Nothing }, MAX_LINE)
+}
+
+/// The first of systemd's `warnings` about a run that says why the run failed.
+fn reason_of_systemd(warnings: &[String]) -> Option<&String> {
+    warnings.iter().find(|warning| {
+        let line = warning.to_ascii_lowercase();
+        let is_time_out = line.contains("timed out") || line.contains("timeout");
+        (quote::is_error(&line) || is_time_out) && !line.contains("ignoring")
+    })
+}
+
+fn last_lines(log: &str) -> Vec<String> {
+    // Mask the whole log, because a line of a private key is recognised only beside the others.
+    let log = untrusted::mask::mask_lines(log);
+    let mut lines: Vec<_> = log.lines().map(untrusted::line).filter(|line| !line.is_empty()).collect();
+    lines.split_off(lines.len().saturating_sub(LAST_LINES))
 }
 
 #[cfg(test)]
@@ -184,7 +212,31 @@ mod tests {
         }
 
         assert_eq!(error_line("starting\n", &killed(6)).as_deref(), Some("starting"));
+        assert_eq!(error_line("error: a\nport in use\n", &exited(1)).as_deref(), Some("error: a / port in use"));
         assert_eq!(error_line("fatal: no disk\n", &killed(SIGKILL)), None);
+    }
+
+    #[test]
+    fn systemds_reason_is_no_warning_that_it_ignores() {
+        let warnings = [
+            "a.service: Failed to kill control group, ignoring: Invalid argument",
+            "a.service: Start request repeated too quickly.",
+            "a.service: Failed to load environment files: No such file or directory",
+        ]
+        .map(str::to_owned);
+        assert_eq!(reason_of_systemd(&warnings), Some(&warnings[2]));
+        assert_eq!(reason_of_systemd(&warnings[..2]), None);
+    }
+
+    #[tokio::test]
+    async fn the_last_ten_lines_are_masked_and_never_leave_the_process() {
+        let log = "early\n".repeat(5) + "password: |\n" + &"  swordfish\n".repeat(9) + "\n\x1b[2Jbye\n";
+        let crash = Crash { last_lines: last_lines(&log), ..Crash::default() };
+        assert_eq!(crash.last_lines, [["[masked]"; 9].as_slice(), &["bye"]].concat());
+
+        let mut sent = Vec::new();
+        zeta_bft_host::socket::write_line(&mut sent, &crash).await.unwrap();
+        assert!(!String::from_utf8(sent).unwrap().contains("bye"));
     }
 
     #[test]

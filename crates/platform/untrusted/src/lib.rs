@@ -2,27 +2,32 @@
 
 pub mod mask;
 mod names;
+pub mod quote;
 
 pub use names::is_secret_name;
 pub use zeta_bft_host::text::{after_cut, cut, is_invisible, plain};
 
 /// Longest line that is shown, in characters.
-const MAX_LINE: usize = 300;
+pub const MAX_LINE: usize = 300;
 /// Only this many bytes of the input are searched for secrets. The rest is dropped.
 const MAX_INPUT: usize = 16 * 1024;
 
 /// One line of at most 300 characters, with secrets masked and without control characters.
 pub fn line(text: &str) -> String {
+    // Mask before shortening, because a secret that was cut in half would not be recognised.
+    let masked = uncut_line(text);
+    if masked.chars().count() <= MAX_LINE {
+        return masked;
+    }
+    masked.chars().take(MAX_LINE - 1).chain(['…']).collect()
+}
+
+fn uncut_line(text: &str) -> String {
     // A key's body and a value in YAML are recognised only while they are on a line of their own.
     let text = cut(text, MAX_INPUT);
     let visible = if text.contains('\n') { printable(&mask::mask_lines(text)) } else { printable(text) };
     let joined = visible.split_whitespace().collect::<Vec<_>>().join(" ");
-    // Mask before shortening, because a secret that was cut in half would not be recognised.
-    let masked = mask::mask(&joined);
-    if masked.chars().count() <= MAX_LINE {
-        return masked.into_owned();
-    }
-    masked.chars().take(MAX_LINE - 1).chain(['…']).collect()
+    mask::mask(&joined).into_owned()
 }
 
 /// `text` on one line, without escape sequences and invisible characters. Secrets are not masked.

@@ -87,8 +87,7 @@ fn a_probe_searches_4_kib_of_a_reply_and_explain_shows_300_masked_characters_of_
     };
     assert_eq!(result("fits")["row"], "passing");
 
-    for (subject, part) in [("over", r#"expected "PONG", got "xxx"#), ("loud", "exit status 1: session=[masked] 🔥")]
-    {
+    for (subject, part) in [("over", r#"expected "PONG", got "xxx"#), ("loud", " / session=[masked] ")] {
         let seen = result(subject)["seen"].as_str().unwrap().to_owned();
         assert_eq!(seen.chars().count(), 300, "{seen}");
         assert_contains(&seen, &[part]);

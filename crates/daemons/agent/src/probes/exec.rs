@@ -2,8 +2,11 @@
 
 use super::outcome::{Failure, Outcome};
 use std::time::Duration;
+use zeta_bft_config::probe::Target;
 use zeta_bft_host::clock;
-use zeta_bft_runbooks::command::{self, Error};
+use zeta_bft_runbooks::command::{self, Error, Exit};
+use zeta_bft_untrusted::MAX_LINE;
+use zeta_bft_untrusted::quote::{self, Always};
 
 const SANDBOX_HINT: &str = "`zeta-bft apply --restart-all` allows a probe's program, also once it was replaced; any other needs ExecPaths= in zeta-bft-agent@.service";
 
@@ -14,10 +17,21 @@ pub(super) async fn run(argv: &[String], root_owned: bool, limit: Duration) -> O
     match command::run(argv, root_owned.then_some(argv), limit).await {
         Ok(exit) if exit.code == 0 => Outcome::Passed,
         // A command such as `pg_isready` has a time limit of its own.
-        Ok(exit) if clock::now() > began + limit / 2 => Outcome::Failed(Failure::Silent, exit.to_string()),
-        Ok(exit) => Outcome::Failed(Failure::Unclear, exit.to_string()),
+        Ok(exit) if clock::now() > began + limit / 2 => Outcome::Failed(Failure::Silent, describe(argv, &exit)),
+        Ok(exit) => Outcome::Failed(Failure::Unclear, describe(argv, &exit)),
         Err(Error::TimedOut(_)) => Outcome::timed_out(limit),
         Err(Error::NotExecuted(why)) => Outcome::Unable(format!("{why}. {SANDBOX_HINT}")),
         Err(Error::Other(why)) => Outcome::Unable(why),
+    }
+}
+
+/// The exit status and a quote of the output. They are shown after the probe's target, and must fit in that line.
+fn describe(argv: &[String], exit: &Exit) -> String {
+    let status = format!("exit status {}", exit.code);
+    let taken = format!("{}: {status}: ", Target::Exec { argv: argv.to_vec() }).chars().count();
+
+    match quote::errors(&exit.output, Always::FirstAndLastLine, MAX_LINE.saturating_sub(taken)) {
+        Some(quote) => format!("{status}: {quote}"),
+        None => status,
     }
 }

@@ -175,17 +175,16 @@ impl Status {
                 humantime::format_duration(probe.grace)
             ),
             Self::Failing(count) => format!("The probe fails (failure {count} of {threshold})."),
-            Self::Silent(limit) => format!(
-                "The service runs, and may only be busy. It counts as hung once it has not answered for {}.",
-                span(limit)
-            ),
+            Self::Silent(limit) => {
+                format!("The probe gets no answer. The service counts as hung once that has lasted {}.", span(limit))
+            }
             Self::Broken => format!("The probe has reached its limit of consecutive failures ({threshold})."),
-            Self::Unavailable => "The service answers the probe with an error, so it is alive.".into(),
-            Self::Unclear => "The probe's command fails at once, as it may for a service that is only busy.".into(),
-            Self::Starved => "The probe times out, but the service has no chance to answer.".into(),
-            Self::NeverPassed => "The probe has never passed, so it may be misconfigured and causes no restart. Check \
-                                  the probe and the service."
-                .into(),
+            Self::Unavailable => "The service answers the probe with an error.".into(),
+            Self::Unclear => "The probe's command fails while the service's process runs.".into(),
+            Self::Starved => "The probe times out while the service's processes cannot run.".into(),
+            Self::NeverPassed => {
+                "The probe has never passed, so it causes no restart. Check the probe and the service.".into()
+            }
             Self::Unable => "The agent cannot run the probe, so a hang would go unnoticed.".into(),
         }
     }

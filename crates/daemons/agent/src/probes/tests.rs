@@ -99,7 +99,7 @@ async fn a_closed_port_fails_the_probe_but_a_local_error_leaves_the_health_unkno
 async fn an_exec_probe_checks_the_exit_status_and_inherits_no_environment() {
     assert_eq!(sh("test -z \"$CARGO_MANIFEST_DIR$HOME\"", PATIENCE).await, Outcome::Passed);
     let failed = sh("echo first; echo no reply >&2; exit 2", PATIENCE).await;
-    assert_eq!(failed, Outcome::Failed(Unclear, "exit status 2: no reply".into()));
+    assert_eq!(failed, Outcome::Failed(Unclear, "exit status 2: first / no reply".into()));
     for script in ["/nonexistent", "/etc/passwd", "kill -KILL $$"] {
         assert!(matches!(sh(script, PATIENCE).await, Outcome::Unable(_)), "{script}");
     }

@@ -1,0 +1,145 @@
+//! Quotes the output of a run or a probe that failed, on one line.
+//!
+//! No list of error words is complete. So a word only ever adds a line to those that the caller requires, and no chosen
+//! line is dropped for its length: long lines share the space.
+
+use crate::{mask, uncut_line};
+use regex::Regex;
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+const SEPARATOR: &str = " / ";
+/// A program names the fault first and then sums up, and its launcher may add an error on either side.
+const ERRORS_AT_EACH_END: usize = 2;
+/// An error with more lines than this before the next one belongs to an earlier event.
+const MAX_GAP: usize = 10;
+/// This many lines from the first error to the last are quoted whole, such as a heading, its details and the error.
+const MAX_BLOCK: usize = 4;
+/// How many characters a cut may give up in order to fall between two words.
+const MAX_WORD: usize = 20;
+
+/// In lower case, as is the next list.
+const ERROR_WORDS: [&str; 16] = [
+    "error",
+    "fatal",
+    "panic",
+    "exception",
+    "failed",
+    "[emerg]",
+    "[alert]",
+    "[crit]",
+    "unknown ",
+    "unrecognized ",
+    "invalid ",
+    "bad ",
+    "cannot ",
+    "could not ",
+    "denied",
+    "no such ",
+];
+/// A line with one of these is no error, whatever else it says.
+const MINOR_LEVELS: [&str; 9] =
+    ["[warn", "[note]", "[notice]", "[info]", "[debug]", "level=warn", "level=info", "warning:", " info "];
+
+/// What a quote that is too long gives up first, each with its replacement: the date, time and pid with which a log line
+/// begins, and then the directories of long paths.
+static DISPENSABLE: LazyLock<[(Regex, &str); 2]> = LazyLock::new(|| {
+    let stamp = r"^[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[ T][-+0-9:.,Z]+ (([-+0-9A-Z]+ )?\[[0-9]+\] )?";
+    let directories = r#"([ "'=])(/[^/ "']+){2,}/"#;
+    [(stamp, ""), (directories, "$1…/")].map(|(pattern, by)| (Regex::new(pattern).expect("a valid pattern"), by))
+});
+
+/// The lines that are quoted even if they do not look like errors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Always {
+    /// For a process that is not known to have failed.
+    Nothing,
+    /// For a service that failed, whose first line is a banner.
+    LastLine,
+    /// For a short command that failed, which may follow its error with help.
+    FirstAndLastLine,
+}
+
+/// The first and last errors with which `output` ends, masked, in at most `limit` characters. `None` if no line is chosen.
+pub fn errors(output: &str, always: Always, limit: usize) -> Option<String> {
+    let lines = lines(output);
+    let last = lines.len().checked_sub(1)?;
+
+    let mut chosen = final_errors(&lines);
+    chosen.extend((always == Always::FirstAndLastLine).then_some(0));
+    chosen.extend((always != Always::Nothing).then_some(last));
+
+    let chosen: Vec<_> = chosen.into_iter().map(|at| uncut_line(&lines[at])).collect();
+    (!chosen.is_empty()).then(|| join(chosen, limit))
+}
+
+/// The masked lines of `output` that are neither empty nor stack frames. If all are indented, none is a frame.
+pub fn lines(output: &str) -> Vec<String> {
+    // Mask the whole text, because a line of a private key is recognised only beside the others.
+    let output = mask::mask_lines(output);
+    let all = || output.split(['\n', '\r']).filter(|line| !line.trim().is_empty());
+
+    let has_other_lines = !all().all(is_frame);
+    all().filter(|line| !(has_other_lines && is_frame(line))).map(str::to_owned).collect()
+}
+
+fn is_frame(line: &str) -> bool {
+    let is_go_call = line.ends_with(')') && line.split_once('(').is_some_and(|(name, _)| !name.contains(' '));
+    is_go_call || line.starts_with(char::is_whitespace)
+}
+
+pub fn is_error(line: &str) -> bool {
+    let line = line.to_ascii_lowercase();
+    let has_any = |words: &[&str]| words.iter().any(|word| line.contains(word));
+    has_any(&ERROR_WORDS) && !has_any(&MINOR_LEVELS)
+}
+
+/// The positions of the lines that describe the last event with errors.
+fn final_errors(lines: &[String]) -> BTreeSet<usize> {
+    let mut errors: Vec<_> = (0..lines.len()).filter(|at| is_error(&lines[*at])).collect();
+    let last_gap = errors.windows(2).rposition(|pair| pair[1] - pair[0] > MAX_GAP);
+    errors.drain(..last_gap.map_or(0, |before| before + 1));
+
+    match (errors.first(), errors.last()) {
+        (Some(first), Some(last)) if last - first < MAX_BLOCK => (*first..=*last).collect(),
+        _ => {
+            let first = errors.iter().take(ERRORS_AT_EACH_END);
+            first.chain(errors.iter().rev().take(ERRORS_AT_EACH_END)).copied().collect()
+        }
+    }
+}
+
+/// Joins `lines`. If they are too long even without what is [`DISPENSABLE`], the longest lose their middles.
+fn join(mut lines: Vec<String>, limit: usize) -> String {
+    for (pattern, replacement) in &*DISPENSABLE {
+        if lines.join(SEPARATOR).chars().count() > limit {
+            lines = lines.iter().map(|line| pattern.replace_all(line, *replacement).into_owned()).collect();
+        }
+    }
+
+    let lengths: Vec<_> = lines.iter().map(|line| line.chars().count()).collect();
+    let space = limit.saturating_sub(SEPARATOR.len() * (lines.len() - 1));
+    let fits = |share: &usize| lengths.iter().map(|length| length.min(share)).sum::<usize>() <= space;
+    let share = (0..=space).rfind(fits).unwrap_or(0);
+
+    lines.iter().map(|line| shorten(line, share)).collect::<Vec<_>>().join(SEPARATOR)
+}
+
+/// Cuts out the middle of `line`, because an error often ends with its cause. Whole words are kept where possible, so
+/// that a longer pid or duration does not look like another error.
+fn shorten(line: &str, limit: usize) -> String {
+    let chars: Vec<_> = line.chars().collect();
+    if chars.len() <= limit {
+        return line.to_owned();
+    }
+
+    let kept = limit.saturating_sub(1);
+    let head = kept * 2 / 3;
+    let head = (head.saturating_sub(MAX_WORD)..head).rfind(|at| chars[*at] == ' ').map_or(head, |at| at + 1);
+    let tail = chars.len() - (kept - head);
+    let tail = (tail..chars.len()).take(MAX_WORD).find(|at| chars[*at] == ' ').unwrap_or(tail);
+    chars[..head].iter().chain(&['…']).chain(&chars[tail..]).collect()
+}
+
+#[cfg(test)]
+mod tests;

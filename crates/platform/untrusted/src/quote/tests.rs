@@ -1,0 +1,117 @@
+//! The outputs are constructed after those of Debian 12's programs.
+
+use super::*;
+use crate::MAX_LINE;
+use proptest::prelude::*;
+
+const PG_CTL: &str = "Error: /usr/lib/postgresql/15/bin/pg_ctl start -D /var/lib/postgresql/15/main -l \
+    /var/log/postgresql/postgresql-15-main.log -s -o  -c config_file=\"/etc/postgresql/15/main/postgresql.conf\" exited \
+    with status 1: \n";
+
+fn quote(output: &str, always: Always) -> String {
+    errors(output, always, MAX_LINE).unwrap_or_default()
+}
+
+fn postgres(lines: &[&str]) -> String {
+    let log = lines.iter().map(|line| format!("2027-01-01 03:10:15.081 UTC [4711] {line}\n")).collect::<Vec<_>>();
+    quote(
+        &format!("{PG_CTL}{}pg_ctl: could not start server\nExamine the log output.\n", log.concat()),
+        Always::LastLine,
+    )
+}
+
+#[test]
+fn a_refused_configuration_is_quoted_with_the_line_that_names_the_option() {
+    for (log, expected) in [
+        (
+            "[Warning] Could not increase number of max_open_files\n[Note] InnoDB: started\n\
+             [ERROR] mariadbd: unknown variable 'max_conections=500'\n[ERROR] Aborting\n",
+            "[ERROR] mariadbd: unknown variable 'max_conections=500' / [ERROR] Aborting",
+        ),
+        (
+            "nginx: [emerg] unknown directive \"lsten\" in nginx.conf:3\nnginx: configuration file test failed\n",
+            "nginx: [emerg] unknown directive \"lsten\" in nginx.conf:3 / nginx: configuration file test failed",
+        ),
+        (
+            "*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***\nReading the configuration file, at line 9\n\
+             >>> 'maxmemroy 1gb'\nBad directive\n",
+            "*** FATAL CONFIG FILE ERROR (Redis 7.0.15) *** / Reading the configuration file, at line 9 / \
+             >>> 'maxmemroy 1gb' / Bad directive",
+        ),
+    ] {
+        assert_eq!(quote(log, Always::LastLine), expected);
+    }
+
+    let typo = postgres(&[
+        "LOG:  unrecognized configuration parameter \"prot\" in file \"/etc/postgresql/15/main/postgresql.conf\" line 64",
+        "FATAL:  configuration file \"/etc/postgresql/15/main/postgresql.conf\" contains errors",
+    ]);
+    assert!(typo.contains("parameter \"prot\"") && typo.contains("line 64 / FATAL: "), "{typo}");
+}
+
+#[test]
+fn a_heading_and_a_banner_do_not_displace_the_fatal_line() {
+    let fatal = "FATAL: could not write lock file \"postmaster.pid\": No space left on device";
+    let quote = postgres(&[
+        "LOG:  starting PostgreSQL 15.8 (Debian 15.8-0+deb12u1) on x86_64-pc-linux-gnu, compiled by gcc, 64-bit",
+        "LOG:  listening on IPv4 address \"127.0.0.1\", port 5432",
+        "LOG:  listening on Unix socket \"/var/run/postgresql/.s.PGSQL.5432\"",
+        fatal,
+        "LOG:  database system is shut down",
+    ]);
+    assert!(quote.contains(fatal) && !quote.contains("starting PostgreSQL"), "{quote}");
+}
+
+#[test]
+fn earlier_errors_do_not_hide_the_one_that_ended_the_run() {
+    let calm = "error: client went away\n".to_owned() + &"served a request\n".repeat(20);
+    assert_eq!(quote(&format!("{calm}panic: bad page\n"), Always::LastLine), "panic: bad page");
+    assert_eq!(quote(&format!("{calm}port in use\n"), Always::LastLine), "error: client went away / port in use");
+
+    let noisy = "error: a\nerror: b\nerror: c\nerror: d\npanic: bad page\n";
+    assert_eq!(quote(noisy, Always::Nothing), "error: a / error: b / error: d / panic: bad page");
+}
+
+#[test]
+fn a_commands_first_line_is_quoted_although_only_its_help_sounds_like_an_error() {
+    let curl = "  % Total    % Received\n\r  0     0    0\r  0     0    0\n\
+                curl: (60) SSL certificate problem: self-signed certificate\n\
+                More details here: https://curl.se/docs/sslcerts.html\n\n\
+                curl failed to verify the legitimacy of the server and therefore could not\n\
+                establish a secure connection to it. To learn more about this situation and\n\
+                how to fix it, please visit the web page mentioned above.\n";
+    let quote = quote(curl, Always::FirstAndLastLine);
+    assert!(quote.starts_with("curl: (60) SSL certificate problem: self-signed certificate / "), "{quote}");
+}
+
+#[test]
+fn stack_frames_are_skipped() {
+    let log = "starting\nError: Cannot find module 'x'\n    at onError (a.js:1)\n\nNode.js v22.1.0\n";
+    assert_eq!(quote(log, Always::Nothing), "Error: Cannot find module 'x'");
+    assert_eq!(quote("panic: bad page\nlog.(*L).Panicf(0xc0, 1)\n", Always::LastLine), "panic: bad page");
+    assert_eq!(quote("  only indented\n", Always::LastLine), "only indented");
+    assert_eq!(errors("starting\n", Always::Nothing, MAX_LINE), None);
+    assert_eq!(errors("\n", Always::LastLine, MAX_LINE), None);
+}
+
+#[test]
+fn a_cut_exposes_no_part_of_a_secret() {
+    for padding in 0..120 {
+        let line = format!("error {} password=zqjzqjzqj {}", "x".repeat(padding), "y".repeat(120 - padding));
+        let quote = errors(&line, Always::LastLine, 80).unwrap();
+        assert!(!quote.contains(['z', 'q', 'j']), "{quote}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn the_first_and_the_last_error_are_quoted_within_the_limit(
+        between in prop::collection::vec("(error )?([a-z漢]{1,9} ){1,60}", 0..MAX_GAP),
+        rest in "([a-z]{1,9} ){0,90}",
+    ) {
+        let output = format!("error one {rest}\n{}\nerror two {rest}\nbye", between.join("\n"));
+        let quote = quote(&output, Always::LastLine);
+        prop_assert!(quote.starts_with("error one") && quote.contains("error two"), "{}", quote);
+        prop_assert!(quote.ends_with("bye") && quote.chars().count() <= MAX_LINE, "{}", quote);
+    }
+}
