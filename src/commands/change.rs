@@ -156,7 +156,7 @@ pub(super) fn member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Failur
 pub(super) fn rotate_key(paths: &Paths, args: RotateKeyArgs) -> Result<ExitCode, Failure> {
     if (args.owner == KeyOwner::Operator) != args.new_key.is_some() {
         return Err(Failure::new("--new-key is required for the operator key, and only for that")
-            .hint("example: zeta-bft rotate-key operator --new-key /media/safe/operator-2.pem")
+            .hint("example: `zeta-bft rotate-key operator --new-key /media/safe/operator-2.pem`")
             .code(2));
     }
     let options = Options { operator_key: args.new_key.or(args.options.operator_key), ..args.options };

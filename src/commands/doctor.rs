@@ -36,10 +36,19 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 fn for_terminal(report: &str, terminal: Terminal) -> String {
     const TEXT_COLUMN: usize = "warning  ".len();
     let line = |line: &str| {
+        if may_be_bare_command(line) {
+            return format!("{line}\n");
+        }
+
         let (level, rest) = line.split_at(line.find(' ').unwrap_or(0));
         terminal.wrap(&(terminal.word(level) + rest), TEXT_COLUMN) + "\n"
     };
     report.lines().map(line).collect()
+}
+
+/// A fix, which is indented, has no backquotes if it is only a command. Those change a unit or a file.
+fn may_be_bare_command(line: &str) -> bool {
+    line.starts_with(' ') && !line.contains('`') && (line.contains("systemctl ") || line.contains(" /"))
 }
 
 /// Asks the warden for the committee's status, the repair history and its list of problems.
@@ -51,5 +60,20 @@ async fn asked(paths: &Paths) -> (Asked, Vec<Problem>) {
             (Asked { view: Ok(overview.view), history }, overview.problems)
         }
         Err(why) => (Asked { view: Err(why.clone()), history: Err(why) }, Vec::new()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fix_that_is_a_command_is_not_wrapped() {
+        for command in
+            ["systemctl unmask a.service && systemctl start a.service", "chown -h root /opt/a/rather/long/path"]
+        {
+            let report = format!("         fix: {command}\n");
+            assert_eq!(for_terminal(&report, Terminal::plain(40)), report);
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! `zeta-bft explain`
 
+mod agents;
+mod attempts;
 mod diagnoses;
 mod evidence;
 mod last_ticks;
@@ -16,15 +18,11 @@ use crate::commands::error::Failure;
 use diagnoses::Diagnoses;
 use last_ticks::LastTicks;
 use std::process::ExitCode;
-use std::time::Duration;
-use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::EpisodeId;
-use zeta_bft_core::wire::Known;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::v1::{ExplainRequest, Explanation, HistoryEntry, LookView, QuorumRequest, SubjectView, VerdictView};
+use zeta_bft_net::v1::{ExplainRequest, Explanation, HistoryEntry, QuorumRequest, SubjectView};
 use zeta_bft_report::Report;
-use zeta_bft_settings::duration::span;
 use zeta_bft_status::health;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Problem};
@@ -53,9 +51,20 @@ pub struct Args {
     /// With --evidence: print the evidence about this workload of k3s.
     #[arg(long, requires = "evidence", value_name = "NAMESPACE/KIND/NAME", value_parser = evidence::workload)]
     workload: Option<String>,
+    /// Also show every vote, state change and receipt, and each agent's own report.
+    #[arg(long, short, conflicts_with_all = ["ask", "evidence"])]
+    verbose: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
+}
+
+/// How much of the past the text shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Detail {
+    /// A line for each attempt, up to this many.
+    Attempts(usize),
+    Verbose,
 }
 
 /// Runs `zeta-bft explain`. Fails with exit code 3 if the warden does not answer, or if the subject or episode is
@@ -73,10 +82,17 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
 
     let is_episode = args.about.parse::<EpisodeId>().is_ok();
+    let detail = match (args.verbose, is_episode) {
+        (true, _) => Detail::Verbose,
+        (false, true) => Detail::Attempts(usize::MAX),
+        (false, false) => Detail::Attempts(attempts::RECENT),
+    };
     let about = if is_episode { args.about } else { names::subject(paths, &args.about, 3).map_err(|e| e.code(3))? };
     block_on(async {
         let silence = match ask(paths, &about).await {
-            Ok((explanation, overview)) => return explain(paths, &about, explanation, overview, args.json).await,
+            Ok((explanation, overview)) => {
+                return explain(paths, &about, explanation, overview, detail, args.json).await;
+            }
             Err(silence) => silence,
         };
         let recorded = match past::read(paths, &about) {
@@ -84,7 +100,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             unread if is_episode && silence.is_refusal() => return Err(no_such_episode(paths, &about, unread)),
             _ => return Err(silence.into_failure()),
         };
-        explain_recorded(paths, &about, recorded, args.json)?;
+        explain_recorded(paths, &about, recorded, detail, args.json)?;
         // The history was printed from the journal instead. That is a success if the warden answered but refused the
         // query, and a failure if the warden could not be reached.
         if silence.is_refusal() { Ok(()) } else { Err(silence.into_failure()) }
@@ -125,6 +141,7 @@ async fn explain(
     about: &str,
     mut explanation: Explanation,
     Overview { view, results, problems: mut warnings }: Overview,
+    detail: Detail,
     json: bool,
 ) -> Result<(), Failure> {
     let mut subject = explanation.subject.take().unwrap_or_default();
@@ -170,8 +187,8 @@ async fn explain(
         }
         explanation.receipts = named;
         let terminal = Terminal::stdout();
-        let diagnoses = diagnoses.text(terminal);
-        return print(&render(&explanation, &subject, &report, &warnings, &diagnoses, &last_ticks, terminal));
+        let head = render_head(&explanation, &report, &warnings, terminal) + &diagnoses.text(terminal);
+        return print(&(head + &render_evidence(&explanation, &subject, &report, &last_ticks, detail, terminal)));
     }
 
     let mut json = serde_json::to_value(Json { explanation: &explanation, report: &report })?;
@@ -196,12 +213,18 @@ fn explain_guest(paths: &Paths, persona: &str, json: bool) -> Result<(), Failure
     }
 
     let terminal = Terminal::stdout();
-    let ticks = section(last_ticks::TITLE, indented(last_ticks.lines(), terminal), terminal);
+    let ticks = list(last_ticks::TITLE, last_ticks.lines(usize::MAX), terminal);
     print(&(terminal.fit(&summary) + "\n" + &ticks))
 }
 
 /// Prints an explanation from the journal alone. `recorded` has at least one action.
-fn explain_recorded(paths: &Paths, about: &str, recorded: past::Recorded, json: bool) -> Result<(), Failure> {
+fn explain_recorded(
+    paths: &Paths,
+    about: &str,
+    recorded: past::Recorded,
+    detail: Detail,
+    json: bool,
+) -> Result<(), Failure> {
     let actions = step_names(paths);
     let named: Vec<_> = recorded.actions.iter().map(|entry| actions.for_text(entry.clone())).collect();
     let mut explanation = Explanation::default();
@@ -220,7 +243,7 @@ fn explain_recorded(paths: &Paths, about: &str, recorded: past::Recorded, json: 
     }
     explanation.receipts = named;
     let terminal = Terminal::stdout();
-    print(&(terminal.fit(&(plain(&explanation.summary) + "\n")) + &render_past(&explanation, terminal)))
+    print(&(terminal.fit(&(plain(&explanation.summary) + "\n")) + &render_past(&explanation, detail, terminal)))
 }
 
 fn receipts_json(receipts: &[HistoryEntry]) -> serde_json::Result<serde_json::Value> {
@@ -251,15 +274,7 @@ struct Json<'a> {
     report: &'a Report,
 }
 
-fn render(
-    explanation: &Explanation,
-    subject: &SubjectView,
-    report: &Report,
-    warnings: &[Problem],
-    diagnoses: &str,
-    last_ticks: &LastTicks,
-    terminal: Terminal,
-) -> String {
+fn render_head(explanation: &Explanation, report: &Report, warnings: &[Problem], terminal: Terminal) -> String {
     let health = if report.health == "ok" { "healthy" } else { report.health };
     let summary =
         plain(&explanation.summary).replacen(&format!(": {health}"), &format!(": {}", terminal.word(health)), 1);
@@ -268,44 +283,56 @@ fn render(
     for (label, detail) in [("Node", report.node.clone())].into_iter().chain(details) {
         text += &terminal.field(label, &plain(&detail));
     }
-    text += &section("Warnings", indented(warnings.iter().flat_map(warning_lines), terminal), terminal);
-    text += diagnoses;
-    text += &section(last_ticks::TITLE, indented(last_ticks.lines(), terminal), terminal);
-    let verdicts = subject.verdicts.iter().map(|said| verdict_line(subject, said)).chain(detail_lines(subject));
-    text += &section("Agent reports", indented(verdicts, terminal), terminal);
-    let checks = if subject.kind == KindName::Unit { "Probes" } else { "k3s checks" };
-    text += &section(checks, indented(explanation.looks.iter().flat_map(look_lines), terminal), terminal);
-    text += &section("Node facts", indented(report.node_facts.iter().cloned(), terminal), terminal);
-    text + &render_past(explanation, terminal)
+    text + &list("Warnings", warnings.iter().flat_map(warning_lines), terminal)
 }
 
-fn render_past(explanation: &Explanation, terminal: Terminal) -> String {
+fn render_evidence(
+    explanation: &Explanation,
+    subject: &SubjectView,
+    report: &Report,
+    last_ticks: &LastTicks,
+    detail: Detail,
+    terminal: Terminal,
+) -> String {
+    let is_verbose = detail == Detail::Verbose;
+    // Five answers can fill a screen, and would push a fault and its repairs off it.
+    let is_uneventful = explanation.receipts.is_empty() && report.error_line.is_none();
+    let ticks = if is_verbose || is_uneventful { usize::MAX } else { 1 };
+
+    let mut verdicts = agents::verdicts(subject, is_verbose);
+    if is_verbose {
+        verdicts.extend(detail_lines(subject));
+    }
+    let checks = if subject.kind == KindName::Unit { "Probes" } else { "k3s checks" };
+
+    [
+        list(last_ticks::TITLE, last_ticks.lines(ticks), terminal),
+        list("Agent reports", verdicts, terminal),
+        list(checks, agents::checks(&explanation.looks, is_verbose), terminal),
+        list("Node facts", report.node_facts.clone(), terminal),
+        render_past(explanation, detail, terminal),
+    ]
+    .concat()
+}
+
+fn render_past(explanation: &Explanation, detail: Detail, terminal: Terminal) -> String {
+    if let Detail::Attempts(limit) = detail {
+        return list(attempts::TITLE, attempts::lines(&explanation.receipts, limit), terminal);
+    }
+
     let timeline = explanation.timeline.iter().map(|entry| format!("{}  {}", entry.at, entry.text));
     let receipts = explanation.receipts.iter().map(|entry| receipt_text(entry, terminal, "  "));
-    section("Timeline", indented(timeline, terminal), terminal) + &section("Receipts", receipts.collect(), terminal)
+    list("Timeline", timeline, terminal) + &section("Receipts", receipts.collect(), terminal)
 }
 
-fn indented(lines: impl Iterator<Item = String>, terminal: Terminal) -> String {
-    lines.map(|line| terminal.fit(&format!("  {}\n", plain(&line)))).collect()
+/// A section of indented lines. Empty if there are none.
+fn list(title: &str, lines: impl IntoIterator<Item = String>, terminal: Terminal) -> String {
+    let body = lines.into_iter().map(|line| terminal.fit(&format!("  {}\n", plain(&line))));
+    section(title, body.collect(), terminal)
 }
 
 fn section(title: &str, body: String, terminal: Terminal) -> String {
     if body.is_empty() { body } else { format!("\n{}\n{body}", terminal.paint(Tone::Heading, &plain(title))) }
-}
-
-fn ago(ms: u64) -> String {
-    format!("checked {} ago", span(Duration::from_millis(ms)))
-}
-
-fn verdict_line(subject: &SubjectView, said: &VerdictView) -> String {
-    let class = said.fault_class.as_ref().filter(|class| class.as_str() != said.verdict.as_str());
-    let class = class.map(|class| format!(" {class}")).unwrap_or_default();
-    let reason = match &said.reason {
-        Known(Reason::NotFound) if subject.kind == KindName::Persona => wording::NO_WRAPPER,
-        Known(reason) => wording::cause(*reason),
-        other => other,
-    };
-    format!("{} ({}), {}: {}{class}, {reason}", said.persona, said.vendor, ago(said.age_ms), said.verdict)
 }
 
 fn warning_lines(warning: &Problem) -> Vec<String> {
@@ -314,19 +341,10 @@ fn warning_lines(warning: &Problem) -> Vec<String> {
     [Some(warning.text.clone()), error, next_step].into_iter().flatten().collect()
 }
 
-fn look_lines(look: &LookView) -> Vec<String> {
-    let class = look.fault_class.as_deref().unwrap_or("UP");
-    let mut lines = vec![format!("{}: {} ({class}), {}: {}", look.persona, look.row, ago(look.age_ms), look.says)];
-    lines.extend(Some(&look.seen).filter(|seen| !seen.is_empty()).map(|seen| format!("    {seen}")));
-    lines.extend(look.held_back.iter().map(|why| format!("    no action: {why}")));
-    lines.extend(look.unseen.iter().map(|what| format!("    not checked: {what}")));
-    lines
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_net::v1::TimelineEntry;
+    use zeta_bft_net::v1::{LookView, TimelineEntry, VerdictView};
 
     #[test]
     fn explain_prints_the_conclusion_before_the_evidence() {
@@ -372,15 +390,20 @@ lior: failing.
   Next step: Wait.
 
 Agent reports
-  otto (anthropic), checked 12 ms ago: DOWN BROKEN, the CLI does not start
+  otto (anthropic), 12 ms ago: DOWN BROKEN, the CLI does not start
 
 k3s checks
-  otto: disk-full (ENVIRONMENT), checked 0 ms ago: A file system is full.
+  otto, 0 ms ago: disk-full (ENVIRONMENT): A file system is full.
       no action: it has just started
 
 Timeline
   2026-11-23T15:00:00Z  certified\u{fffd}[2J
 ";
-        assert_eq!(render(&explanation, &subject, &report, &[], "", &LastTicks::default(), Terminal::PIPE), wanted);
+        let head = render_head(&explanation, &report, &[], Terminal::PIPE);
+        let ticks = LastTicks::default();
+        assert_eq!(
+            head + &render_evidence(&explanation, &subject, &report, &ticks, Detail::Verbose, Terminal::PIPE),
+            wanted
+        );
     }
 }

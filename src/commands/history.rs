@@ -247,7 +247,7 @@ fn parse_age(text: &str) -> Option<std::time::Duration> {
 }
 
 /// The first line of an entry's detail. A failure gets the whole detail, because a command's error usually comes last.
-fn detail(entry: &HistoryEntry) -> String {
+pub(super) fn detail(entry: &HistoryEntry) -> String {
     // Earlier releases stored the detail unmasked.
     let detail = zeta_bft_untrusted::mask::mask_lines(&entry.detail);
     let mut lines = detail.lines().map(str::trim).filter(|line| !line.is_empty()).peekable();

@@ -1,33 +1,32 @@
 //! `zeta-bft quorum`
 
+mod text;
+
 pub use crate::compat::cli::subject_lines; // released path
+pub(crate) use text::detail_lines;
 
 use super::ask::{
-    Remote, Silence, ask_overview, ask_quorum, block_on, inspector, json_line, plain, print, print_to_reader, query,
+    Remote, Silence, ask_overview, ask_quorum, block_on, inspector, json_line, print, print_to_reader, query,
 };
 use super::history::action::step_names;
 use super::names::{self, Names};
+use super::status::problems::no_warden;
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_core::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
+use zeta_bft_core::wire::MAX_ATTESTATIONS;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::Backoff;
 use zeta_bft_net::grpc::older_peers::Responses;
 use zeta_bft_net::grpc::tls::Holder;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
+use zeta_bft_status::Status;
 use zeta_bft_status::health;
 use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::Kind;
-use zeta_bft_status::results::Results;
-use zeta_bft_status::{Status, votes_missing, wording};
 
 /// Show the health of every subject, each agent's verdict, and how many votes can be lost.
 ///
@@ -71,19 +70,20 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             _ => Whom::Here(paths),
         };
         if let (Whom::There(_), Some(typed)) = (&whom, &args.subject) {
-            request.subject = Some(Names::of_remote(&ask(&whom, &request).await?.view).resolve(typed, 3)?);
+            request.subject = Some(Names::of_remote(&ask(&whom, &request).await?.0.view).resolve(typed, 3)?);
         }
         if args.watch {
             return watch(&whom, &args, request).await;
         }
-        let overview = ask(&whom, &request).await?;
+        let (overview, agent) = ask(&whom, &request).await?;
         let code = exit_code(&overview.view);
-        print(&output(&whom, overview, args.json)?)?;
+        print(&output(&whom, overview, agent, args.json).await?)?;
         Ok(ExitCode::from(code))
     })
 }
 
-fn output(whom: &Whom<'_>, mut overview: Overview, json: bool) -> Result<String, Failure> {
+/// `agent` is the one that answered instead of the warden, if any.
+async fn output(whom: &Whom<'_>, mut overview: Overview, agent: Option<Holder>, json: bool) -> Result<String, Failure> {
     let paths = if let Whom::Here(paths) = whom { Some(*paths) } else { None };
     let staffing = paths.and_then(super::posts::staffing);
     if json {
@@ -93,10 +93,15 @@ fn output(whom: &Whom<'_>, mut overview: Overview, json: bool) -> Result<String,
         }
         return json_line(&json);
     }
+    if let Some((paths, agent)) = paths.zip(agent) {
+        let outage = no_warden(paths, zeta_bft_config::load(paths).err().as_ref()).await;
+        return Ok(text::without_warden(&overview.view, &agent, &outage, Terminal::stdout()));
+    }
+
     if let Some(paths) = paths {
         step_names(paths).rename_last_repairs(&mut overview.view);
     }
-    Ok(render(&overview, staffing.map(|staffing| staffing.to_string()).as_deref(), Terminal::stdout()))
+    Ok(text::render(&overview, staffing.map(|staffing| staffing.to_string()).as_deref(), Terminal::stdout()))
 }
 
 fn to_json(overview: &Overview) -> Result<serde_json::Value, Failure> {
@@ -120,22 +125,22 @@ pub(super) fn subject_json(view: &QuorumView, subject: &SubjectView) -> Result<s
     Ok(json)
 }
 
-async fn ask(whom: &Whom<'_>, request: &QuorumRequest) -> Result<Overview, Failure> {
+async fn ask(whom: &Whom<'_>, request: &QuorumRequest) -> Result<(Overview, Option<Holder>), Failure> {
     match whom {
         Whom::Here(paths) => ask_here(paths, request).await,
         Whom::There(remote) => {
             let asked = remote.query(async |channel| inspector(channel).quorum(request.clone()).await);
             let (view, agent) = asked.await.map_err(Silence::into_failure)?;
-            Ok(unverified(&agent, view))
+            Ok((unverified(&agent, view), Some(agent)))
         }
     }
 }
 
 /// Asks this node's warden for the committee's status. If the warden does not answer, uses the first agent that does,
-/// and marks the result as unverified.
-pub(super) async fn ask_here(paths: &Paths, request: &QuorumRequest) -> Result<Overview, Failure> {
+/// marks the result as unverified, and returns that agent too.
+pub(super) async fn ask_here(paths: &Paths, request: &QuorumRequest) -> Result<(Overview, Option<Holder>), Failure> {
     let silence = match ask_overview(paths, request.clone()).await {
-        Ok(overview) => return Ok(overview),
+        Ok(overview) => return Ok((overview, None)),
         Err(silence) if silence.is_refusal() => return Err(silence.into_failure()),
         Err(silence) => silence,
     };
@@ -148,7 +153,7 @@ pub(super) async fn ask_here(paths: &Paths, request: &QuorumRequest) -> Result<O
                 let notes = &mut overview.view.notes;
                 notes.insert(0, format!("the warden does not answer ({silence}); nothing is being repaired"));
                 notes.extend(silent);
-                return Ok(overview);
+                return Ok((overview, Some(agent)));
             }
             Err(why) => silent.push(format!("{agent} does not answer either: {why}")),
         }
@@ -180,7 +185,8 @@ async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<E
     let page = if args.json { "" } else { Terminal::stdout().clear_screen() };
     let mut backoff = Backoff::new();
     let mut shown = false;
-    let refresh = |overview: Overview| print_to_reader(&(page.to_owned() + &output(whom, overview, args.json)?));
+    let refresh =
+        async |overview, agent| print_to_reader(&(page.to_owned() + &output(whom, overview, agent, args.json).await?));
 
     loop {
         let wish = request.clone();
@@ -203,15 +209,15 @@ async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<E
                     };
                     backoff.reset();
                     shown = true;
-                    if !refresh(overview)? {
+                    if !refresh(overview, agent.clone()).await? {
                         return Ok(ExitCode::SUCCESS);
                     }
                 }
             }
             Err(silence) if silence.is_refusal() => return Err(silence.into_failure()),
             Err(_) => match ask(whom, &request).await {
-                Ok(overview) => {
-                    if !refresh(overview)? {
+                Ok((overview, agent)) => {
+                    if !refresh(overview, agent).await? {
                         return Ok(ExitCode::SUCCESS);
                     }
                 }
@@ -231,116 +237,6 @@ pub(super) fn exit_code(view: &QuorumView) -> u8 {
         Some(Status::Lost) => 2,
         None => 3,
     }
-}
-
-/// Describes whether a failure would be repaired now.
-fn repairability(overview: &Overview) -> String {
-    let view = &overview.view;
-    let has = |kinds: &[Kind]| overview.problems.iter().any(|problem| kinds.contains(&problem.kind));
-    let is_all_held = view.holds.iter().any(|hold| hold.subject.is_none());
-    match view.spare_votes() {
-        _ if has(&[Kind::Journal, Kind::ExecutorDown]) || is_all_held => "nothing can be repaired".to_owned(),
-        n if n < 0 => format!("some subjects cannot be repaired: {}", votes_missing(n)),
-        _ if !view.verified => "only the warden can tell whether a failure would be repaired".to_owned(),
-        _ if view.mode == Mode::Observe => "observe mode repairs nothing".to_owned(),
-        _ if has(&[Kind::Budget, Kind::Hold]) || view.subjects.iter().any(|subject| subject.held_by.is_some()) => {
-            "repairs of some subjects are paused".to_owned()
-        }
-        _ if has(&[Kind::Freeze]) => "only a crash can be repaired".to_owned(),
-        0 if view.margin < 0 => "all but the agents can be repaired, using every remaining vote".to_owned(),
-        0 => "a failure can be repaired, using every remaining vote".to_owned(),
-        1 => "a failure can be repaired, with 1 vote to spare".to_owned(),
-        n => format!("a failure can be repaired, with {n} votes to spare"),
-    }
-}
-
-/// Renders the status line, the notes and the table of subjects.
-fn render(overview: &Overview, staffing: Option<&str>, terminal: Terminal) -> String {
-    let view = &overview.view;
-    let vendors: BTreeSet<_> = view.personas.iter().map(|persona| &persona.vendor).collect();
-    let unverified = if view.verified { "" } else { " (unverified)" };
-    let margin = repairability(overview);
-
-    let mut text = format!(
-        "{}{unverified}: {} of {} vendors can vote, {} must agree; {margin}\n",
-        terminal.word(&plain(overview.word())),
-        view.vendors_live,
-        vendors.len(),
-        view.threshold
-    );
-    text.extend(staffing.map(|staffing| format!("{staffing}\n")));
-    for note in &view.notes {
-        let _ = writeln!(text, "  {}", plain(note));
-    }
-
-    let _ = writeln!(
-        text,
-        "node {}, roster {}, f = {}, mode {}, warden instance {}\n",
-        plain(&view.node),
-        view.roster_epoch,
-        view.f,
-        plain(&view.mode),
-        plain(&view.warden_instance)
-    );
-    terminal.fit(&text) + &table(view, &overview.results, terminal)
-}
-
-/// Renders the subject table. Rows and columns are capped, so that a malicious agent's view cannot exhaust memory.
-fn table(view: &QuorumView, results: &Results, terminal: Terminal) -> String {
-    let personas: Vec<_> = view.personas.iter().take(MAX_GUARDIANS).map(|persona| persona.persona.as_str()).collect();
-    let heads = ["SUBJECT", "HEALTH", "REPAIR", "PID", "BUDGET"].map(str::to_owned);
-    let verdicts_from = heads.len();
-    let mut rows =
-        vec![heads.into_iter().chain(personas.iter().map(|persona| cell(&persona.to_uppercase()))).collect()];
-    for subject in view.subjects.iter().take(MAX_ATTESTATIONS) {
-        rows.push(row(view, subject, &personas));
-    }
-    terminal.table_with(&rows, Some(verdicts_from), |row| lines_with(&view.subjects[row], results))
-}
-
-/// Sanitises a cell and cuts it to 100 characters, more than any valid name has.
-fn cell(text: &str) -> String {
-    plain(text).chars().take(100).collect()
-}
-
-fn row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> Vec<String> {
-    let verdict = |persona: &str| {
-        // The last verdict of an agent that has gone says nothing about the present.
-        let is_gone = view.verified && view.personas.iter().any(|agent| agent.persona == persona && !agent.live);
-        let said = subject.verdicts.iter().find(|verdict| verdict.persona == persona && !is_gone);
-        said.map_or("-", |said| wording::verdict(health::reported(subject, said), said)).to_owned()
-    };
-    let mut cells = vec![
-        cell(&subject.name),
-        health::assess(view, subject).health.as_str().to_owned(),
-        cell(wording::repair_state(subject)),
-        subject.pid.map_or("-".to_owned(), |pid| pid.to_string()),
-        subject.budget.to_string(),
-    ];
-    cells.extend(personas.iter().map(|persona| cell(&verdict(persona))));
-    cells
-}
-
-/// Formats the subject's votes and last repair, for printing below its row in the `quorum` table.
-pub(crate) fn detail_lines(subject: &SubjectView) -> Vec<String> {
-    lines_with(subject, &Results::default())
-}
-
-fn lines_with(subject: &SubjectView, results: &Results) -> Vec<String> {
-    let mut lines = Vec::new();
-    for vote in &subject.votes {
-        let challenged = if vote.challenged { ", confirmed after the challenge" } else { "" };
-        lines.push(format!(
-            "{} ({}) votes {}, {} ms ago{challenged}",
-            vote.persona, vote.vendor, vote.fault_class, vote.age_ms
-        ));
-    }
-    if let Some(last) = &subject.last_action {
-        let why = if last.outcome == Outcome::Failed { "; `zeta-bft history` gives the reason" } else { "" };
-        let outcome = wording::outcome(results.last_outcome(last));
-        lines.push(format!("last repair: {}, {outcome}, at {} (episode {}){why}", last.action, last.at, last.episode));
-    }
-    lines.iter().map(|line| plain(line)).collect()
 }
 
 #[cfg(test)]

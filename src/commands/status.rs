@@ -1,6 +1,7 @@
 //! `zeta-bft status`: shows what is wrong on this node, since when, and what to do.
 
-mod problems;
+pub(super) mod fold;
+pub(super) mod problems;
 mod quiet;
 mod since;
 
@@ -52,6 +53,9 @@ struct Answer {
     problems: Vec<Problem>,
     /// Facts that need no action.
     notes: Vec<String>,
+    /// The warden's view, if it answered.
+    #[serde(skip)]
+    view: QuorumView,
 }
 
 fn problems_as_json<S: serde::Serializer>(problems: &[Problem], serializer: S) -> Result<S::Ok, S::Error> {
@@ -73,10 +77,10 @@ async fn examine(paths: &Paths, subject: Option<&str>) -> (Answer, u8) {
 
     let (overview, fleet) = tokio::join!(quorum::ask_here(paths, &everything), super::fleet::troubles(paths));
     let (mut answer, code) = match overview {
-        Ok(overview) if overview.view.verified => {
+        Ok((overview, None)) => {
             (of_overview(paths, settings, &overview, subject).await, quorum::exit_code(&overview.view))
         }
-        other => (without_warden(paths, &loaded, other.ok().map(|overview| overview.view)).await, UNKNOWN),
+        other => (without_warden(paths, &loaded, other.ok().map(|(overview, _)| overview.view)).await, UNKNOWN),
     };
 
     answer.problems.extend(too_slow.filter(|_| code == UNKNOWN));
@@ -127,6 +131,7 @@ async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Over
         summary: wording::counts(view) + &staffing.unwrap_or_default(),
         problems: problems::with_details(paths, settings, overview).await,
         notes,
+        view: view.clone(),
     }
 }
 
@@ -159,7 +164,8 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
     }
 
     let is_declared_stop = |problem: &&Problem| problem.kind == Kind::Stopped && problem.severity == Severity::Notice;
-    let (stopped, problems): (Vec<_>, Vec<_>) = answer.problems.iter().partition(is_declared_stop);
+    let problems = fold::missing_agents(&answer.problems, &answer.view);
+    let (stopped, problems): (Vec<_>, Vec<_>) = problems.iter().partition(is_declared_stop);
     let stopped: Vec<_> = stopped.iter().filter_map(|problem| problem.subject.as_deref()).collect();
     if let Some(first) = stopped.first() {
         let line = format!("{}: stopped by the configuration; see `zeta-bft explain {first}`", stopped.join(", "));

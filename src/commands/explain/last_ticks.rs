@@ -46,8 +46,10 @@ impl LastTicks {
         receiver.recv_timeout(PATIENCE).unwrap_or(Self { ticks: None, note: Some("Reading them timed out.") })
     }
 
-    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
-        self.ticks.iter().flatten().flat_map(Tick::lines).chain(self.note.map(str::to_owned))
+    /// Describes the last `count` ticks.
+    pub(super) fn lines(&self, count: usize) -> impl Iterator<Item = String> {
+        let ticks = self.ticks.as_deref().unwrap_or_default();
+        ticks[ticks.len().saturating_sub(count)..].iter().flat_map(Tick::lines).chain(self.note.map(str::to_owned))
     }
 }
 

@@ -4,9 +4,10 @@ mod health;
 
 use super::*;
 use zeta_bft_net::v1::{ActionView, PersonaView, VerdictView, VoteView};
+use zeta_bft_status::problems::{Kind, Problem, Severity};
 
 fn render(view: &QuorumView) -> String {
-    super::render(&Overview { view: view.clone(), ..Overview::default() }, None, Terminal::PIPE)
+    text::render(&Overview { view: view.clone(), ..Overview::default() }, None, Terminal::PIPE)
 }
 
 fn verdict(persona: &str, verdict: &str, class: Option<&str>) -> VerdictView {
@@ -91,19 +92,54 @@ fn view() -> QuorumView {
 
 /// vera's agent has stopped, so its last verdict is not shown.
 #[test]
-fn quorum_prints_the_status_then_the_notes_then_the_subject_table() {
+fn quorum_prints_the_status_then_a_row_for_each_subject_then_the_notes() {
     let wanted = "\
 degraded: 2 of 3 vendors can vote, 2 must agree; some subjects cannot be repaired: one vote is missing
-  lior is held by uid 0 until released: upgrade\u{fffd}[31m
 node n, roster 1, f = 1, mode act, warden instance 3
 
-SUBJECT  HEALTH   REPAIR  PID   BUDGET  LIOR  OTTO         VERA
-lior     unknown  held    -     4       -     CRASH        -
-  otto (anthropic) votes CRASH, 120 ms ago
-vera     unknown  idle    4711  5       up    ENVIRONMENT  -
-  last repair: restart, ran, at 2026-11-23T14:00:00Z (episode 3.1)
+SUBJECT  HEALTH   REPAIR  PID   BUDGET  LIOR  OTTO     VERA
+lior     unknown  held    -     4       -     CRASH    -
+vera     unknown  idle    4711  5       up    blocked  -
+
+lior is held by uid 0 until released: upgrade\u{fffd}[31m
+
+vera: last repair: restart, ran, at 2026-11-23T14:00:00Z (episode 3.1)
 ";
     assert_eq!(render(&view()), wanted);
+}
+
+#[test]
+fn a_subject_keeps_one_row_in_80_columns_with_the_widest_words() {
+    let mut view = view();
+    view.personas[2].live = true;
+    view.subjects[1].name = "postgresql@15-main".into();
+    view.subjects[1].state = "awaiting_approval".into();
+    view.subjects[1].pid = Some(4_194_304);
+    view.subjects[1].verdicts = ["lior", "otto", "vera"].map(|name| verdict(name, "DOWN", Some("ENVIRONMENT"))).into();
+
+    let text = text::render(&Overview { view, ..Overview::default() }, None, Terminal::plain(80));
+    let wanted = "\
+SUBJECT             HEALTH   REPAIR             LIOR     OTTO     VERA
+lior                unknown  held               -        CRASH    -
+postgresql@15-main  unknown  awaiting_approval  blocked  blocked  blocked
+";
+    assert!(text.contains(wanted), "{text}");
+}
+
+#[test]
+fn without_a_quorum_the_first_line_says_that_nothing_can_be_repaired() {
+    let text = render(&QuorumView { status: "lost".into(), vendors_live: 1, ..view() });
+    assert!(text.starts_with("lost: 1 of 3 vendors can vote, 2 must agree; nothing can be repaired\n"), "{text}");
+}
+
+#[test]
+fn without_the_warden_no_agent_is_blamed() {
+    let outage = Problem::new(Kind::WardenDown, Severity::Error, "the warden is down", "Start it.");
+    let agent = Holder::Agent(PersonaId::new("otto").unwrap());
+    let text = text::without_warden(&view(), &agent, &outage, Terminal::PIPE);
+
+    assert!(text.starts_with("unknown (unverified): the warden is down\n  Next step: Start it.\n"), "{text}");
+    assert!(!text.contains("can vote") && !text.contains("is held by"), "{text}");
 }
 
 #[test]

@@ -105,7 +105,7 @@ pub(super) fn of_agent_view(view: &QuorumView) -> Vec<Problem> {
 
 /// Builds the problem that explains why the warden does not answer. `bad_config` is the error from loading the
 /// configuration, if any.
-pub(super) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -> Problem {
+pub(in crate::commands) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -> Problem {
     let socket = paths.inspect_socket();
     let silence = ask_quorum(&socket, QuorumRequest::default()).await.err();
     let (text, next_step) = match (&silence, paths.dir()) {

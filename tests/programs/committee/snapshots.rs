@@ -23,6 +23,7 @@ static MASKS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         (r"(?m)^  \w+ \(\S+\) votes .*\n", ""),
         (r"(?m)^Last ticks\n(  .*\n)+", "Last ticks\n  [entries]\n"),
         (r"votes of \w+(, \w+)+", "votes of [voters]"),
+        (r"(?m)^(  \S+  .* after \w+) \(\w+(, \w+)+\)", "$1 ([voters])"),
         (r"; one has been running for .*", ""),
         (r"(?m)^( *)\d+  (\d{4}-)", "$1[seq]  $2"),
         (r"(\d{4}-\d\d-\d\dT)?\d\d:\d\d:\d\d(\.\d+)?Z", "[time]"),
@@ -182,6 +183,7 @@ fn a_failing_persona() {
     await_event(&node, "lior: failing: ");
     await_event(&node, "lior: repairs paused: no repair step is left");
     assert_state(&node, "failing");
+    assert_settles(&node, "explain-verbose", "explain lior --verbose");
 }
 
 #[test]

@@ -22,10 +22,12 @@ fn without_colour(text: &str) -> String {
     Regex::new("\x1b\\[[0-9;]*m").unwrap().replace_all(text, "").into_owned()
 }
 
+/// Only a command may be wider, and it then has the line to itself.
 #[track_caller]
 fn assert_fits(text: &str, columns: usize) {
     assert!(!text.trim().is_empty());
-    for line in without_colour(text).lines() {
+    let command = Regex::new("^`[^`]+`[.,;]?$").unwrap();
+    for line in without_colour(text).lines().filter(|line| !command.is_match(line)) {
         assert!(line.chars().count() <= columns, "wider than {columns}: {line}\n{text}");
     }
 }
@@ -97,6 +99,61 @@ fn five_vendors_with_long_names_fit_80_columns() {
     let piped = node.ask(&["history", "--operator"]);
     assert!(piped.lines().all(|line| line.starts_with(|c: char| c.is_ascii_digit())), "{piped}");
     assert!(!piped.contains('\x1b') && piped.lines().any(|line| line.len() > 80), "{piped}");
+}
+
+/// Waits until a command shows `part` on an 80-column terminal, and returns its output.
+fn await_screen(node: &Node, args: &str, part: &str) -> String {
+    let mut text = String::new();
+    node.wait_until(PATIENCE, &format!("`{args}` shows `{part}`"), || {
+        text = on_pty(node.path(), 80, &[("NO_COLOR", "1")], args);
+        text.contains(part)
+    });
+    println!("$ zeta-bft {args}\n{text}");
+    assert_fits(&text, 80);
+    text
+}
+
+#[test]
+fn after_one_repair_explain_fits_25_lines() {
+    let node = TestDir::new().up(&Config::default().persona("lior", tick("seq 200 | xargs", "200ms")), &[]);
+    node.wait_healthy();
+    kill(node.pid("lior"), Signal::KILL);
+
+    let text = await_screen(&node, "explain lior", "): ran and helped");
+    assert!(text.lines().count() <= 25 && !text.contains("votes APPROVE"), "{text}");
+    await_screen(&node, "explain lior --verbose", "votes APPROVE");
+}
+
+#[test]
+fn quorum_and_status_name_what_is_missing_once() {
+    let node = TestDir::new().up(&Config::default(), &[]);
+    node.ask(&["hold", "otto/agent", "--reason", "test"]);
+    {
+        let _otto = Frozen::new(&[node.pid("otto/agent")]);
+        let text = await_screen(&node, "status", "otto/agent: failing");
+        assert_eq!(text.matches("Next step:").count(), 2, "one for the agent and one for the hold:\n{text}");
+        await_problem(&node, 1, "agent");
+        await_problem(&node, 1, "too_few_votes");
+        await_screen(&node, "quorum", "otto/agent: failing");
+
+        let _vera = Frozen::new(&[node.pid("vera/agent")]);
+        await_screen(&node, "quorum", "lost: 1 of 3 vendors can vote, 2 must agree; nothing can be repaired\n");
+    }
+
+    let _warden = Frozen::new(&[node.warden().unwrap()]);
+    let text = await_screen(&node, "quorum", "(unverified): the warden does not answer, so nothing is repaired\n");
+    assert!(text.contains("Next step: See the output of `zeta-bft up`") && !text.contains("can vote"), "{text}");
+}
+
+#[test]
+fn the_command_that_saves_a_deleted_journal_works_when_pasted_from_80_columns() {
+    let node = TestDir::new().up(&Config::default(), &[]);
+    std::fs::remove_file(node.paths.journal()).unwrap();
+
+    let text = await_screen(&node, "status", "`install ");
+    let command = text.split('`').find(|part| part.starts_with("install ")).unwrap();
+    assert!(Command::new("sh").args(["-c", command]).status().unwrap().success(), "{command}");
+    assert!(node.paths.journal().exists());
 }
 
 #[test]
@@ -194,18 +251,21 @@ fn commands_accept_unit_names_and_episodes_survive_a_warden_restart() {
             rest = rest.split_once(part).unwrap_or_else(|| panic!("`{part}` is missing or out of order:\n{text}")).1;
         }
     };
-    assert!(!node.ask(&["explain", "lior"]).contains("certificate for"), "the warden's own timeline is not repeated");
+    assert!(
+        !node.ask(&["explain", "lior", "-v"]).contains("certificate for"),
+        "the warden's own timeline is not repeated"
+    );
 
     node.wait_until(PATIENCE, "the result is saved", || node.ask(&["history", "--offline"]).contains("and helped"));
     let (_, folder) = node.stop(Signal::TERM);
     for about in ["Lior", &episode] {
-        let output = command(folder.path()).args(["explain", about]).output().unwrap();
+        let output = command(folder.path()).args(["explain", about, "--verbose"]).output().unwrap();
         assert_eq!(output.status.code(), Some(3));
         assert_rebuilt(&String::from_utf8_lossy(&output.stdout));
     }
     let node = folder.up(&Config::default(), &[]);
-    assert_rebuilt(&node.ask(&["explain", "lior"]));
-    let text = node.ask(&["explain", &episode]);
+    assert_rebuilt(&node.ask(&["explain", "lior", "--verbose"]));
+    let text = node.ask(&["explain", &episode, "--verbose"]);
     println!("{text}");
     assert_rebuilt(&text);
     assert!(text.starts_with(&format!("Episode {episode} of lior has ended: restart, ran and helped.")), "{text}");

@@ -45,6 +45,11 @@ impl Terminal {
     /// The settings for a pipe or a file: no colour and no wrapping.
     pub const PIPE: Self = Self { width: None, colour: false };
 
+    /// A terminal of this width, without colour.
+    pub const fn plain(width: usize) -> Self {
+        Self { width: Some(width), colour: false }
+    }
+
     pub fn stdout() -> Self {
         if std::io::stdout().is_terminal() { Self::detect(&console::Term::stdout()) } else { Self::PIPE }
     }
@@ -100,14 +105,13 @@ impl Terminal {
         text.split('\n').map(|line| self.wrap(line, indent(line))).collect::<Vec<_>>().join("\n")
     }
 
-    /// Wraps one line at spaces. Never splits a word, or a backquoted command that fits on a line, so both can be
-    /// copied.
+    /// Wraps one line at spaces. Never splits a word or a backquoted command, however long, so both can be copied.
     pub fn wrap(self, line: &str, indent: usize) -> String {
         let Some(width) = self.width.filter(|width| width_of(line) > *width) else { return line.to_owned() };
         let indent = indent.min(width / 2);
         let mut text = String::new();
         let mut column = 0;
-        for piece in pieces(line, width - indent) {
+        for piece in pieces(line) {
             let word = piece.trim_start_matches(' ');
             if column + width_of(piece) <= width {
                 text += piece;
@@ -128,22 +132,18 @@ impl Terminal {
 
     /// Formats `rows` as a table. The first row is the header.
     pub fn table(self, rows: &[Vec<String>]) -> String {
-        self.table_with(rows, None, |_| Vec::new())
+        self.table_with(rows, None)
     }
 
-    /// As [`Self::table`], with `notes(n)` printed under the nth row after the header.
-    ///
-    /// A table that is too wide is split into several tables, each repeating the first column. The second table begins
-    /// at column `split_at`.
-    pub fn table_with(
-        self,
-        rows: &[Vec<String>],
-        split_at: Option<usize>,
-        notes: impl Fn(usize) -> Vec<String>,
-    ) -> String {
-        let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-        let widest = |column| rows.iter().filter_map(|row| row.get(column)).map(|cell: &String| width_of(cell)).max();
-        let widths: Vec<_> = (0..columns).map(|column| widest(column).unwrap_or(0)).collect();
+    /// Whether `rows` fit in one table.
+    pub fn fits_table(self, rows: &[Vec<String>]) -> bool {
+        self.fits_columns(column_widths(rows).into_iter())
+    }
+
+    /// As [`Self::table`]. A table that is too wide is split into several tables, each repeating the first column. The
+    /// second table begins at column `split_at`.
+    pub fn table_with(self, rows: &[Vec<String>], split_at: Option<usize>) -> String {
+        let widths = column_widths(rows);
 
         let mut tables = Vec::new();
         for part in self.split_columns(&widths, split_at) {
@@ -159,9 +159,6 @@ impl Terminal {
                 let line = part.iter().map(cell).collect::<Vec<_>>().join(COLUMN_GAP);
                 let line = self.wrap(line.trim_end(), widths[0] + COLUMN_GAP.len());
                 text += &(if index == 0 { self.paint(Tone::Heading, &line) } else { line } + "\n");
-                for note in index.checked_sub(1).filter(|_| tables.is_empty()).map(&notes).unwrap_or_default() {
-                    text += &self.fit(&format!("  {note}\n"));
-                }
             }
             tables.push(text);
         }
@@ -169,11 +166,13 @@ impl Terminal {
         tables.join("\n")
     }
 
+    fn fits_columns(self, widths: impl Iterator<Item = usize>) -> bool {
+        let needed: usize = widths.map(|width| width + COLUMN_GAP.len()).sum();
+        self.width.is_none_or(|width| needed <= width + COLUMN_GAP.len())
+    }
+
     fn split_columns(self, widths: &[usize], split_at: Option<usize>) -> Vec<Vec<usize>> {
-        let fits = |columns: &[usize]| {
-            let needed: usize = columns.iter().map(|column| widths[*column] + COLUMN_GAP.len()).sum();
-            self.width.is_none_or(|width| needed <= width + COLUMN_GAP.len())
-        };
+        let fits = |columns: &[usize]| self.fits_columns(columns.iter().map(|column| widths[*column]));
         let all: Vec<_> = (0..widths.len()).collect();
         if fits(&all) {
             return if all.is_empty() { Vec::new() } else { vec![all] };
@@ -191,23 +190,29 @@ impl Terminal {
     }
 }
 
+fn column_widths(rows: &[Vec<String>]) -> Vec<usize> {
+    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let widest = |column| rows.iter().filter_map(|row| row.get(column)).map(|cell: &String| width_of(cell)).max();
+    (0..columns).map(|column| widest(column).unwrap_or(0)).collect()
+}
+
 pub fn indent_of(line: &str) -> usize {
     line.len() - line.trim_start_matches(' ').len()
 }
 
-/// Splits `line` into words, each with the spaces before it. Text in backquotes is one word if it is at most `room` wide.
-fn pieces(line: &str, room: usize) -> Vec<&str> {
+/// Splits `line` into words, each with the spaces before it. Text in backquotes is one word.
+fn pieces(line: &str) -> Vec<&str> {
     let mut pieces = Vec::new();
     let mut rest = line.trim_end_matches(' ');
     while !rest.is_empty() {
         let word_end = |from: usize| rest[from..].find(' ').map_or(rest.len(), |at| from + at);
-        let start = indent_of(rest);
-        let mut end = word_end(start);
-        if rest[..end].matches('`').count() == 1
-            && let Some(quote_end) = rest[end..].find('`').map(|at| word_end(end + at))
-            && width_of(&rest[start..quote_end]) <= room
+        let mut end = word_end(indent_of(rest));
+        // Quoted output may have a stray backquote, which must not pair with the one that opens a command.
+        if rest[..end].matches('`').count() % 2 == 1
+            && let Some(next) = rest[end..].find('`').map(|at| end + at)
+            && !rest[..next].ends_with([' ', '('])
         {
-            end = quote_end;
+            end = word_end(next);
         }
         pieces.push(&rest[..end]);
         rest = &rest[end..];

@@ -1,6 +1,7 @@
 //! Tests that all output formats report a subject's health consistently.
 
-use super::super::{Overview, Terminal, exit_code, render, to_json};
+use super::super::text::render;
+use super::super::{Overview, Terminal, exit_code, to_json};
 use proptest::prelude::*;
 use proptest::sample::select;
 use zeta_bft_core::fixture::{all_well, now, policy, said};

@@ -87,7 +87,7 @@ fn daemons_log_with_priorities_and_show_a_status_line(stage: &'static Stage) -> 
     node.boot()?;
     node.await_until("the warden is back", || node.quorum().code < 3);
     let episode = node.history()[0]["episode"].as_str().unwrap().to_owned();
-    let explained = node.exec_as("zeta-otto", &["zeta-bft", "explain", &episode]);
+    let explained = node.exec_as("zeta-otto", &["zeta-bft", "explain", "--verbose", &episode]);
     for part in ["votes APPROVE: CRASH", "allow step 1 for CRASH", "restart started", "restart: ran"] {
         assert!(explained.out.contains(part), "{explained}");
     }

@@ -56,7 +56,8 @@ fn the_demonstration_in_the_guide_shows_the_question_the_answers_and_the_fix() {
     node.wait_until(PATIENCE * 2, "`up` reports the fix", || node.log().contains(story[4]));
     assert_has(&node.log(), &story);
     assert_prints(&node, "history", 0, &story);
-    assert_prints(&node, "explain lior", 0, &story);
+    assert_prints(&node, "explain lior --verbose", 0, &story);
+    assert_prints(&node, "explain lior", 0, &["runbook clear-lock after BROKEN (otto, vera): helped and was kept"]);
     assert_prints(&node, "explain lior --json", 0, &[r#""model_output":{"otto":"#]);
     node.wait_until(PATIENCE, "the status page shows it", || {
         let document = node.get("agent-otto", "/status.json");

@@ -1,7 +1,7 @@
 use super::*;
 use proptest::prelude::*;
 
-const NARROW: Terminal = Terminal { width: Some(40), colour: false };
+const NARROW: Terminal = Terminal::plain(40);
 
 fn rows(lines: &[&str]) -> Vec<Vec<String>> {
     lines.iter().map(|line| line.split('|').map(str::to_owned).collect()).collect()
@@ -15,12 +15,20 @@ fn a_command_is_not_broken_across_lines() {
 }
 
 #[test]
+fn a_command_that_is_wider_than_the_terminal_has_a_line_of_its_own() {
+    let command = "`install -d -m 700 /var/lib/a && install -m 600 /proc/7/fd/9 /var/lib/a/b`,";
+    for before in ["Run", "Bad `x' here. Run"] {
+        let wanted = format!("{before}\n{command}\n  then restart it.");
+        assert_eq!(NARROW.fit(&format!("{before} {command} then restart it.")), wanted);
+    }
+}
+
+#[test]
 fn a_wide_table_is_split_and_repeats_its_first_column() {
     let rows = rows(&["NAME|HEALTH|A|SECOND-LONG-NAME|THIRD-LONG-NAME", "lior|ok|up|up|CRASH"]);
     let wanted = "\
 NAME  HEALTH
 lior  ok
-  note
 
 NAME  A   SECOND-LONG-NAME
 lior  up  up
@@ -28,7 +36,7 @@ lior  up  up
 NAME  THIRD-LONG-NAME
 lior  CRASH
 ";
-    assert_eq!(NARROW.table_with(&rows, Some(2), |_| vec!["note".into()]), wanted);
+    assert_eq!(NARROW.table_with(&rows, Some(2)), wanted);
     assert_eq!(Terminal::PIPE.table(&rows).lines().count(), 2);
 }
 
@@ -45,6 +53,6 @@ proptest! {
     fn wrapping_keeps_every_word_and_respects_the_width(line in "( {1,3}[a-z`é漢]{1,20}){0,30}", indent in 0..60usize) {
         let wrapped = NARROW.wrap(&line, indent);
         prop_assert!(wrapped.split_whitespace().eq(line.split_whitespace()));
-        prop_assert!(wrapped.lines().all(|line| width_of(line) <= 40), "{}", wrapped);
+        prop_assert!(wrapped.lines().all(|line| width_of(line) <= 40 || line.matches('`').count() > 1), "{}", wrapped);
     }
 }

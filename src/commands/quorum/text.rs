@@ -1,0 +1,168 @@
+//! The text of `quorum`: whether a failure would be repaired, a row for each subject, and then the problems.
+
+use crate::commands::ask::plain;
+use crate::commands::status::fold;
+use crate::commands::terminal::Terminal;
+use std::collections::BTreeSet;
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
+use zeta_bft_net::grpc::tls::Holder;
+use zeta_bft_net::v1::{QuorumView, SubjectView};
+use zeta_bft_status::health::{self, Health};
+use zeta_bft_status::overview::Overview;
+use zeta_bft_status::problems::{Kind, Problem};
+use zeta_bft_status::results::Results;
+use zeta_bft_status::{votes_missing, wording};
+
+/// The columns before the agents' verdicts.
+const HEADS: [&str; 5] = ["SUBJECT", "HEALTH", "REPAIR", "PID", "BUDGET"];
+/// The position of PID. It, and then BUDGET, is left out if that keeps each subject on one row.
+const FIRST_OPTIONAL: usize = 3;
+
+pub(super) fn render(overview: &Overview, staffing: Option<&str>, terminal: Terminal) -> String {
+    let view = &overview.view;
+    let vendors: BTreeSet<_> = view.personas.iter().map(|persona| &persona.vendor).collect();
+    let unverified = if view.verified { "" } else { " (unverified)" };
+
+    let mut head = format!(
+        "{}{unverified}: {} of {} vendors can vote, {} must agree; {}\n",
+        terminal.word(&plain(overview.word())),
+        view.vendors_live,
+        vendors.len(),
+        view.threshold,
+        repairability(overview)
+    );
+    head.extend(staffing.map(|staffing| format!("{staffing}\n")));
+    head += &format!(
+        "node {}, roster {}, f = {}, mode {}, warden instance {}\n\n",
+        plain(&view.node),
+        view.roster_epoch,
+        view.f,
+        plain(&view.mode),
+        plain(&view.warden_instance)
+    );
+
+    let of_subject = |it: &SubjectView| Some(format!("{}: {}", cell(&it.name), last_repair(it, &overview.results)?));
+    let repairs: Vec<_> = view.subjects.iter().take(MAX_ATTESTATIONS).filter_map(of_subject).collect();
+    terminal.fit(&head)
+        + &table(view, terminal)
+        + &paragraph(&notes(overview), terminal)
+        + &paragraph(&repairs, terminal)
+}
+
+/// The text while the warden is down. An agent takes the loss of its connection for the loss of its own vote, so its
+/// count of the votes and its notes are left out.
+pub(super) fn without_warden(view: &QuorumView, agent: &Holder, outage: &Problem, terminal: Terminal) -> String {
+    let mut text = terminal.fit(&format!("{} (unverified): {}\n", terminal.word("unknown"), plain(&outage.text)));
+    text.extend(outage.error.iter().map(|error| terminal.field("Error", &plain(&format!("\"{error}\"")))));
+    text.extend(outage.next_step.iter().map(|step| terminal.field("Next step", &plain(step))));
+
+    text + &terminal.fit(&format!("\nThis view comes from {agent} alone:\n")) + &table(view, terminal)
+}
+
+fn notes(overview: &Overview) -> Vec<String> {
+    let view = &overview.view;
+    // An agent sends only notes.
+    if overview.problems.is_empty() {
+        return view.notes.clone();
+    }
+
+    let problems = fold::missing_agents(&overview.problems, view);
+    let mut notes = Overview::new(view.clone(), problems, Results::default()).view.notes;
+    notes.push("`zeta-bft status` has the details and next steps.".to_owned());
+    notes
+}
+
+fn paragraph(lines: &[String], terminal: Terminal) -> String {
+    let text: String = lines.iter().map(|line| terminal.fit(&plain(line)) + "\n").collect();
+    if text.is_empty() { text } else { format!("\n{text}") }
+}
+
+/// Describes whether a failure would be repaired now.
+fn repairability(overview: &Overview) -> String {
+    let view = &overview.view;
+    let has = |kinds: &[Kind]| overview.problems.iter().any(|problem| kinds.contains(&problem.kind));
+    let is_all_held = view.holds.iter().any(|hold| hold.subject.is_none());
+    let lacks_quorum = view.vendors_live < view.threshold;
+    match view.spare_votes() {
+        _ if lacks_quorum || is_all_held || has(&[Kind::Journal, Kind::ExecutorDown]) => {
+            "nothing can be repaired".to_owned()
+        }
+        n if n < 0 => format!("some subjects cannot be repaired: {}", votes_missing(n)),
+        _ if !view.verified => "only the warden can tell whether a failure would be repaired".to_owned(),
+        _ if view.mode == Mode::Observe => "observe mode repairs nothing".to_owned(),
+        _ if has(&[Kind::Budget, Kind::Hold]) || view.subjects.iter().any(|subject| subject.held_by.is_some()) => {
+            "repairs of some subjects are paused".to_owned()
+        }
+        _ if has(&[Kind::Freeze]) => "only a crash can be repaired".to_owned(),
+        0 if view.margin < 0 => "all but the agents can be repaired, using every remaining vote".to_owned(),
+        0 => "a failure can be repaired, using every remaining vote".to_owned(),
+        1 => "a failure can be repaired, with 1 vote to spare".to_owned(),
+        n => format!("a failure can be repaired, with {n} votes to spare"),
+    }
+}
+
+/// Renders the subject table. Rows and columns are capped, so that a malicious agent's view cannot exhaust memory.
+fn table(view: &QuorumView, terminal: Terminal) -> String {
+    let personas: Vec<_> = view.personas.iter().take(MAX_GUARDIANS).map(|persona| persona.persona.as_str()).collect();
+    let agents = personas.iter().map(|persona| cell(&persona.to_uppercase()));
+    let mut rows: Vec<Vec<_>> = vec![HEADS.map(str::to_owned).into_iter().chain(agents).collect()];
+    rows.extend(view.subjects.iter().take(MAX_ATTESTATIONS).map(|subject| row(view, subject, &personas)));
+
+    let without_columns_until =
+        |end: usize| Vec::from_iter(rows.iter().map(|row| [&row[..FIRST_OPTIONAL], &row[end..]].concat()));
+    match (FIRST_OPTIONAL..=HEADS.len()).map(without_columns_until).find(|rows| terminal.fits_table(rows)) {
+        Some(rows) => terminal.table(&rows),
+        None => terminal.table_with(&rows, Some(HEADS.len())),
+    }
+}
+
+/// Sanitises a cell and cuts it to 100 characters, more than any valid name has.
+fn cell(text: &str) -> String {
+    plain(text).chars().take(100).collect()
+}
+
+fn row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> Vec<String> {
+    let verdict = |persona: &str| {
+        // The last verdict of an agent that has gone says nothing about the present.
+        let is_gone = view.verified && view.personas.iter().any(|agent| agent.persona == persona && !agent.live);
+        let said = subject.verdicts.iter().find(|verdict| verdict.persona == persona && !is_gone);
+        match said.map(|said| (health::reported(subject, said), said)) {
+            None => "-",
+            // Its fault class, ENVIRONMENT, is too wide for three columns.
+            Some((Health::Blocked, _)) => Health::Blocked.as_str(),
+            Some((reported, said)) => wording::verdict(reported, said),
+        }
+    };
+    let mut cells = vec![
+        cell(&subject.name),
+        health::assess(view, subject).health.as_str().to_owned(),
+        cell(wording::repair_state(subject)),
+        subject.pid.map_or("-".to_owned(), |pid| pid.to_string()),
+        subject.budget.to_string(),
+    ];
+    cells.extend(personas.iter().map(|persona| cell(verdict(persona))));
+    cells
+}
+
+/// Formats the subject's votes and last repair.
+pub(crate) fn detail_lines(subject: &SubjectView) -> Vec<String> {
+    let mut lines = Vec::new();
+    for vote in &subject.votes {
+        let challenged = if vote.challenged { ", confirmed after the challenge" } else { "" };
+        lines.push(format!(
+            "{} ({}) votes {}, {} ms ago{challenged}",
+            vote.persona, vote.vendor, vote.fault_class, vote.age_ms
+        ));
+    }
+    lines.extend(last_repair(subject, &Results::default()));
+    lines.iter().map(|line| plain(line)).collect()
+}
+
+fn last_repair(subject: &SubjectView, results: &Results) -> Option<String> {
+    let last = subject.last_action.as_ref()?;
+    let why = if last.outcome == Outcome::Failed { "; `zeta-bft history` gives the reason" } else { "" };
+    let outcome = wording::outcome(results.last_outcome(last));
+    Some(format!("last repair: {}, {outcome}, at {} (episode {}){why}", last.action, last.at, last.episode))
+}
