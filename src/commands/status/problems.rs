@@ -15,7 +15,7 @@ use zeta_bft_report::{Report, unit_down_since};
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::warden::{Fault, LastError};
+use zeta_bft_status::problems::warden::Absence;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 use zeta_bft_status::wording;
 
@@ -108,7 +108,7 @@ pub(super) fn of_agent_view(view: &QuorumView) -> Vec<Problem> {
 pub(in crate::commands) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -> Problem {
     let socket = paths.inspect_socket();
     let silence = ask_quorum(&socket, QuorumRequest::default()).await.err();
-    let (text, next_step) = match (&silence, paths.dir()) {
+    let absence = match (&silence, paths.dir()) {
         (Some(Silence::NoConnection(ConnectError::Refused { source, .. })), _)
             if source.kind() == std::io::ErrorKind::PermissionDenied =>
         {
@@ -121,33 +121,17 @@ pub(in crate::commands) async fn no_warden(paths: &Paths, bad_config: Option<&Co
             let next_step = "Try it with `zeta-bft up`, or set up a node with `zeta-bft init`.";
             return Problem::new(Kind::NotSetUp, Severity::Warning, text, next_step);
         }
-        (Some(Silence::NoConnection(_)), Some(_)) => {
-            ("is not running", "Start `zeta-bft up`, with the same --dir if any.".to_owned())
-        }
+        (Some(Silence::NoConnection(_)), Some(_)) => Absence::NotRunning { start_step: None },
         (Some(Silence::NoConnection(_)), None) => {
-            let next_step = match Fault::of_node(paths) {
-                Some(fault) => fault.next_step(paths),
-                None => StartAdvice::ask(paths, PATIENCE).await.for_warden(),
-            };
-            ("is not running", next_step)
+            Absence::NotRunning { start_step: Some(StartAdvice::ask(paths, PATIENCE).await.for_warden()) }
         }
-        (_, Some(_)) => {
-            ("does not answer", "See the output of `zeta-bft up`, and restart it if this lasts.".to_owned())
-        }
-        (_, None) => (
-            "does not answer",
-            "See `journalctl -u zeta-bft-warden`. If this lasts, run `systemctl restart zeta-bft-warden`.".to_owned(),
-        ),
+        _ => Absence::NoAnswer,
     };
 
-    let next_step = if bad_config.is_some() { CHECK_CONFIG.to_owned() } else { next_step };
-    let config_error = bad_config.and_then(|error| error.to_string().lines().next().map(str::to_owned));
-    let text = format!("the warden {text}, so nothing is repaired");
-    Problem {
-        since_ms: unit_down_since(paths, "zeta-bft-warden.service", PATIENCE).await,
-        error: config_error.or_else(|| LastError::read(paths).map(|error| error.line)),
-        ..Problem::new(Kind::WardenDown, Severity::Error, text, next_step)
-    }
+    let problem = absence.problem(paths).since(unit_down_since(paths, "zeta-bft-warden.service", PATIENCE).await);
+    let Some(bad_config) = bad_config else { return problem };
+    let error = bad_config.to_string().lines().next().map(str::to_owned);
+    Problem { error, next_step: Some(CHECK_CONFIG.to_owned()), ..problem }
 }
 
 /// Lists holds on personas that are not committee members. The warden does not know these personas.

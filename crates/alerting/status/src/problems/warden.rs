@@ -1,12 +1,49 @@
-//! The error with which the warden last exited. The warden leaves it in a file, because the process that pages for it
-//! may not read the system's log.
+//! The problem of a warden that is down, and the error with which it last exited. The warden leaves that in a file,
+//! because the process that pages for it may not read the system's log.
 
-use super::journal;
+use super::{Kind, Problem, Severity, journal};
 use serde::{Deserialize, Serialize};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_untrusted as untrusted;
+
+/// How a question to the warden failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Absence {
+    /// `start_step` says how to start it, if the caller has asked systemd about its units.
+    NotRunning {
+        start_step: Option<String>,
+    },
+    NoAnswer,
+}
+
+impl Absence {
+    pub fn problem(self, paths: &Paths) -> Problem {
+        const START: &str =
+            "See why with `systemctl status zeta-bft-warden`, then run `systemctl start zeta-bft-warden.service`.";
+
+        let state = if self == Self::NoAnswer { "does not answer" } else { "is not running" };
+        let next_step = match (self, Manager::of(paths)) {
+            (Self::NotRunning { .. }, Manager::Up) => "Start `zeta-bft up`, with the same --dir if any.".to_owned(),
+            (Self::NotRunning { start_step }, Manager::Systemd) => {
+                let fix = Fault::of_node(paths).map(|fault| fault.next_step(paths));
+                fix.or(start_step).unwrap_or_else(|| START.to_owned())
+            }
+            (Self::NoAnswer, Manager::Up) => {
+                "See the output of `zeta-bft up`, and restart it if this lasts.".to_owned()
+            }
+            (Self::NoAnswer, Manager::Systemd) => {
+                "See `journalctl -u zeta-bft-warden`. If this lasts, run `systemctl restart zeta-bft-warden`."
+                    .to_owned()
+            }
+        };
+
+        let text = format!("the warden {state}, so nothing is repaired");
+        let error = LastError::read(paths).map(|error| error.line);
+        Problem { error, ..Problem::new(Kind::WardenDown, Severity::Error, text, next_step) }
+    }
+}
 
 /// What the operator must fix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
