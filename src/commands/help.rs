@@ -36,7 +36,11 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     ("quorum", &[("quorum --watch", "follow changes"), ("quorum k3s --json", "one subject, for a script")]),
     (
         "history",
-        &[("history lior --since 7d", "one week of one subject"), ("history --operator", "with holds and approvals")],
+        &[
+            ("history lior --since 7d", "one week of one subject"),
+            ("history --operator", "with holds and approvals"),
+            ("history --outages", "what was down, and how long"),
+        ],
     ),
     (
         "hold",

@@ -2,6 +2,7 @@
 
 pub(super) mod action;
 pub(super) mod order;
+mod outages;
 pub(super) mod trail;
 
 pub use crate::compat::cli::receipt_line; // released path
@@ -30,7 +31,7 @@ use zeta_bft_status::runbooks::record::{JsonEntry, LineParts, RunbookRecord, is_
 /// The indent of an entry's continuation lines on a terminal.
 const CONTINUED: usize = 4;
 
-/// List repairs and their outcomes, oldest first.
+/// List repairs and their outcomes, or outages, oldest first.
 ///
 /// Reads the journal and its archive, which on a node requires root. Other users get the recent repairs only. If any
 /// history is missing, a warning on standard error says so.
@@ -50,6 +51,9 @@ pub struct Args {
     /// Also show operator commands: holds, releases, approvals and readmissions.
     #[arg(long)]
     operator: bool,
+    /// List the outages of the last 90 days instead, and each subject's total downtime. Needs no root.
+    #[arg(long, conflicts_with = "operator")]
+    outages: bool,
     /// Do not contact the warden. Use this when it is stopped, or for a subject that is no longer configured.
     #[arg(long)]
     offline: bool,
@@ -76,6 +80,15 @@ impl Args {
 /// Runs `zeta-bft history`. Fails if the warden is unreachable (unless `--offline`), or if `--offline` or `--operator`
 /// is given and the journal cannot be opened.
 pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
+    if args.outages {
+        let since_ms = args.since.and_then(|since| since.as_millisecond().try_into().ok()).unwrap_or_default();
+        let query = outages::Query { subject: args.subject(), since_ms, is_offline: args.offline, is_json: args.json };
+        if let Some(warning) = outages::list(paths, &query)? {
+            warn(&warning);
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
+
     args.subject = args.subject().map(|typed| resolve(paths, typed, args.offline)).transpose()?;
     let journal = paths.journal();
     match Trail::open(&journal) {

@@ -19,6 +19,7 @@ mod logs;
 mod memory;
 mod obstacles;
 mod operator;
+mod outages;
 mod posts;
 mod progress;
 mod reports;

@@ -1,0 +1,207 @@
+//! `zeta-bft history --outages`
+
+use crate::commands::ask::{ask_quorum, block_on, json_line, plain, print_to_reader};
+use crate::commands::error::Failure;
+use crate::commands::names;
+use crate::commands::terminal::Terminal;
+use serde::Serialize;
+use std::io::ErrorKind;
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_host::clock;
+use zeta_bft_host::dates::{rfc3339_ms, rfc3339_s};
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::v1::QuorumRequest;
+use zeta_bft_published::outages::{Ending, Outage, Record, RepairResult, State, Subject, stored_file};
+use zeta_bft_settings::duration::span;
+use zeta_bft_status::wording;
+
+pub(super) struct Query<'a> {
+    /// As the user typed it.
+    pub(super) subject: Option<&'a str>,
+    pub(super) since_ms: u64,
+    pub(super) is_offline: bool,
+    pub(super) is_json: bool,
+}
+
+/// One line of `--json`. Fields may be added, never renamed.
+#[derive(Serialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+enum Line<'a> {
+    Outage {
+        subject: &'a str,
+        start: String,
+        end: Option<String>,
+        ended_by: Option<Ending>,
+        down_ms: u64,
+        fault_class: Option<&'a str>,
+        reason: Option<&'a str>,
+        repairs: Vec<RepairLine<'a>>,
+        repair_count: u32,
+        paged: bool,
+        count: u64,
+    },
+    Total(&'a Total<'a>),
+}
+
+#[derive(Serialize)]
+struct RepairLine<'a> {
+    at: String,
+    action: &'a str,
+    result: RepairResult,
+}
+
+#[derive(Serialize)]
+struct Total<'a> {
+    subject: &'a str,
+    outages: u64,
+    down_ms: u64,
+    up_ms: u64,
+}
+
+struct Entry<'a> {
+    name: &'a str,
+    subject: &'a Subject,
+    outage: Outage,
+}
+
+/// Prints the outages, oldest first, and each subject's totals. Returns a warning if the record is not up to date.
+pub(super) fn list(paths: &Paths, query: &Query<'_>) -> Result<Option<String>, Failure> {
+    if !query.is_offline {
+        let answer = block_on(async { Ok(ask_quorum(&paths.inspect_socket(), QuorumRequest::default()).await) })?;
+        answer
+            .map_err(|silence| silence.into_failure().hint("to read the record without the warden, add --offline"))?;
+    }
+
+    let mut record = read(paths)?;
+    if let Some(typed) = query.subject {
+        let is_recorded = record.subjects.contains_key(typed);
+        let wanted = if is_recorded { typed.to_owned() } else { names::subject(paths, typed, 3)? };
+        record.subjects.retain(|name, _| *name == wanted);
+    }
+
+    let now_ms = clock::unix_ms();
+    let is_current = !query.is_offline && record.is_current(now_ms);
+    let until_ms = if is_current { now_ms } else { record.alive_ms };
+
+    let mut entries = Vec::new();
+    let mut totals = Vec::new();
+    for (name, subject) in &record.subjects {
+        entries.extend(subject.outages_since(query.since_ms, until_ms).map(|outage| Entry { name, subject, outage }));
+        totals.push(Total::new(name, subject, query.since_ms, until_ms));
+    }
+    entries.sort_by_key(|entry| entry.outage.start_ms);
+
+    let text = if query.is_json {
+        let lines = entries.iter().map(Entry::line).chain(totals.iter().map(Line::Total));
+        lines.map(|line| json_line(&line)).collect::<Result<_, _>>()?
+    } else {
+        render(&entries, &totals, is_current, Terminal::stdout())
+    };
+    print_to_reader(&text)?;
+    Ok((!is_current).then(|| format!("the record ends at {}", rfc3339_s(until_ms / 1000))))
+}
+
+fn read(paths: &Paths) -> Result<Record, Failure> {
+    Record::read(paths).map_err(|error| {
+        let hint = match error.kind() {
+            ErrorKind::PermissionDenied => "run as root",
+            ErrorKind::NotFound => "the warden begins the record when it starts; check --dir",
+            _ => "the warden sets this file aside at its next start, and begins a new one",
+        };
+        Failure::new(format!("cannot read {}: {error}", stored_file(paths).path().display())).hint(hint)
+    })
+}
+
+impl<'a> Total<'a> {
+    fn new(name: &'a str, subject: &Subject, since_ms: u64, until_ms: u64) -> Self {
+        let periods = subject.periods(since_ms, until_ms);
+        let time_ms = |state| {
+            let lengths = periods.iter().filter(|it| it.state == state).map(|it| it.end_ms - it.start_ms);
+            lengths.fold(0, u64::saturating_add)
+        };
+
+        let outages = subject.outages_since(since_ms, until_ms).map(|outage| 1 + u64::from(outage.merged)).sum();
+        Self { subject: name, outages, down_ms: time_ms(State::Down), up_ms: time_ms(State::Up) }
+    }
+}
+
+impl Entry<'_> {
+    fn line(&self) -> Line<'_> {
+        let outage = &self.outage;
+        let repairs = self.subject.repairs_of(outage);
+        let repairs = repairs.map(|it| RepairLine { at: rfc3339_ms(it.at_ms), action: &it.action, result: it.result });
+
+        Line::Outage {
+            subject: self.name,
+            start: rfc3339_ms(outage.start_ms),
+            end: outage.end.map(|end| rfc3339_ms(end.at_ms)),
+            ended_by: outage.end.map(|end| end.by),
+            down_ms: outage.down_ms,
+            fault_class: outage.cause.as_ref().map(|cause| cause.class.as_str()),
+            reason: outage.cause.as_ref().map(|cause| cause.reason.as_str()),
+            repairs: repairs.collect(),
+            repair_count: outage.repair_count,
+            paged: outage.paged,
+            count: 1 + u64::from(outage.merged),
+        }
+    }
+
+    fn headline(&self) -> String {
+        let outage = &self.outage;
+        let times =
+            if outage.merged > 0 { format!(" in {} outages", 1 + u64::from(outage.merged)) } else { String::new() };
+        let reason = outage.cause.as_ref().and_then(|cause| Reason::from_word(&cause.reason));
+        let cause = reason.map_or("no cause was confirmed", wording::cause);
+
+        format!(
+            "{}  {} down for {}{times}: {cause}",
+            rfc3339_s(outage.start_ms / 1000),
+            self.name,
+            length(outage.down_ms)
+        )
+    }
+
+    /// How the outage ended, whether it paged, and its repairs. Equal repairs in a row are listed once.
+    fn details(&self, is_current: bool) -> String {
+        let end = match self.outage.end.map(|end| (end.by, rfc3339_s(end.at_ms / 1000))) {
+            Some((Ending::Recovery, at)) => format!("worked again at {at}"),
+            Some((Ending::Hold, at)) => format!("held at {at}"),
+            Some((Ending::Stop, at)) => format!("stopped at {at}"),
+            Some((Ending::Removal, at)) => format!("removed at {at}"),
+            None if is_current && self.subject.state == State::Down => "still down".to_owned(),
+            None => "no end was recorded".to_owned(),
+        };
+        let mut parts = vec![end, if self.outage.paged { "paged" } else { "not paged" }.to_owned()];
+
+        let repairs: Vec<_> = self.subject.repairs_of(&self.outage).map(|it| (&it.action, it.result.text())).collect();
+        match (self.outage.repair_count as usize).saturating_sub(repairs.len()) {
+            0 if repairs.is_empty() => parts.push("no repair".to_owned()),
+            0 => {}
+            dropped => parts.push(format!("older repairs: {dropped}")),
+        }
+        for run in repairs.chunk_by(|one, next| one == next) {
+            let (action, result) = run[0];
+            let times = if run.len() > 1 { format!(" ({} times)", run.len()) } else { String::new() };
+            parts.push(format!("{action}: {result}{times}"));
+        }
+        parts.join("; ")
+    }
+}
+
+fn length(ms: u64) -> String {
+    if ms == 0 { "0 s".to_owned() } else { span(Duration::from_millis(ms)) }
+}
+
+fn render(entries: &[Entry<'_>], totals: &[Total<'_>], is_current: bool, terminal: Terminal) -> String {
+    let mut text = if entries.is_empty() { "no outages found\n".to_owned() } else { String::new() };
+    for entry in entries {
+        text += &terminal.fit(&format!("{}\n  {}\n", plain(&entry.headline()), plain(&entry.details(is_current))));
+    }
+
+    let mut rows = vec![["SUBJECT", "OUTAGES", "DOWN", "UP"].map(str::to_owned).to_vec()];
+    for total in totals {
+        rows.push(vec![plain(total.subject), total.outages.to_string(), length(total.down_ms), length(total.up_ms)]);
+    }
+    format!("{text}\n{}", terminal.table(&rows))
+}
