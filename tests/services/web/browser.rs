@@ -77,6 +77,10 @@ impl Browser {
         self.call("Emulation.setEmulatedMedia", features);
     }
 
+    pub fn remove_colour(&mut self) {
+        self.call("Emulation.setEmulatedVisionDeficiency", json!({ "type": "achromatopsia" }));
+    }
+
     pub fn eval(&mut self, expression: &str) -> Value {
         let answer = self.call("Runtime.evaluate", json!({ "expression": expression, "returnByValue": true }));
         assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer}");

@@ -7,3 +7,4 @@ mod browser;
 mod page;
 mod prometheus;
 mod stage;
+mod uptime;

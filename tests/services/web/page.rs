@@ -12,7 +12,7 @@ const MARKUP: &str = "<img src=x onerror=alert(1)><script>alert(2)</script>";
 const SECRET: &str = "sk-ant-api03-Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7";
 
 /// Opens the status page in a browser, at the URL that `zeta-bft up` printed.
-fn open(node: &Node) -> Browser {
+pub fn open(node: &Node) -> Browser {
     let url = || Some(node.read("log").split_once("status page: ")?.1.split_once('\n')?.0.to_owned());
     wait_until("the banner has the URL", || url().is_some());
     Browser::open(&url().unwrap())
@@ -23,7 +23,7 @@ fn green_elements(browser: &mut Browser) -> u64 {
     browser.eval(&format!("[...document.querySelectorAll('body *')].filter({is_green}).length")).as_u64().unwrap()
 }
 
-fn assert_fits_a_phone(browser: &mut Browser, screenshot: &str) {
+pub fn assert_fits_a_phone(browser: &mut Browser, screenshot: &str) {
     browser.emulate(390, "light");
     assert_eq!(browser.eval("document.documentElement.scrollWidth"), 390);
     let cut_off = "[...document.querySelectorAll('main *')].filter(e => e.getBoundingClientRect().right > 390).length";
@@ -66,7 +66,7 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     kill(pid(&node, "vera"), Signal::KILL);
     browser.await_text("#events", "restart of vera after CRASH: ran and helped");
     browser.await_text("#summary", "Healthy");
-    assert_ne!(browser.eval("document.querySelectorAll('#lanes .repair').length"), 0);
+    browser.await_text("#bars", "1 repair");
     browser.screenshot("dark");
     browser.emulate(1000, "light");
     browser.screenshot("light");
@@ -103,12 +103,23 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     browser.await_text("#source", "live");
 
     let warden = Stopped::new(node.child(&["warden"]).unwrap());
-    browser.await_text("#summary", "Warden unreachable");
-    assert!(browser.text("#source").starts_with("The view of lior's agent"));
+    browser.await_text(
+        "#summary",
+        "Warden unreachable: nothing is repaired See the output of zeta-bft up, and restart it",
+    );
+    browser.await_text("#problems article.error", "the warden does not answer, so nothing is repaired");
+    assert!(browser.text("#source").starts_with("The unverified view of lior's agent"));
+    assert!(!browser.text("main").contains("no vote") && browser.text("#figures").is_empty());
+    browser.await_text("#bars", "otto not known");
     assert_eq!(green_elements(browser), 0);
     browser.screenshot("unverified");
     drop(warden);
     browser.await_text("#source", "The warden's view");
+
+    let agents = ["otto", "vera"].map(|persona| Stopped::new(node.child(&["agent", persona]).unwrap()));
+    browser.await_text("#summary", "Quorum lost: nothing can be repaired 1 of 3 vendors can vote");
+    browser.screenshot("lost");
+    drop(agents);
 
     drop(node);
     browser.await_text("#summary", "No current data");

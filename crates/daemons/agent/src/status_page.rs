@@ -9,6 +9,7 @@ mod access;
 mod document;
 mod sources;
 mod tick_log;
+mod uptime;
 
 pub(super) use tick_log::TickLog;
 

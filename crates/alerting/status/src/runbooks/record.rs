@@ -112,11 +112,6 @@ impl RunbookRecord {
         Self::new(&decode_base64(&entry.receipt)?, entry.intent.as_deref().and_then(decode_base64).as_ref())
     }
 
-    /// Whether the event is a runbook's step or undo, including a step that observe mode only recorded.
-    pub fn is_action(&self) -> bool {
-        matches!(self.event, Kind::Step | Kind::Undo)
-    }
-
     /// The action and the outcome to show as the subject's last repair. `None` for events that are not repairs, such as
     /// a question to the models.
     pub fn as_repair(&self) -> Option<(String, &'static str)> {

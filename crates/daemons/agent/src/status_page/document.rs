@@ -4,6 +4,7 @@
 
 use super::sources::Facts;
 use super::tick_log::Ticks;
+use super::uptime;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd};
@@ -24,7 +25,7 @@ use zeta_bft_status::step_names::StepNames;
 use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
 
-/// Builds the document. May block, because it reads the guard posts' files.
+/// Builds the document. May block, because it reads files.
 pub(super) fn build(facts: Facts) -> Value {
     let count = layout::count(&facts.policy);
     let staffing = (count > 0).then(|| status::summary(&facts.paths, count));
@@ -40,23 +41,26 @@ pub(super) fn build(facts: Facts) -> Value {
 
     let notes = if view.verified { settings_notes(view).map(str::to_owned).collect() } else { view.notes.clone() };
     let subjects: Vec<_> = view.subjects.iter().map(|view| subject(facts, view)).collect();
-    let agents = view
-        .personas
-        .iter()
-        .map(|agent| json!({ "name": agent.persona, "vendor": agent.vendor, "votes": health::can_vote(agent) }));
+    // Only the warden can tell which agent has lost its vote.
+    let agents = view.personas.iter().map(|agent| {
+        json!({ "name": agent.persona, "vendor": agent.vendor, "votes": !view.verified || health::can_vote(agent) })
+    });
+
+    let no_warden = facts.warden_absence.clone().map(|absence| absence.problem(&facts.paths));
+    let problems = no_warden.iter().chain(&facts.overview.problems).map(|found| problem(facts, found));
+    let now_ms = clock::unix_ms();
 
     let mut document = json!({
         "node": view.node,
         "agent": facts.agent.as_str(),
         "version": env!("CARGO_PKG_VERSION"),
-        "at_ms": clock::unix_ms(),
+        "at_ms": now_ms,
         "status": if view.verified { view.status.as_str() } else { "unverified" },
         "starting": facts.overview.is_starting(),
-        "problems": facts.overview.problems.iter().map(|found| problem(facts, found)).collect::<Vec<_>>(),
+        "problems": problems.collect::<Vec<_>>(),
         "personas": personas.len(),
         "personas_ok": personas.iter().filter(|found| found.health == Health::Ok).count(),
         "personas_down": personas.iter().filter(is_down).count(),
-        "warden_problem": facts.warden_problem,
         "mode": view.mode,
         "vendors": view.personas.iter().map(|agent| &agent.vendor).collect::<BTreeSet<_>>().len(),
         "vendors_live": view.vendors_live,
@@ -66,6 +70,7 @@ pub(super) fn build(facts: Facts) -> Value {
         "notes": notes,
         "agents": agents.collect::<Vec<_>>(),
         "subjects": subjects,
+        "bars": uptime::bars(&facts.paths, view, now_ms),
         "repairs": facts.repairs.as_ref().map(|repairs| repair_list(facts, repairs)),
         "posts": staffing.map(|summary| posts(facts, summary)),
         "fleet": facts.fleet.as_ref().map(fleet),
@@ -180,8 +185,7 @@ fn repair_list(facts: &Facts, entries: &[HistoryEntry]) -> Vec<Value> {
 }
 
 fn repair(entry: &HistoryEntry) -> Value {
-    let runbook =
-        |it: RunbookRecord| json!({ "text": it.line(), "details": it.details(), "is_action": it.is_action() });
+    let runbook = |it: RunbookRecord| json!({ "text": it.line(), "details": it.details() });
     json!({
         "at": entry.at,
         "subject": entry.subject,

@@ -20,6 +20,7 @@ use zeta_bft_net::grpc::sizes::MAX_VIEW;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{ActionView, HistoryEntry, HistoryRequest, QuorumRequest};
 use zeta_bft_status::overview::Overview;
+use zeta_bft_status::problems::warden::Absence;
 use zeta_bft_status::runbooks::record::is_checkpoint;
 
 const LIMIT: Duration = Duration::from_secs(2);
@@ -32,9 +33,9 @@ pub(super) struct Facts {
     pub(super) policy: Arc<Policy>,
     pub(super) agent: PersonaId,
     pub(super) now: Timestamp,
-    /// The warden's view of the node. If `warden_problem` is set, this is the agent's own view instead.
+    /// The warden's view of the node. If `warden_absence` is set, this is the agent's own view instead.
     pub(super) overview: Overview,
-    pub(super) warden_problem: Option<String>,
+    pub(super) warden_absence: Option<Absence>,
     /// The repair history, newest first; `None` if the warden did not provide it.
     pub(super) repairs: Option<Vec<HistoryEntry>>,
     pub(super) ticks: BTreeMap<SubjectName, Ticks>,
@@ -72,12 +73,12 @@ impl Sources {
         // outdated, because `fleet join` does not restart the agents.
         let fleet = async { Some(within(fleet_view(&paths)).await).filter(|view| in_fleet || view.is_ok()) };
         let (warden, fleet) = tokio::join!(self.ask_warden(), fleet);
-        let (overview, repairs, warden_problem) = match warden {
+        let (overview, repairs, warden_absence) = match warden {
             Ok((overview, repairs)) => (overview, repairs, None),
-            Err(problem) => {
+            Err(absence) => {
                 let own = within(async { self.inspector.quorum_of(None).await.map_err(message) }).await;
-                let view = own.map_err(|own| format!("no status from the warden ({problem}) or this agent ({own})"))?;
-                (Overview { view, ..Overview::default() }, None, Some(problem))
+                let view = own.map_err(|own| format!("no status from the warden or this agent ({own})"))?;
+                (Overview { view, ..Overview::default() }, None, Some(absence))
             }
         };
         let policy = Arc::clone(&self.inspector.policy);
@@ -85,17 +86,19 @@ impl Sources {
         let ticks = self.ticks.snapshot();
         let changes = self.inspector.probe_results.changes();
         let now = clock::now();
-        Ok(Facts { paths, policy, agent, now, overview, warden_problem, repairs, ticks, changes, fleet })
+        Ok(Facts { paths, policy, agent, now, overview, warden_absence, repairs, ticks, changes, fleet })
     }
 
-    async fn ask_warden(&mut self) -> Result<(Overview, Option<Vec<HistoryEntry>>), String> {
-        let (client, overview) = within(async {
-            let connection = connect(&self.paths.inspect_socket()).await.map_err(|error| error.to_string())?;
+    async fn ask_warden(&mut self) -> Result<(Overview, Option<Vec<HistoryEntry>>), Absence> {
+        let question = async {
+            let connection =
+                connect(&self.paths.inspect_socket()).await.map_err(|_| Absence::NotRunning { start_step: None })?;
             let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_VIEW);
-            let response = client.quorum(Overview::request(QuorumRequest::default())).await.map_err(message)?;
-            Ok((client, Overview::of_response(response)))
-        })
-        .await?;
+            let response = client.quorum(Overview::request(QuorumRequest::default())).await;
+            Ok((client, Overview::of_response(response.map_err(|_| Absence::NoAnswer)?)))
+        };
+        let (client, overview) = tokio::time::timeout(LIMIT, question).await.unwrap_or(Err(Absence::NoAnswer))?;
+
         let last_repairs = overview.view.subjects.iter().filter_map(|subject| subject.last_action.clone()).collect();
         let latest = Newest { last_repairs, runbook_receipt: overview.results.newest_runbook_receipt };
         if self.repairs.as_ref().is_none_or(|(known, _)| *known != latest) {

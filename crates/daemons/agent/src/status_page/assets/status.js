@@ -8,14 +8,17 @@
  * @typedef {{kind: string, severity: string, subject: ?string, text: string, since: ?string, error: ?string, repair: ?string,
  *   next_step: ?string, changes: ?{what: string, way_back: string}}} Problem
  * @typedef {{at: string, subject: string, action: string, fault_class: string, outcome: string, episode: string,
- *   voters: string[], runbook: ?{text: string, details: string[], is_action: boolean}}} Repair
+ *   voters: string[], runbook: ?{text: string, details: string[]}}} Repair
+ * @typedef {{start_ms: number, down_ms: number, count: number, cause: ?string, paged: boolean}} Outage
+ * @typedef {{name: string, state: string, periods: {state: string, start_ms: number, end_ms: number}[], outages: Outage[],
+ *   repairs: {at_ms: number, result: string, text: string}[]}} Bar
  * @typedef {{title: string, lines: string[]}} Diagnosis
  * @typedef {{post: number, state: string, staffed: boolean, persona: ?string, model_line: ?string, why: string}} Post
  * @typedef {{node: string, health: string, k3s: ?{health: string}, stale: boolean, mode: ?string, note: ?string}} FleetNode
  * @typedef {{by: string, reason: string}} Switch
  * @typedef {{problem?: string, total?: number, healthy?: number, view?: {cluster: string, nodes: FleetNode[], hold: ?Switch,
  *   breaker: ?Switch, slots: {slot: string, node: ?string, since: ?string}[], notes: string[]}}} Fleet
- * @typedef {{node: string, agent: string, version: string, at_ms: number, status: string, warden_problem: ?string,
+ * @typedef {{node: string, agent: string, version: string, at_ms: number, status: string, bars: ?Bar[],
  *   mode: string, vendors: number, vendors_live: number, threshold: number, spare_votes: number, notes: string[],
  *   starting: boolean, problems: Problem[], personas: number, personas_ok: number, personas_down: number,
  *   agents: {name: string, vendor: string, votes: boolean}[], subjects: Subject[], repairs: ?Repair[],
@@ -29,6 +32,9 @@ const STALE_MS = 8000;
 const MAX_EVENTS = 12;
 /** The timeline's possible lengths, in minutes. */
 const WINDOWS = [1, 2, 5, 10, 30, 60, 180, 360, 720, 1440];
+
+/** How a bar's present state is shown: its style and its word. @type {Record<string, [string, string]>} */
+const BAR_STATES = { up: ["ok", "up"], down: ["down", "down"], off: ["stopped", "held or stopped"] };
 
 /** @type {Status | undefined} */
 let latest;
@@ -67,7 +73,15 @@ const state = (health, word = health) => el(`span.state.${health}`, word);
 /** Sets `quoted` commands as code. @param {string} text */
 const prose = (text) => text.split("`").map((part, index) => (index % 2 ? el("code", part) : part));
 /** @param {number} ms */
-const span = (ms) => (ms < 12e4 ? `${Math.round(ms / 1e3)} s` : ms < 72e5 ? `${Math.round(ms / 6e4)} min` : `${Math.round(ms / 36e5)} h`);
+function span(ms) {
+  if (ms < 1e3) return `${Math.round(ms)} ms`;
+  if (ms < 12e4) return `${Math.round(ms / 1e3)} s`;
+  if (ms < 72e5) return `${Math.round(ms / 6e4)} min`;
+  return ms < 72 * 36e5 ? `${Math.round(ms / 36e5)} h` : `${Math.round(ms / 864e5)} days`;
+}
+
+/** @param {number} count @param {string} noun */
+const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 /** @param {number} ms */
 const localTime = (ms) => new Date(ms).toLocaleString([], { dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" });
 
@@ -85,16 +99,17 @@ function fillTable(id, labels, rows, heads = labels) {
 }
 
 /** @param {Status} status @returns {[string, string, string]} The tone, the title and its explanation. */
-function summarise({ status, starting, problems, personas, personas_down, agent, warden_problem, vendors_live, threshold }) {
+function summarise({ status, starting, problems, personas, personas_down, vendors, vendors_live, threshold }) {
   if (status === "unverified") {
-    const text = `Repairs cannot be confirmed. This is the unverified view of ${agent}'s agent alone (${warden_problem}).`;
-    return ["unverified", "Warden unreachable", text];
+    return ["error", "Warden unreachable: nothing is repaired", problems[0]?.next_step ?? ""];
   }
   const more = problems.length > 1 ? ` (and ${problems.length - 1} more)` : "";
   const worst = `${problems[0]?.text ?? ""}${more}`;
   if (starting) return ["starting", "Starting", worst];
   if (status === "healthy") return ["healthy", "Healthy", "Every subject is working, and every agent can vote."];
-  if (status === "lost") return ["lost", "Quorum lost", `Vendors that can vote: ${vendors_live}. Needed: ${threshold}. Nothing is repaired.`];
+  if (status === "lost") {
+    return ["lost", "Quorum lost: nothing can be repaired", `${vendors_live} of ${vendors} vendors can vote, and ${threshold} must agree.`];
+  }
   if (personas > 0 && personas_down === personas) return ["error", "No persona is working", worst];
   return [problems[0]?.severity ?? "warning", "Degraded", worst];
 }
@@ -111,9 +126,9 @@ function drawSummary() {
   document.body.dataset.status = status;
   document.title = `${title} · ${latest?.node ?? "zeta-bft"}`;
   byId("summary").className = `state ${tone}`;
-  fill("summary", el("strong", title), el("p", text));
+  fill("summary", el("strong", title), el("p", ...(status === "unverified" ? prose(text) : [text])));
   if (!latest) return;
-  const whose = latest.warden_problem === null ? `The warden's view, served by ${latest.agent}'s agent` : `The view of ${latest.agent}'s agent`;
+  const whose = latest.status === "unverified" ? `The unverified view of ${latest.agent}'s agent` : `The warden's view, served by ${latest.agent}'s agent`;
   fill("source", `${whose} · ${fresh ? "live" : `${span(age)} old`}`);
 }
 
@@ -178,6 +193,58 @@ function drawFleet({ fleet }) {
   fill("fleet-notes", ...notes.map((note) => note && el("li", note)));
 }
 
+/** @param {number} length */
+const axis = (length) => el("div.axis", el("span", `${span(length)} ago`), el("span", `${span(length / 2)} ago`), el("span", "now"));
+
+/** One subject's state, totals and bar, for the `length` ms before `now`. @param {Bar} bar @param {number} now @param {number} length */
+function barRow(bar, now, length) {
+  const from = now - length;
+  /** Rounded, so that the bar is seldom replaced under a tooltip. @param {number} ms */
+  const percent = (ms) => `${(100 * ms / length).toFixed(1)}%`;
+  const periods = bar.periods.map((p) => ({ ...p, start_ms: Math.max(p.start_ms, from), end_ms: Math.min(p.end_ms, now) }))
+    .filter((p) => p.start_ms < p.end_ms);
+  const repairs = bar.repairs.filter((r) => r.at_ms >= from && r.at_ms <= now);
+
+  const blocks = periods.map(({ state, start_ms, end_ms }) => {
+    const block = Object.assign(el(`i.period.${state}`), { title: `${BAR_STATES[state]?.[1]} from ${localTime(start_ms)}` });
+    block.style.right = `min(${percent(now - end_ms)}, 100% - 3px)`;
+    block.style.width = percent(end_ms - start_ms);
+    return block;
+  });
+  const marks = repairs.map(({ at_ms, result, text }) => {
+    const mark = Object.assign(el(`i.repair.${result}`), { title: `${localTime(at_ms)}: ${text}` });
+    mark.style.right = `clamp(0px, ${percent(now - at_ms)} - .4rem, 100% - .8rem)`;
+    return mark;
+  });
+
+  /** @param {string} wanted */
+  const total = (wanted) => periods.reduce((sum, p) => sum + (p.state === wanted ? p.end_ms - p.start_ms : 0), 0);
+  const unrecorded = length - total("up") - total("down") - total("off");
+  const totals = [
+    total("down") ? `down for ${span(total("down"))}` : total("up") && `up for ${span(total("up"))}`,
+    repairs.length && counted(repairs.length, "repair"),
+    total("off") && `held or stopped for ${span(total("off"))}`,
+    unrecorded >= 1e3 && `${span(unrecorded)} not recorded`,
+  ];
+
+  const [style, word] = BAR_STATES[bar.state] ?? ["unknown", "not known"];
+  const track = el("div.track.unseen", ...blocks, ...marks);
+  track.ariaHidden = "true";
+  return el("div.bar", el("b", bar.name), state(style, word), el("span.muted", totals.filter(Boolean).join(" · ")), track);
+}
+
+/** @param {Status} status */
+function drawBars({ bars, at_ms }) {
+  if (!bars) return fill("bars", el("p.muted", "The warden has published no record. As root, run ", el("code", "zeta-bft history --outages --offline"), "."));
+  const length = Number(/** @type {HTMLInputElement} */ (byId("range").querySelector(":checked")).value) * 36e5;
+  const failingFirst = [...bars].sort((a, b) => Number(b.state === "down") - Number(a.state === "down"));
+  fill("bars", ...failingFirst.map((bar) => barRow(bar, at_ms, length)), axis(length));
+}
+
+/** @param {string} name @param {Outage} outage */
+const describeOutage = (name, { down_ms, count, cause, paged }) =>
+  `${name} down for ${span(down_ms)}${count > 1 ? ` in ${count} outages` : ""}${cause ? `: ${cause}` : ""}${paged ? " (paged)" : ""}`;
+
 /** @param {Repair} r */
 const describeRepair = (r) => r.runbook?.text
   ?? `${r.action} of ${r.subject} after ${r.fault_class}: ${r.outcome} (episode ${r.episode}, votes of ${r.voters.join(", ")})`;
@@ -190,29 +257,30 @@ const gaps = (ticks, length) => ticks.flatMap((tick, index) => {
 }).concat({ from: length, to: Math.min(length, ticks[0]?.age_ms ?? 0) });
 
 /** @param {Status} status */
-function drawLanes({ subjects, repairs, at_ms }) {
+function drawLanes({ subjects }) {
   const oldest = Math.max(0, ...subjects.map((s) => s.ticks?.[0]?.age_ms ?? 0));
   const length = (WINDOWS.find((minutes) => minutes * 6e4 >= oldest) ?? 1440) * 6e4;
-  /** @param {string} classes @param {number} age @param {string} title @param {number} [duration] */
+  /** @param {string} classes @param {number} age @param {string} title @param {number} duration */
   const mark = (classes, age, title, duration) => {
     const element = Object.assign(el(`i.${classes}`), { title });
     element.style.left = `min(${100 * (1 - age / length)}%, 100% - 4px)`;
-    if (duration !== undefined) element.style.width = `${100 * Math.min(duration, age) / length}%`;
+    element.style.width = `${100 * Math.min(duration, age) / length}%`;
     return element;
   };
   const lanes = subjects.flatMap(({ name, ticks }) => {
-    const own = (repairs ?? []).filter((r) => r.subject === name && r.runbook?.is_action !== false && at_ms - Date.parse(r.at) < length);
-    return !ticks && !own.length ? [] : [el("span", name), el("div.lane",
-      ...(ticks ? gaps(ticks, length) : []).map(({ from, to }) => mark("unseen", from, "not recorded", from - to)),
-      ...(ticks ?? []).map((t) => mark(`tick.${t.result}`, t.age_ms, `${t.cause ?? t.result}, ${span(t.duration_ms)}`, t.duration_ms)),
-      ...own.map((r) => mark("repair", at_ms - Date.parse(r.at), describeRepair(r))))];
+    return !ticks ? [] : [el("span", name), el("div.lane",
+      ...gaps(ticks, length).map(({ from, to }) => mark("unseen", from, "not recorded", from - to)),
+      ...ticks.map((t) => mark(`tick.${t.result}`, t.age_ms, `${t.cause ?? t.result}, ${span(t.duration_ms)}`, t.duration_ms)))];
   });
-  fill("lanes", ...lanes, el("div.axis", el("span", `${span(length)} ago`), el("span", `${span(length / 2)} ago`), el("span", "now")));
+  fill("lanes", ...lanes, axis(length));
 }
 
-/** Repairs, and each run of ticks with the same result, newest first. @param {Status} status */
-function drawEvents({ subjects, repairs, at_ms }) {
+/** Outages, repairs, and each run of ticks with the same result, newest first. @param {Status} status */
+function drawEvents({ subjects, bars, repairs, at_ms }) {
   const events = (repairs ?? []).map((r) => ({ at: Date.parse(r.at), text: `◆ ${describeRepair(r)}`, details: r.runbook?.details ?? [] }));
+  for (const { name, outages } of bars ?? []) {
+    events.push(...outages.map((outage) => ({ at: outage.start_ms, text: `✕ ${describeOutage(name, outage)}`, details: [] })));
+  }
   for (const { name, ticks } of subjects) {
     const finished = (ticks ?? []).filter((tick) => tick.result !== "running");
     let first = 0;
@@ -235,9 +303,11 @@ function draw(status) {
   const figures = [["Personas ok", `${personas_ok} of ${personas}`], [`Vendors (${threshold} must agree)`, `${vendors_live} of ${vendors} live`],
     [spare_votes < 0 ? "Votes missing" : "Votes to spare", `${Math.abs(spare_votes)}`], ["Mode", mode === "act" ? mode : `${mode} only`]];
   fill("figures", ...figures.map(([name, value]) => el("div", el("dt", name), el("dd", value))));
+  // Without the warden, no vote counts.
+  byId("figures").hidden = status.status === "unverified";
   fill("node", `on ${status.node}`);
   fill("footer", `zeta-bft ${status.version} · read-only · times are in your time zone`);
-  for (const part of [drawProblems, drawDiagnoses, drawSubjects, drawPosts, drawFleet, drawLanes, drawEvents]) part(status);
+  for (const part of [drawProblems, drawDiagnoses, drawBars, drawSubjects, drawPosts, drawFleet, drawLanes, drawEvents]) part(status);
   byId("data").hidden = false;
 }
 
@@ -257,6 +327,7 @@ async function poll() {
   setTimeout(poll, POLL_MS);
 }
 
+byId("range").addEventListener("change", () => latest && drawBars(latest));
 setInterval(drawSummary, POLL_MS);
 document.addEventListener("visibilitychange", drawSummary);
 void poll();
