@@ -5,19 +5,16 @@ mod warden;
 
 use crate::commands::error::Failure;
 use std::process::ExitCode;
-use zeta_bft_backend::page::{Page, write_failure};
+use zeta_bft_backend::page::{Page, read_bytes, write_failure};
 use zeta_bft_config::Settings;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::{clock, files};
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::{Notice, Undelivered};
 use zeta_bft_paging::send;
 use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_report::page as page_text;
 use zeta_bft_settings::platform::platform;
-
-/// The maximum size of a queued page's file.
-const MAX_BYTES: u64 = 16 * 1024;
 
 /// The instance of the page unit that `zeta-bft-warden-check.timer` starts.
 const WARDEN: &str = "warden";
@@ -89,7 +86,7 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
 
     let file = paths.page(&args.number);
     let unreadable = |error: std::io::Error| format!("cannot read page {}: {error}", file.display());
-    let bytes = files::open_plain(&file).and_then(|file| files::read_limited(file, MAX_BYTES)).map_err(unreadable)?;
+    let bytes = read_bytes(&file).map_err(unreadable)?;
     if let Ok(notice) = serde_json::from_slice(&bytes) {
         return Ok(vec![notice]);
     }

@@ -2,9 +2,13 @@
 //!
 //! Under systemd the warden has no network access. It writes the page to a file and starts `zeta-bft-page@NUMBER.service`,
 //! which reads the file and runs the command with the cause, subject and text.
+//!
+//! On a full `/run`, the warden serves the page on a socket in the file's place. A socket takes no space there, and
+//! neither does the start of a unit.
 
 use std::io::{self, Read as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -14,6 +18,8 @@ use zeta_bft_untrusted as untrusted;
 
 /// Maximum size of a page file, in bytes.
 const MAX_BYTES: u64 = 16 * 1024;
+/// How long the warden may take to send a page on its socket.
+const SOCKET_LIMIT: Duration = Duration::from_secs(10);
 /// A failed page delivery leaves its error in a file for the warden. This many files are kept, which must stay below
 /// their tmpfs's limit of 64 inodes. Deleting older ones is safe, because the warden reads each as soon as the delivery
 /// unit exits.
@@ -39,12 +45,7 @@ impl Page {
     /// # Errors
     /// An I/O error, or `InvalidData` if the file is too long or is not a page.
     pub fn read(path: &Path) -> io::Result<Self> {
-        let mut bytes = Vec::new();
-        files::open_plain(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
-        if bytes.len() as u64 > MAX_BYTES {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("page file exceeds {MAX_BYTES} bytes")));
-        }
-        serde_json::from_slice(&bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+        serde_json::from_slice(&read_bytes(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 
     /// Builds the page command. Cause, subject and text are in its environment, and the text is also its last argument.
@@ -57,6 +58,23 @@ impl Page {
         command.env("ZETA_BFT_PAGE_TEXT", &self.text);
         Some(command)
     }
+}
+
+/// Reads what the warden has left for a page unit, from its file or its socket.
+pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let source: Box<dyn io::Read> = if path.symlink_metadata()?.file_type().is_socket() {
+        let warden = UnixStream::connect(path)?;
+        warden.set_read_timeout(Some(SOCKET_LIMIT))?;
+        Box::new(warden)
+    } else {
+        Box::new(files::open_plain(path)?)
+    };
+
+    let mut bytes = Vec::new();
+    if source.take(MAX_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_BYTES {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("page file exceeds {MAX_BYTES} bytes")));
+    }
+    Ok(bytes)
 }
 
 /// A command with its time limit.

@@ -11,6 +11,7 @@ mod evidence_recorder;
 mod executor;
 mod faults;
 mod fleet;
+mod full_run;
 mod install;
 mod isolation;
 mod k3s;
@@ -82,6 +83,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         faults::TESTS,
         probes::TESTS,
         messages::TESTS,
+        full_run::TESTS,
         changes::TESTS,
         steps::TESTS,
         executor::TESTS,
@@ -167,6 +169,7 @@ pub fn systemd_facing() -> impl Iterator<Item = Test> {
         "an_agent_cannot_read_keys_or_trace_or_signal_other_processes",
         "a_persona_cannot_restart_units_or_kill_other_wrappers",
         "the_wardens_user_can_start_page_units_and_nothing_else",
+        "pages_arrive_while_run_is_full",
         "the_warden_has_no_network_and_its_scrape_port_comes_from_systemd",
         "the_units_meet_their_documented_exposure_scores",
         "a_runtime_directory_is_not_mounted_or_unmounted_while_its_daemon_runs",

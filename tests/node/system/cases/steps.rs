@@ -145,7 +145,7 @@ fn a_page_whose_command_fails_is_sent_again(stage: &'static Stage) -> Result<(),
 }
 
 /// A webhook server that appends each request to /var/hook.log.
-const WEBHOOK: &str = r#"
+pub(super) const WEBHOOK: &str = r#"
 cat >/usr/local/bin/hook <<'END'
 while read -r line && [ ${#line} -gt 1 ]; do
     echo "$line" >>/var/hook.log

@@ -5,13 +5,17 @@
 
 use crate::BackendError;
 use crate::page::read_failure;
+use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::bus::manager;
 use zeta_bft_host::systemd::proxy::FAIL;
 use zeta_bft_host::systemd::{Ask, Live, refused};
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::{clock, files, socket};
 
 const WAITING: usize = 64;
 
@@ -21,7 +25,7 @@ static COUNTER: AtomicU64 = AtomicU64::new(0);
 pub(super) async fn send(live: &Live, paths: &Paths, page: &[u8]) -> Result<(), BackendError> {
     let number = format!("{}{:03}", clock::unix_ms(), COUNTER.fetch_add(1, Ordering::Relaxed) % 1000);
     let file = paths.page(&number);
-    let failed = |error: std::io::Error| BackendError::Refused(format!("cannot write {}: {error}", file.display()));
+    let failed = |error: io::Error| BackendError::Refused(format!("cannot write {}: {error}", file.display()));
 
     if let Some(directory) = file.parent() {
         std::fs::create_dir_all(directory).map_err(failed)?;
@@ -34,7 +38,7 @@ pub(super) async fn send(live: &Live, paths: &Paths, page: &[u8]) -> Result<(), 
         }
     }
 
-    files::create(&file, page, 0o644).map_err(failed)?;
+    let _server = offer(&file, page).map_err(failed)?;
     let sent = run(live, &format!("zeta-bft-page@{number}.service")).await;
     // Keep the file if the D-Bus connection was lost: the unit may not have read it yet.
     if !matches!(sent, Ok(None)) {
@@ -48,6 +52,25 @@ pub(super) async fn send(live: &Live, paths: &Paths, page: &[u8]) -> Result<(), 
             format!("the page unit ended with result `{result}`. See `journalctl -u zeta-bft-page@{number}`")
         }))),
     }
+}
+
+/// Writes the page to `file`. If there is no space, serves it on a socket at that path until the result is dropped.
+fn offer(file: &Path, page: &[u8]) -> io::Result<Option<JoinSet<()>>> {
+    match files::create(file, page, 0o644) {
+        Err(error) if error.kind() == ErrorKind::StorageFull => {}
+        written => return written.map(|()| None),
+    }
+
+    let listener = socket::listen(file, 0o666)?;
+    let page = page.to_vec();
+    let mut server = JoinSet::new();
+    server.spawn(async move {
+        while let Ok((mut reader, _)) = listener.accept().await {
+            // A page fits into the socket's buffer, so no reader can stall this. The unit reports a failed read.
+            let _ = reader.write_all(&page).await;
+        }
+    });
+    Ok(Some(server))
 }
 
 /// Asks systemd to start the check of the warden, which already runs. That takes a page's way through D-Bus and polkit,
@@ -69,7 +92,7 @@ async fn run(live: &Live, unit: &str) -> Result<Option<String>, BackendError> {
 }
 
 /// Removes leftover page files older than two hours. Younger ones may still be in delivery.
-fn clear_old(directory: &std::path::Path) -> std::io::Result<()> {
+fn clear_old(directory: &Path) -> io::Result<()> {
     const OLD: std::time::Duration = std::time::Duration::from_secs(2 * 3600);
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
