@@ -77,7 +77,11 @@ fn pages_follow_each_services_format_and_rate_limit_and_are_resolved() {
     write(&node, "etc/keys/page-telegram-url", &telegram.url("/bot1:hunter2/sendMessage?chat_id=-100"));
     write(&node, "etc/keys/page-pagerduty-token", "hunter2");
     slack.answer_once(429, "Retry-After: 5\r\n", "rate_limited");
-    discord.answer_once(429, "", r#"{"message": "rate limited", "retry_after": 4.5, "global": false}"#);
+    discord.answer_once(
+        429,
+        "Retry-After: 4500\r\n",
+        r#"{"message": "rate limited", "retry_after": 4.5, "global": false}"#,
+    );
     telegram.answer_once(429, "", r#"{"ok": false, "error_code": 429, "parameters": {"retry_after": 5}}"#);
     pagerduty.answer(202);
     revoked.answer(410);

@@ -98,8 +98,8 @@ pub(super) fn outcome(status: StatusCode, retry_after: Option<&str>, body: &[u8]
     Err(Undelivered { why: format!("HTTP {status}{advice}"), retry })
 }
 
-/// The retry delay that the server asks for, rounded up to whole seconds. It comes from the `Retry-After` header
-/// (RFC 9110) or from a Discord or Telegram body; if both give one, the longer wins.
+/// The retry delay that the server asks for, rounded up to whole seconds. It comes from a Discord or Telegram body, or
+/// else from the `Retry-After` header (RFC 9110). Discord's header can be in milliseconds, for a URL without a version.
 fn pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
     let seconds = |seconds: f64| Duration::try_from_secs_f64(seconds.ceil()).ok();
     let until = |date: &str| {
@@ -109,7 +109,7 @@ fn pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
     let header = header.and_then(|value| value.parse().ok().map_or_else(|| until(value), seconds));
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let in_body = json["retry_after"].as_f64().or_else(|| json["parameters"]["retry_after"].as_f64());
-    header.max(in_body.and_then(seconds))
+    in_body.and_then(seconds).or(header)
 }
 
 fn connector(ca: Option<&Path>) -> Result<tokio_rustls::TlsConnector, String> {
