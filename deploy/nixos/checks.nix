@@ -100,11 +100,18 @@ let
       ("zeta.bft: no package provides `${cli}`, so ${name} will be BROKEN unless it is installed in ${p.home}. Set "
         + "zeta.bft.personas.${name}.path = [ pkgs.${cliPackages.${cli}} ], or give the program's absolute path.");
 
+  # The heartbeat gets no pages.
+  destinations = [ "alertmanager" "webhook" "ntfy" "slack" "discord" "telegram" "pagerduty" "command" ];
+  hasDestination = builtins.any (key: !builtins.elem (cfg.page.${key} or null) [ null [ ] ]) destinations;
+
   warnings = optional cfg.allowSharedUid
     ("zeta.bft.allowSharedUid: isolation between personas is off. This voids the guarantee against a hostile persona: one can kill "
       + "another, read its login or change its CLI. See \"Separate users\" in deploy/nixos/README.md.")
   ++ unique (lib.concatMap rootWarning (builtins.attrValues personas))
   ++ lib.concatLists (mapAttrsToList cliWarning ownUsers)
+  ++ optional (cfg.mode == "act" && !hasDestination)
+    ("zeta.bft.mode is \"act\", but zeta.bft.page has no destination, so a failed repair is only logged. "
+      + "Set one, such as zeta.bft.page.ntfy. See docs/paging.md.")
   ++ node.metrics.warnings;
 in
 { inherit assertions warnings; }

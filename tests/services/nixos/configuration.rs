@@ -394,6 +394,21 @@ fn an_unknown_option_or_a_value_of_another_type_is_refused() {
 }
 
 #[test]
+fn act_mode_warns_unless_pages_have_a_destination() {
+    for (options, should_warn) in [
+        ("", false),
+        (r#"mode = "act";"#, true),
+        (r#"mode = "act"; page = { heartbeat = "secret"; severities = true; };"#, true),
+        (r#"mode = "act"; page.alertmanager = [ ];"#, true),
+        (r#"mode = "act"; page.slack = "secret";"#, false),
+        (r#"mode = "act"; page.command = [ "/bin/page" ];"#, false),
+    ] {
+        let node = node(&format!("{{ zeta.bft = {{ active = true; {options} }}; }}"));
+        assert_eq!(node.0["warnings"].to_string().contains("has no destination"), should_warn, "{options}");
+    }
+}
+
+#[test]
 fn a_shared_user_is_allowed_with_an_opt_in_and_a_warning() {
     let node = node(r#"{ zeta.bft = { active = true; user = "zeta"; home = "/home/zeta"; allowSharedUid = true; }; }"#);
     assert!(strings(&node.0["warnings"])[0].contains("isolation between personas is off"));
