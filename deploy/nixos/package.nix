@@ -29,6 +29,7 @@ rustPlatform.buildRustPackage {
     CARGO_PROFILE_RELEASE_CODEGEN_UNITS = "1";
   };
   postInstall = ''
+    install -D -m 755 deploy/paging/page-github $out/share/zeta-bft/page-github
     install -D -m 755 deploy/k3s/mint-credential $out/share/zeta-bft/k3s/mint-credential
     install -m 755 deploy/k3s/runbook $out/share/zeta-bft/k3s/
     install -D -m 644 -t $out/share/zeta-bft/k3s/runbooks deploy/k3s/runbooks/*

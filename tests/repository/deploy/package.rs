@@ -84,6 +84,7 @@ fn the_package_is_reproducible_owned_by_root_and_complete() {
     same("usr/share/doc/zeta-bft/examples/node.toml", "node.toml");
     same("usr/lib/sysusers.d/zeta-bft.conf", "sysusers.d/zeta-bft.conf");
     same("usr/lib/tmpfiles.d/zeta-bft.conf", "tmpfiles.d/zeta-bft.conf");
+    same("usr/share/zeta-bft/page-github", "paging/page-github");
     for file in ["mint-credential", "rbac.yaml", "rbac-personas.yaml", "rbac-pods.yaml"] {
         same(&format!("usr/share/zeta-bft/k3s/{file}"), &format!("k3s/{file}"));
     }

@@ -1,14 +1,23 @@
 //! Runs the operator's page command.
 
+use super::Origin;
 use super::secret::SecretFile;
 use crate::destination::Destination;
-use crate::notice::{self, Notice};
+use crate::notice::{self, Notice, Topic};
+use zeta_bft_alerter::rules::{Case, End};
 use zeta_bft_backend::page::{CommandSettings, Page};
 use zeta_bft_host::paths::Paths;
 
-pub(super) async fn run(settings: &CommandSettings, paths: &Paths, notice: &Notice) -> Result<(), String> {
+pub(super) async fn run(
+    settings: &CommandSettings,
+    paths: &Paths,
+    origin: Origin<'_>,
+    notice: &Notice,
+) -> Result<(), String> {
     let page = Page { text: notice.full_text(), ..notice.page() };
     let mut command = page.command(settings).ok_or("the page command is empty")?;
+    command.env("ZETA_BFT_PAGE_NODE", origin.node);
+    command.env("ZETA_BFT_PAGE_KEY", key(origin, &notice.topic));
     command.env("ZETA_BFT_PAGE_STATUS", notice.status());
     command.env("ZETA_BFT_PAGE_UPDATE", if notice.is_update { "1" } else { "" });
     command.env("ZETA_BFT_PAGE_DIAGNOSIS", notice.diagnosis.as_deref().unwrap_or_default());
@@ -28,4 +37,16 @@ pub(super) async fn run(settings: &CommandSettings, paths: &Paths, notice: &Noti
             humantime::format_duration(settings.limit)
         )),
     }
+}
+
+/// What all pages about one problem share with its resolved notice. An outage keeps it when its cause changes.
+pub(super) fn key(origin: Origin<'_>, topic: &Topic) -> String {
+    let mut parts = vec![origin.cluster, origin.node, topic.subject_or_node()];
+
+    let ends_when_subject_works = |cause| Case::of(cause, true).end() == End::SubjectWorks;
+    if topic.subject.is_none() || !topic.known_cause().is_some_and(ends_when_subject_works) {
+        parts.push(&topic.cause);
+        parts.extend(topic.reason.as_deref());
+    }
+    parts.join("/")
 }

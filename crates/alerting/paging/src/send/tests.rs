@@ -1,7 +1,7 @@
 use super::client::{Body, Request, outcome};
 use super::services::{Origin, request};
 use crate::destination::Destination::{self, Discord, Ntfy, PagerDuty, Slack, Telegram};
-use crate::notice::{Notice, Retry, TEST, Undelivered};
+use crate::notice::{Notice, Retry, TEST, Topic, Undelivered};
 use crate::url::Url;
 use hyper::StatusCode;
 use proptest::prelude::*;
@@ -70,6 +70,20 @@ fn each_topic_and_each_test_page_has_its_own_pagerduty_dedup_key() {
 }
 
 #[test]
+fn a_commands_key_is_the_same_for_all_causes_of_an_outage_and_differs_for_other_problems() {
+    for (cause, subject, reason, expected) in [
+        ("crash_loop", Some("db"), None, "zeta/a/db"),
+        ("environment", Some("db"), Some("disk"), "zeta/a/db"),
+        ("crashes_often", Some("db"), None, "zeta/a/db/crashes_often"),
+        ("pages_undelivered", None, Some("ntfy"), "zeta/a/node/pages_undelivered/ntfy"),
+        (TEST, None, None, "zeta/a/node/test"),
+    ] {
+        let topic = Topic { cause: cause.into(), subject: subject.map(Into::into), reason: reason.map(Into::into) };
+        assert_eq!(super::command::key(Origin { cluster: "zeta", node: "a" }, &topic), expected);
+    }
+}
+
+#[test]
 fn a_paging_services_http_response_decides_when_the_page_is_retried() {
     let retry = |status, header, body: &str| {
         let failure = outcome(StatusCode::from_u16(status).unwrap(), header, body.as_bytes()).err()?;
@@ -94,6 +108,8 @@ fn a_paging_services_http_response_decides_when_the_page_is_retried() {
         (429, Some("99999999"), "", Some(after(3600))),
         (429, Some("Sun, 06 Nov 1994 08:49:37 GMT"), "", Some(after(0))),
         (429, Some("1"), r#"{"retry_after": 64.57}"#, Some(after(65))),
+        (429, Some("1900"), r#"{"retry_after": 1.9}"#, Some(after(2))),
+        (429, Some("30"), r#"{"retry_after": -1}"#, Some(after(30))),
         (429, None, r#"{"ok": false, "parameters": {"retry_after": 9}}"#, Some(after(9))),
     ] {
         assert_eq!(retry(status, header, body), expected, "{status} {header:?} {body}");
