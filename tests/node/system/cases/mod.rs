@@ -28,6 +28,7 @@ mod machines;
 mod messages;
 mod nixos;
 mod operator;
+mod outages;
 mod outcomes;
 mod posts;
 mod probes;
@@ -102,6 +103,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         limits::TESTS,
         doctor::TESTS,
         logs::TESTS,
+        outages::TESTS,
         machines::TESTS,
         fleet::TESTS,
         vendor_presets::TESTS,

@@ -8,6 +8,7 @@
 use super::retention;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::meaning::Meaning;
 use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::protocol::warden::facts::{Facts, Health, SubjectFacts};
 use zeta_bft_core::wire::v1::Finding;
@@ -256,7 +257,14 @@ fn end_outage(subject: &mut Subject, end: End) {
 }
 
 fn cause(facts: &SubjectFacts) -> Option<Cause> {
-    let agreed = facts.fault.and_then(|fault| Some((fault.class?, fault.reason)));
+    let agreed = facts.fault.and_then(|fault| match fault.meaning(&facts.kind) {
+        // The signed reasons of these cases stand for others too.
+        Meaning::AnswersWithError | Meaning::DeadOrBusy | Meaning::Unexplained => {
+            Some((fault.class?, Reason::ProbeFailed))
+        }
+        _ => Some((fault.class?, fault.reason)),
+    });
+
     // systemd may restart a crashed unit before a quorum has reported it.
     let (class, reason) = agreed.or(facts.restarts.map(|_| (FaultClass::Crash, Reason::Exited)))?;
     Some(Cause { class: class.to_string(), reason: reason.to_string() })
