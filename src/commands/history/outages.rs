@@ -16,6 +16,9 @@ use zeta_bft_published::outages::{Ending, Outage, Record, RepairResult, State, S
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::wording;
 
+/// The indent of an outage's continuation lines on a terminal.
+const INDENT: usize = 4;
+
 pub(super) struct Query<'a> {
     /// As the user typed it.
     pub(super) subject: Option<&'a str>,
@@ -196,7 +199,8 @@ fn length(ms: u64) -> String {
 fn render(entries: &[Entry<'_>], totals: &[Total<'_>], is_current: bool, terminal: Terminal) -> String {
     let mut text = if entries.is_empty() { "no outages found\n".to_owned() } else { String::new() };
     for entry in entries {
-        text += &terminal.fit(&format!("{}\n  {}\n", plain(&entry.headline()), plain(&entry.details(is_current))));
+        let line = format!("{}; {}", entry.headline(), entry.details(is_current));
+        text += &(terminal.wrap(&plain(&line), INDENT) + "\n");
     }
 
     let mut rows = vec![["SUBJECT", "OUTAGES", "DOWN", "UP"].map(str::to_owned).to_vec()];

@@ -65,7 +65,7 @@ fn a_logout_is_one_paged_outage_across_a_killed_warden_until_a_hold_ends_it() {
     let open = await_outage(&node, "lior", "/paged", true);
     assert_eq!(json!([open["reason"], open["end"]]), json!(["auth", null]));
     let text = node.ask(&["history", "--outages", "lior"]);
-    assert!(text.contains("not logged in, or credentials refused\n  still down; paged; no repair\n"), "{text}");
+    assert!(text.contains("not logged in, or credentials refused; still down; paged; no repair\n"), "{text}");
 
     node.replace_warden();
     node.wait_until(PATIENCE, "the outage goes on", || node.ask(&["history", "--outages"]).contains("still down"));

@@ -57,12 +57,13 @@ fn the_bars_show_outages_repairs_and_unrecorded_time_with_failing_subjects_first
     node.start_committee();
 
     let browser = &mut open(&node);
-    browser.await_text("#bars", "lior up down for 60 min · 3 repairs · held or stopped for 2 h · 6 h not recorded");
-    browser.await_text("#bars", "otto up up for 18 h · 6 h not recorded");
+    browser.await_text("#bars", "lior up 60 min down · 3 repairs · 2 h held or stopped · 6 h not recorded");
+    browser.await_text("#bars", "otto up 18 h up · 6 h not recorded");
     assert_eq!(browser.eval("document.querySelectorAll('#bars .bar').length"), 3, "agents have no bar");
 
     std::fs::write(node.file("error-vera"), "Invalid API key. Please run /login").unwrap();
-    browser.await_text("#bars .bar:first-child", "vera down down for");
+    browser.await_text("#bars .bar:first-child", "vera down");
+    browser.await_text("#subjects tbody tr:first-child", "vera blocked");
     browser.await_text("#events", "not logged in, or credentials refused (paged)");
     browser.screenshot("uptime-day");
     assert_fits_a_phone(browser, "uptime-day-phone");
@@ -73,7 +74,7 @@ fn the_bars_show_outages_repairs_and_unrecorded_time_with_failing_subjects_first
     browser.screenshot("uptime-hour");
 
     choose_hours(browser, 720);
-    browser.await_text("#bars", "otto up down for 60 min · 1 repair · 10 days not recorded");
+    browser.await_text("#bars", "otto up 60 min down · 1 repair · 10 days not recorded");
     let symbols = "new Set([...document.querySelectorAll('#bars .repair')].map(e => getComputedStyle(e, '::before').content)).size";
     assert_eq!(browser.eval(symbols), 4, "each result has a symbol of its own");
     browser.screenshot("uptime-month");

@@ -39,7 +39,7 @@ pub(super) fn build(facts: Facts) -> Value {
             || found.first_tick == Some(FirstTick::Failed)
     };
 
-    let notes = if view.verified { settings_notes(view).map(str::to_owned).collect() } else { view.notes.clone() };
+    let notes: Vec<_> = settings_notes(view).collect();
     let subjects: Vec<_> = view.subjects.iter().map(|view| subject(facts, view)).collect();
     // Only the warden can tell which agent has lost its vote.
     let agents = view.personas.iter().map(|agent| {

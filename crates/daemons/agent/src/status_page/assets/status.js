@@ -162,8 +162,11 @@ function drawSubjects({ subjects, agents, notes }) {
     : el("span.muted", `(${verdict.word})`));
   /** @template T @param {T[]} ofAgents */
   const columns = (ofAgents) => ["Subject", "Health", ...ofAgents, "Repair", "Budget"];
+  /** @param {Subject} subject */
+  const rank = ({ health }) => Number(health === "failing" || health === "blocked");
+  const failingFirst = [...subjects].sort((a, b) => rank(b) - rank(a));
   fillTable("subjects", columns(agents.map((a) => (a.votes ? a.name : `${a.name} (no vote)`))),
-    subjects.map((s) => [s.name, el("span.health", state(s.health)), ...s.verdicts.map(cell), s.state, s.budget?.toString()]),
+    failingFirst.map((s) => [s.name, el("span.health", state(s.health)), ...s.verdicts.map(cell), s.state, s.budget?.toString()]),
     columns(heads));
   fill("notes", ...notes.map((note) => el("li", note)));
 }
@@ -221,9 +224,9 @@ function barRow(bar, now, length) {
   const total = (wanted) => periods.reduce((sum, p) => sum + (p.state === wanted ? p.end_ms - p.start_ms : 0), 0);
   const unrecorded = length - total("up") - total("down") - total("off");
   const totals = [
-    total("down") ? `down for ${span(total("down"))}` : total("up") && `up for ${span(total("up"))}`,
+    total("down") ? `${span(total("down"))} down` : total("up") && `${span(total("up"))} up`,
     repairs.length && counted(repairs.length, "repair"),
-    total("off") && `held or stopped for ${span(total("off"))}`,
+    total("off") && `${span(total("off"))} held or stopped`,
     unrecorded >= 1e3 && `${span(unrecorded)} not recorded`,
   ];
 
@@ -236,6 +239,9 @@ function barRow(bar, now, length) {
 /** @param {Status} status */
 function drawBars({ bars, at_ms }) {
   if (!bars) return fill("bars", el("p.muted", "The warden has published no record. As root, run ", el("code", "zeta-bft history --outages --offline"), "."));
+  const isNew = bars.every((bar) => bar.periods.every((period) => at_ms - period.start_ms < 36e5));
+  if (!latest && isNew) /** @type {HTMLInputElement} */ (byId("range").querySelector("input")).checked = true;
+
   const length = Number(/** @type {HTMLInputElement} */ (byId("range").querySelector(":checked")).value) * 36e5;
   const failingFirst = [...bars].sort((a, b) => Number(b.state === "down") - Number(a.state === "down"));
   fill("bars", ...failingFirst.map((bar) => barRow(bar, at_ms, length)), axis(length));
