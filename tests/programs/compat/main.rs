@@ -32,8 +32,9 @@ const THIRD: Release = Release("released-229dd16");
 const FOURTH: Release = Release("released-c23d3bf6");
 const FIFTH: Release = Release("released-46003824");
 const SIXTH: Release = Release("released-bb7163ff");
+const SEVENTH: Release = Release("released-f1019ae6");
 /// All releases, oldest first.
-const RELEASES: [Release; 6] = [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH];
+const RELEASES: [Release; 7] = [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH];
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {

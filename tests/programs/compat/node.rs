@@ -1,6 +1,6 @@
 //! Runs the current binary on a private copy of the state that an earlier release wrote.
 
-use crate::{FIRST, FOURTH, Release, SECOND, THIRD};
+use crate::{FIRST, FOURTH, Release, SECOND, SEVENTH, THIRD};
 use rustix::process::Signal;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -14,6 +14,7 @@ use testkit::process::kill;
 use zeta_bft::clock;
 
 pub const JOURNAL: &str = "state/warden/warden.journal";
+pub const PAGES: &str = "state/warden/pages.json";
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 pub struct Node {
@@ -75,17 +76,27 @@ impl Node {
         node
     }
 
-    /// A copy of the fifth or the sixth release's node. A restart has not helped lior, and the page about that is undelivered.
+    /// A copy of the node of the fifth or a later release. A restart has not helped lior, and the page about that is undelivered.
     pub fn with_outage(release: Release) -> Self {
         let node = Self { dir: unpack(release), up: None, _etcd: None };
-
-        // The page is as if queued just now, so that no repeat can stand in for it.
-        let file = "state/warden/pages.json";
-        let mut stored: Value = serde_json::from_str(&node.read(file)).unwrap();
-        let queued_ms = stored["queue"][0]["queued_ms"].as_u64().unwrap();
-        postpone(&mut stored, zeta_bft_host::clock::unix_ms().saturating_sub(queued_ms));
-        fs::write(node.path(file), stored.to_string()).unwrap();
+        node.set_pages(&node.read(PAGES));
         node
+    }
+
+    /// The seventh release's node with the undelivered pages of `files/pages-news.json`, which include a resolved notice.
+    pub fn with_news() -> Self {
+        let node = Self { dir: unpack(SEVENTH), up: None, _etcd: None };
+        node.replace("etc/node.toml", "[page]\n", "[page]\ncommand_resolved = true\n");
+        node.set_pages(&SEVENTH.read("files/pages-news.json"));
+        node
+    }
+
+    /// The last page is as if queued just now, so that no repeat can stand in for it.
+    fn set_pages(&self, released: &str) {
+        let mut stored: Value = serde_json::from_str(released).unwrap();
+        let queued_ms = items(&stored["queue"]).iter().filter_map(|it| it["queued_ms"].as_u64()).max().unwrap();
+        postpone(&mut stored, zeta_bft_host::clock::unix_ms().saturating_sub(queued_ms));
+        fs::write(self.path(PAGES), stored.to_string()).unwrap();
     }
 
     pub fn read(&self, name: &str) -> String {

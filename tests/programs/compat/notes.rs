@@ -1,7 +1,7 @@
-//! Tests that the notes of the sixth release's wrappers open without loss. A wrapper keeps running until its tick ends, so a
+//! Tests that the notes of earlier releases' wrappers open without loss. A wrapper keeps running until its tick ends, so a
 //! newer warden reads them.
 
-use crate::SIXTH;
+use crate::{Release, SEVENTH, SIXTH};
 use std::fs;
 use testkit::whole::assert_whole;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -9,10 +9,10 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_published::settings_note::{Damage, Exposure, SettingsStage};
 use zeta_bft_published::wrapper_notes::Notes;
 
-fn read(case: &str) -> Notes {
+fn read(release: Release, case: &str) -> Notes {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::below(dir.path());
-    let released = SIXTH.read(&format!("files/notes-{case}.json"));
+    let released = release.read(&format!("files/notes-{case}.json"));
     fs::create_dir_all(paths.run().join("wrap-otto")).unwrap();
     fs::write(paths.run().join("wrap-otto/notes.json"), &released).unwrap();
 
@@ -23,14 +23,24 @@ fn read(case: &str) -> Notes {
 
 #[test]
 fn a_note_on_denied_calls_is_read_whole() {
-    assert!(read("denied").calls.unwrap().lacks_permission);
+    assert!(read(SIXTH, "denied").calls.unwrap().lacks_permission);
 }
 
 #[test]
 fn notes_on_lost_restrictions_are_read_whole() {
-    let loosened = &read("loosened").settings[0];
+    let loosened = &read(SIXTH, "loosened").settings[0];
     assert_eq!(loosened.stage, SettingsStage::Loosened { keys: "permissions.deny".into() });
 
-    let halted = &read("halted").settings[0];
+    let halted = &read(SIXTH, "halted").settings[0];
     assert_eq!((halted.damage, halted.exposure), (Damage::Deleted, Some(Exposure::Halted)));
+}
+
+#[test]
+fn notes_on_rules_that_are_not_in_force_and_on_the_end_of_a_login_are_read_whole() {
+    let notes = read(SEVENTH, "unloaded");
+    assert!(notes.has_only_own_rules && notes.login_ends_ms.is_some());
+    assert!(notes.unloaded_rules.unwrap().contains("managed-settings.json"));
+
+    let restored = &read(SEVENTH, "exposed").settings[0];
+    assert!(matches!(restored.stage, SettingsStage::Restored { was_exposed: true, .. }));
 }

@@ -1,8 +1,8 @@
-//! Tests that what the fifth and the sixth release stored about outages opens without loss.
+//! Tests that what the fifth and later releases stored about outages opens without loss.
 
-use crate::node::{JOURNAL, Node};
+use crate::node::{JOURNAL, Node, PAGES, items};
 use crate::state::new_history;
-use crate::{FIFTH, Release, SIXTH};
+use crate::{FIFTH, Release, SEVENTH, SIXTH};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,14 +27,14 @@ fn field(file: &str, name: &str) -> String {
 
 #[test]
 fn an_upgraded_node_delivers_the_page_about_an_outage_and_keeps_its_history() {
-    for release in [FIFTH, SIXTH] {
+    for release in [FIFTH, SIXTH, SEVENTH] {
         assert_outage_is_kept(release);
     }
 }
 
 fn assert_outage_is_kept(release: Release) {
     let mut node = Node::with_outage(release);
-    let spool = json(&node.read("state/warden/pages.json"));
+    let spool = json(&node.read(PAGES));
     let notice: Notice = read_whole(&spool["queue"][0]["notice"].to_string());
     let lior = |node: &Node| json(&node.read("state/posts/state.json"))["state"]["personas"]["lior"].clone();
     let released = lior(&node);
@@ -60,6 +60,31 @@ fn assert_outage_is_kept(release: Release) {
     assert_eq!(node.read("pages").matches("firing ladder_spent").count(), 1);
     fs::write(node.path("history.jsonl"), release.read("history.jsonl")).unwrap();
     node.stdout(&format!("verify {JOURNAL} history.jsonl state/agent-vera/last.receipt"));
+}
+
+#[test]
+fn an_upgraded_node_delivers_every_kind_of_queued_notice_and_resolves_the_open_pages() {
+    let mut node = Node::with_news();
+    let spool = json(&node.read(PAGES));
+    let notices = items(&spool["queue"]).iter().map(|queued| read_whole::<Notice>(&queued["notice"].to_string()));
+    let notices: Vec<_> = notices.filter(|notice| notice.destination.key() == "command").collect();
+
+    fs::write(node.path("pager-up"), "").unwrap();
+    node.start_agents();
+    let await_page = |status: &str, cause: &str, text: &str| {
+        let notice = notices.iter().find(|notice| notice.topic.cause == cause).unwrap();
+        let start = format!("{status} {cause} {} ", zeta_bft_paging::notice::time(notice.started_ms));
+        let is_the_page = |page: &str| page.starts_with(&start) && page.contains(text);
+        node.wait_for(&format!("{start}{text}"), |_| node.read("pages").lines().any(is_the_page));
+    };
+
+    await_page("firing", "ladder_spent", "lior is failing");
+    await_page("firing", "settings", "lost its run bit");
+    await_page("firing", "environment", "ended before this page was delivered: otto is blocked: not logged in");
+    await_page("resolved", "environment", "Still open: otto's settings");
+
+    fs::remove_file(node.path("faults/lior.broken")).unwrap();
+    await_page("resolved", "ladder_spent", "lior works again");
 }
 
 #[test]

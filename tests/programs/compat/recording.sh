@@ -5,9 +5,9 @@ repository=$(realpath "$(dirname "$0")/../../..")
 # Some files hold absolute paths. The tests replace this one with their own.
 dir=/tmp/zeta-bft-recording
 mkdir "$out" "$dir"
-up='' etcd=''
+up='' etcd='' server=''
 clean_up() {
-    for pid in $up $etcd; do kill "$pid" || true; wait "$pid" || true; done
+    for pid in $up $etcd $server; do kill "$pid" || true; wait "$pid" || true; done
     rm -rf "$dir"
 }
 trap clean_up EXIT
@@ -20,7 +20,7 @@ holds() { [ "$(query "$1")" = true ]; }
 
 # wait_for COMMAND...
 wait_for() {
-    local deadline=$((SECONDS + 90))
+    local deadline=$((SECONDS + 300))
     until "$@" >/dev/null 2>&1; do
         [ "$SECONDS" -lt "$deadline" ] || { cat log; echo "timed out waiting for $*"; exit 1; } >&2
         sleep 0.2

@@ -1,7 +1,7 @@
 //! Tests that state written by the first release opens without loss.
 
 use crate::node::{JOURNAL, Node, json_lines};
-use crate::{FIFTH, FIRST, FOURTH, Release, SECOND, SIXTH, THIRD};
+use crate::{FIFTH, FIRST, FOURTH, Release, SECOND, SEVENTH, SIXTH, THIRD};
 use serde_json::Value;
 use std::fs;
 use testkit::whole::contains;
@@ -27,6 +27,7 @@ fn released_configurations_keep_their_policy_digests() {
         (FOURTH, Node::with_diagnosis()),
         (FIFTH, Node::with_outage(FIFTH)),
         (SIXTH, Node::with_outage(SIXTH)),
+        (SEVENTH, Node::with_outage(SEVENTH)),
     ];
     for (release, node) in nodes {
         let _ = fs::remove_file(node.path("etc/port-offsets.toml"));

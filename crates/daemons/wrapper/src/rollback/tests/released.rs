@@ -1,4 +1,4 @@
-//! Reads the wrapper's files as releases 0.4.0 and 0.5.0 wrote them; see `tests/fixtures/released/README.md`.
+//! Reads the wrapper's files as releases 0.4.0 to 0.6.0 wrote them; see `tests/fixtures/released/README.md`.
 
 use crate::judge::PersonaHistory;
 use crate::rollback::record::Record;
@@ -15,7 +15,7 @@ const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixt
 /// Reads the file from the first release that has a recording of this name.
 fn recorded(name: &str) -> String {
     let read = |commit| fs::read_to_string(format!("{FIXTURES}/released-{commit}/files/{name}.json"));
-    read("46003824").or_else(|_| read("bb7163ff")).unwrap()
+    ["46003824", "bb7163ff", "f1019ae6"].into_iter().find_map(|commit| read(commit).ok()).unwrap()
 }
 
 /// A directory in which the recording `name` is stored as `file`.

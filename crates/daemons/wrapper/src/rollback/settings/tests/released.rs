@@ -1,8 +1,8 @@
-//! Reads `state.json` as releases 0.4.0 and 0.5.0 wrote it; see `tests/fixtures/released/README.md`.
+//! Reads `state.json` as releases 0.4.0 to 0.6.0 wrote it; see `tests/fixtures/released/README.md`.
 
 use crate::rollback::settings::hooks::Script;
 use crate::rollback::settings::notes;
-use crate::rollback::settings::state::{Period, Remedy, State, Suspicion};
+use crate::rollback::settings::state::{Period, Remedy, RunBit, State, Suspicion};
 use crate::rollback::tests::released::{store_with, without};
 use std::path::Path;
 use testkit::whole::assert_whole;
@@ -53,6 +53,8 @@ fn damage_that_keeps_a_restriction_out_of_force_still_does() {
         ("ignored", Damage::Ignored, Remedy::Votes),
         ("deleted", Damage::Deleted, Remedy::Votes),
         ("unreadable", Damage::Unreadable, Remedy::Edit),
+        ("run-bit", Damage::Script, Remedy::Votes),
+        ("cut", Damage::Deleted, Remedy::Votes),
     ] {
         let state = read(case);
         let found: Vec<_> = state.findings().map(|finding| (finding.damage, finding.remedy)).collect();
@@ -71,4 +73,13 @@ fn a_restriction_that_a_tick_removed_is_still_named() {
 #[test]
 fn a_tick_that_had_not_ended_is_still_open() {
     assert_eq!(read("during-tick").period, Period::Interrupted);
+}
+
+#[test]
+fn a_guards_run_bit_a_file_from_git_and_an_exposure_before_a_restore_are_remembered() {
+    let files = read("guarded").files;
+    assert!(files.values().any(|file| file.run_bit == RunBit::Set));
+    assert!(files.values().any(|file| file.was_in_git));
+
+    assert!(read("exposed").restore.unwrap().was_exposed);
 }
