@@ -2,6 +2,7 @@ use super::*;
 use crate::outages::retention::{MAX_OUTAGES, MAX_REPAIRS, MAX_SPANS, MAX_SUBJECTS};
 use Health::{Down, Recovering, Runs, Unproven, Unseen, Works};
 use zeta_bft_core::fixture;
+use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::fixture::{key, roster};
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::facts::{self, Fault};
@@ -238,6 +239,15 @@ fn an_outage_keeps_its_first_cause_and_each_repair_with_its_result() {
     let outage = &scene.shop().outages[0];
     assert_eq!(outage.cause, Some(Cause { class: "HANG".into(), reason: "ping_silent".into() }));
     assert_eq!((outage.repair_count, scene.shop().repairs_of(outage).count()), (4, 4));
+}
+
+#[test]
+fn every_kind_of_failing_probe_has_the_cause_probe_failed() {
+    for fault in ["BROKEN probe_failed", "BROKEN wants_human", "BROKEN cannot_see"] {
+        let shop = Scene::new().facts.subjects.remove(0);
+        let shop = SubjectFacts { kind: SubjectKind::Unit, fault: Fault::parse(fault), ..shop };
+        assert_eq!(cause(&shop).unwrap().reason, "probe_failed", "{fault}");
+    }
 }
 
 #[test]
