@@ -1,4 +1,6 @@
 //! Checks rule L5: every subject is working, or is stopped or held by the operator, or is paged within 5 minutes.
+//! A job counts as working while it runs, because the backend then shows its unit as active. A warning about a job, or a
+//! note about a stop, must not stand in for a page.
 //!
 //! The real warden gets random unit states, contexts and verdicts, agents that fall silent, and restarts. Each field is drawn by
 //! itself, so most combinations are ones that no rule names, and some that no real node produces. The judge knows only
@@ -11,8 +13,8 @@ use testkit::protocol::runbook_node::{Move, Node, Setup};
 use testkit::rng::Rng;
 use zeta_bft_core::fixture::said;
 use zeta_bft_core::protocol::evidence::{
-    Activity, Attestation, DownCause, DownUnit, Enablement, FaultClass, LastExit, Reason, UnitContext, UnitState,
-    Verdict,
+    Activity, Attestation, DownCause, DownUnit, Enablement, FaultClass, JobTrouble, LastExit, Reason, StopStage,
+    UnitContext, UnitNote, UnitState, Verdict,
 };
 use zeta_bft_core::protocol::policy::{Mode, WrittenKeys};
 use zeta_bft_core::protocol::record::OperatorOrder;
@@ -177,7 +179,11 @@ impl Run {
             would_stop: Vec::from_iter(rng.chance(5).then(db)),
             ..UnitContext::default()
         };
-        self.set_unit(unit, context);
+
+        let job_trouble = context.is_job.then_some(JobTrouble::LongRun);
+        let note =
+            (activity == Deactivating).then_some(UnitNote::SlowStop { stage: StopStage::Signalled, until: None });
+        self.set_unit(unit, UnitContext { job_trouble, note, ..context });
     }
 
     fn set_unit(&mut self, unit: UnitState, context: UnitContext) {

@@ -8,8 +8,8 @@ use zeta_bft_host::ownership::{Kind, Node, Unread};
 use zeta_bft_settings::platform::platform;
 
 pub const SOCKET: &str = "/run/dbus/system_bus_socket";
-/// The oldest supported systemd: the first version with `LoadCredential=`.
-const MIN_SYSTEMD: u32 = 247;
+/// The oldest supported systemd, which is that of Debian 12.
+const MIN_SYSTEMD: u32 = 252;
 /// The oldest supported polkit: 0.106, the first version with JavaScript rules.
 const MIN_POLKIT: u32 = 106;
 /// The directories in which `zeta-bft init`, a package or the NixOS module may have installed zeta-bft's polkit rule.
@@ -63,7 +63,7 @@ fn systemd(output: &Result<String, Unread>, section: &mut Section) {
         (Some(version), _) if version < MIN_SYSTEMD => section.error(
             "systemd-old",
             "systemd",
-            format!("version {version} is too old: LoadCredential= needs {MIN_SYSTEMD} or newer"),
+            format!("version {version} is too old: zeta-bft needs {MIN_SYSTEMD} or newer"),
             "upgrade systemd (Debian 12 has 252)",
         ),
         (Some(_), _) => {}
@@ -188,8 +188,8 @@ mod tests {
         let of = |systemd: &str, polkit: &str| {
             found(&node(), &Answers { systemd: Ok(systemd.into()), polkit: Ok(polkit.into()), ..answers() })
         };
-        assert_eq!(of("systemd 241 (241)", "pkaction version 122"), [("systemd-old", Level::Error)]);
-        assert_eq!(of("systemd 247", "pkaction version 0.105"), [("polkit-old", Level::Error)]);
+        assert_eq!(of("systemd 251 (251.3)", "pkaction version 122"), [("systemd-old", Level::Error)]);
+        assert_eq!(of("systemd 252", "pkaction version 0.105"), [("polkit-old", Level::Error)]);
         assert_eq!(of("systemd 258~rc1", "pkaction version 0.120"), []);
         assert_eq!(of("", ""), [("systemd-old", Level::Skipped)]);
         assert_eq!(of("é 99999999999999999999", "x\u{0}y é"), [("systemd-old", Level::Skipped)]);

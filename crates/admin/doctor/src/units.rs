@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_backend::systemd::wrapper::Definition;
 use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::evidence::ActiveState;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{Action, SubjectKind};
 use zeta_bft_core::protocol::types::PersonaId;
@@ -271,7 +272,7 @@ impl<'a> Unit<'a> {
     /// Checks that a collector is running or starting.
     fn active(&mut self) {
         let state = self.get("ActiveState");
-        if matches!(state, "" | "active" | "activating" | "reloading") {
+        if state.is_empty() || ActiveState::from_word(state).is_some_and(ActiveState::is_started) {
             return;
         }
         let fix = format!("check `journalctl -u {0}`, then run `systemctl start {0}`", self.unit);

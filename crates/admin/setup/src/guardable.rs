@@ -7,6 +7,7 @@ use crate::guard::UNITS as K3S_UNITS;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_cli::tools::{block_on, show};
 use zeta_bft_config::full_unit_name;
+use zeta_bft_core::protocol::evidence::ActiveState;
 use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_settings::platform::platform;
 
@@ -53,7 +54,7 @@ fn objection(unit: &str, shown: &Properties) -> Option<(&'static str, String)> {
     let is_service = unit.ends_with(".service");
     let has_no_process = !is_service || (get("Type") == "oneshot" && get("MainPID") == "0");
     let is_triggered = !get("TriggeredBy").is_empty();
-    let is_started = matches!(get("ActiveState"), "active" | "activating" | "reloading");
+    let is_started = ActiveState::from_word(get("ActiveState")).is_some_and(ActiveState::is_started);
 
     Some(if get("LoadState") == "not-found" {
         ("does not exist", "find its name with `systemctl list-units --type=service`".to_owned())

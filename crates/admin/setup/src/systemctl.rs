@@ -5,6 +5,7 @@ pub use zeta_bft_cli::tools::{CommandError, output};
 use std::time::Duration;
 use zeta_bft_backend::systemd::wrapper::Definition;
 use zeta_bft_cli::tools::{block_on, show};
+use zeta_bft_core::protocol::evidence::ActiveState;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::tools::systemctl::Properties;
 
@@ -53,7 +54,7 @@ impl UnitStatus {
 
     /// Whether the unit is running, starting, or waiting for systemd to restart it.
     pub fn is_started(&self) -> bool {
-        matches!(self.get("ActiveState"), "active" | "activating" | "reloading")
+        ActiveState::from_word(self.get("ActiveState")).is_some_and(ActiveState::is_started)
     }
 
     /// Whether the unit has a pending job, or is starting or stopping.

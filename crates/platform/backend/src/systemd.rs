@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use zbus::fdo::PropertiesProxy;
 use zbus::proxy::CacheProperties;
 use zeta_bft_core::protocol::evidence::{ExitZero, UnitContext, UnitState};
-use zeta_bft_core::protocol::policy::{Policy, SubjectKind, page_after};
+use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{Digest, InvocationId, SubjectName};
 use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
 use zeta_bft_host::clock;
@@ -87,7 +87,7 @@ impl Backend for SystemdBackend {
 
             let is_written = subject.written.exit0 || subject.exit_zero == ExitZero::Fault;
             let exit_zero = is_written.then_some(subject.exit_zero);
-            wanted.expected = Expectations { exit_zero, job_patience: page_after(&self.policy.timing) };
+            wanted.expected = Expectations { exit_zero };
             wanted
         });
 

@@ -4,9 +4,11 @@
 //! step. The `unit` module derives verdicts from systemd's unit state.
 
 mod context;
+mod states;
 mod unit;
 
-pub use context::{DownCause, DownUnit, Part, UnitContext};
+pub use context::{DownCause, DownUnit, JobTrouble, Part, UnitContext, UnitNote};
+pub use states::{ActiveState, RunResult, StopStage, SubState};
 pub use unit::{
     AUTO_RESTART_LEFT, AUTO_RESTART_SHORT, Activity, Enablement, ExitZero, LastExit, UnitReading, UnitState,
     classify_unit, is_intended, is_starting, read_unit,

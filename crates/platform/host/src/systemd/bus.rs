@@ -1,9 +1,9 @@
 //! The connection to the system bus: match rules and property reads.
 
-use super::facts::{BUSY, Facts, Glance};
+use super::facts::{Facts, Glance};
 use super::filter::{BUS, Filter};
 use super::links::Links;
-use super::proxy::{ManagerProxy, SERVICE, SYSTEMD, UNIT};
+use super::proxy::{ManagerProxy, SERVICE, SYSTEMD, TIMER, UNIT};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::UnixStream;
@@ -11,6 +11,7 @@ use zbus::fdo::{DBusProxy, PropertiesProxy};
 use zbus::message::Type;
 use zbus::proxy::CacheProperties;
 use zbus::{Connection, MatchRule};
+use zeta_bft_policy::evidence::ActiveState;
 use zeta_bft_policy::types::InvocationId;
 
 /// Timeout for one D-Bus call, the same as `systemctl`'s. After a timeout every unit is read again, so a short one would
@@ -90,7 +91,8 @@ pub(super) async fn follow_all_units(bus: &DBusProxy<'_>) -> Result<(), Lost> {
 /// The D-Bus object paths of matching units that are running, starting or stopping. The query does not make systemd
 /// load any unit.
 pub(super) async fn busy_units(manager: &ManagerProxy<'_>, patterns: &[&str]) -> Result<Vec<String>, Lost> {
-    let listed = manager.list_units_by_patterns(&BUSY, patterns).await?;
+    let busy: Vec<_> = ActiveState::ALL.iter().filter(|state| state.is_busy()).map(|state| state.as_str()).collect();
+    let listed = manager.list_units_by_patterns(&busy, patterns).await?;
     Ok(listed.into_iter().map(|(_, _, _, _, _, _, path, ..)| path.to_string()).collect())
 }
 
@@ -154,14 +156,20 @@ pub async fn search_path(unit: &str) -> Result<Option<String>, Lost> {
     Ok(variables.iter().rev().find_map(|variable| variable.strip_prefix("PATH=")).map(str::to_owned))
 }
 
-/// Reads all of a unit's Unit properties, and its Service properties if it is a service.
+/// Reads all of a unit's Unit properties, and those of its type if it is a service or a timer.
 pub(super) async fn properties(connection: Connection, path: String) -> Result<Facts, Lost> {
     let unit = of_unit(&connection, path.clone()).await?;
     let of = |interface: &'static str| async { Ok::<_, Lost>(unit.get_all(interface.try_into()?).await?) };
-    let of_service = async { if path.ends_with("_2eservice") { of(SERVICE).await } else { Ok(Default::default()) } };
-    let (of_unit, of_service) = tokio::join!(of(UNIT), of_service);
+    let of_type = async {
+        match path.rsplit("_2e").next() {
+            Some("service") => of(SERVICE).await,
+            Some("timer") => of(TIMER).await,
+            _ => Ok(Default::default()),
+        }
+    };
+    let (of_unit, of_type) = tokio::join!(of(UNIT), of_type);
     let mut facts = Facts::default();
-    for (name, value) in of_unit?.iter().chain(&of_service?) {
+    for (name, value) in of_unit?.iter().chain(&of_type?) {
         facts.set(name, value);
     }
     if facts.needs_job_type() {

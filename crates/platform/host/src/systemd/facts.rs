@@ -6,6 +6,7 @@
 //!   reversed. After a kill by systemd's watchdog, `RuntimeMaxSec=` or the OOM killer, the unit also leaves `active`
 //!   first, but that counts as a crash. [`super::graph`] corrects the result, if D-Bus signals or other units show more.
 //! * A stop that timed out leaves the unit failed with result `timeout`. It still counts as a stop.
+//! * A stop after which the start limit refused a start is no stop: the last request was to run the unit.
 //! * An inactive unit with a failure result also counts as stopped: the stop came while it waited for its automatic
 //!   restart.
 //! * While a job is pending, `inactive` or `failed` does not count as an exit, because every restart passes through one
@@ -24,6 +25,8 @@
 //!   the start job of a run that crashed stays installed. That job is not an operator's request.
 
 mod history;
+mod note;
+mod timer;
 
 pub(super) use history::Phase;
 
@@ -32,11 +35,8 @@ use super::wrapper::Definition;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zbus::Variant;
-use zeta_bft_policy::evidence::{Activity, Enablement, LastExit, UnitState};
+use zeta_bft_policy::evidence::{ActiveState, Activity, Enablement, LastExit, RunResult, SubState, UnitState};
 use zeta_bft_policy::types::{BootId, Incarnation, InvocationId, Timestamp};
-
-/// The values of `ActiveState` that count as running, starting or stopping.
-pub(super) const BUSY: [&str; 4] = ["active", "activating", "reloading", "deactivating"];
 
 /// `ExecMainCode` when the main process exited (`CLD_EXITED` of `waitid(2)`).
 const CLD_EXITED: i32 = 1;
@@ -81,6 +81,10 @@ pub(super) struct Facts {
     remain_after_exit: bool,
     pub(super) stops_when_unneeded: bool,
     start_limit: Option<u64>,
+    stop_limit: Option<u64>,
+    abort_limit: Option<u64>,
+    /// Whether this is a timer that is meant to fire more than once.
+    repeats: bool,
     runtime_limit: Option<u64>,
     /// When an earlier `RuntimeMaxSec=` ended a run.
     timed_out_at: Option<u64>,
@@ -166,14 +170,14 @@ impl Facts {
     /// Whether the unit must be read again, because its state depends on a property that changes without a D-Bus
     /// signal.
     pub(super) fn needs_read(&self) -> bool {
-        let has_steps = self.sub_state == "auto-restart" && self.restart_steps != 0;
+        let has_steps = self.sub() == Some(SubState::AutoRestart) && self.restart_steps != 0;
         self.changed_since_read && (has_steps || self.needs_job_type())
     }
 
     /// Whether systemd must be asked for the type of the unit's pending job. With `RestartMode=direct`, a start that
     /// crashed can leave its job pending. The type tells that job from an operator's (see `has_leftover_job`).
     pub(super) fn needs_job_type(&self) -> bool {
-        self.sub_state == "auto-restart" && self.restart_mode == "direct" && self.job != 0
+        self.sub() == Some(SubState::AutoRestart) && self.restart_mode == "direct" && self.job != 0
     }
 
     /// Remembers job `id` if it is a start job, for `has_leftover_job`.
@@ -202,7 +206,10 @@ impl Facts {
             }
             "RemainAfterExit" => self.remain_after_exit = matches!(value, Variant::Bool(true)),
             "StopWhenUnneeded" => self.stops_when_unneeded = matches!(value, Variant::Bool(true)),
-            "TimeoutStartUSec" => self.start_limit = some_number(value).filter(|limit| *limit != u64::MAX),
+            "TimeoutStartUSec" => self.start_limit = limit(value),
+            "TimeoutStopUSec" => self.stop_limit = limit(value),
+            "TimeoutAbortUSec" => self.abort_limit = limit(value),
+            "TimersMonotonic" | "TimersCalendar" => self.repeats |= timer::repeats(value),
             "RuntimeMaxUSec" => self.runtime_limit = some_number(value),
             "RestartPreventExitStatus" => self.prevent_restart.set(value),
             "SuccessExitStatus" => self.successes.set(value),
@@ -255,6 +262,19 @@ impl Facts {
         }
     }
 
+    /// `None` for a name that this version does not know. The same holds for [`Self::sub`] and [`Self::result`].
+    fn active(&self) -> Option<ActiveState> {
+        ActiveState::from_word(&self.active_state)
+    }
+
+    fn sub(&self) -> Option<SubState> {
+        SubState::from_word(&self.sub_state)
+    }
+
+    fn result(&self) -> Option<RunResult> {
+        RunResult::from_word(&self.result)
+    }
+
     /// The ID of the unit's current or last invocation. All zeros if the unit has not run since boot.
     pub(super) fn invocation(&self) -> InvocationId {
         InvocationId::from_slice(&self.invocation).unwrap_or_default()
@@ -267,7 +287,7 @@ impl Facts {
     }
 
     pub(super) fn is_down(&self) -> bool {
-        matches!(self.active_state.as_str(), "inactive" | "failed")
+        matches!(self.active(), Some(ActiveState::Inactive | ActiveState::Failed))
     }
 
     /// For a unit with `Restart=` that has just gone down, the time left to wait for systemd's automatic restart to
@@ -282,7 +302,7 @@ impl Facts {
 
     /// Whether the unit is running, starting or stopping.
     pub(super) fn is_busy(&self) -> bool {
-        BUSY.contains(&self.active_state.as_str())
+        self.active().is_some_and(ActiveState::is_busy)
     }
 
     /// Whether the unit's cgroup is frozen (`systemctl freeze`), or is being frozen or thawed.
@@ -318,43 +338,44 @@ impl Facts {
     }
 
     fn restart_was_refused(&self) -> bool {
-        self.sub_state == "auto-restart-queued" && self.job == 0
+        self.sub() == Some(SubState::AutoRestartQueued) && self.job == 0
     }
 
     /// When the unit's current or last invocation began, in monotonic microseconds: the start of its main process or,
     /// until that exists, of the current step such as `ExecStartPre=`.
     fn run_began_at(&self) -> u64 {
-        let before_main = self.active_state == "activating" && self.main_pid == 0;
+        let before_main = self.active() == Some(ActiveState::Activating) && self.main_pid == 0;
         self.inactive_exit_at.max(if before_main { self.state_changed_at } else { self.main_start_at })
     }
 
     fn activity(&self, clocks: Clocks) -> Option<Activity> {
-        Some(match (self.active_state.as_str(), self.sub_state.as_str()) {
-            ("active" | "reloading" | "refreshing", _) => Activity::Active,
-            ("activating", "auto-restart") => {
+        use ActiveState::{Activating, Active, Deactivating, Failed, Inactive, Maintenance, Refreshing, Reloading};
+
+        Some(match (self.active()?, self.sub()) {
+            (Active | Reloading | Refreshing, _) => Activity::Active,
+            (Activating, Some(SubState::AutoRestart)) => {
                 let wait = self.restart_sec_next.filter(|wait| *wait != 0).or(self.restart_sec)?;
                 Activity::AutoRestart {
                     due: clocks.boot_time(self.state_changed_at.saturating_add(wait)),
                     wait: Duration::from_micros(wait),
                 }
             }
-            (_, "failed-before-auto-restart" | "dead-before-auto-restart") => Activity::Deactivating,
+            (_, Some(SubState::FailedBeforeAutoRestart | SubState::DeadBeforeAutoRestart)) => Activity::Deactivating,
             _ if self.restart_was_refused() => Activity::Inactive,
-            ("activating", _) => Activity::Activating,
+            (Activating, _) => Activity::Activating,
             // `maintenance` (`systemctl clean`) is treated like stopping.
-            ("deactivating" | "maintenance", _) => Activity::Deactivating,
-            ("inactive", _) => Activity::Inactive,
-            ("failed", _) if self.only_cleanup_failed() => Activity::Inactive,
-            ("failed", _) => Activity::Failed,
-            _ => return None,
+            (Deactivating | Maintenance, _) => Activity::Deactivating,
+            (Inactive, _) => Activity::Inactive,
+            (Failed, _) if self.only_cleanup_failed() => Activity::Inactive,
+            (Failed, _) => Activity::Failed,
         })
     }
 
     pub(super) fn last_exit(&self) -> LastExit {
-        match self.result.as_str() {
-            "start-limit-hit" => LastExit::StartLimit,
+        match self.result() {
+            _ if self.hit_start_limit() => LastExit::StartLimit,
             _ if self.check_failed() => LastExit::Dependency,
-            "success" if self.main_code == 0 => LastExit::None,
+            Some(RunResult::Success) if self.main_code == 0 => LastExit::None,
             _ if self.exited_cleanly() => LastExit::Code(0),
             _ if self.main_code == CLD_EXITED => LastExit::Code(self.main_status),
             _ if self.main_code != 0 => LastExit::Signal(self.main_status),
@@ -374,14 +395,27 @@ impl Facts {
     }
 
     fn was_stopped(&self) -> bool {
-        let bad = !matches!(self.result.as_str(), "" | "success");
-        if self.active_state == "inactive" && bad && self.result != "exec-condition" {
+        if self.active() == Some(ActiveState::Inactive) && self.has_bad_result() {
             return true;
         }
-        let by_systemd = matches!(self.result.as_str(), "watchdog" | "oom-kill") || self.ran_out_of_time();
+        self.left_before_exit() && !self.hit_start_limit()
+    }
+
+    /// Whether the unit is down, and left `active` before its main process exited, without systemd having killed it.
+    fn left_before_exit(&self) -> bool {
+        let by_systemd =
+            matches!(self.result(), Some(RunResult::Watchdog | RunResult::OomKill)) || self.ran_out_of_time();
         let was_active = self.active_exit_at > self.run_began_at();
         let ended = self.main_exit_at > self.run_began_at();
         self.is_down() && !by_systemd && was_active && ended && self.active_exit_at < self.main_exit_at
+    }
+
+    /// Whether the start limit has refused the last start. If the stop before it failed, as with Java's status 143,
+    /// systemd 252 keeps that result. The refused start then shows only in the time at which it checked the conditions.
+    fn hit_start_limit(&self) -> bool {
+        let was_tried_since = self.condition_at > self.inactive_enter_at.max(self.main_exit_at) && !self.check_failed();
+        let is_failed = self.active() == Some(ActiveState::Failed);
+        self.result() == Some(RunResult::StartLimitHit) || (is_failed && was_tried_since && self.left_before_exit())
     }
 }
 
@@ -393,6 +427,11 @@ fn text(place: &mut String, value: &Variant<'_>) {
 
 fn some_number(value: &Variant<'_>) -> Option<u64> {
     if let Variant::U64(number) = value { Some(*number) } else { None }
+}
+
+/// `None` stands for `infinity`.
+fn limit(value: &Variant<'_>) -> Option<u64> {
+    some_number(value).filter(|limit| *limit != u64::MAX)
 }
 
 fn number(place: &mut u64, value: &Variant<'_>) {

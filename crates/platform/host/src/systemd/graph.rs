@@ -10,10 +10,12 @@
 //! * `try-restart` of a unit that is down is no stop, because its job never shows in the unit's `Job` property.
 //!
 //! If those signals were missed, [`guess`] works from the timestamps. [`hindsight`] applies what shows only later,
-//! and [`other_jobs`] finds a conflicting unit that has already finished. [`judge`] turns the result into a unit's state.
+//! and [`other_jobs`] finds a conflicting unit that has already finished. [`judge`] turns the result into a unit's state,
+//! and [`job_trouble`] finds a job that counts as working, but does not run or does not end.
 
 mod guess;
 mod hindsight;
+mod job_trouble;
 mod judge;
 mod other_jobs;
 #[cfg(test)]

@@ -9,6 +9,8 @@ pub const SYSTEMD: &str = "org.freedesktop.systemd1";
 pub const UNIT: &str = "org.freedesktop.systemd1.Unit";
 /// The D-Bus interface that only service units have.
 pub const SERVICE: &str = "org.freedesktop.systemd1.Service";
+/// The D-Bus interface that only timers have.
+pub const TIMER: &str = "org.freedesktop.systemd1.Timer";
 /// The job mode in which systemd rejects our job if it conflicts with a pending one, so that an operator's job is never
 /// replaced.
 pub const FAIL: &str = "fail";

@@ -77,6 +77,11 @@ impl Watched {
                 None => state,
             }
         });
+        if state.is_none() && !reloading {
+            // The note names the state that could not be read.
+            let note = self.facts.note(clocks);
+            has_new_details = std::mem::replace(&mut self.details.context.note, note) != self.details.context.note;
+        }
 
         let same = self.reported.is_some_and(|reported| alike(reported, state));
         self.reported = Some(state);

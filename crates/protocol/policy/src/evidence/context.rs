@@ -1,17 +1,21 @@
 //! What a unit's own state does not show: why it is down, and what a repair of it would do to other units.
 
-use crate::types::SubjectName;
+use super::{RunResult, StopStage};
+use crate::types::{SubjectName, Timestamp};
+use std::time::Duration;
 
 /// The circumstances of a unit. Only systemd reports any; under `zeta-bft up` the context is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct UnitContext {
     /// Why the unit is down, unless it simply crashed or the operator stopped it.
     pub cause: Option<DownCause>,
+    pub note: Option<UnitNote>,
     /// The unit starts at boot, and is down because it was stopped: directly, or along with a unit that is neither a
     /// subject nor disabled.
     pub is_own_stop: bool,
     /// A timer or a path unit starts the unit, and each run ends by itself.
     pub is_job: bool,
+    pub job_trouble: Option<JobTrouble>,
     /// The last run of this boot has ended with success, and no other has begun.
     pub has_succeeded: bool,
     /// systemd ended the last run because of `RuntimeMaxSec=`.
@@ -35,6 +39,32 @@ impl UnitContext {
         let starts = stopped.map(|other| format!("it would start {}, which was shut down", other.unit));
         starts.or_else(|| Some(format!("it would stop {}", self.would_stop.first()?)))
     }
+}
+
+/// What systemd shows of a unit that is not running, beyond its exit status. No repair rule reads it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum UnitNote {
+    /// The last run has ended with this result.
+    Failed(RunResult),
+    /// A stop has been in this stage for a while. `until` is `None` if the stage has no time limit.
+    SlowStop { stage: StopStage, until: Option<Timestamp> },
+    /// A value that this version does not know, such as `Result=new-name`.
+    Unknown(String),
+}
+
+/// Why a job that counts as working is not getting its work done.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum JobTrouble {
+    /// This timer is meant to repeat, but has no next run.
+    TimerElapsed(String),
+    /// This timer is meant to repeat, but waits for a job that stays active because of `RemainAfterExit=`.
+    TimerBlocked(String),
+    /// A run without a time limit has taken over [`Self::LONG_RUN`].
+    LongRun,
+}
+
+impl JobTrouble {
+    pub const LONG_RUN: Duration = Duration::from_hours(1);
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -2,7 +2,7 @@
 //! any type. Times are monotonic microseconds.
 
 use super::{CLD_EXITED, Clocks, Exits, Facts};
-use zeta_bft_policy::evidence::Enablement;
+use zeta_bft_policy::evidence::{ActiveState, Enablement, RunResult, SubState};
 use zeta_bft_policy::types::Timestamp;
 
 /// Two units that left `active` within this many microseconds are taken to have been stopped together.
@@ -23,13 +23,14 @@ pub(in crate::systemd) enum Phase {
 
 impl Facts {
     pub(in crate::systemd) fn phase(&self) -> Phase {
-        match self.active_state.as_str() {
-            "active" | "reloading" | "refreshing" => Phase::Up,
+        let is_waiting = matches!(self.sub(), Some(SubState::AutoRestart | SubState::AutoRestartQueued));
+        match self.active() {
+            Some(ActiveState::Active | ActiveState::Reloading | ActiveState::Refreshing) => Phase::Up,
             _ if self.restart_was_refused() => Phase::Down,
-            "activating" if self.sub_state.starts_with("auto-restart") => Phase::Waiting,
-            "activating" => Phase::Starting,
-            "deactivating" | "maintenance" => Phase::Stopping,
-            _ => Phase::Down,
+            Some(ActiveState::Activating) if is_waiting => Phase::Waiting,
+            Some(ActiveState::Activating) => Phase::Starting,
+            Some(ActiveState::Deactivating | ActiveState::Maintenance) => Phase::Stopping,
+            Some(ActiveState::Inactive | ActiveState::Failed) | None => Phase::Down,
         }
     }
 
@@ -72,9 +73,14 @@ impl Facts {
 
     /// Whether the last run failed. A device has no result: its absence is the failure.
     pub(in crate::systemd) fn has_failed(&self, name: &str) -> bool {
-        let has_bad_result = !matches!(self.result.as_str(), "" | "success" | "exec-condition");
-        let is_failed = (self.active_state == "failed" || has_bad_result) && !self.only_cleanup_failed();
+        let is_failed =
+            (self.active() == Some(ActiveState::Failed) || self.has_bad_result()) && !self.only_cleanup_failed();
         is_failed || (name.ends_with(".device") && self.is_down())
+    }
+
+    /// An unknown result counts as a failure, as it does for systemd.
+    pub(super) fn has_bad_result(&self) -> bool {
+        !self.result.is_empty() && !matches!(self.result(), Some(RunResult::Success | RunResult::ExecCondition))
     }
 
     /// Whether the main process of the active unit ended cleanly, and only `ExecStop=` or `ExecStopPost=` failed.
@@ -85,20 +91,22 @@ impl Facts {
         };
         let ended_while_active = self.active_enter_at < self.main_exit_at && self.main_exit_at <= self.active_exit_at;
 
-        matches!(self.result.as_str(), "exit-code" | "signal" | "core-dump" | "timeout")
-            && ended_while_active
+        matches!(
+            self.result(),
+            Some(RunResult::ExitCode | RunResult::Signal | RunResult::CoreDump | RunResult::Timeout)
+        ) && ended_while_active
             && (is_clean || self.exit_is_in(&self.successes))
     }
 
     pub(super) fn exited_cleanly(&self) -> bool {
-        self.result == "success" || self.only_cleanup_failed()
+        self.result() == Some(RunResult::Success) || self.only_cleanup_failed()
     }
 
     /// Whether systemd ended the last run because of `RuntimeMaxSec=`.
     pub(in crate::systemd) fn ran_out_of_time(&self) -> bool {
         let ran = self.active_exit_at.saturating_sub(self.active_enter_at);
         let has_exceeded = self.runtime_limit.is_some_and(|limit| ran >= limit);
-        self.result == "timeout" && (has_exceeded || self.timed_out_at == Some(self.active_exit_at))
+        self.result() == Some(RunResult::Timeout) && (has_exceeded || self.timed_out_at == Some(self.active_exit_at))
     }
 
     /// Remembers that the last run ran out of time, because the operator may have raised the limit since `earlier` was
@@ -108,7 +116,7 @@ impl Facts {
     }
 
     pub(in crate::systemd) fn is_reloading(&self) -> bool {
-        matches!(self.active_state.as_str(), "reloading" | "refreshing")
+        matches!(self.active(), Some(ActiveState::Reloading | ActiveState::Refreshing))
     }
 
     /// Whether the unit is active although its process has ended, or it never had one.
@@ -130,7 +138,10 @@ impl Facts {
     pub(in crate::systemd) fn has_succeeded(&self) -> bool {
         // `reset-failed` also gives the result "success", but changes the state after the run has ended.
         let was_reset = self.state_changed_at != self.inactive_enter_at;
-        self.active_state == "inactive" && self.result == "success" && self.main_code == CLD_EXITED && !was_reset
+        self.active() == Some(ActiveState::Inactive)
+            && self.result() == Some(RunResult::Success)
+            && self.main_code == CLD_EXITED
+            && !was_reset
     }
 
     pub(in crate::systemd) fn has_restarted(&self) -> bool {
@@ -139,7 +150,8 @@ impl Facts {
 
     /// Whether `ExecCondition=` or a `Condition...=` refused the last start.
     pub(in crate::systemd) fn condition_failed(&self) -> bool {
-        self.result == "exec-condition" || (self.is_down() && self.condition_at != 0 && !self.condition_result)
+        self.result() == Some(RunResult::ExecCondition)
+            || (self.is_down() && self.condition_at != 0 && !self.condition_result)
     }
 
     /// Whether a condition or an `Assert...=` refused the last start.
@@ -174,11 +186,6 @@ impl Facts {
     /// Whether the unit's `Type=` is one that only a daemon has.
     pub(in crate::systemd) fn has_daemon_type(&self) -> bool {
         matches!(self.service_type.as_str(), "forking" | "notify" | "notify-reload")
-    }
-
-    /// Whether this is a timer that will not fire again.
-    pub(in crate::systemd) fn has_elapsed(&self) -> bool {
-        self.sub_state == "elapsed"
     }
 
     /// Whether the unit has no definition, like a transient unit that has finished.

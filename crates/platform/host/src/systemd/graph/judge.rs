@@ -4,9 +4,10 @@
 //!   along and is still stopped. So does a clean exit that the operator has declared as intended.
 //! * A unit that another unit took down is left alone, as for a failed dependency. If a failure was the cause, it counts
 //!   as failed itself once all that it requires runs again, so that it is started.
-//! * A unit that a timer, socket or path unit starts counts as active between its runs, unless its last run failed.
+//! * A unit that a timer, socket or path unit starts counts as active between its runs, and a job during them too,
+//!   unless its last run failed.
 //!   It counts as enabled while that unit is enabled and active. A timer does neither for a daemon, which is a service
-//!   that is no oneshot, and that starts at boot or whose timer will not fire again.
+//!   that is no oneshot, and that starts at boot or whose timer has fired for the last time, as it was meant to.
 
 use super::{Ending, Event, Graph, MAX_DEPTH, Unit};
 use crate::systemd::facts::{Clocks, Phase};
@@ -22,18 +23,10 @@ use zeta_bft_policy::types::Timestamp;
 const STEADY: Duration = Duration::from_secs(5);
 
 /// What the configuration expects of a unit.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Expectations {
     /// The value of `exit0`, if the operator wrote it.
     pub exit_zero: Option<ExitZero>,
-    /// How long a timer's job without a time limit counts as working while it runs.
-    pub job_patience: Duration,
-}
-
-impl Default for Expectations {
-    fn default() -> Self {
-        Self { exit_zero: None, job_patience: Duration::from_mins(5) }
-    }
 }
 
 /// A unit's state and context.
@@ -57,7 +50,7 @@ impl Graph {
     ) -> Reading {
         let mut reading = Reading { state, context: UnitContext::default(), expires_at: None };
         let Some(unit) = self.units.get(name) else { return reading };
-        reading.context = self.context(name, unit);
+        reading.context = self.context(name, unit, clocks);
         let is_triggered = self.is_triggered(name, unit);
         let is_live =
             |trigger: &str| self.units[trigger].phase == Phase::Up && !self.units[trigger].facts.is_disabled();
@@ -84,8 +77,14 @@ impl Graph {
         }
 
         if is_triggered && !reading.state.stop_requested && expected.exit_zero != Some(ExitZero::Fault) {
-            self.judge_triggered(name, unit, expected.job_patience, clocks, &mut reading);
+            self.judge_triggered(name, unit, clocks, &mut reading);
         }
+
+        let (trouble, trouble_at) = self.job_trouble(name, unit, &reading, clocks).unzip();
+        reading.context.job_trouble = trouble.filter(|_| trouble_at <= Some(clocks.boot));
+        let coming =
+            [trouble_at, unit.facts.stop_is_slow_at(clocks)].into_iter().flatten().filter(|at| *at > clocks.boot);
+        reading.expires_at = coming.chain(reading.expires_at).min();
         reading
     }
 
@@ -130,6 +129,7 @@ impl Graph {
         }
 
         let cause = match state.last_exit {
+            LastExit::StartLimit => None,
             LastExit::Dependency => facts.check_failed().then_some(DownCause::Condition),
             _ if facts.prevents_restart() => Some(DownCause::PreventsRestart),
             _ if state.activity == Activity::Failed => state.stop_requested.then_some(DownCause::AnnouncedStop),
@@ -149,8 +149,8 @@ impl Graph {
     }
 
     /// Shows a unit that waits for its timer or socket, or a job that runs as planned, as active.
-    fn judge_triggered(&self, name: &str, unit: &Unit, patience: Duration, clocks: Clocks, reading: &mut Reading) {
-        let Reading { state, context, expires_at } = reading;
+    fn judge_triggered(&self, name: &str, unit: &Unit, clocks: Clocks, reading: &mut Reading) {
+        let Reading { state, context, .. } = reading;
         let Some(first) = self.triggers(name, unit).next() else { return };
         let is_armed = self.triggers(name, unit).any(|trigger| self.units[trigger].phase == Phase::Up);
         let facts = &unit.facts;
@@ -169,12 +169,7 @@ impl Graph {
             return;
         }
 
-        let is_on_schedule = context.is_job && !failed_before && !facts.has_failed(name) && {
-            // systemd ends a job that has a time limit. One without it may hang for ever.
-            let limit = state.began_at.filter(|_| !facts.has_start_limit()).map(|began| began + patience);
-            *expires_at = limit.filter(|limit| *limit > clocks.boot);
-            limit.is_none() || expires_at.is_some()
-        };
+        let is_on_schedule = context.is_job && !failed_before && !facts.has_failed(name);
         let is_busy = matches!(state.activity, Activity::Activating | Activity::Deactivating);
         if (is_idle && !(state.job_pending && failed_before)) || (is_busy && is_on_schedule) {
             state.activity = Activity::Active;
@@ -188,7 +183,8 @@ impl Graph {
         if unit.facts.is_oneshot() {
             return schedules.next().is_some();
         }
-        unit.facts.links.wanted_by.is_empty() && schedules.any(|trigger| !self.units[trigger].facts.has_elapsed())
+        unit.facts.links.wanted_by.is_empty()
+            && schedules.map(|trigger| &self.units[trigger].facts).any(|it| it.repeats() || !it.has_elapsed())
     }
 
     /// Whether the unit is meant to be idle between its runs.
@@ -196,7 +192,7 @@ impl Graph {
         self.is_job(name, unit) || self.triggers(name, unit).any(|trigger| trigger.ends_with(".socket"))
     }
 
-    fn context(&self, name: &str, unit: &Unit) -> UnitContext {
+    fn context(&self, name: &str, unit: &Unit, clocks: Clocks) -> UnitContext {
         // systemd also starts what a running dependency wants.
         let reached =
             self.reach(self.restarted_with(name, unit).into_iter(), |facts| facts.links.pulled_in().collect());
@@ -222,14 +218,20 @@ impl Graph {
             parts.map(|(name, part)| Part { unit: name.clone(), is_subject: part.subject.is_some() }).collect();
         let is_group = name.ends_with(".target") && unit.phase == Phase::Up && !parts.is_empty();
 
+        // A reader may get to the end of a run only when the next has begun.
+        let runs_again = matches!(unit.phase, Phase::Starting | Phase::Up);
+        let last_ended = unit.after_run.as_ref().filter(|_| runs_again).unwrap_or(&unit.facts);
+
         UnitContext {
             cause: None,
+            note: unit.facts.note(clocks),
+            job_trouble: None,
             is_own_stop: false,
             has_no_process: unit.facts.remains_without_process() || is_group,
             parts,
             is_job: self.is_job(name, unit),
             has_succeeded: unit.facts.has_succeeded(),
-            ran_out_of_time: unit.facts.ran_out_of_time(),
+            ran_out_of_time: last_ended.ran_out_of_time(),
             is_forgotten: unit.facts.links.wanted_by.is_empty() && self.triggers(name, unit).next().is_none(),
             would_start: would_start.collect(),
             would_stop: rivals.filter(is_running).cloned().collect(),
@@ -245,7 +247,7 @@ impl Graph {
     }
 
     /// The timers, sockets and path units that start this unit.
-    fn triggers<'a>(&'a self, name: &'a str, unit: &'a Unit) -> impl Iterator<Item = &'a str> {
+    pub(super) fn triggers<'a>(&'a self, name: &'a str, unit: &'a Unit) -> impl Iterator<Item = &'a str> {
         let candidates = unit.facts.possible_triggers(name).filter_map(|trigger| self.units.get_key_value(&trigger));
         let starting = candidates.filter(move |(_, trigger)| trigger.facts.links.triggers.iter().any(|it| it == name));
         starting.map(|(trigger, _)| trigger.as_str())

@@ -5,6 +5,8 @@ use crate::systemd::facts::{Clocks, Memory};
 use zeta_bft_policy::evidence::{Activity, DownCause, ExitZero, Reason, UnitReading, read_unit};
 use zeta_bft_policy::types::{BootId, Timestamp};
 
+mod states;
+
 const APP: &str = "app.service";
 const DB: &str = "db.service";
 const STOPPED: UnitReading = UnitReading::Operator(Reason::Stopped);

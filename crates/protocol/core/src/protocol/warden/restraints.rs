@@ -5,7 +5,7 @@
 
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{DownCause, FaultClass, Reason, UnitContext, UnitReading, is_intended};
+use crate::protocol::evidence::{DownCause, FaultClass, LastExit, Reason, UnitContext, UnitReading, is_intended};
 use crate::protocol::meaning::Restart;
 use crate::protocol::policy::{SubjectKind, page_after};
 use crate::protocol::types::{Incarnation, SubjectName, Timestamp};
@@ -161,14 +161,17 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Whether a unit that was left alone has turned out to have crashed. It has if it only exited cleanly before its
-    /// automatic restart, or if its cause shows a failure. After a stop, it must first run again.
+    /// automatic restart, or if its cause shows a failure. After a stop, it must first run again,
+    /// or be refused a start by its start limit.
     pub(super) fn has_become_a_crash(&self, subject: &Subject) -> bool {
         let known = &subject.plan.circumstances;
         let shows_failure = matches!(
             known.context.cause,
             Some(DownCause::FailureOf(_) | DownCause::AnnouncedStop | DownCause::PreventsRestart)
         );
-        self.kernel.has_crashed(subject) && (shows_failure || known.stopped_run != Some(subject.episode.incarnation))
+        let was_refused_start = subject.unit.is_some_and(|unit| unit.last_exit == LastExit::StartLimit);
+        self.kernel.has_crashed(subject)
+            && (shows_failure || was_refused_start || known.stopped_run != Some(subject.episode.incarnation))
     }
 
     /// Notes the invocations that were stopped, and those that have passed their probe.

@@ -1,6 +1,8 @@
 //! Keeps how a unit's recent runs have ended, which its health no longer shows once it runs again.
+//!
+//! On a busy host, a crash may show as `failed` before systemd's restart does, or only in the count of restarts.
 
-use crate::protocol::evidence::{Activity, LastExit, UnitContext, UnitState};
+use crate::protocol::evidence::{Activity, JobTrouble, LastExit, UnitContext, UnitNote, UnitState};
 use crate::protocol::types::Timestamp;
 use std::time::Duration;
 
@@ -20,14 +22,26 @@ pub struct Runs {
     /// The last crashes of a working unit that systemd has restarted, oldest first. A start by hand clears them.
     restarted: [Option<Timestamp>; Self::FREQUENT],
     restarts: u32,
+    /// When a working unit crashed, until it is known whether systemd restarts it.
+    last_crash: Option<Timestamp>,
+    /// Whether the last exit that was seen was planned. An exit that was not seen is taken to be of the same kind.
+    was_planned: bool,
     /// Whether the last finished run of a timer's job is known to have succeeded. `None` for other units.
     has_job_succeeded: Option<bool>,
+    note: Option<UnitNote>,
+    job_trouble: Option<JobTrouble>,
 }
 
 impl Runs {
     /// This many crashes within [`Self::WINDOW`] are worth a warning.
     pub const FREQUENT: usize = 5;
     pub const WINDOW: Duration = Duration::from_hours(1);
+
+    /// Takes what the context says of the latest run, even if the unit's state is unknown.
+    pub fn describe(&mut self, context: &UnitContext) {
+        self.note.clone_from(&context.note);
+        self.job_trouble.clone_from(&context.job_trouble);
+    }
 
     pub fn observe(&mut self, now: Timestamp, unit: &UnitState, context: &UnitContext) {
         let stays_good = self.has_job_succeeded == Some(true) && unit.activity != Activity::Failed;
@@ -36,32 +50,55 @@ impl Runs {
         if self.since.is_some_and(|since| now > since + LOOP_ENDS_AFTER) {
             self.crashed_after = Default::default();
         }
-        if unit.restarts < std::mem::replace(&mut self.restarts, unit.restarts) {
+        let earlier_restarts = std::mem::replace(&mut self.restarts, unit.restarts);
+        if unit.restarts < earlier_restarts {
             self.restarted = Default::default();
         }
 
-        let is_planned = unit.last_exit == LastExit::Code(0) || context.ran_out_of_time;
-        match unit.activity {
-            _ if unit.stop_requested || context.is_job => self.since = None,
-            Activity::Active => self.since = self.since.or(unit.active_since),
-            Activity::AutoRestart { .. } | Activity::Failed if !is_planned => self.note_crash(now, unit.activity),
-            _ => {}
+        if unit.stop_requested || context.is_job {
+            self.since = None;
+            self.last_crash = None;
+            return;
+        }
+
+        let was_restarted = unit.restarts > earlier_restarts;
+        let is_waiting = matches!(unit.activity, Activity::AutoRestart { .. });
+        let is_down = is_waiting || unit.activity == Activity::Failed;
+        if is_down {
+            self.was_planned = unit.last_exit == LastExit::Code(0) || context.ran_out_of_time;
+        }
+        if (is_down || was_restarted) && !self.was_planned {
+            self.note_crash(now);
+        }
+        if let Some(crash) = self.last_crash.take_if(|_| is_waiting || was_restarted) {
+            push(&mut self.restarted, crash);
+        }
+
+        if unit.is_running() {
+            self.since = self.since.or(unit.active_since);
+            self.last_crash = None;
         }
     }
 
-    fn note_crash(&mut self, now: Timestamp, activity: Activity) {
+    fn note_crash(&mut self, now: Timestamp) {
         let Some(since) = self.since.take() else { return };
         let ran = now.saturating_since(since);
 
         push(&mut self.crashed_after, ran);
-        if activity != Activity::Failed && ran >= MIN_WORK {
-            push(&mut self.restarted, now);
-        }
+        self.last_crash = (ran >= MIN_WORK).then_some(now);
     }
 
     /// Since when the unit has run without a crash or a stop. `None` while it is down, and for a job.
     pub const fn since(&self) -> Option<Timestamp> {
         self.since
+    }
+
+    pub const fn note(&self) -> Option<&UnitNote> {
+        self.note.as_ref()
+    }
+
+    pub const fn job_trouble(&self) -> Option<&JobTrouble> {
+        self.job_trouble.as_ref()
     }
 
     /// How long a run of the unit's last crash loop lasted.
@@ -90,22 +127,52 @@ mod tests {
     use super::*;
     use crate::protocol::types::Incarnation;
 
+    const WAITING: Activity = Activity::AutoRestart { due: Timestamp::ZERO, wait: Duration::ZERO };
+
     /// The first of nine exits, this many seconds apart, after which the unit crashes often.
     fn first_warning(seconds: u64, last_exit: LastExit, ran_out_of_time: bool) -> Option<u32> {
+        first_warning_seeing(|_| &[WAITING], seconds, last_exit, ran_out_of_time)
+    }
+
+    /// `seen` gives the states that show between the run with this number and the next.
+    fn first_warning_seeing(
+        seen: fn(u32) -> &'static [Activity],
+        seconds: u64,
+        last_exit: LastExit,
+        ran_out_of_time: bool,
+    ) -> Option<u32> {
         let context = UnitContext { ran_out_of_time, ..UnitContext::default() };
+        let idle = UnitState::never_started(Incarnation::default());
+        let running =
+            |restarts, now| UnitState { activity: Activity::Active, active_since: Some(now), restarts, ..idle };
         let mut runs = Runs::default();
         let mut now = Timestamp::ZERO;
+        runs.observe(now, &running(0, now), &UnitContext::default());
 
-        (1..=9).find(|&restarts| {
-            let unit = UnitState { restarts, ..UnitState::never_started(Incarnation::default()) };
-            let running = UnitState { activity: Activity::Active, active_since: Some(now), ..unit };
-            runs.observe(now, &running, &UnitContext::default());
-
+        (1..=9).find(|&exits| {
             now = now + Duration::from_secs(seconds);
-            let activity = Activity::AutoRestart { due: now, wait: Duration::ZERO };
-            runs.observe(now, &UnitState { activity, last_exit, ..unit }, &context);
+            for &activity in seen(exits) {
+                runs.observe(now, &UnitState { activity, last_exit, restarts: exits - 1, ..idle }, &context);
+            }
+            runs.observe(now, &running(exits, now), &UnitContext::default());
             runs.crashes_often(now)
         })
+    }
+
+    #[test]
+    fn a_crash_counts_once_whichever_of_its_states_are_seen() {
+        let cases: [fn(u32) -> &'static [Activity]; 4] =
+            [|_| &[Activity::Failed, WAITING], |_| &[Activity::Failed], |_| &[Activity::Deactivating], |_| &[]];
+        for seen in cases {
+            assert_eq!(first_warning_seeing(seen, 170, LastExit::Signal(9), false), Some(5));
+            assert_eq!(first_warning_seeing(seen, 1, LastExit::Code(1), false), None);
+        }
+    }
+
+    #[test]
+    fn the_unseen_exits_of_a_unit_that_exits_on_purpose_are_no_crashes() {
+        let seen: fn(u32) -> &'static [Activity] = |exits| if exits == 2 { &[WAITING] } else { &[] };
+        assert_eq!(first_warning_seeing(seen, 170, LastExit::Code(0), false), None);
     }
 
     #[test]

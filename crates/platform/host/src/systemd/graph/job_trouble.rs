@@ -1,0 +1,50 @@
+//! Finds a job that counts as working, although its timer will not start it again or its run does not end.
+
+use super::{Graph, Reading, Unit};
+use crate::systemd::facts::{Clocks, Phase};
+use std::time::Duration;
+use zeta_bft_policy::evidence::JobTrouble;
+use zeta_bft_policy::types::Timestamp;
+
+/// A timer with only `OnUnitActiveSec=` has no next run until its job has run once, which may follow in a moment.
+const TIMER_GRACE: Duration = Duration::from_mins(1);
+
+impl Graph {
+    /// The trouble, and the time from which it counts.
+    pub(super) fn job_trouble(
+        &self,
+        name: &str,
+        unit: &Unit,
+        reading: &Reading,
+        clocks: Clocks,
+    ) -> Option<(JobTrouble, Timestamp)> {
+        let facts = &unit.facts;
+        match unit.phase {
+            _ if !reading.state.is_running() => None,
+            // systemd ends a run that has a time limit. One without it may hang for ever.
+            Phase::Starting if !facts.has_start_limit() => {
+                Some((JobTrouble::LongRun, reading.state.began_at? + JobTrouble::LONG_RUN))
+            }
+            Phase::Down if facts.job() == 0 => {
+                let all_elapsed = self.active_triggers(name, unit).all(|(_, trigger)| trigger.facts.has_elapsed());
+                let (timer, since) = self.repeating_timer(name, unit, clocks).filter(|_| all_elapsed)?;
+                Some((JobTrouble::TimerElapsed(timer), since + TIMER_GRACE))
+            }
+            Phase::Up if facts.remains_without_process() => {
+                let (timer, since) = self.repeating_timer(name, unit, clocks)?;
+                Some((JobTrouble::TimerBlocked(timer), since + TIMER_GRACE))
+            }
+            _ => None,
+        }
+    }
+
+    /// An active timer of the unit that is meant to repeat, and when it or the unit last changed.
+    fn repeating_timer(&self, name: &str, unit: &Unit, clocks: Clocks) -> Option<(String, Timestamp)> {
+        let (timer, known) = self.active_triggers(name, unit).find(|(_, trigger)| trigger.facts.repeats())?;
+        Some((timer.to_owned(), known.facts.changed_at(clocks).max(unit.facts.changed_at(clocks))))
+    }
+
+    fn active_triggers<'a>(&'a self, name: &'a str, unit: &'a Unit) -> impl Iterator<Item = (&'a str, &'a Unit)> {
+        self.triggers(name, unit).map(|trigger| (trigger, &self.units[trigger])).filter(|(_, it)| it.phase == Phase::Up)
+    }
+}

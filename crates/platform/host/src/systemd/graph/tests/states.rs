@@ -1,0 +1,146 @@
+//! Start limits, timers, long jobs, slow stops and unknown names.
+
+use super::*;
+use zbus::wire::Structure;
+use zeta_bft_policy::evidence::{JobTrouble, RunResult, StopStage, UnitNote};
+
+const TIMER: &str = "app.timer";
+const MINUTE: u64 = 60_000_000;
+
+impl Systemd {
+    /// `app` is an idle oneshot job, and its timer is in this state.
+    fn with_timer(sub_state: &str, setting: &str, calendar: Option<&str>) -> Self {
+        let mut timer = Facts::default();
+        timer.set("ActiveState", &"active".into());
+        timer.set("SubState", &sub_state.into());
+        timer.set("Triggers", &vec![APP].into());
+        match calendar {
+            Some(calendar) => timer.set("TimersCalendar", &vec![(setting, calendar, 0_u64)].into()),
+            None => timer.set("TimersMonotonic", &vec![(setting, MINUTE, 0_u64)].into()),
+        }
+
+        let mut systemd = Self::with("Wants");
+        systemd.graph.set(TIMER, timer);
+        systemd.signal(APP, vec![("Type", "oneshot".into())]);
+        systemd.exit(APP, 0);
+        systemd
+    }
+
+    /// Whether `app` counts as working after this many microseconds, and its trouble.
+    fn job_after(&mut self, time: u64) -> (bool, Option<JobTrouble>) {
+        self.now += time;
+        let Reading { state, context, .. } = self.judge();
+        (state.is_running(), context.job_trouble)
+    }
+}
+
+#[test]
+fn a_restart_that_the_start_limit_refuses_is_a_crash_until_the_operator_stops_the_unit() {
+    for (status, result) in [(0, "start-limit-hit"), (143, "exit-code")] {
+        for forgets in [false, true] {
+            let mut systemd = Systemd::with("Wants");
+            let restart = systemd.queue(APP);
+            systemd.leave_active(APP);
+            systemd.exit(APP, status);
+            let refused = vec![
+                ("ActiveState", "failed".into()),
+                ("Result", result.into()),
+                ("ConditionResult", true.into()),
+                ("ConditionTimestampMonotonic", systemd.now.into()),
+            ];
+            systemd.signal(APP, refused);
+            systemd.finish(APP, restart, "failed");
+            if forgets {
+                systemd.forget();
+            }
+            assert_eq!(systemd.read(), (UnitReading::Crashed(Reason::StartLimit), None), "{result}");
+            assert_eq!(systemd.judge().context.note, Some(UnitNote::Failed(RunResult::StartLimitHit)));
+
+            let stop = systemd.queue(APP);
+            systemd.finish(APP, stop, "done");
+            assert_eq!(systemd.read(), (STOPPED, None), "{result}");
+        }
+    }
+}
+
+#[test]
+fn an_elapsed_timer_is_trouble_only_if_it_is_meant_to_repeat() {
+    for (sub_state, setting, calendar, is_trouble) in [
+        ("elapsed", "OnUnitActiveUSec", None, true),
+        ("elapsed", "OnUnitInactiveUSec", None, true),
+        ("elapsed", "OnCalendar", Some("2026-*-* 03:00:00"), true),
+        ("elapsed", "OnCalendar", Some("2026-12-24 03:00:00 Europe/Oslo"), false),
+        ("elapsed", "OnBootUSec", None, false),
+        ("waiting", "OnUnitActiveUSec", None, false),
+    ] {
+        let mut systemd = Systemd::with_timer(sub_state, setting, calendar);
+        assert_eq!(systemd.job_after(0), (true, None), "its first run may be about to start");
+        assert_eq!(systemd.judge().expires_at.is_some(), is_trouble);
+
+        let trouble = is_trouble.then(|| JobTrouble::TimerElapsed(TIMER.into()));
+        assert_eq!(systemd.job_after(MINUTE), (true, trouble), "{setting} {calendar:?}");
+    }
+}
+
+#[test]
+fn a_job_that_remains_active_blocks_its_repeating_timer() {
+    let mut systemd = Systemd::with_timer("running", "OnCalendar", Some("*-*-* 03:00:00"));
+    systemd.signal(APP, vec![("RemainAfterExit", true.into())]);
+    systemd.start(APP);
+    assert_eq!(systemd.job_after(MINUTE), (true, Some(JobTrouble::TimerBlocked(TIMER.into()))));
+}
+
+#[test]
+fn a_running_job_works_and_is_trouble_after_an_hour_unless_it_has_a_time_limit() {
+    for (limit, trouble) in [(u64::MAX, Some(JobTrouble::LongRun)), (120 * MINUTE, None)] {
+        let mut systemd = Systemd::with_timer("running", "OnCalendar", Some("*-*-* 03:00:00"));
+        let running = vec![
+            ("ActiveState", "activating".into()),
+            ("SubState", "start".into()),
+            ("Job", Structure::from((9_u32, "/job")).into()),
+            ("InactiveExitTimestampMonotonic", systemd.now.into()),
+            ("TimeoutStartUSec", limit.into()),
+        ];
+        systemd.signal(APP, running);
+
+        assert_eq!(systemd.job_after(59 * MINUTE), (true, None));
+        assert_eq!(systemd.job_after(MINUTE), (true, trouble));
+    }
+}
+
+#[test]
+fn a_slow_stop_is_noted_with_its_stage_and_the_end_of_that_stages_timeout() {
+    let at = |seconds| Some(Timestamp::ZERO + std::time::Duration::from_secs(seconds));
+    for (sub_state, limit, stage, until) in [
+        ("stop", 60 * MINUTE, StopStage::Command, at(3601)),
+        ("stop-sigterm", u64::MAX, StopStage::Signalled, None),
+        ("stop-watchdog", u64::MAX, StopStage::Aborted, at(61)),
+        ("final-sigkill", 2 * MINUTE, StopStage::Killed, at(121)),
+    ] {
+        let mut systemd = Systemd::with("Wants");
+        systemd.leave_active(APP);
+        let limits = [("TimeoutStopUSec", limit.into()), ("TimeoutAbortUSec", MINUTE.into())];
+        systemd.signal(APP, limits.into_iter().chain([("SubState", sub_state.into())]).collect());
+        assert_eq!(systemd.judge().context.note, Some(UnitNote::SlowStop { stage, until }), "{sub_state}");
+    }
+}
+
+#[test]
+fn every_failure_is_noted_by_its_result_and_an_unknown_value_by_its_own_name() {
+    let note = |properties: &[(&str, &str)]| {
+        let mut facts = Facts::default();
+        properties.iter().for_each(|(name, value)| facts.set(name, &(*value).into()));
+        facts.note(Clocks { boot: Timestamp::ZERO, monotonic: Timestamp::ZERO })
+    };
+    for &result in RunResult::ALL {
+        let is_failure = !matches!(result, RunResult::Success | RunResult::ExecCondition);
+        let noted = note(&[("ActiveState", "failed"), ("Result", result.as_str())]);
+        assert_eq!(noted, is_failure.then_some(UnitNote::Failed(result)));
+    }
+
+    let unknown = |text: &str| Some(UnitNote::Unknown(text.into()));
+    assert_eq!(note(&[("ActiveState", "failed"), ("Result", "new")]), unknown("Result=new"));
+    assert_eq!(note(&[("ActiveState", "deactivating"), ("SubState", "new")]), unknown("SubState=new"));
+    assert_eq!(note(&[("ActiveState", "new")]), unknown("ActiveState=new"));
+    assert_eq!(note(&[("ActiveState", "refreshing"), ("SubState", "new")]), None);
+}
