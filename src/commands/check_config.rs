@@ -17,6 +17,8 @@ use zeta_bft_doctor::finding::Level;
 use zeta_bft_doctor::set_up;
 use zeta_bft_host::ownership::Node;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::users::Users;
+use zeta_bft_settings::toml_source::one_line;
 
 /// Validate the configuration.
 ///
@@ -32,8 +34,12 @@ pub struct Args {
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let mut findings = Vec::new();
-    let settings = match &args.file {
-        Some(file) => config::load_file(paths, file)?,
+    let (settings, sources) = match &args.file {
+        Some(file) => {
+            // A pipe can be read only once.
+            let sources = vec![config::files::read_argument(file)?];
+            (config::check_sources(&sources, paths, &Users::OfThisMachine)?, sources)
+        }
         None => {
             let settings = config::load(paths).map_err(|error| match &error {
                 ConfigError::Unreadable { source, .. } if source.kind() == io::ErrorKind::NotFound => {
@@ -42,7 +48,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
                 _ => Failure::new(error),
             })?;
             findings = set_up::check(&Node::this(), &settings).findings;
-            settings
+            (settings, config::sources(paths).unwrap_or_default())
         }
     };
 
@@ -68,6 +74,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     for (family, text) in clis::shared_families(&settings) {
         complain!("warning: {family}: {text}");
         complain!("  fix: {}", clis::SHARED_FAMILY_FIX);
+    }
+
+    for warning in sources.iter().flat_map(config::months::warnings) {
+        complain!("warning: {}", one_line(&warning));
     }
 
     let problems = steps::check(&settings);

@@ -1,6 +1,7 @@
 //! `zeta-bft fleet` and its subcommands.
 
 use super::ask::{PATIENCE, block_on};
+use super::hold::HoldTime;
 use super::{daemon, misconfigured};
 use crate::commands::error::Failure;
 use std::path::PathBuf;
@@ -45,8 +46,8 @@ enum Command {
     /// Waits until the nodes confirm. Exit code 1 if one does not.
     Hold {
         /// For how long, such as `2h`; until `fleet release` if not given.
-        #[arg(long = "for", value_name = "TIME", value_parser = zeta_bft_settings::duration::parse)]
-        duration: Option<Duration>,
+        #[arg(long = "for", value_name = "TIME", value_parser = HoldTime::parse)]
+        duration: Option<HoldTime>,
         /// Why; shown on every node.
         #[arg(long, value_parser = reason)]
         reason: String,
@@ -235,10 +236,16 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let change = |directory: PathBuf, change, unlock| block_on(changes::run(&directory, &change, unlock));
 
     match command {
-        Command::Hold { duration: Some(Duration::ZERO), .. } => {
+        Command::Hold { duration: Some(HoldTime { length: Duration::ZERO, .. }), .. } => {
             Err(Failure::new("--for must be longer than 0").hint("leave it out to hold until released").code(2))
         }
-        Command::Hold { duration, reason } => block_on(orders::hold(open()?, true, duration, &reason)),
+        Command::Hold { duration, reason } => {
+            let code = block_on(orders::hold(open()?, true, duration.as_ref().map(|time| time.length), &reason));
+            if let Some(time) = duration {
+                time.warn_of_months("zeta-bft fleet release");
+            }
+            code
+        }
         Command::Release { reason } => block_on(orders::hold(open()?, false, None, &reason)),
         Command::Resume { reason } => block_on(orders::resume(open()?, &reason)),
         Command::Unlock { which, reason } => block_on(orders::unlock(open()?, which.as_deref(), reason)),

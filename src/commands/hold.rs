@@ -1,12 +1,14 @@
 //! `zeta-bft hold`
 
-use super::ask::{Target, operator, send_order};
+use super::ask::{Target, ask_quorum, block_on, operator, plain, send_order};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
+use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::v1::HoldRequest;
+use zeta_bft_net::v1::{HoldRequest, QuorumRequest};
 use zeta_bft_posts::commands::hold::{self, HeldTicks};
+use zeta_bft_settings::duration::{self, DurationError};
 
 /// Pause repairs of a subject, for example during maintenance.
 ///
@@ -18,34 +20,78 @@ pub struct Args {
     #[command(flatten)]
     target: Target,
     /// End the hold after this time, such as `2h` or `30m`. Default: hold until released.
-    #[arg(long = "for", value_name = "TIME", value_parser = zeta_bft_settings::duration::parse)]
-    duration: Option<Duration>,
+    #[arg(long = "for", value_name = "TIME", value_parser = HoldTime::parse)]
+    duration: Option<HoldTime>,
     /// The reason, recorded in the journal and shown by `quorum`.
     #[arg(long)]
     reason: String,
 }
 
+/// The value of `--for`.
+#[derive(Clone, Debug)]
+pub(super) struct HoldTime {
+    pub(super) length: Duration,
+    /// What was probably meant, if it has a bare `M`.
+    in_minutes: Option<String>,
+}
+
+impl HoldTime {
+    pub(super) fn parse(text: &str) -> Result<Self, DurationError> {
+        Ok(Self { length: duration::parse(text)?, in_minutes: duration::with_minutes_for_months(text) })
+    }
+
+    /// A new hold never shortens an earlier one, so the correction begins with the command `release`.
+    pub(super) fn warn_of_months(&self, release: &str) {
+        if let Some(minutes) = &self.in_minutes {
+            complain!("warning: `M` means months, so --for is {} days", self.length.as_secs() / 86_400);
+            complain!("hint: for minutes, run `{release}`, then hold again with `--for {}`", minutes.replace(' ', ""));
+        }
+    }
+}
+
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    let length = args.duration.as_ref().map(|time| time.length);
     // Round up, so that a hold is never shorter than requested.
-    let for_seconds = args.duration.map(|d| d.as_secs().saturating_add(u64::from(d.subsec_nanos() > 0)));
+    let for_seconds = length.map(|d| d.as_secs().saturating_add(u64::from(d.subsec_nanos() > 0)));
     if for_seconds == Some(0) {
         return Err(Failure::new("--for must be longer than 0 s").hint("omit --for to hold until released").code(2));
     }
     let (subject, plan) = super::names::hold_target(paths, args.target.into_wire())?;
-    let request = HoldRequest { subject, for_seconds, reason: args.reason };
+    let release = format!("zeta-bft release {}", subject.as_deref().unwrap_or("--all"));
+    let request = HoldRequest { subject: subject.clone(), for_seconds, reason: args.reason };
     let ticks = plan.as_ref().and_then(|plan| HeldTicks::of(plan, request.subject.as_deref()));
     let code = match hold::without_member(plan.as_ref(), request.subject.as_deref()) {
         Some(persona) => hold::place(paths, persona, for_seconds, &request.reason)?,
         None => {
             let code = send_order(paths, async |channel| operator(channel).hold(request).await)?;
+            say_end(paths, subject.as_deref(), &release);
             if let Some(ticks) = &ticks {
                 say!("{}", ticks.note());
             }
             code
         }
     };
+
+    if let Some(time) = &args.duration {
+        time.warn_of_months(&release);
+    }
     if let Some(ticks) = ticks {
-        ticks.wait_until_stopped(paths, args.duration);
+        ticks.wait_until_stopped(paths, length);
     }
     Ok(code)
+}
+
+/// Asks the warden, because an earlier, longer hold may have stayed in place of this one.
+fn say_end(paths: &Paths, subject: Option<&str>, release: &str) {
+    let view = block_on(async { Ok(ask_quorum(&paths.inspect_socket(), QuorumRequest::default()).await.ok()) });
+    let mut holds = view.ok().flatten().into_iter().flat_map(|view| view.holds);
+    let Some(hold) = holds.find(|it| it.subject.as_deref() == subject && Holder::decode(it.uid) != Holder::Fleet)
+    else {
+        return;
+    };
+
+    match hold.until {
+        Some(until) => say!("The hold ends at {}.", plain(&until)),
+        None => say!("The hold lasts until you run `{release}`."),
+    }
 }

@@ -54,3 +54,21 @@ fn observe_mode_records_a_repair_without_running_it() {
     assert_eq!(node.quorum().view["mode"], "observe");
     node.verify();
 }
+
+#[test]
+fn hold_says_when_it_ends_and_warns_of_months_and_release_says_what_it_ended() {
+    let node = TestDir::new().up(&Config::default(), &[]);
+    let held = node.run(&["hold", "--all", "--for", "30M", "--reason", "deploy"]);
+    let warning = String::from_utf8_lossy(&held.stderr);
+    assert!(held.status.success() && warning.contains("`M` means months, so --for is 913 days"), "{held:?}");
+    assert!(warning.contains("run `zeta-bft release --all`, then hold again with `--for 30m`"), "{warning}");
+
+    let end = format!("The hold ends at {}.", node.quorum().view["holds"][0]["until"].as_str().unwrap());
+    assert!(String::from_utf8_lossy(&held.stdout).contains(&end), "{held:?}");
+    assert!(node.ask(&["hold", "--all", "--for", "30m", "--reason", "shorter"]).contains(&end));
+    assert!(node.ask(&["hold", "lior", "--reason", "upgrade"]).contains("until you run `zeta-bft release lior`"));
+
+    let ended = format!("That ended the hold of uid {}: deploy", rustix::process::getuid().as_raw());
+    assert!(node.ask(&["release", "--all"]).contains(&ended));
+    assert!(node.ask(&["release", "--all"]).contains("No hold had been placed on all subjects"));
+}

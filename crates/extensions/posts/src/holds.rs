@@ -11,9 +11,9 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::stored::StoredFile;
 
 #[derive(Serialize, Deserialize)]
-struct Hold {
-    until_ms: Option<u64>,
-    reason: String,
+pub(crate) struct Hold {
+    pub(crate) until_ms: Option<u64>,
+    pub(crate) reason: String,
 }
 
 fn file(paths: &Paths, persona: &str) -> StoredFile<Hold> {
@@ -34,6 +34,11 @@ fn create_directory(paths: &Paths) -> io::Result<()> {
 
 pub fn release(paths: &Paths, persona: &str) -> io::Result<()> {
     files::remove(file(paths, persona).path())
+}
+
+/// The hold on `persona`, if one is in force and can be read.
+pub(crate) fn read(paths: &Paths, persona: &str, now_ms: u64) -> Option<Hold> {
+    file(paths, persona).read().ok().filter(|hold| hold.until_ms.is_none_or(|until| now_ms < until))
 }
 
 /// Whether `persona` is on hold. A hold file that cannot be read counts as a hold.

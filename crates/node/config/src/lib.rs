@@ -23,6 +23,7 @@ mod fleet;
 mod fragments;
 pub mod k3s;
 pub mod loaded;
+pub mod months;
 mod old_version;
 pub mod polkit;
 pub mod ports;

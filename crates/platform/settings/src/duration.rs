@@ -34,6 +34,14 @@ fn bounded(text: &str) -> Result<Duration, DurationError> {
     if length <= LONGEST { Ok(length) } else { Err(DurationError::TooLong) }
 }
 
+/// `text` with minutes in place of a bare `M`, which means months. `None` unless it is a duration with that unit.
+pub fn with_minutes_for_months(text: &str) -> Option<String> {
+    let chars: Vec<char> = text.chars().collect();
+    let words = chars.chunk_by(|this, next| this.is_alphabetic() == next.is_alphabetic());
+    let corrected: String = words.flat_map(|word| if word == ['M'] { &['m'] } else { word }).collect();
+    (corrected != text && parse(text).is_ok()).then_some(corrected)
+}
+
 /// A duration with its unit, as [`parse`] reads it.
 #[derive(Clone, Copy, Debug)]
 pub struct Length(pub Duration);
@@ -78,6 +86,15 @@ mod tests {
         assert_eq!(parse("50y 50y 1ns"), Err(DurationError::TooLong));
         for text in ["", "60", "5s0", "1h soon"] {
             assert!(matches!(parse(text), Err(DurationError::Malformed(_))), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_bare_m_is_taken_for_mistyped_minutes() {
+        assert_eq!(with_minutes_for_months("30M").as_deref(), Some("30m"));
+        assert_eq!(with_minutes_for_months("1h 5 M").as_deref(), Some("1h 5 m"));
+        for text in ["30m", "2months", "64MiB", "M"] {
+            assert_eq!(with_minutes_for_months(text), None, "{text}");
         }
     }
 

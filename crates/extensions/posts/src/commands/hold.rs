@@ -66,16 +66,26 @@ pub fn without_member<'a>(plan: Option<&'a Plan>, name: Option<&str>) -> Option<
 pub fn place(paths: &Paths, persona: &str, for_seconds: Option<u64>, reason: &str) -> Result<ExitCode, Failure> {
     let until = for_seconds.map(|seconds| clock::unix_ms().saturating_add(seconds.saturating_mul(1000)));
     if until.is_some_and(|until| holds::is_held(paths, persona, until)) {
-        say!("{persona} is held. An earlier, longer hold stays");
+        let end = holds::read(paths, persona, clock::unix_ms()).and_then(|hold| hold.until_ms);
+        say!("{persona} is held until {}. An earlier, longer hold stays", end_text(end));
         return Ok(ExitCode::SUCCESS);
     }
 
-    let message = format!("{persona} is held until {}", until.map_or_else(|| "released".to_owned(), time));
+    let message = format!("{persona} is held until {}", end_text(until));
     confirm(paths, holds::place(paths, persona, until, reason), &message)
 }
 
+fn end_text(until_ms: Option<u64>) -> String {
+    until_ms.map_or_else(|| "released".to_owned(), time)
+}
+
+/// A hold file names no user, because only its directory's owner can write one.
 pub fn release(paths: &Paths, persona: &str) -> Result<ExitCode, Failure> {
-    confirm(paths, holds::release(paths, persona), &format!("{persona} is released"))
+    let ended = match holds::read(paths, persona, clock::unix_ms()) {
+        Some(hold) => format!("That ended the operator's hold: {}", zeta_bft_untrusted::line(&hold.reason)),
+        None => format!("No hold had been placed on {persona}"),
+    };
+    confirm(paths, holds::release(paths, persona), &format!("{persona} is released. {ended}"))
 }
 
 /// Ends the waits that follow vendor failures, so that the persona `subject` (or every persona) retries at once.

@@ -90,6 +90,15 @@ impl Holder {
     }
 }
 
+impl std::fmt::Display for Holder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::User { uid } => write!(f, "uid {uid}"),
+            Self::Fleet => f.write_str("the fleet"),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -81,7 +81,8 @@ pub enum Applied {
     Held(Option<SubjectName>),
     /// A longer hold is in force already, and stays.
     AlreadyHeld(Option<SubjectName>, Hold),
-    Released(Release),
+    /// With the hold that it has ended, if one was in force.
+    Released(Release, Option<Hold>),
     /// `None` if no subject awaited approval in this episode.
     Approved(EpisodeId, Option<SubjectName>),
     Readmitted(PersonaId),
@@ -154,7 +155,10 @@ impl<C: StatementCodec, P> Kernel<C, P> {
                 self.place_hold(uid, subject.clone(), until, reason);
                 Applied::Held(subject)
             }
-            OperatorOrder::Release { subject } => Applied::Released(self.release(subject)),
+            OperatorOrder::Release { subject } => {
+                let ended = self.hold_of(subject.as_ref()).cloned();
+                Applied::Released(self.release(subject), ended)
+            }
             OperatorOrder::Approve { episode } => Applied::Approved(episode, self.approve(episode)),
             OperatorOrder::Readmit { persona } => {
                 if let Some(agent) = self.agents.get_mut(&persona) {

@@ -8,7 +8,7 @@ use super::{State, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Asked;
 use crate::protocol::evidence::FaultClass;
-use crate::protocol::kernel::{Applied, Release, SAME_FAULT_WINDOW};
+use crate::protocol::kernel::{Applied, Hold, Release, SAME_FAULT_WINDOW};
 use crate::protocol::record::OperatorOrder;
 use crate::protocol::types::{EpisodeId, SubjectName};
 use crate::protocol::view::HeldBy;
@@ -63,12 +63,11 @@ impl<C: StatementCodec> Warden<C> {
             Applied::Held(subject) => self.describe_hold(subject.as_ref()),
             Applied::AlreadyHeld(subject, hold) => {
                 let held = self.describe_hold(subject.as_ref());
-                format!(
-                    "{held}. An earlier, longer hold stays; `zeta-bft status` shows its end. Its reason: {}",
-                    hold.reason
-                )
+                format!("{held}. An earlier, longer hold stays. Its reason: {}", hold.reason)
             }
-            Applied::Released(release) => self.release(release),
+            Applied::Released(release, ended) => {
+                format!("{}. {}", self.release(release), describe_end(release, ended.as_ref()))
+            }
             Applied::Approved(episode, None) => self.not_waiting_error(*episode),
             Applied::Approved(episode, Some(name)) => {
                 self.note_order(name);
@@ -199,5 +198,12 @@ impl<C: StatementCodec> Warden<C> {
         let episode = self.subject(name).episode.id;
         let rung = self.subject(name).episode.rung;
         self.plan_mut(name).asked = Some(Asked { episode, class, rung, until: now });
+    }
+}
+
+fn describe_end(release: &Release, ended: Option<&Hold>) -> String {
+    match ended {
+        Some(hold) => format!("That ended the hold of {}: {}", hold.by, hold.reason),
+        None => format!("No hold had been placed on {}", release.subject().map_or("all subjects", SubjectName::as_str)),
     }
 }
