@@ -3,6 +3,7 @@
 pub(super) mod action;
 pub(super) mod order;
 mod outages;
+mod retries;
 pub(super) mod trail;
 
 pub use crate::compat::cli::receipt_line; // released path
@@ -15,6 +16,8 @@ use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use action::step_names;
 use jiff::Timestamp;
+use retries::{Place, Retries};
+use std::borrow::Borrow;
 use std::process::ExitCode;
 use tonic::Streaming;
 use trail::{Event, Trail};
@@ -97,11 +100,12 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
                 // Have the warden check the name. A misspelt subject would otherwise just show an empty history.
                 block_on(async { ask_warden(paths, &args).await.map(drop) })?;
             }
-            // Text output reads the journal twice, because only later entries show whether a step helped.
+            // Text output reads the journal twice, because only later entries show whether a step helped, and
+            // where a series of retries ends.
             let first_pass = Trail::open(&journal).ok().filter(|_| !args.json).into_iter().flatten();
             let actions =
                 first_pass.filter_map(|event| if let Event::Action(entry) = event { Some(entry) } else { None });
-            list(&args, trail, &Followed::among(actions), paths)
+            list(&args, trail, &Hindsight::of(&args, actions), paths)
         }
         Err(error) => {
             let problem = format!("cannot read {}: {error}", journal.display());
@@ -114,8 +118,8 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
             }
 
             let actions = block_on(recent_actions(paths, &args))?;
-            let followed = Followed::among(actions.iter());
-            let code = list(&args, actions.into_iter().map(Event::Action), &followed, paths)?;
+            let hindsight = Hindsight::of(&args, actions.iter());
+            let code = list(&args, actions.into_iter().map(Event::Action), &hindsight, paths)?;
             warn(&format!("showing recent repairs only: {problem}; {hint}"));
             Ok(code)
         }
@@ -168,10 +172,29 @@ fn overview(paths: &Paths, args: &Args) -> Result<Overview, Failure> {
     Ok(overview.unwrap_or_default())
 }
 
+/// What only later entries show about an entry.
+struct Hindsight {
+    followed: Followed,
+    retries: Retries,
+}
+
+impl Hindsight {
+    fn of<E: Borrow<HistoryEntry>>(args: &Args, entries: impl Iterator<Item = E>) -> Self {
+        let mut retries = Retries::default();
+        let entries = entries.inspect(|entry| {
+            let entry: &HistoryEntry = entry.borrow();
+            if args.selects(Some(&entry.subject), &entry.at) {
+                retries.add(entry);
+            }
+        });
+        Self { followed: Followed::among(entries), retries }
+    }
+}
+
 fn list(
     args: &Args,
     events: impl Iterator<Item = Event>,
-    followed: &Followed,
+    hindsight: &Hindsight,
     paths: &Paths,
 ) -> Result<ExitCode, Failure> {
     let Overview { view, results, .. } = overview(paths, args)?;
@@ -182,40 +205,49 @@ fn list(
     let actions = step_names(paths);
 
     for event in events {
-        let line =
-            match event {
-                Event::Action(entry) if !args.json && is_checkpoint(&entry) => continue,
-                Event::Action(entry) if args.selects(Some(&entry.subject), &entry.at) => {
-                    if args.json {
-                        json_line(&JsonEntry::new(&entry))?
-                    } else {
-                        receipt_text(&results.describe(actions.for_text(entry), followed), terminal, "")
-                    }
+        let line = match event {
+            Event::Action(entry) if !args.json && is_checkpoint(&entry) => continue,
+            Event::Action(entry) if args.selects(Some(&entry.subject), &entry.at) => {
+                if args.json {
+                    json_line(&JsonEntry::new(&entry))?
+                } else {
+                    let folded = match hindsight.retries.place(&entry) {
+                        Place::Shown => String::new(),
+                        Place::Folded => continue,
+                        Place::After(count) => terminal.fit(&retries::folded_line(&entry.subject, count)),
+                    };
+                    folded
+                        + &receipt_text(&results.describe(actions.for_text(entry), &hindsight.followed), terminal, "")
                 }
-                Event::Order(entry) if args.operator && args.selects(entry.subject.as_deref(), &entry.at) => {
-                    if args.json { json_line(&entry)? } else { terminal.wrap(&entry.line(), CONTINUED) + "\n" }
+            }
+            Event::Order(entry) if args.operator && args.selects(entry.subject.as_deref(), &entry.at) => {
+                if args.json {
+                    json_line(&entry)?
+                } else {
+                    terminal.wrap(&entry.line(), CONTINUED) + "\n"
                 }
-                Event::Action(entry) if args.is_too_old(&entry.at) => {
-                    // This entry is older than `--since`. Records missing before it are outside the requested period
-                    // too, so do not warn about them.
-                    gaps.retain(|(_, last)| *last > entry.seq);
-                    continue;
+            }
+            Event::Action(entry) if args.is_too_old(&entry.at) => {
+                // This entry is older than `--since`. Records missing before it are outside the requested period
+                // too, so do not warn about them.
+                gaps.retain(|(_, last)| *last > entry.seq);
+                continue;
+            }
+            Event::Action(_) | Event::Order(_) => continue,
+            Event::Missing { first, last } => {
+                gaps.push((first, last));
+                continue;
+            }
+            Event::Unreadable { path, why } => {
+                warn(&format!("history is incomplete: {}: {why}. Restore it from a backup.", path.display()));
+                // Fail the command only for an archived journal file. If the current journal is damaged, the warden
+                // already pages about it, and its readable part is still valid.
+                if path != paths.journal() {
+                    code = ExitCode::FAILURE;
                 }
-                Event::Action(_) | Event::Order(_) => continue,
-                Event::Missing { first, last } => {
-                    gaps.push((first, last));
-                    continue;
-                }
-                Event::Unreadable { path, why } => {
-                    warn(&format!("history is incomplete: {}: {why}. Restore it from a backup.", path.display()));
-                    // Fail the command only for an archived journal file. If the current journal is damaged, the warden
-                    // already pages about it, and its readable part is still valid.
-                    if path != paths.journal() {
-                        code = ExitCode::FAILURE;
-                    }
-                    continue;
-                }
-            };
+                continue;
+            }
+        };
 
         printed = true;
         if !print_to_reader(&line)? {

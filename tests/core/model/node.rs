@@ -6,7 +6,7 @@
 use crate::agents::Agent;
 use crate::history::History;
 use crate::moves::RunHealth;
-use crate::scope::{BOOT, CODEC, MovesLeft, S, Scope};
+use crate::scope::{BOOT, MovesLeft, S, Scope};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use std::time::Duration;
 use testkit::protocol::signatures::Scheme;
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, Reason, TickEnd, TickState, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;
-use zeta_bft_core::protocol::record::{Record, chain_hash};
-use zeta_bft_core::protocol::statement::{Codec, Envelope, EquivocationProof, JournalHead};
+use zeta_bft_core::protocol::record::chain_hash;
+use zeta_bft_core::protocol::statement::{Envelope, EquivocationProof, JournalHead};
 use zeta_bft_core::protocol::types::{Digest, Incarnation, InvocationId, Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::{Attempt, Warden};
 use zeta_bft_journal::StoredRecord;
@@ -76,12 +76,11 @@ impl Disk {
     }
 
     /// Appends an unsynced record, or fails if it does not continue the chain.
-    pub fn append(&mut self, seq: u64, previous: Digest, record: &Record) -> Result<(), String> {
+    pub fn append(&mut self, seq: u64, previous: Digest, encoded: Vec<u8>) -> Result<(), String> {
         let end = self.end();
         if seq != end.seq + 1 || previous != end.hash {
             return Err(format!("record {seq} does not follow {}", end.seq));
         }
-        let encoded = Codec::<Record>::encode(&CODEC, record);
         let hash = chain_hash(&previous, seq, &encoded);
         self.loose.push(Arc::new(StoredRecord { seq, previous, hash, carried: false, encoded, at: 0 }));
         Ok(())

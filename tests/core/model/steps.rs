@@ -91,8 +91,8 @@ impl Node {
     ) {
         for effect in effects {
             match effect {
-                WardenEffect::Append { seq, previous, record } => {
-                    if let Err(why) = self.disk.append(seq, previous, &record) {
+                WardenEffect::Append { seq, previous, record, encoded } => {
+                    if let Err(why) = self.disk.append(seq, previous, encoded) {
                         self.history.broken("S9", why);
                     }
                     if let Record::Receipt(envelope) = &record {

@@ -2,6 +2,7 @@
 //! of each unsynced write.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use testkit::protocol::signatures::Scheme;
@@ -9,7 +10,7 @@ use testkit::rng::Rng;
 use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::signing::VerifyingKey;
 use zeta_bft_core::protocol::statement::{Codec, JournalHead, Receipt, ReceiptKind};
-use zeta_bft_core::protocol::types::{Digest, PublicKey};
+use zeta_bft_core::protocol::types::{Digest, PublicKey, SubjectName};
 use zeta_bft_core::protocol::warden::{Attempt, Recovered};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_journal::{Damage, Disk, Journal, Salt, Scan, recover, scan};
@@ -112,9 +113,8 @@ impl VirtualJournal {
     }
 
     /// Appends a record, or fails if it does not continue the chain.
-    pub fn append(&mut self, seq: u64, previous: Digest, record: &Record) -> Result<(), String> {
-        let encoded = Codec::<Record>::encode(&Proto, record);
-        self.journal.append(seq, previous, &encoded).map_err(|error| error.to_string())?;
+    pub fn append(&mut self, seq: u64, previous: Digest, record: &Record, encoded: &[u8]) -> Result<(), String> {
+        self.journal.append(seq, previous, encoded).map_err(|error| error.to_string())?;
         self.intents.extend(intent(record).map(|attempt| (seq, attempt)));
         Ok(())
     }
@@ -173,6 +173,10 @@ impl VirtualJournal {
         let Scan { records, damage, .. } = self.scan();
         let key = VerifyingKey::new(*warden).expect("the plan's warden has a usable key");
         recover(&records, damage.as_ref(), &key, codec)
+    }
+
+    pub fn stored_retries(&self, codec: &Scheme) -> BTreeMap<SubjectName, u32> {
+        zeta_bft_journal::stored_retries(&self.scan().records, codec)
     }
 
     /// Opens the journal as a starting warden does. `None` if the disk failed.

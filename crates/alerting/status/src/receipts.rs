@@ -5,10 +5,11 @@ use data_encoding::BASE64;
 use prost::Message as _;
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
+use zeta_bft_core::protocol::kernel::StepKind;
 use zeta_bft_core::protocol::statement::{Codec, Envelope, Receipt, ReceiptKind, Vote};
 use zeta_bft_core::protocol::types::{EpisodeId, SubjectName};
 use zeta_bft_core::wire::v1;
-use zeta_bft_core::wire::{Known, Proto, encode_envelope};
+use zeta_bft_core::wire::{Known, Proto, decode_envelope, encode_envelope};
 use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_host::dates::unix_ms;
 
@@ -183,6 +184,13 @@ pub fn history_entry(end: &Receipt, sealed: &Envelope, intent: Option<&(Receipt,
         receipt: base64(sealed),
         intent: intent.map(|(_, sealed)| base64(sealed)),
     }
+}
+
+/// Whether the entry is that of a retry, which only its start receipt (INTENT) says.
+pub fn is_retry(entry: &v1::HistoryEntry) -> bool {
+    let sealed = entry.intent.as_ref().and_then(|text| decode_envelope(&BASE64.decode(text.as_bytes()).ok()?).ok());
+    let intent = sealed.and_then(|sealed| <Proto as Codec<Receipt>>::decode(&Proto, &sealed.payload).ok());
+    intent.is_some_and(|intent| intent.detail == StepKind::Retry.detail())
 }
 
 fn voter(vote: &Envelope) -> Option<String> {

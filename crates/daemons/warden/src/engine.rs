@@ -23,8 +23,8 @@ use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_backend::watchdog::Watchdog;
 use zeta_bft_backend::{ActReport, Backend, BackendError, BackendEvent, cpu, is_lost};
 use zeta_bft_core::protocol::record::Record;
-use zeta_bft_core::protocol::statement::{Codec as _, JournalHead, StateName};
-use zeta_bft_core::protocol::types::{Digest, SubjectName, Timestamp};
+use zeta_bft_core::protocol::statement::{JournalHead, StateName};
+use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::facts;
 use zeta_bft_core::protocol::warden::{
     ActionPermit, Answer, Attempt, NotDone, ReplyTo, Warden, WardenEffect, WardenEvent, WardenInput,
@@ -330,7 +330,9 @@ impl<B: Backend> Engine<B> {
     /// Carries out an effect. Returns the resulting input, if it is available at once.
     fn carry_out(&mut self, effect: WardenEffect) -> Option<WardenInput> {
         match effect {
-            WardenEffect::Append { seq, previous, record } => self.append(seq, previous, &record),
+            WardenEffect::Append { seq, previous, record, encoded } => {
+                self.append(Append { seq, previous, encoded }, &record)
+            }
             WardenEffect::Publish { subject, episode } => self.subscribers.publish(subject, episode),
             WardenEffect::PublishReceipt(receipt) => {
                 self.subscribers.publish_receipt(&receipt);
@@ -374,7 +376,8 @@ impl<B: Backend> Engine<B> {
         None
     }
 
-    fn append(&mut self, seq: u64, previous: Digest, record: &Record) {
+    fn append(&mut self, append: Append, record: &Record) {
+        let seq = append.seq;
         match record {
             Record::Boot { .. } => self.boot_record = Some(seq),
             Record::Receipt(receipt) => {
@@ -393,9 +396,9 @@ impl<B: Backend> Engine<B> {
             // The record is never reported as synced, so the core never runs an effect that depends on it.
             return error!(seq, "record not written: the journal is damaged");
         }
-        let encoded = Proto.encode(record);
-        self.parts.bytes_until_compaction = self.parts.bytes_until_compaction.saturating_sub(encoded.len() as u64);
-        self.unwritten.push(Append { seq, previous, encoded });
+        self.parts.bytes_until_compaction =
+            self.parts.bytes_until_compaction.saturating_sub(append.encoded.len() as u64);
+        self.unwritten.push(append);
     }
 
     fn act(&mut self, permit: ActionPermit) {

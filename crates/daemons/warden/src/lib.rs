@@ -53,6 +53,7 @@ use metrics::WardenMetrics;
 use open_journal::{DiskTrouble, fail_closed, wait_for_space};
 use operator_socket::{Obeyed, OperatorSocket};
 use settings::Settings;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use succession::SuccessionError;
 use tokio::sync::{mpsc, watch};
@@ -61,7 +62,7 @@ use tracing::info;
 use zeta_bft_backend::Backend;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{KeyError, SigningKey};
-use zeta_bft_core::protocol::types::{BootId, PersonaId, PublicKey};
+use zeta_bft_core::protocol::types::{BootId, PersonaId, PublicKey, SubjectName};
 use zeta_bft_core::protocol::warden::{Recovered, Warden, WardenConfig, WardenEffect, WardenInput, WardenOptions};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_diagnosis::coordinator;
@@ -188,7 +189,7 @@ pub async fn run<B: Backend>(
         tracker,
         outages,
     };
-    let (core, initial_effects) = start_core(&settings, roster, key, open.recovered)?;
+    let (core, initial_effects) = start_core(&settings, roster, key, open.recovered, open.retries)?;
     info!(scrape = %scrape.addr, operator = %paths.operator_socket().display(), "warden listening");
 
     let engine = Engine::new(core, initial_effects, parts);
@@ -282,6 +283,7 @@ fn start_core(
     roster: Arc<Roster>,
     key: SigningKey,
     mut recovered: Recovered,
+    stored_retries: BTreeMap<SubjectName, u32>,
 ) -> Result<(Warden<Proto>, Vec<WardenEffect>), WardenError> {
     drill::lift(&mut recovered.ledgers, &settings.policy);
     // Earlier releases stored the reason unmasked.
@@ -291,6 +293,7 @@ fn start_core(
 
     let options = WardenOptions {
         default_limits: settings.default_limits.clone(),
+        stored_retries,
         runbooks: settings.runbooks.clone(),
         quote: Some(zeta_bft_untrusted::quoted),
         fleet: settings.fleet.as_ref().map(|fleet| fleet_socket::options(fleet, &recovered)),

@@ -3,20 +3,21 @@
 use super::journal_thread::Failed;
 use super::succession::{self, SuccessionError};
 use super::{WardenError, boot};
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tracing::{error, warn};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey};
-use zeta_bft_core::protocol::types::BootId;
+use zeta_bft_core::protocol::types::{BootId, SubjectName};
 use zeta_bft_core::protocol::warden::Recovered;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_journal::archive::Archive;
 use zeta_bft_journal::rotation::{reclaim_space, rotate};
-use zeta_bft_journal::{Journal, JournalError, last_roster, recover};
+use zeta_bft_journal::{Journal, JournalError, last_roster, recover, stored_retries};
 
 /// A journal larger than this, in bytes, is archived and compacted at startup.
 const COMPACT_ABOVE: u64 = 16 * 1024 * 1024;
@@ -40,6 +41,7 @@ pub struct OpenJournal {
     pub(crate) journal: Option<Journal>,
     pub(crate) disk: Option<DiskTrouble>,
     pub(crate) recovered: Recovered,
+    pub(crate) retries: BTreeMap<SubjectName, u32>,
     /// The roster that the previous warden used.
     roster: Option<Roster>,
 }
@@ -73,7 +75,7 @@ impl OpenJournal {
 
     fn unwritable(disk: DiskTrouble, damage: String) -> Self {
         let recovered = Recovered { damage: Some(damage), ..Recovered::default() };
-        Self { journal: None, disk: Some(disk), recovered, roster: None }
+        Self { journal: None, disk: Some(disk), recovered, retries: BTreeMap::new(), roster: None }
     }
 
     fn open_and_compact(path: &Path, key: &SigningKey, above: u64) -> Result<Self, WardenError> {
@@ -84,11 +86,12 @@ impl OpenJournal {
 
         let verifier = VerifyingKey::new(key.public())?;
         let mut recovered = recover(&opened.records, opened.damage.as_ref(), &verifier, &Proto);
+        let retries = stored_retries(&opened.records, &Proto);
         let roster = last_roster(&opened.records, &Proto);
         let mut journal = opened.journal;
         if let Some(damage) = &recovered.damage {
             error!(damage, "the journal is unusable; all repairs are paused");
-            return Ok(Self { journal: None, disk: None, recovered, roster });
+            return Ok(Self { journal: None, disk: None, recovered, retries, roster });
         }
 
         // Compaction signs with the warden's current key, so skip it if the journal's last roster still lists another
@@ -103,9 +106,9 @@ impl OpenJournal {
         reclaim_space(&mut journal, &archive)?;
         if journal.is_full() {
             recovered.damage = Some(disk_full_message(path));
-            return Ok(Self { journal: None, disk: Some(DiskTrouble::Full), recovered, roster });
+            return Ok(Self { journal: None, disk: Some(DiskTrouble::Full), recovered, retries, roster });
         }
-        Ok(Self { journal: Some(journal), disk: None, recovered, roster })
+        Ok(Self { journal: Some(journal), disk: None, recovered, retries, roster })
     }
 
     /// Records `roster` in the journal if it is new. A damaged journal is not written to.

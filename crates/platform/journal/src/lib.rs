@@ -36,7 +36,7 @@ mod salt;
 
 pub use disk::{Disk, FileDisk};
 pub use layout::{MAGIC, Scan, scan};
-pub use recovery::{compact, compaction_set, last_roster, recover};
+pub use recovery::{compact, compaction_set, last_roster, recover, stored_retries};
 pub use salt::Salt;
 
 use layout::{FILE_HEADER, Kind, LARGEST_RECORD, file_header, record_bytes};

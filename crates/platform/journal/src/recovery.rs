@@ -12,7 +12,9 @@
 use super::{Damage, Disk, Journal, JournalError, Salt, StoredRecord};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zeta_bft_core::protocol::codec::StatementCodec;
-use zeta_bft_core::protocol::record::{CompactedHead, Forgiveness, LedgerEntry, OpenIntent, OperatorOrder, Record};
+use zeta_bft_core::protocol::record::{
+    CompactedHead, Forgiveness, LedgerEntry, OpenIntent, OperatorOrder, Record, RetriesToday,
+};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey};
 use zeta_bft_core::protocol::statement::{
@@ -104,6 +106,18 @@ pub fn compact<D: Disk, C: StatementCodec + Codec<CompactedHead>>(
 /// The most recent roster in the journal.
 pub fn last_roster<C: StatementCodec + Codec<CompactedHead>>(records: &[StoredRecord], codec: &C) -> Option<Roster> {
     records.iter().rev().find_map(|stored| roster_in(stored, codec))
+}
+
+/// The day's retries of each subject whose newest ledger record counts them.
+pub fn stored_retries<C: StatementCodec>(records: &[StoredRecord], codec: &C) -> BTreeMap<SubjectName, u32> {
+    let ledgers = records.iter().filter_map(|stored| match codec.decode(&stored.encoded) {
+        Ok(Record::Ledger(entry)) => Some((entry.subject?, RetriesToday::of(&stored.encoded))),
+        _ => None,
+    });
+
+    let mut newest = BTreeMap::new();
+    newest.extend(ledgers);
+    newest.into_iter().filter_map(|(subject, retries)| Some((subject, retries?.0))).collect()
 }
 
 fn roster_in<C: StatementCodec + Codec<CompactedHead>>(stored: &StoredRecord, codec: &C) -> Option<Roster> {

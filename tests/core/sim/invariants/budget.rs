@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::record::LedgerEntry;
 use zeta_bft_core::protocol::types::{SubjectName, WardenInstance};
 
 const DAY: u64 = 24 * 3600 * SECOND;
-const PER_DAY_WITH_RETRIES: u32 = 40;
+const PER_DAY_WITH_RETRIES: u32 = 320;
 const MIN_RETRY_INTERVAL: u64 = 60 * SECOND;
 
 /// The repairs that count towards one daily limit.
@@ -32,7 +32,8 @@ impl DailyCount {
         }
     }
 
-    /// Whether the repairs can be split into days of at least 24 hours, each with at most `limit` of them.
+    /// Whether the repairs can be split into days of at least 24 hours, each with at most `limit` of them. A day is a
+    /// fixed window, so 24 hours that span two days may hold twice the limit.
     fn fits(&self, limit: u32) -> bool {
         let mut earliest_start = 0;
         self.repairs.chunks(limit as usize).all(|day| {

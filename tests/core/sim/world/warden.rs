@@ -70,7 +70,8 @@ impl World {
             // The disk failed, so the warden cannot start. Retry later, as systemd would.
             return self.after(Duration::from_millis(300), Event::StartWarden);
         };
-        let mut options = WardenOptions::default();
+        let mut options =
+            WardenOptions { stored_retries: self.journal.stored_retries(&self.codec), ..WardenOptions::default() };
         if self.plan.default_limits {
             let all = || self.policy.subjects.keys().cloned().collect();
             options.default_limits = DefaultLimits { budgets: all(), per_day: all(), node_per_day: true };
@@ -285,7 +286,7 @@ impl World {
     pub(super) fn warden_effect(&mut self, effect: WardenEffect) {
         let Some(run) = self.warden.as_ref().map(|w| w.run) else { return };
         match effect {
-            WardenEffect::Append { seq, previous, record } => {
+            WardenEffect::Append { seq, previous, record, encoded } => {
                 self.note(|| format!("append {seq} {}", kind_of(&record)));
                 self.checked(|checker, truth| checker.appended(&record, truth));
                 match &record {
@@ -293,7 +294,7 @@ impl World {
                     Record::Operator { order: OperatorOrder::Readmit { .. }, .. } => self.transitions.readmitted(),
                     _ => {}
                 }
-                if let Err(why) = self.journal.append(seq, previous, &record) {
+                if let Err(why) = self.journal.append(seq, previous, &record, &encoded) {
                     self.checker.broken("S9", why);
                 }
                 if self.now < self.slow_disk_until {

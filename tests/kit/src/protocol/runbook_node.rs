@@ -351,9 +351,8 @@ impl Node {
         let mut inputs = Vec::new();
         for effect in effects {
             match effect {
-                WardenEffect::Append { seq, previous, record } => {
+                WardenEffect::Append { seq, previous, record, encoded } => {
                     self.check_decision(&record);
-                    let encoded = CODEC.encode(&record);
                     let hash = chain_hash(&previous, seq, &encoded);
                     self.records.push(Arc::new(StoredRecord { seq, previous, hash, carried: false, encoded, at: 0 }));
                 }
@@ -486,6 +485,7 @@ fn config(setup: &Setup, roster: &Arc<Roster>, records: &[Arc<StoredRecord>], bo
     let boot = BootId([boots; 16]);
     let options = WardenOptions {
         default_limits: setup.default_limits.clone(),
+        stored_retries: zeta_bft_journal::stored_retries(&records, &CODEC),
         runbooks: setup.runbooks.iter().map(|(runbook, _)| runbook.clone()).collect(),
         quote: Some(str::to_owned),
         fleet: setup.in_fleet.then(FleetOptions::default),

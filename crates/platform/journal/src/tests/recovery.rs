@@ -3,7 +3,7 @@
 use super::super::*;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::FaultClass;
-use zeta_bft_core::protocol::record::{Forgiveness, LedgerEntry, OperatorOrder, Record};
+use zeta_bft_core::protocol::record::{Forgiveness, LedgerEntry, OperatorOrder, Record, RetriesToday};
 use zeta_bft_core::protocol::roster::RosterStatement;
 use zeta_bft_core::protocol::roster::fixture::{self, subject};
 use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey};
@@ -154,6 +154,23 @@ fn recovery_keeps_only_unfinished_repairs_and_active_holds_and_quarantines() {
     assert_eq!(found.holds.iter().map(|hold| hold.subject.clone()).collect::<Vec<_>>(), [None, Some(subject("lior"))]);
     assert_eq!(found.quarantined.iter().map(|(p, _)| p.as_str()).collect::<Vec<_>>(), ["vera"]);
     assert_eq!((found.receipts.len(), found.damage), (Recovered::RECEIPTS, None));
+}
+
+#[test]
+fn the_days_retries_are_those_of_the_newest_ledger_record_and_survive_compaction() {
+    let mut bench = Bench::new();
+    for name in ["lior", "vera"] {
+        bench.ledger(name, 1);
+        let plain = bench.records().pop().unwrap().encoded;
+        super::append(&mut bench.journal, &[RetriesToday(300).encode(), plain].concat()).unwrap();
+    }
+    // An older release has run since.
+    bench.ledger("vera", 2);
+
+    let records = bench.records();
+    crate::compact(&mut bench.journal, super::SALT, &records, &bench.key, &Proto).unwrap();
+    assert_eq!(crate::stored_retries(&bench.records(), &Proto), [(subject("lior"), 300)].into());
+    assert_eq!(bench.recover().ledgers.iter().map(|ledger| ledger.tokens).collect::<Vec<_>>(), [1, 2]);
 }
 
 #[test]

@@ -114,7 +114,8 @@ pub enum WardenEffect {
 impl From<current::WardenEffect> for WardenEffect {
     fn from(it: current::WardenEffect) -> Self {
         match it {
-            current::WardenEffect::Append { seq, previous, record } => Self::Append { seq, previous, record },
+            // The released configuration has only hard caps, whose records have no extension.
+            current::WardenEffect::Append { seq, previous, record, .. } => Self::Append { seq, previous, record },
             current::WardenEffect::Publish { subject, episode } => Self::Publish { subject, episode },
             current::WardenEffect::PublishReceipt(value) => Self::PublishReceipt(value),
             current::WardenEffect::Show(value) => Self::Show(value),

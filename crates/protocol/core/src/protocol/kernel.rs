@@ -100,6 +100,8 @@ pub struct Config<C> {
     pub roster: Arc<Roster>,
     pub policy: Arc<Policy>,
     pub default_limits: DefaultLimits,
+    /// The day's retries of each subject whose newest ledger record counts them.
+    pub stored_retries: BTreeMap<SubjectName, u32>,
     pub runbooks: Vec<Runbook>,
     pub boot: BootId,
     pub codec: C,
@@ -155,7 +157,7 @@ pub struct Kernel<C, P> {
 impl<C: StatementCodec, P: Clone> Kernel<C, P> {
     /// Starts from a recovered journal. Each subject gets a copy of `plan`.
     pub fn start(config: Config<C>, recovered: &Recovered, plan: &P, now: Timestamp, wall_ms: u64) -> Started<C, P> {
-        let Config { key, roster, policy, default_limits, runbooks, boot, codec, entropy } = config;
+        let Config { key, roster, policy, default_limits, stored_retries, runbooks, boot, codec, entropy } = config;
         let accumulated = recovered.ledgers.iter().map(|entry| entry.accumulated).max().unwrap_or_default();
         let mut kernel = Self {
             key: Arc::new(key),
@@ -191,7 +193,7 @@ impl<C: StatementCodec, P: Clone> Kernel<C, P> {
             kernel.subjects.insert(name.clone(), subject);
         }
         kernel.recover_receipts(recovered);
-        kernel.recover_retries(recovered);
+        kernel.recover_retries(recovered, &stored_retries);
         kernel.recover_runbooks(recovered);
 
         let mut interrupted = None;

@@ -109,6 +109,26 @@ pub struct LedgerEntry {
     pub exhausted: bool,
 }
 
+/// How many of a [`LedgerEntry`]'s `spent_today` were retries.
+///
+/// It is protobuf field 100, at the start of the encoded record. Releases up to 0.6.0 skip that field, and do not write
+/// it. The record of a hard cap has none, because its retries count as steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RetriesToday(pub u32);
+
+impl RetriesToday {
+    /// The protobuf tag of field 100, with the wire type of a `fixed32`.
+    const TAG: [u8; 2] = [0xa5, 0x06];
+
+    pub fn encode(self) -> Vec<u8> {
+        [&Self::TAG[..], &self.0.to_le_bytes()].concat()
+    }
+
+    pub fn of(record: &[u8]) -> Option<Self> {
+        record.strip_prefix(&Self::TAG)?.first_chunk().map(|count| Self(u32::from_le_bytes(*count)))
+    }
+}
+
 /// A repair that the warden's restart interrupted: it has a start receipt (INTENT), but no end receipt (OUTCOME or
 /// ABORT).
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,10 +2,11 @@
 //!
 //! * A budget that the operator wrote, and k3s's default one, is a *hard cap*. It refills only while the subject is
 //!   healthy, and retries are charged to it. Any other budget refills with uptime, and retries do not use it.
-//! * Once a subject without a hard cap has recovered, it gets back the steps that failed. Its daily count stays.
+//! * Once a subject without a hard cap has recovered, it gets back the steps that failed, and its cool-down starts over.
+//!   Its daily count stays.
 //! * The node has a daily limit only if the operator wrote one. Each vendor then gets a share. Its last fifth is a
 //!   *reserve*, from which a subject gets only one retry a day, so that one lasting fault leaves repairs for a new one.
-//! * A subject gets at most one retry a minute, none in the warden's first minute, and none after its 40th repair of
+//! * A subject gets at most one retry a minute, none in the warden's first minute, and none after its 320th repair of
 //!   the day.
 //! * The copy of a damaged datastore costs nothing, and runs once until k3s has worked again. A restarted warden
 //!   knows that only from the tried steps, which proposers can reset.
@@ -14,8 +15,8 @@
 //!
 //! Across crashes and lost replies:
 //!
-//! * A retry's INTENT has the detail `retry`. A restarted warden reads the last 256 receipts, and counts any older
-//!   retry of the day as a step.
+//! * A ledger record says how many of the day's repairs were retries. Those of releases up to 0.6.0 do not. The warden
+//!   then counts the INTENTs with the detail `retry` in the last 256 receipts, and takes any older repair for a step.
 //! * A systemd call that gets no answer may still have run, so it is charged and its effect is verified.
 //! * When a stopped executor returns, the cool-down starts over for each subject whose repair was aborted.
 
@@ -25,11 +26,12 @@ use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, State};
 use crate::protocol::evidence::{Attestation, UnitState, Verdict};
 use crate::protocol::policy::{BudgetPolicy, Policy};
-use crate::protocol::record::Record;
+use crate::protocol::record::{Record, RetriesToday};
 use crate::protocol::runbook::entry::PreventiveRuns;
 use crate::protocol::runbook::{PREVENTIVE_PER_DAY, Runbook};
 use crate::protocol::statement::{ActionKind, ReceiptKind};
 use crate::protocol::types::{Rung, SubjectName};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(super) const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -125,9 +127,9 @@ pub(super) fn recover_ledger(
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    /// Finds the retries among each subject's repairs of today. A repair that is older than the recovered receipts
-    /// counts as a step, which is the stricter limit.
-    pub(super) fn recover_retries(&mut self, recovered: &Recovered) {
+    /// Finds the retries among each subject's repairs of today. Unless their number was `stored`, a repair that is
+    /// older than the recovered receipts counts as a step, which is the stricter limit.
+    pub(super) fn recover_retries(&mut self, recovered: &Recovered, stored: &BTreeMap<SubjectName, u32>) {
         let accumulated = self.accumulated();
         let newest_first: Vec<_> = recovered.receipts.iter().rev().filter_map(|it| self.own_receipt(it)).collect();
         let aborts = newest_first.iter().filter(|it| it.kind == ReceiptKind::Abort);
@@ -137,7 +139,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         for subject in self.subjects.values_mut().filter(|it| !it.ledger.is_hard_cap()) {
             let own = repairs.clone().filter(|it| it.subject == subject.name);
             let today = own.take(subject.ledger.spent_today(accumulated) as usize);
-            subject.ledger.retries_today = today.map(|it| u32::from(it.detail == StepKind::Retry.detail())).sum();
+            let recount = || today.map(|it| u32::from(it.detail == StepKind::Retry.detail())).sum();
+            subject.ledger.retries_today = stored.get(&subject.name).copied().unwrap_or_else(recount);
         }
     }
 
@@ -171,7 +174,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         Ok(())
     }
 
-    fn has_node_limit(&self) -> bool {
+    pub fn has_node_limit(&self) -> bool {
         !self.default_limits.node_per_day
     }
 
@@ -378,6 +381,22 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.subject_mut(name).ledger.limit_cool_down(first);
     }
 
+    /// Starts the cool-down over after a recovery, unless the budget is a hard cap. A quorum must see the subject up.
+    pub fn renew_cool_down(&mut self, name: &SubjectName) {
+        let subject = &self.subjects[name];
+        let is_up = subject.unit.as_ref().is_some_and(UnitState::is_running)
+            && self.quorum_reports(subject, Attestation::counts_as_up);
+        if !is_up || subject.ledger.is_hard_cap() || subject.under_way.is_some() {
+            return;
+        }
+
+        let accumulated = self.accumulated();
+        let first = subject.policy.paced(&self.policy.timing).cool_down;
+        if self.subject_mut(name).ledger.renew_cool_down(first, accumulated) {
+            self.save_ledger(name);
+        }
+    }
+
     /// Whether the subject runs, no repair is in progress, and no quorum reports it down.
     pub fn is_healthy(&self, subject: &Subject<P>) -> bool {
         matches!(subject.state, State::Healthy | State::Suspect | State::Held(_))
@@ -447,8 +466,9 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let accumulated = self.accumulated();
         let ledger = subject.map_or(&self.node, |name| &self.subjects[name].ledger);
         let entry = ledger.entry(subject.cloned(), accumulated);
+        let retries = (!ledger.is_hard_cap()).then(|| RetriesToday(ledger.retries_today).encode());
         self.journal.accumulated_saved = accumulated;
-        self.append(Record::Ledger(entry));
+        self.append_extended(retries.unwrap_or_default(), Record::Ledger(entry));
     }
 
     /// When to write the accumulated uptime to the journal next. `None` unless a repair counts against today's budget.

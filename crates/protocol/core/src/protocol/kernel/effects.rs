@@ -25,6 +25,8 @@ pub enum WardenEffect {
         /// Chain hash of the record before.
         previous: Digest,
         record: Record,
+        /// The bytes to write. They can hold more than `record` does.
+        encoded: Vec<u8>,
     },
     /// Send a subject's current episode to every agent. Keep the newest per subject for agents that connect later.
     Publish {

@@ -145,12 +145,17 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Appends a record and returns its position. The record is on disk only after [`Self::set_synced`].
     pub(super) fn append(&mut self, record: Record) -> u64 {
+        self.append_extended(Vec::new(), record)
+    }
+
+    /// Like [`Self::append`], but starts with `encoded`: extra fields that go before the record's own.
+    pub(super) fn append_extended(&mut self, mut encoded: Vec<u8>, record: Record) -> u64 {
         let previous = self.journal.head.hash;
         let seq = self.journal.head.seq + 1;
-        let encoded = Codec::<Record>::encode(&self.codec, &record);
+        encoded.extend(Codec::<Record>::encode(&self.codec, &record));
         self.journal.head = JournalHead { seq, hash: chain_hash(&previous, seq, &encoded) };
         self.journal.unsynced.get_or_insert(self.now);
-        self.out.push(WardenEffect::Append { seq, previous, record });
+        self.out.push(WardenEffect::Append { seq, previous, record, encoded });
         seq
     }
 

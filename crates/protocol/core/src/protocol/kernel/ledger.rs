@@ -7,8 +7,8 @@
 //!   Unless the budget is a hard cap, all uptime does;
 //! * a day is 24 h of uptime summed over all boots (`accumulated`), so neither a reboot nor a clock change starts a new
 //!   day;
-//! * the ladder and the cool-down reset after `ladder_reset` of active time. A recovery can renew the ladder sooner, but
-//!   not the cool-down.
+//! * the ladder and the cool-down reset after `ladder_reset` of active time. A recovery can renew the ladder sooner, and
+//!   the cool-down too unless the budget is a hard cap.
 //!
 //! This state survives restarts of the warden and of the node, as a [`LedgerEntry`] in the journal.
 
@@ -20,8 +20,8 @@ use std::time::Duration;
 /// The period of the daily repair limits. It counts uptime across reboots, not wall-clock time.
 pub const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// A subject gets no retry once it has had this many repairs in a day. A fault that lasts all day needs about 30.
-const PER_DAY_WITH_RETRIES: u32 = 40;
+/// A subject gets no retry once it has had this many repairs in a day. A crash that lasts all day needs about 290.
+const PER_DAY_WITH_RETRIES: u32 = 320;
 
 /// Minimum cool-down after a repair was aborted.
 const MIN_COOL_DOWN_AFTER_ABORT: Duration = Duration::from_secs(1);
@@ -67,8 +67,7 @@ pub struct Ledger {
     pub tokens: u32,
     /// The number of repairs in the 24-hour period that started at `day_began`.
     spent_today: u32,
-    /// How many of those were retries that do not count towards `per_day`. A restarted warden counts them in its
-    /// receipts.
+    /// How many of those were retries that do not count towards `per_day`.
     pub(super) retries_today: u32,
     day_began: Duration,
     /// The next repair step.
@@ -253,6 +252,21 @@ impl Ledger {
     /// Shortens the cool-down to at most `limit`.
     pub(super) fn limit_cool_down(&mut self, limit: Duration) {
         self.cool_down = self.cool_down.min(limit);
+    }
+
+    /// Lets the next repair wait only for the `first` cool-down after the last one. Returns whether that is a change.
+    pub(super) fn renew_cool_down(&mut self, first: Duration, accumulated: Duration) -> bool {
+        let before = self.cool_down;
+        self.limit_cool_down(first);
+        if self.cool_down_left(accumulated).is_zero() {
+            self.cool_down = Duration::ZERO;
+        }
+        self.cool_down != before
+    }
+
+    /// Whether the subject has been healthy without interruption for this `time`.
+    pub(crate) fn is_steady_for(&self, time: Duration, accumulated: Duration) -> bool {
+        self.steady_from.is_some_and(|from| accumulated >= from + time)
     }
 
     fn begin_day_if_due(&mut self, accumulated: Duration) {

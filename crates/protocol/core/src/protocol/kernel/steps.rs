@@ -21,7 +21,7 @@ pub enum StepKind {
 
 impl StepKind {
     /// The `detail` of the step's INTENT receipt. It is stored, so it must not be reworded.
-    pub(super) const fn detail(self) -> &'static str {
+    pub const fn detail(self) -> &'static str {
         match self {
             Self::Ladder => "",
             Self::Retry => "retry",

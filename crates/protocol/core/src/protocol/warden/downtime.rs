@@ -1,7 +1,7 @@
 //! Follows each fault from the moment a quorum sees it until the subject recovers, whatever repairs run meanwhile.
 //!
 //! * A subject has *recovered* once a quorum has seen one invocation work for [`RECOVERY`]. Its next fault then gets a
-//!   new ladder. The cool-down stays as it is (rule S6).
+//!   new ladder and, except under a hard cap, the first cool-down (rule S6).
 //! * Until it has recovered, its [outage](super::facts::Outage) lasts.
 //! * A crash loop counts as down, although the unit runs between crashes.
 
@@ -158,6 +158,7 @@ impl<C: StatementCodec> Warden<C> {
         self.renew_ladder(name);
         // A persona that runs again may still be blocked, say by its quota.
         if !is_down {
+            self.kernel.renew_cool_down(name);
             self.end_incident(name);
             let is_done = !self.subject(name).awaits_recovery();
             let downtime = &mut self.plan_mut(name).downtime;

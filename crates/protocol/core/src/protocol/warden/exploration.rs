@@ -62,6 +62,7 @@ fn hash_plan(plan: &Plan, into: &mut impl Hasher) {
         circumstances,
         observed: _,
         retries,
+        retry_interval,
         acted,
         unjudged,
         needs_good_tick,
@@ -75,6 +76,6 @@ fn hash_plan(plan: &Plan, into: &mut impl Hasher) {
         would_have,
     } = plan;
 
-    (downtime, &incidents.repairs, circumstances, retries).hash(into);
+    (downtime, &incidents.repairs, circumstances, retries, retry_interval).hash(into);
     (acted, unjudged, needs_good_tick, was_rolled_back, asked, answered, kept, soft_from, would_have).hash(into);
 }

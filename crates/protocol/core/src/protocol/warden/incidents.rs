@@ -2,7 +2,7 @@
 //!
 //! * An *incident* begins when a quorum sees a fault, and ends when the subject has [recovered](super::downtime).
 //! * If the next incident has a [different fault](super::fault), the last repair keeps its credit, and the steps and
-//!   runbooks that were tried are available again. The daily count and the cool-down stay as they are (rule S6).
+//!   runbooks that were tried are available again. The daily count stays as it is (rule S6).
 //! * Within an incident, a new symptom renews no step.
 //!
 //! * k3s's steps are renewed if the first repairable fault of an incident differs from every fault that was repaired

@@ -2,6 +2,7 @@
 //!
 //! Only this module has the kernel's [`Trusted`] token, so it is part of what the safety rules rest on.
 
+use super::WardenOptions;
 use super::facts::health::Observed;
 use super::plan::Plan;
 use super::runbooks::Runbooks;
@@ -25,9 +26,18 @@ impl<C: StatementCodec> Warden<C> {
         let soft_from = now + policy.timing.resume_grace;
         let plan = Plan { soft_from, observed: Observed::new(now, wall_ms), ..Plan::default() };
 
-        let default_limits = options.default_limits;
-        let runbooks = options.runbooks;
-        let config = Config { key, roster, policy: policy.clone(), default_limits, runbooks, boot, codec, entropy };
+        let WardenOptions { default_limits, stored_retries, runbooks, .. } = options;
+        let config = Config {
+            key,
+            roster,
+            policy: policy.clone(),
+            default_limits,
+            stored_retries,
+            runbooks,
+            boot,
+            codec,
+            entropy,
+        };
         let Started { kernel, trusted, interrupted } = Kernel::start(config, &recovered, &plan, now, wall_ms);
 
         let mut warden = Self {

@@ -119,6 +119,7 @@ impl<C: StatementCodec> Warden<C> {
         self.note_order(name);
         let plan = self.plan_mut(name);
         plan.unjudged = None;
+        plan.retry_interval = 0;
         plan.downtime.start_over();
         // A rollback may run again if the last one succeeded, so forget that success. A release may allow only one
         // repair, which could otherwise be the same rollback every time.

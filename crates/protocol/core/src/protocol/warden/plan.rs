@@ -18,6 +18,8 @@ pub struct Plan {
     pub(super) observed: Observed,
     /// `None` unless the ladder or the budget has been spent since the subject last recovered.
     pub(super) retries: Option<Retries>,
+    /// The position of the next retry in the list of intervals. It outlasts a brief recovery.
+    pub(super) retry_interval: usize,
 
     /// Whether a repair was started in this episode. If so, the next fault after recovery gets a new episode ID.
     pub(super) acted: bool,

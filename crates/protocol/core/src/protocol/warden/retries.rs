@@ -2,8 +2,10 @@
 //!
 //! * A retry takes the same path as a ladder step: fresh votes, challenge, freezes, slots and the final check. It does
 //!   not move the ladder, and the subject returns to Held unless it recovers.
-//! * The first retry is due after [`FIRST_INTERVAL`]. The interval then triples, up to [`MAX_INTERVAL`]. It starts over
-//!   when the subject recovers or the warden restarts; the kernel bounds the total.
+//! * A crashed unit is retried at [`SHORT_INTERVALS`]. A retry of a running process may cut its recovery short, and
+//!   retries spend a hard cap and a written `node_per_day`, so those cases get [`LONG_INTERVALS`].
+//! * The intervals start over after [`START_OVER_AFTER`] of health, a release or a restart of the warden. The kernel
+//!   bounds the total.
 //! * A retry runs one of the ladder's own restart steps, and never one that needs approval (rule S7).
 
 use super::moves::Move;
@@ -21,8 +23,11 @@ use crate::protocol::view::HeldBy;
 use crate::protocol::why::Why;
 use std::time::Duration;
 
-const FIRST_INTERVAL: Duration = Duration::from_secs(60);
-const MAX_INTERVAL: Duration = Duration::from_secs(3600);
+/// The minutes before the first retry, the second, and so on. The last interval repeats.
+const SHORT_INTERVALS: [u64; 5] = [1, 2, 4, 5, 5];
+const LONG_INTERVALS: [u64; 5] = [1, 3, 9, 27, 60];
+/// Far longer than a recovery, so that a unit which dies soon after every start is not retried every minute.
+const START_OVER_AFTER: Duration = Duration::from_mins(10);
 /// The wait after a retry that was called off before it ran.
 const POSTPONEMENT: Duration = Duration::from_secs(10);
 /// A unit that systemd restarts at least this often needs no retries.
@@ -31,8 +36,9 @@ const MAX_AUTO_RESTART: Duration = Duration::from_secs(300);
 /// One subject's retries since it last recovered.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Retries {
-    due: Timestamp,
-    interval: Duration,
+    /// When the interval before the next retry began. `None` if that retry needs no interval.
+    waits_from: Option<Timestamp>,
+    postponed_until: Timestamp,
     is_under_way: bool,
     /// A quorum has reported a damaged datastore, which another start could damage further.
     has_damaged_datastore: bool,
@@ -138,11 +144,20 @@ impl<C: StatementCodec> Warden<C> {
             (Some(retries), None, Ok(())) => {
                 let cooled_down = self.now() + self.kernel.cool_down_left(subject);
                 let unrestrained = self.restraint(subject).and_then(|it| it.until()).unwrap_or_default();
-                Outlook::Retry(retries.due.max(subject.retry_from).max(cooled_down).max(unrestrained))
+                let waited = retries.waits_from.map_or(self.now(), |from| from + self.retry_interval(subject));
+                Outlook::Retry(
+                    waited.max(retries.postponed_until).max(subject.retry_from).max(cooled_down).max(unrestrained),
+                )
             }
             (Some(_), None, Err(spent)) => Outlook::NoBudget(spent),
             (None, ..) => self.refill_while_down(subject).map_or(Outlook::NeedsOperator, Outlook::Refill),
         }
+    }
+
+    fn retry_interval(&self, subject: &Subject) -> Duration {
+        let spends_limit = subject.ledger.is_hard_cap() || self.kernel.has_node_limit();
+        let minutes = if self.kernel.has_crashed(subject) && !spends_limit { SHORT_INTERVALS } else { LONG_INTERVALS };
+        Duration::from_mins(minutes[subject.plan.retry_interval])
     }
 
     fn can_retry(&self, subject: &Subject, retries: &Retries) -> bool {
@@ -181,18 +196,25 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Schedules the first retry of each Held subject, and notes what rules out further ones.
     pub(super) fn schedule_retries(&mut self) {
+        let accumulated = self.kernel.accumulated();
+        let is_steady =
+            |it: &Subject| it.plan.retry_interval > 0 && it.ledger.is_steady_for(START_OVER_AFTER, accumulated);
+        for name in &self.names_where(is_steady) {
+            self.plan_mut(name).retry_interval = 0;
+        }
+
         // A report of a damaged datastore takes a subject out of Held, for the copy.
         let is_held = |it: &Subject| matches!(it.state, State::Held(_)) || it.plan.retries.is_some();
         for name in &self.names_where(is_held) {
             let subject = self.subject(name);
             let has_damaged_datastore =
                 self.kernel.quorum_reports(subject, |verdict| verdict.reason == Reason::Datastore);
-            // A start that has not passed its probe has had its wait already.
-            let due = self.end_of_slow_start(subject).unwrap_or(self.now() + FIRST_INTERVAL);
+            // A start that has not passed its probe has its own wait, as a restraint.
+            let waits_from = self.end_of_slow_start(subject).is_none().then_some(self.now());
 
             let retries = self.plan_mut(name).retries.get_or_insert(Retries {
-                due,
-                interval: FIRST_INTERVAL,
+                waits_from,
+                postponed_until: Timestamp::ZERO,
                 is_under_way: false,
                 has_damaged_datastore,
             });
@@ -210,9 +232,10 @@ impl<C: StatementCodec> Warden<C> {
     /// Lengthens the interval, if the repair that has just run was a retry.
     pub(super) fn count_retry(&mut self, name: &SubjectName) {
         let now = self.now();
-        if let Some(retries) = self.plan_mut(name).retries.as_mut().filter(|retries| retries.is_under_way) {
-            retries.interval = (retries.interval * 3).min(MAX_INTERVAL);
-            retries.due = now + retries.interval;
+        let plan = self.plan_mut(name);
+        if let Some(retries) = plan.retries.as_mut().filter(|retries| retries.is_under_way) {
+            retries.waits_from = Some(now);
+            plan.retry_interval = (plan.retry_interval + 1).min(LONG_INTERVALS.len() - 1);
         }
     }
 
@@ -221,7 +244,7 @@ impl<C: StatementCodec> Warden<C> {
         let earliest = self.now() + POSTPONEMENT;
         if let Some(retries) = &mut self.plan_mut(name).retries {
             retries.is_under_way = false;
-            retries.due = retries.due.max(earliest);
+            retries.postponed_until = earliest;
         }
 
         self.kernel.new_round(name);

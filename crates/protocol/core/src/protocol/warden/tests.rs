@@ -14,6 +14,7 @@ mod lasting;
 mod liars;
 mod operator;
 mod restraints;
+mod retries;
 mod rollback;
 mod settling;
 mod votes;
@@ -28,7 +29,7 @@ use crate::protocol::kernel::ledger::Ledger;
 use crate::protocol::policy::{
     Action, BudgetPolicy, Consent, DefaultLimits, Mode, RungPolicy, SubjectKind, SubjectPolicy, Timing, WrittenKeys,
 };
-use crate::protocol::record::{LedgerEntry, OpenIntent, OperatorOrder, Record, chain_hash};
+use crate::protocol::record::{LedgerEntry, OpenIntent, OperatorOrder, Record, RetriesToday, chain_hash};
 use crate::protocol::roster::fixture::{self, PERSONAS, key, persona, subject};
 use crate::protocol::roster::{Roster, RosterStatement};
 use crate::protocol::signing::SigningKey;

@@ -29,6 +29,9 @@ pub(super) struct Bench {
     pub(super) units: BTreeMap<SubjectName, UnitState>,
     pub(super) episodes: BTreeMap<SubjectName, EpisodeStatement>,
     pub(super) records: Vec<(u64, Record)>,
+    pub(super) stored_retries: BTreeMap<SubjectName, u32>,
+    /// The size of all encoded records.
+    pub(super) journal_bytes: usize,
     pub(super) acts: Vec<(SubjectName, Attempt, Incarnation)>,
     alerter: Alerter,
     pub(super) pages: Vec<&'static str>,
@@ -161,6 +164,8 @@ impl Bench {
             units: BTreeMap::new(),
             episodes: BTreeMap::new(),
             records: Vec::new(),
+            stored_retries: BTreeMap::new(),
+            journal_bytes: 0,
             acts: Vec::new(),
             alerter,
             pages: Vec::new(),
@@ -265,10 +270,19 @@ impl Bench {
     pub(super) fn carry_out(&mut self, effects: Vec<WardenEffect>) {
         for effect in effects {
             match effect {
-                WardenEffect::Append { seq, previous, record } => {
-                    let hash = chain_hash(&previous, seq, &Codec::<Record>::encode(&Proto, &record));
-                    self.records.push((seq, record));
-                    self.later(WardenInput::Synced(JournalHead { seq, hash }));
+                WardenEffect::Append { seq, previous, record, encoded } => {
+                    let hash = chain_hash(&previous, seq, &encoded);
+                    if let Record::Ledger(LedgerEntry { subject: Some(name), .. }) = &record {
+                        self.stored_retries.extend(RetriesToday::of(&encoded).map(|it| (name.clone(), it.0)));
+                    }
+                    self.journal_bytes += encoded.len();
+
+                    // Effects are handled recursively, so a later record may be here already, and be synced.
+                    let place = self.records.partition_point(|(earlier, _)| *earlier < seq);
+                    self.records.insert(place, (seq, record));
+                    if place + 1 == self.records.len() {
+                        self.later(WardenInput::Synced(JournalHead { seq, hash }));
+                    }
                 }
                 WardenEffect::Publish { subject, episode } => {
                     let statement = Codec::<EpisodeStatement>::decode(&Proto, &episode.payload).unwrap();
@@ -342,7 +356,7 @@ impl Bench {
     }
 
     pub(super) fn start(&mut self, name: &str) {
-        self.invocations += 1;
+        self.invocations = self.invocations.wrapping_add(1).max(1);
         let n = self.invocations;
         let now = self.now;
         self.set(name, |unit| {

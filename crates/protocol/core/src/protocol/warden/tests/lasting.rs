@@ -17,29 +17,29 @@ pub(super) fn with_tunnel(change: impl FnOnce(&mut SubjectPolicy)) -> Policy {
 }
 
 /// Adds the unit `tunnel`, with a budget that counts as written.
-fn with_hard_cap(change: impl FnOnce(&mut SubjectPolicy)) -> Bench {
+pub(super) fn with_hard_cap(change: impl FnOnce(&mut SubjectPolicy)) -> Bench {
     let mut bench = Bench::recovered(with_tunnel(change), Recovered::default());
     bench.on_act = crashes_again;
     bench
 }
 
-fn with_defaults(change: impl FnOnce(&mut SubjectPolicy)) -> Bench {
+pub(super) fn with_defaults(change: impl FnOnce(&mut SubjectPolicy)) -> Bench {
     let mut bench = Bench::with_default_budgets(with_tunnel(change));
     bench.on_act = crashes_again;
     bench
 }
 
-fn crashes_again(bench: &mut Bench, name: &SubjectName) {
+pub(super) fn crashes_again(bench: &mut Bench, name: &SubjectName) {
     bench.start(name.as_str());
     bench.kill(name.as_str());
 }
 
-fn starts(bench: &mut Bench, name: &SubjectName) {
+pub(super) fn starts(bench: &mut Bench, name: &SubjectName) {
     bench.start(name.as_str());
 }
 
 /// Lets `time` pass in strides, while two agents report and vote on the crash of `name` for as long as it lasts.
-fn stays_crashed(bench: &mut Bench, name: &str, time: Duration, stride: Duration) {
+pub(super) fn stays_crashed(bench: &mut Bench, name: &str, time: Duration, stride: Duration) {
     let until = bench.now + time;
     while bench.now < until && !bench.units[&subject(name)].is_running() {
         bench.tick(stride);
@@ -52,7 +52,7 @@ fn stays_crashed(bench: &mut Bench, name: &str, time: Duration, stride: Duration
     }
 }
 
-fn spend_ladder(bench: &mut Bench, name: &str) {
+pub(super) fn spend_ladder(bench: &mut Bench, name: &str) {
     bench.kill(name);
     stays_crashed(bench, name, 20 * S, S);
     assert_eq!(bench.state(name), StateName::Held);
@@ -77,7 +77,7 @@ fn a_crashed_unit_is_retried_at_growing_intervals_until_it_recovers() {
     let intents = bench.receipts(ReceiptKind::Intent);
     let minutes: Vec<_> =
         intents[1..].windows(2).map(|it| it[1].at.saturating_since(it[0].at).as_secs() / 60).collect();
-    assert_eq!(minutes, [1, 3, 9, 27, 60, 60]);
+    assert_eq!(minutes, [[1, 2, 4].as_slice(), &[5; 21]].concat());
 
     bench.pass(11 * S);
     assert_eq!(bench.state("tunnel"), StateName::Healthy);
@@ -131,7 +131,7 @@ fn services_that_keep_failing_spend_no_repairs_of_other_subjects() {
         spend_ladder(&mut bench, name);
         stays_crashed(&mut bench, name, 20 * MIN, MIN);
     }
-    assert_eq!(bench.receipts(ReceiptKind::Intent).len(), 35);
+    assert_eq!(bench.receipts(ReceiptKind::Intent).len(), 49);
 
     bench.on_act = starts;
     bench.crash_and_certify("otto");
@@ -140,10 +140,10 @@ fn services_that_keep_failing_spend_no_repairs_of_other_subjects() {
 }
 
 #[test]
-fn a_day_of_retries_leaves_the_ladder_for_the_next_fault_also_after_a_restart_of_the_warden() {
+fn retries_leave_the_ladder_for_the_next_fault_also_if_an_older_release_stored_the_ledger() {
     let mut bench = with_defaults(|_| {});
     spend_ladder(&mut bench, "tunnel");
-    stays_crashed(&mut bench, "tunnel", 23 * HOUR, 10 * MIN);
+    stays_crashed(&mut bench, "tunnel", 5 * HOUR, 10 * MIN);
     assert!(bench.acts.len() > 24 && !bench.paged().needs_person());
 
     bench.start("tunnel");
@@ -162,20 +162,24 @@ fn a_day_of_retries_leaves_the_ladder_for_the_next_fault_also_after_a_restart_of
 }
 
 #[test]
-fn a_subject_gets_no_retry_after_forty_repairs_in_a_day_however_often_the_warden_restarts() {
-    let mut ledgers = Vec::new();
-    let mut repairs = 0;
-    for _ in 0..15 {
+fn a_subject_gets_no_retry_after_320_repairs_in_a_day_however_often_the_warden_restarts() {
+    let mut bench = with_defaults(|_| {});
+    spend_ladder(&mut bench, "tunnel");
+    let mut ledgers = bench.ledgers();
+    ledgers.iter_mut().for_each(|ledger| ledger.spent_today = 310);
+
+    let mut retries = 0;
+    for _ in 0..4 {
         let recovered = Recovered { ledgers: ledgers.clone(), ..Recovered::default() };
         let mut bench = Bench::with_limits(with_tunnel(|_| {}), recovered, |_| {});
         bench.on_act = crashes_again;
         bench.kill("tunnel");
         stays_crashed(&mut bench, "tunnel", 20 * MIN, MIN);
 
-        repairs += bench.acts.len();
+        retries += bench.acts.len();
         ledgers = [bench.ledgers(), ledgers].concat();
     }
-    assert_eq!(repairs, 40);
+    assert_eq!(retries, 10);
 }
 
 #[test]
@@ -316,7 +320,9 @@ fn a_recovery_resolves_the_page_and_the_next_fault_gets_a_new_ladder_and_page() 
 fn a_crash_loop_that_systemd_hides_pages_once_despite_a_release_and_resolves_when_it_ends() {
     let mut bench = with_defaults(|_| {});
     for restarts in 1..=30 {
+        let now = bench.now;
         bench.set("tunnel", |unit| {
+            unit.active_since = Some(now);
             unit.restarts = restarts;
             unit.incarnation.invocation = InvocationId([100 + restarts as u8; 16]);
         });

@@ -1,0 +1,107 @@
+//! Folds a series of retries that ended alike, so that a fault which lasts all day takes a few lines of text.
+
+use crate::commands::ask::plain;
+use std::collections::BTreeMap;
+use zeta_bft_net::v1::HistoryEntry;
+use zeta_bft_status::receipts::is_retry;
+
+/// A shorter series is printed whole, because folding would save no line.
+const MIN_SERIES: usize = 4;
+
+/// The series of retries in a history. Other subjects' entries do not end a series.
+#[derive(Debug, Default)]
+pub(super) struct Retries {
+    /// The journal positions of the entries of each subject's series, oldest first.
+    series: BTreeMap<String, Vec<Vec<u64>>>,
+    /// Each subject's latest entry, if that was a retry.
+    latest: BTreeMap<String, HistoryEntry>,
+}
+
+/// How an entry is printed.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    Shown,
+    Folded,
+    /// It ends a series, of which this many entries were folded.
+    After(usize),
+}
+
+impl Retries {
+    /// Call it for each entry, oldest first.
+    pub(super) fn add(&mut self, entry: &HistoryEntry) {
+        let before = self.latest.remove(&entry.subject);
+        if !is_retry(entry) {
+            return;
+        }
+
+        let all = self.series.entry(entry.subject.clone()).or_default();
+        match all.last_mut().filter(|_| before.is_some_and(|before| is_alike(&before, entry))) {
+            Some(series) => series.push(entry.seq),
+            None => all.push(vec![entry.seq]),
+        }
+        self.latest.insert(entry.subject.clone(), entry.clone());
+    }
+
+    /// The first and the last retry of a series are shown.
+    pub(super) fn place(&self, entry: &HistoryEntry) -> Place {
+        let all = self.series.get(&entry.subject).map_or(&[][..], Vec::as_slice);
+        let begun = &all[..all.partition_point(|series| series[0] < entry.seq)];
+        let Some(series) = begun.last().filter(|series| series.len() >= MIN_SERIES) else { return Place::Shown };
+
+        match series.binary_search(&entry.seq) {
+            Ok(index) if index == series.len() - 1 => Place::After(series.len() - 2),
+            Ok(_) => Place::Folded,
+            Err(_) => Place::Shown,
+        }
+    }
+}
+
+/// The line that stands for the folded entries.
+pub(super) fn folded_line(subject: &str, count: usize) -> String {
+    plain(&format!("...  {count} more retries of {subject} ended alike; --json lists each")) + "\n"
+}
+
+/// A restart and a `reset-failed` differ only in whether systemd had marked the unit as failed.
+fn is_alike(one: &HistoryEntry, other: &HistoryEntry) -> bool {
+    (&one.fault_class, &one.outcome, &one.detail) == (&other.fault_class, &other.outcome, &other.detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use data_encoding::BASE64;
+    use zeta_bft_core::fixture::detailed_receipt;
+    use zeta_bft_core::protocol::statement::ReceiptKind;
+    use zeta_bft_core::wire::encode_envelope;
+
+    #[test]
+    fn the_middle_of_a_series_is_folded_and_a_step_or_another_result_ends_the_series() {
+        use Place::{After, Folded, Shown};
+        let lines = [
+            ("shop", "", "failed", Shown),
+            ("shop", "retry", "failed", Shown),
+            ("shop", "retry", "failed", Folded),
+            ("db", "retry", "failed", Shown),
+            ("shop", "retry", "failed", Folded),
+            ("db", "retry", "failed", Shown),
+            ("shop", "retry", "failed", After(2)),
+            ("db", "retry", "failed", Shown),
+            ("shop", "retry", "ok", Shown),
+            ("db", "", "failed", Shown),
+            ("db", "retry", "failed", Shown),
+        ];
+        let entry = |(seq, (subject, kind, outcome, _)): (u64, &(&str, &str, &str, Place))| HistoryEntry {
+            seq,
+            subject: (*subject).into(),
+            outcome: Some((*outcome).into()),
+            intent: Some(BASE64.encode(&encode_envelope(&detailed_receipt(seq, ReceiptKind::Intent, None, kind)))),
+            ..HistoryEntry::default()
+        };
+        let entries: Vec<_> = (1..).zip(&lines).map(entry).collect();
+
+        let mut retries = Retries::default();
+        entries.iter().for_each(|entry| retries.add(entry));
+        let places: Vec<_> = entries.iter().map(|entry| retries.place(entry)).collect();
+        assert_eq!(places, lines.map(|(.., place)| place));
+    }
+}
