@@ -2,7 +2,6 @@
 
 use super::cpu::Kept;
 use super::evidence::{Reason, closed_set};
-use super::kernel::ledger::BudgetSpent;
 
 closed_set!(
     /// Why a subject entered its state.
@@ -107,17 +106,6 @@ impl Why {
             Reason::Dependency => Self::Dependency,
             Reason::FrozenUnit => Self::FrozenUnit,
             _ => Self::Exited,
-        }
-    }
-}
-
-impl From<BudgetSpent> for Why {
-    fn from(spent: BudgetSpent) -> Self {
-        match spent {
-            BudgetSpent::Subject { .. } => Self::Budget,
-            BudgetSpent::Day { .. } => Self::BudgetDay,
-            BudgetSpent::Node { .. } => Self::BudgetNode,
-            BudgetSpent::Vendor { .. } => Self::BudgetVendor,
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::protocol::cpu::Kept;
 use crate::protocol::evidence::{Reason, closed_set};
 use crate::protocol::runbook::PREVENTIVE_PER_DAY;
 use crate::protocol::types::Rung;
+use crate::protocol::why::Why;
 
 /// Why the kernel refuses a proposal. Nothing has changed then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,6 +98,17 @@ impl Refusal {
 }
 
 impl From<BudgetSpent> for Refusal {
+    fn from(spent: BudgetSpent) -> Self {
+        match spent {
+            BudgetSpent::Subject { .. } => Self::Budget,
+            BudgetSpent::Day { .. } => Self::BudgetDay,
+            BudgetSpent::Node { .. } => Self::BudgetNode,
+            BudgetSpent::Vendor { .. } => Self::BudgetVendor,
+        }
+    }
+}
+
+impl From<BudgetSpent> for Why {
     fn from(spent: BudgetSpent) -> Self {
         match spent {
             BudgetSpent::Subject { .. } => Self::Budget,
