@@ -20,10 +20,11 @@ use last_ticks::LastTicks;
 use std::process::ExitCode;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::EpisodeId;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{ExplainRequest, Explanation, HistoryEntry, QuorumRequest, SubjectView};
-use zeta_bft_report::Report;
-use zeta_bft_status::health;
+use zeta_bft_report::{Listed, Reader, Report};
+use zeta_bft_status::health::Health;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Problem};
 use zeta_bft_status::results::{Followed, Results};
@@ -145,10 +146,12 @@ async fn explain(
     json: bool,
 ) -> Result<(), Failure> {
     let mut subject = explanation.subject.take().unwrap_or_default();
-    let report = Report::collect(paths, &view, &subject, PATIENCE).await;
+    let listed = Listed { view: &view, problems: &warnings, subject: &subject };
+    let report = Report::collect(Reader::Operator, paths, listed, PATIENCE).await;
+    let response = &report.response;
     explanation.looks.clone_from(&report.looks);
     warnings.retain(|problem| {
-        let is_in_headline = report.headline_problem.as_ref() == Some(problem);
+        let is_in_headline = response.stated.as_ref() == Some(problem);
         let is_warning = problem.kind.is_node_warning()
             || matches!(problem.kind, Kind::Credential | Kind::CheckFails | Kind::RolledBack);
         is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)
@@ -169,12 +172,12 @@ async fn explain(
     past::extend_timeline(&mut explanation.timeline, &named[skipped..], &recorded.approvals);
     let named = with_results(named, &results);
 
-    let present = wording::summary(&report.headline, report.repair.clone());
+    let present = wording::summary(&response.summary, response.repair.clone());
     explanation.summary =
         if past_episode { format!("{} Now {present}", episode_summary(about, &subject.name, &named)) } else { present };
     let episode = if past_episode { about } else { &subject.episode };
-    let found = (!past_episode).then(|| health::assess(&view, &subject));
-    let diagnoses = Diagnoses::read(paths, &subject.name, episode, found, report.since_ms);
+    let found = (!past_episode).then_some(response.found);
+    let diagnoses = Diagnoses::read(paths, &subject.name, episode, found, response.span.map(|span| span.since_ms));
     let shows_ticks = subject.kind == KindName::Persona && !past_episode;
     let last_ticks = if shows_ticks { LastTicks::read(paths, &subject.name) } else { LastTicks::default() };
 
@@ -275,11 +278,12 @@ struct Json<'a> {
 }
 
 fn render_head(explanation: &Explanation, report: &Report, warnings: &[Problem], terminal: Terminal) -> String {
-    let health = if report.health == "ok" { "healthy" } else { report.health };
+    let health = report.response.found.health;
+    let health = if health == Health::Ok { "healthy" } else { health.as_str() };
     let summary =
         plain(&explanation.summary).replacen(&format!(": {health}"), &format!(": {}", terminal.word(health)), 1);
     let mut text = terminal.fit(&summary) + "\n";
-    let details = report.lines().into_iter().map(|(label, detail)| (label.as_str(), detail));
+    let details = report.response.lines(clock::unix_ms()).map(|(label, detail)| (label.as_str(), detail));
     for (label, detail) in [("Node", report.node.clone())].into_iter().chain(details) {
         text += &terminal.field(label, &plain(&detail));
     }
@@ -295,8 +299,9 @@ fn render_evidence(
     terminal: Terminal,
 ) -> String {
     let is_verbose = detail == Detail::Verbose;
+    let evidence = &report.response.evidence;
     // Five answers can fill a screen, and would push a fault and its repairs off it.
-    let is_uneventful = explanation.receipts.is_empty() && report.error_line.is_none();
+    let is_uneventful = explanation.receipts.is_empty() && evidence.error_line.is_none();
     let ticks = if is_verbose || is_uneventful { usize::MAX } else { 1 };
 
     let mut verdicts = agents::verdicts(subject, is_verbose);
@@ -306,6 +311,7 @@ fn render_evidence(
     let checks = if subject.kind == KindName::Unit { "Probes" } else { "k3s checks" };
 
     [
+        list("Last lines of its log", evidence.last_lines.clone(), terminal),
         list(last_ticks::TITLE, last_ticks.lines(ticks), terminal),
         list("Agent reports", verdicts, terminal),
         list(checks, agents::checks(&explanation.looks, is_verbose), terminal),
@@ -344,7 +350,11 @@ fn warning_lines(warning: &Problem) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_net::v1::{LookView, TimelineEntry, VerdictView};
+    use zeta_bft_net::v1::{LookView, QuorumView, TimelineEntry, VerdictView};
+    use zeta_bft_status::prospect::Prospect;
+    use zeta_bft_status::response::details::{Details, Run, Ticks};
+    use zeta_bft_status::response::{Situation, respond};
+    use zeta_bft_status::site::Site;
 
     #[test]
     fn explain_prints_the_conclusion_before_the_evidence() {
@@ -371,23 +381,43 @@ mod tests {
             }],
             ..Explanation::default()
         };
-        let report = Report {
-            node: "node-1".into(),
+        let failure = Run {
             error_line: Some("Cannot find module".into()),
             exit_code: Some(1),
-            last_good_tick_age_ms: Some(1_500_000),
-            running_tick_age_ms: Some(4_000),
-            last_tick_failed: Some(true),
-            next_step: Some("Wait.".into()),
-            ..Report::default()
+            last_lines: vec!["loading plugins".into()],
+            ..Run::default()
         };
+        let ticks = Ticks {
+            last_good_age_ms: Some(1_500_000),
+            running_age_ms: Some(4_000),
+            has_last_failed: Some(true),
+            failure: Some(failure),
+            failing_since_ms: None,
+        };
+        let situation = Situation {
+            view: &QuorumView { threshold: 2, ..QuorumView::default() },
+            subject: &subject,
+            prospect: &Prospect::default(),
+            problems: &[],
+            site: &Site::default(),
+            span: None,
+            page: None,
+            now_ms: 0,
+        };
+        let response = respond(situation, Some(&Details { ticks: Some(ticks), ..Details::default() }));
+        let report =
+            Report { node: "node-1".into(), response, changes: None, looks: Vec::new(), node_facts: Vec::new() };
         let wanted = "\
 lior: failing.
   Node:      node-1
   Error:     \"Cannot find module\"
   Exit:      status 1
   Ticks:     the last one failed; last success 25 min ago; one has been running for 4 s
-  Next step: Wait.
+  Action:    a person must act
+  Next step: If this lasts, see the output of `zeta-bft up --verbose`.
+
+Last lines of its log
+  loading plugins
 
 Agent reports
   otto (anthropic), 12 ms ago: DOWN BROKEN, the CLI does not start

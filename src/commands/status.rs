@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
-use zeta_bft_report::Report;
+use zeta_bft_report::{Listed, Reader, Report};
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
@@ -108,9 +108,10 @@ async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Over
     if let Some(subject) = view.subjects.iter().find(|subject| Some(subject.name.as_str()) == wanted)
         && health::assess(view, subject).health == Health::Ok
     {
-        let report = Report::collect(paths, view, subject, PATIENCE).await;
-        let ticks = report.ticks().map(|ticks| format!("; ticks: {ticks}")).unwrap_or_default();
-        notes.push(report.headline + &ticks);
+        let listed = Listed { view, problems: &overview.problems, subject };
+        let response = Report::collect(Reader::Operator, paths, listed, PATIENCE).await.response;
+        let ticks = response.evidence.ticks().map(|ticks| format!("; ticks: {ticks}")).unwrap_or_default();
+        notes.push(response.summary + &ticks);
     }
 
     notes.extend(quiet::last_runs(paths, view, wanted));
@@ -176,7 +177,7 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
         let tone = if problem.severity == Severity::Error { Tone::Bad } else { Tone::Warning };
         text += &format!("\n{}\n", terminal.paint(tone, &terminal.wrap(&plain(&problem.text), 2)));
 
-        let since = problem.since_ms.map(|ms| wording::since(ms, now_ms));
+        let since = problem.span().map(|span| span.text(now_ms));
         let action = Some(problem.attention()).filter(|it| *it != Attention::NotNeeded).map(|it| it.text().to_owned());
         let error = problem.error.as_ref().map(|line| format!("\"{line}\""));
         let details = [

@@ -13,7 +13,7 @@ use zeta_bft_harness::node_brief::Sources;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::{Reporting, default_probe};
 use zeta_bft_host::paths::Paths;
-use zeta_bft_report::{Reader, Report};
+use zeta_bft_report::{Listed, Reader, Report, client};
 use zeta_bft_up::parent::leave_terminal;
 use zeta_bft_wrapper::rollback::{Keeper, Members};
 use zeta_bft_wrapper::{self as wrapper, WrapperConfig, WrapperError};
@@ -24,8 +24,10 @@ pub(super) const LAST_LINES: Duration = Duration::from_millis(500);
 pub(super) const BRIEF_SOURCES: Sources = Sources {
     evidence: |paths, view, subject, limit| {
         Box::pin(async move {
-            let report = Report::collect_for(Reader::Brief, &paths, &view, &subject, limit).await;
-            report.lines().into_iter().map(|(label, text)| format!("{label}: {text}")).collect()
+            let problems = client::within(limit, client::overview(&paths)).await.unwrap_or_default().problems;
+            let listed = Listed { view: &view, problems: &problems, subject: &subject };
+            let response = Report::collect(Reader::Brief, &paths, listed, limit).await.response;
+            response.lines(zeta_bft_host::clock::unix_ms()).map(|(label, text)| format!("{label}: {text}")).collect()
         })
     },
 };

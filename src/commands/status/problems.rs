@@ -11,7 +11,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::ConnectError;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_posts as posts;
-use zeta_bft_report::{Report, unit_down_since};
+use zeta_bft_report::{Listed, Reader, Report, unit_down_since};
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
@@ -25,9 +25,9 @@ const REPORTS_AT_ONCE: usize = 8;
 
 /// Adds error lines and more exact start times to the overview's problems, keeping their order.
 pub(super) async fn with_details(paths: &Paths, settings: Option<&Settings>, overview: &Overview) -> Vec<Problem> {
-    let view = Arc::new(overview.view.clone());
+    let shared = Arc::new(overview.clone());
     let details =
-        |problem: &Problem| add_details(paths.clone(), settings.is_some(), Arc::clone(&view), problem.clone());
+        |problem: &Problem| add_details(paths.clone(), settings.is_some(), Arc::clone(&shared), problem.clone());
     let mut detailed = Vec::new();
     for problems in overview.problems.chunks(REPORTS_AT_ONCE) {
         let tasks: Vec<_> = problems.iter().map(details).map(tokio::spawn).collect();
@@ -39,28 +39,21 @@ pub(super) async fn with_details(paths: &Paths, settings: Option<&Settings>, ove
 }
 
 /// Adds the error line, start time and next step to one problem.
-async fn add_details(paths: Paths, is_config_valid: bool, view: Arc<QuorumView>, problem: Problem) -> Problem {
+async fn add_details(paths: Paths, is_config_valid: bool, overview: Arc<Overview>, problem: Problem) -> Problem {
+    let Overview { view, problems, .. } = &*overview;
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());
-    match (problem.kind, subject) {
-        (Kind::Failing | Kind::NoGoodTick | Kind::Blocked | Kind::Stopped | Kind::Unknown, Some(subject)) => {
-            let report = Report::collect(&paths, &view, subject, PATIENCE).await;
-            let problem = problem.since(report.since_ms);
+    // If the subject works, only the agents know why it needs attention.
+    let has_details =
+        problem.kind.is_health() || (problem.kind == Kind::Repair && problem.attention() == Attention::Needed);
 
+    match (problem.kind, subject) {
+        (_, Some(subject)) if has_details => {
+            let report = Report::collect(Reader::Operator, &paths, Listed { view, problems, subject }, PATIENCE).await;
             let text = match &report.changes {
                 Some(changes) => format!("{}. {changes}", problem.text.trim_end_matches('.')),
                 None => problem.text.clone(),
             };
-            Problem {
-                text,
-                error: report.error_line.clone(),
-                tried: report.tried.clone(),
-                ..with_response(problem, report)
-            }
-        }
-        // The subject works, and only the agents know why it needs attention.
-        (Kind::Repair, Some(subject)) if problem.attention() == Attention::Needed => {
-            let report = Report::collect(&paths, &view, subject, PATIENCE).await;
-            with_response(problem, report)
+            report.response.in_problem(Problem { text, ..problem })
         }
         (Kind::Hold, _) => {
             // The journal has start times only for this node's own holds, not for fleet holds.
@@ -74,14 +67,6 @@ async fn add_details(paths: Paths, is_config_valid: bool, view: Arc<QuorumView>,
         }
         _ => problem,
     }
-}
-
-/// Takes the whole response from `report`, as `explain` and pages do, unless the problem has just ended.
-fn with_response(problem: Problem, report: Report) -> Problem {
-    if report.attention.is_none() {
-        return problem;
-    }
-    Problem { repair: report.repair, attention: report.attention, next_step: report.next_step, ..problem }
 }
 
 /// The subjects that are not working according to one agent's view.

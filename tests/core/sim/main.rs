@@ -7,6 +7,7 @@
 //! [`outcomes`] runs the same world with default timings for hours or days. [`shown`] checks rule L5 over arbitrary states,
 //! and [`incidents`] rule L6 over sequences of faults. [`seal`] checks the kernel against random proposals.
 //! [`messages`] checks what the operator was last told about faults that come and go.
+//! [`advice`] follows the advice in pages.
 //!
 //! Most seeds use cheap symbolic [`signatures`]; one in 16 of the first 10,000 uses Ed25519, and fewer after that.
 //! `--profile sim` optimises the simulator. Without it, the slow tests are ignored and fewer seeds run.
@@ -17,6 +18,7 @@
 //!   `ZETA_BFT_PROGRESS=10000` the interval of progress reports.
 
 mod actors;
+mod advice;
 mod agents;
 mod campaign;
 mod claims;

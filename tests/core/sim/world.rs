@@ -59,7 +59,7 @@ pub struct World {
     rng: Rng,
     queue: BTreeMap<(u64, u64), Event>,
     queued: u64,
-    roster: Arc<Roster>,
+    pub roster: Arc<Roster>,
     policy: Arc<Policy>,
     codec: Scheme,
     pub systemd: Systemd,
@@ -207,7 +207,7 @@ impl World {
         Timestamp::from_nanos(self.now.saturating_sub(self.booted_at))
     }
 
-    fn wall_ms(&self) -> u64 {
+    pub fn wall_ms(&self) -> u64 {
         (1_700_000_000_000 + self.now / MS).saturating_add_signed(self.wall_offset)
     }
 

@@ -118,7 +118,7 @@ fn a_runbook_fixes_a_fault_twice_in_a_row_after_the_default_ladder() {
 fn a_runbook_that_does_not_help_is_undone_and_no_output_says_that_it_helped() {
     let node = start("check", ["true", "touch changed; until test -e go; do sleep 0.1; done", "rm changed"]);
     lock(&node);
-    await_output(&node, "status", &["runbook clear-lock is running", "Wait for the result"]);
+    await_output(&node, "status", &["runbook clear-lock is running", "shows each step"]);
     std::fs::write(node.file("go"), "").unwrap();
     let undo = await_event(&node, "undo", 1);
     assert_eq!([&undo["outcome"], &undo["runbook"]["undone_because"]], ["ok", "lior did not recover"]);

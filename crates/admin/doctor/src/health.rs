@@ -6,7 +6,7 @@ use super::runtime::PATIENCE;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
-use zeta_bft_report::Report;
+use zeta_bft_report::{Listed, Reader, Report};
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
@@ -15,15 +15,15 @@ use zeta_bft_status::problems::{Kind, Problem, Severity};
 const NOT_WORKING: [Kind; 3] = [Kind::Failing, Kind::NoGoodTick, Kind::Blocked];
 
 /// Adds findings for the warden's `problems`, and for each other subject whose last tick failed.
-pub(super) async fn check(paths: &Paths, view: &QuorumView, problems: &[Problem], section: &mut Section) {
-    let mut problems = problems.to_vec();
+pub(super) async fn check(paths: &Paths, view: &QuorumView, listed_problems: &[Problem], section: &mut Section) {
+    let mut problems = listed_problems.to_vec();
     for subject in &view.subjects {
-        let report = Report::collect(paths, view, subject, PATIENCE).await;
+        let listed = Listed { view, problems: listed_problems, subject };
+        let response = Report::collect(Reader::Operator, paths, listed, PATIENCE).await.response;
         if let Some(problem) = problems.iter_mut().find(|problem| is_health_of(problem, subject)) {
-            problem.error = report.error_line;
-            problem.next_step = report.next_step;
-        } else if report.last_tick_failed == Some(true) {
-            let text = with_error("the last tick failed", report.error_line.as_deref());
+            *problem = response.in_problem(problem.clone());
+        } else if response.evidence.has_last_tick_failed() {
+            let text = with_error("the last tick failed", response.evidence.error_line.as_deref());
             section.warning("tick-failed", &subject.name, text, explain(&subject.name));
         }
     }
@@ -81,15 +81,11 @@ fn with_error(text: &str, error: Option<&str>) -> String {
     error.map_or_else(|| text.to_owned(), |line| format!("{text}: \"{line}\""))
 }
 
-/// The problem's next step, without any sentence that sends the reader to `doctor`. The text can come from a warden or
-/// an agent of another version.
 fn fix(problem: &Problem) -> String {
-    let sentences = problem.next_step.as_deref().unwrap_or_default().split_inclusive(". ");
-    let step: String = sentences.filter(|sentence| !sentence.contains("zeta-bft doctor")).collect();
-    match (step.trim_end(), &problem.subject) {
-        ("", Some(subject)) => explain(subject),
-        ("", None) => "fix the other findings first, then see the warden's log".to_owned(),
-        (step, _) => step.to_owned(),
+    match (&problem.next_step, &problem.subject) {
+        (Some(step), _) => step.clone(),
+        (None, Some(subject)) => explain(subject),
+        (None, None) => "fix the other findings first, then see the warden's log".to_owned(),
     }
 }
 
@@ -125,10 +121,10 @@ mod tests {
     use crate::finding::Group;
 
     #[test]
-    fn a_listed_error_of_any_kind_is_an_error_whose_fix_is_not_to_run_doctor() {
+    fn a_listed_error_of_any_kind_is_an_error_with_its_next_step() {
         for &kind in Kind::ALL.iter().filter(|kind| ![Kind::Starting, Kind::CollectorDown].contains(kind)) {
             let mut section = Section::new(Group::Runtime);
-            listed(&Problem::new(kind, Severity::Error, "broken", "Mend it. Run `zeta-bft doctor`."), &mut section);
+            listed(&Problem::new(kind, Severity::Error, "broken", "Mend it."), &mut section);
 
             assert_eq!(section.level(), Level::Error, "{kind:?}");
             assert_eq!(section.findings[0].fix.as_deref(), Some("Mend it."), "{kind:?}");

@@ -5,10 +5,11 @@
 
 use super::conditions::Context;
 use super::rules::CALM;
+use super::spells::{Spells, Tally};
 use super::time::Moment;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::page_after;
-use zeta_bft_core::protocol::warden::facts::{Health, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{Fault, Health, Outage, SubjectFacts};
 
 /// How long agents get to report, after the warden has started or the missing voters have returned.
 pub(super) const CATCH_UP: Duration = Duration::from_secs(60);
@@ -32,6 +33,10 @@ pub(super) struct Spell {
     pub(super) was_only_unseen: bool,
     /// Until then, the agents may not have reported.
     pub(super) reports_due: Moment,
+    /// The first fault that a quorum has confirmed.
+    fault: Option<Fault>,
+    /// Since when the subject has worked, while it has not recovered yet.
+    up_since: Option<Moment>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,11 +51,12 @@ pub(super) struct Downtime {
     pub(super) present: Option<Spell>,
     /// Oldest first. They are forgotten once the subject has been up for as long as they count for.
     pub(super) past: Vec<PastSpell>,
+    pub(super) tally: Option<Tally>,
 }
 
 impl Spell {
     pub(super) const fn new(began: Moment, shown_ms: u64, was_only_unseen: bool) -> Self {
-        Self { began, shown_ms, was_only_unseen, reports_due: began }
+        Self { began, shown_ms, was_only_unseen, reports_due: began, fault: None, up_since: None }
     }
 
     fn have_agents_reported(&self, context: Context<'_>) -> bool {
@@ -60,8 +66,19 @@ impl Spell {
 
 impl Downtime {
     pub(super) fn follow(&mut self, context: Context<'_>, subject: &SubjectFacts, has_paged: bool) {
+        match subject.outage {
+            Some(outage) => self.follow_spell(context, subject, outage, has_paged),
+            None => self.end_spell(context.now, subject, has_paged),
+        }
+
+        let began = self.present.map_or(context.now, |spell| spell.began);
+        let fault = self.present.and_then(|spell| spell.fault);
+        let is_same_outage = has_paged || !carried(&self.past, began).is_zero();
+        self.tally.take_if(|tally| !is_same_outage && !tally.may_return(began.unix_ms, fault));
+    }
+
+    fn follow_spell(&mut self, context: Context<'_>, subject: &SubjectFacts, outage: Outage, has_paged: bool) {
         let now = context.now;
-        let Some(outage) = subject.outage else { return self.end_spell(now, subject, has_paged) };
 
         // Only an outage that the core has inherited can be older than the core says.
         let began = now.at_boot_time(outage.since);
@@ -69,6 +86,8 @@ impl Downtime {
             self.end_spell(began, subject, has_paged);
         }
         let spell = self.present.get_or_insert(Spell::new(began, outage.since_ms, subject.health == Health::Unseen));
+        spell.fault = spell.fault.or(subject.fault);
+        spell.up_since = subject.health.is_up().then(|| spell.up_since.unwrap_or(now));
 
         // A crash that follows mere blindness is dated from the crash, although the wait goes on.
         let is_blind_crash = subject.health == Health::Down && context.facts.warden.blindness.is_some();
@@ -89,7 +108,8 @@ impl Downtime {
     }
 
     fn end_spell(&mut self, ended: Moment, subject: &SubjectFacts, has_paged: bool) {
-        let counted = self.present.take().filter(|it| !it.was_only_unseen && ended.since(it.began) >= MIN_SPELL);
+        let seen = self.present.take().filter(|it| !it.was_only_unseen);
+        let counted = seen.filter(|it| ended.since(it.began) >= MIN_SPELL);
         self.past.extend(counted.map(|Spell { began, .. }| PastSpell { began, ended, has_paged }));
         self.past.drain(..self.past.len().saturating_sub(MAX_SPELLS));
 
@@ -97,6 +117,23 @@ impl Downtime {
         if is_excused || carried(&self.past, ended).is_zero() {
             self.past.clear();
         }
+
+        if is_excused {
+            self.tally = None;
+        } else if let Some(spell) = counted.or(seen.filter(|it| it.fault.is_some())) {
+            let ended_ms = spell.up_since.unwrap_or(ended).unix_ms;
+            self.tally = Some(Tally::add(self.tally, spell.shown_ms, ended_ms, spell.fault));
+        }
+    }
+
+    pub(super) fn has_history(&self) -> bool {
+        !self.past.is_empty() || self.tally.is_some()
+    }
+
+    /// The spells before the present one, which began at `start`.
+    pub(super) fn spells_before(&self, start: Moment) -> Option<Spells> {
+        let tally = self.tally.filter(|tally| self.present.is_some() && tally.ended_ms <= start.unix_ms);
+        tally.map(|tally| tally.spells)
     }
 
     /// The start of the present spell.
@@ -106,10 +143,15 @@ impl Downtime {
 
     /// Whether the subject's page no longer waits for anything (rule L5). A `grace` that the operator wrote extends the
     /// time while the subject starts.
+    ///
+    /// Earlier spells shorten the wait only while the fault shows. Before that, the page could name no cause. After it,
+    /// the subject may be about to work.
     pub(super) fn is_overdue(&self, context: Context<'_>, subject: &SubjectFacts) -> bool {
         let Some(spell) = self.present else { return false };
         let patience = page_after(&context.settings.timing);
-        let carried = carried(&self.past, spell.began);
+        let awaits_quorum = subject.health == Health::Unproven && self.tally.is_some_and(|it| it.fault.is_some());
+        let earlier = if awaits_quorum || subject.is_fault_past { &[] } else { &self.past[..] };
+        let carried = carried(earlier, spell.began);
 
         let least = MIN_WAIT.min(patience).min(MAX_CARRIED - carried);
         let wait = patience.saturating_sub(carried).max(least).max(subject.start_grace.unwrap_or_default());

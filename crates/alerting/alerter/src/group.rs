@@ -6,6 +6,7 @@ use super::downtime::{CATCH_UP, Downtime};
 use super::flapping::{Calm, Flapping, MARGIN};
 use super::notice::{Notice, Page, Severity, Topic, Why};
 use super::rules::{CALM, Case, End};
+use super::spells::Tally;
 use super::time::Moment;
 use super::told::{MIN_FAULT, Told, Trouble};
 use super::waits::Waits;
@@ -104,7 +105,7 @@ impl Group {
 
     pub(super) fn is_worth_keeping(&self, context: Context<'_>) -> bool {
         let may_flap = self.resolved.as_ref().is_some_and(|(at, _)| context.now.since(*at) < context.interval());
-        self.is_open() || self.since.is_some() || !self.waits.is_empty() || !self.downtime.past.is_empty() || may_flap
+        self.is_open() || self.since.is_some() || !self.waits.is_empty() || self.downtime.has_history() || may_flap
     }
 
     /// When the problem began, if that was before this warden started.
@@ -214,13 +215,15 @@ impl Group {
 
         let topics: Vec<_> = self.alerts.extract_if(.., |it| it.over_since.is_some()).map(|it| it.topic).collect();
         self.resolved = Some((now, topics.clone()));
+        let spells = self.downtime.tally.and_then(Tally::if_several);
         if !self.is_open() {
             self.since = None;
+            self.downtime.tally = None;
             self.waits.forget(&topics);
             self.flapping.note(context, self.told.trouble.fault, std::mem::take(&mut self.calm).for_returns);
             self.told.close(conditions);
         }
-        Some(Notice::Resolved { topics, ended_ms })
+        Some(Notice::Resolved { topics, ended_ms, spells })
     }
 
     fn is_due(&self, condition: &Condition) -> bool {
@@ -258,7 +261,8 @@ impl Group {
         if subject.is_none_or(|subject| !matches!(subject.health, Health::Works | Health::Recovering)) {
             self.since = Some(since);
         }
-        Some(Page { topic, why, severity, since_ms: since.unix_ms, needs_person: condition.needs_person })
+        let earlier = self.downtime.spells_before(since);
+        Some(Page { topic, why, severity, since_ms: since.unix_ms, earlier, needs_person: condition.needs_person })
     }
 
     /// The condition that pages now, if any, and why.

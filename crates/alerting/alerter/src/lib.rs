@@ -27,6 +27,7 @@ mod memory;
 mod notice;
 mod observation;
 pub mod rules;
+mod spells;
 mod time;
 mod told;
 mod waits;
@@ -34,6 +35,7 @@ mod waits;
 pub use facts::{ErrorDigest, Facts, Listed, NodeFacts, Settings};
 pub use memory::{Memory, OpenAlert};
 pub use notice::{Notice, Page, Severity, Topic, Why};
+pub use spells::Spells;
 pub use time::Now;
 
 use group::{Group, Key};
@@ -94,6 +96,15 @@ impl Alerter {
             }
         }
         starts
+    }
+
+    /// The earlier bad spells of each subject that is down again.
+    pub fn earlier_spells(&self) -> BTreeMap<String, Spells> {
+        let of_subject = |(key, group): (&Key, &Group)| match key {
+            Key::Subject(name) => Some((name.clone(), group.downtime.spells_before(group.since?)?)),
+            Key::Problem(_) => None,
+        };
+        self.groups.iter().filter_map(of_subject).collect()
     }
 
     /// When each problem began, in Unix milliseconds. A subject's outage counts once it has paged. A problem that is

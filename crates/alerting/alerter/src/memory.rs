@@ -8,6 +8,7 @@ use super::facts::Settings;
 use super::flapping::Calm;
 use super::group::{Alert, Group, Key};
 use super::notice::{Severity, Topic};
+use super::spells::Tally;
 use super::time::{Moment, Now};
 use super::told::{Repairer, Trouble};
 use serde::{Deserialize, Serialize};
@@ -48,6 +49,8 @@ struct Saved {
     waiting_since_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     spells: Vec<SavedSpell>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tally: Option<Tally>,
     /// `None` until the problem has paged.
     told: Option<SavedPages>,
 }
@@ -121,6 +124,7 @@ impl Alerter {
                 was_only_unseen: spell.is_some_and(|spell| spell.was_only_unseen),
                 waiting_since_ms: spell.map(|spell| spell.began.unix_ms).filter(|began_ms| Some(*began_ms) < since_ms),
                 spells: group.downtime.past.iter().map(save_spell).collect(),
+                tally: group.downtime.tally,
                 told,
             }
         };
@@ -173,6 +177,7 @@ impl Group {
             has_paged,
         };
         self.downtime.past = saved.spells.into_iter().map(spell).collect();
+        self.downtime.tally = saved.tally;
 
         let Some(told) = saved.told.filter(|_| self.is_open()) else { return };
 

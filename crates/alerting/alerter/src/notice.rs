@@ -1,5 +1,6 @@
 //! The alerter's output.
 
+use super::spells::Spells;
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::warden::PageCause;
 
@@ -59,6 +60,8 @@ pub enum Notice {
     Resolved {
         topics: Vec<Topic>,
         ended_ms: u64,
+        /// Set if the subject was down more than once.
+        spells: Option<Spells>,
     },
 }
 
@@ -69,6 +72,8 @@ pub struct Page {
     pub severity: Severity,
     /// When the problem began, in Unix milliseconds.
     pub since_ms: u64,
+    /// The subject's bad spells before that, if it comes and goes.
+    pub earlier: Option<Spells>,
     pub needs_person: bool,
 }
 

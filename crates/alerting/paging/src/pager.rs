@@ -284,11 +284,11 @@ impl<W: WardenLink> Task<W> {
                 self.warden.pages_changed(PageChange::Raised(page.topic));
             }
             alerter::Notice::Diagnosis(topic) => self.dispatch(now).diagnosis(&topic),
-            alerter::Notice::Resolved { topics, ended_ms } => {
+            alerter::Notice::Resolved { topics, ended_ms, spells } => {
                 for topic in &topics {
                     info!(cause = topic.cause, subject = topic.subject_or_node(), "page resolved");
                 }
-                self.dispatch(now).resolved(&topics, ended_ms);
+                self.dispatch(now).resolved(&topics, ended_ms, spells);
                 self.announce_open_pages();
             }
         }
@@ -304,7 +304,7 @@ impl<W: WardenLink> Task<W> {
     }
 
     fn announce_starts(&self) {
-        self.warden.set_outage_starts(self.alerter.outage_starts());
+        self.warden.set_outage_starts(self.alerter.outage_starts(), self.alerter.earlier_spells());
         self.warden.set_problem_starts(self.alerter.problem_starts());
     }
 

@@ -90,6 +90,25 @@ impl Assessment {
             && matches!(self.reason, Some(ProbeFailed | WantsHuman | CannotSee | HostInDoubt))
     }
 
+    /// Whether the subject is down, and has no process.
+    pub fn has_exited(self, subject: &SubjectView) -> bool {
+        matches!(self.health, Health::Failing | Health::Blocked)
+            && subject.pid.is_none()
+            && !self.is_from_probe(subject)
+    }
+
+    /// Whether the agents ask for a person, even if the subject works.
+    pub fn calls_human(self) -> bool {
+        self.reason.is_some_and(Reason::calls_human)
+    }
+
+    /// Whether the agents report a fault or ask for a person, or the persona's ticks have all failed.
+    pub fn has_fault(self) -> bool {
+        matches!(self.health, Health::Failing | Health::Blocked)
+            || self.calls_human()
+            || self.first_tick == Some(FirstTick::Failed)
+    }
+
     /// Changes `Failing` to `Stopped`, for a unit that is known to be suspended with `systemctl freeze`. Agents can
     /// mistake such a unit for a failing one, because systemd before version 256 sends no D-Bus signal for a freeze.
     pub fn of_frozen_unit(self) -> Self {

@@ -5,7 +5,7 @@
 //! (q) of vendors are live, `degraded` when there is a warning or an error, and otherwise `healthy`. Times are RFC
 //! 3339; ages are milliseconds on the node's own clock.
 
-pub mod advice;
+mod advice;
 pub mod agreement;
 pub mod attention;
 mod compat;
@@ -16,12 +16,14 @@ pub mod outage;
 pub mod overview;
 pub mod page_text;
 pub mod problems;
+pub mod prospect;
 pub mod receipts;
-mod response;
+pub mod response;
 pub mod results;
 pub mod rollout;
 pub mod runbooks;
 pub mod site;
+pub mod span;
 pub mod step_names;
 pub mod tracker;
 pub mod warnings;
@@ -31,6 +33,7 @@ pub use wording::votes_missing;
 pub use zeta_bft_core::protocol::view::Status;
 
 use overview::Overview;
+use problems::committee::Knowledge;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::policy::{KindName, Mode, Policy};
@@ -78,7 +81,14 @@ pub fn quorum(
     last_action: impl Fn(&SubjectName) -> Option<v1::ActionView>,
 ) -> v1::QuorumView {
     let shown = without_status(view, background, last_action);
-    let problems = problems::committee::problems(&shown, view, &Facts::default(), background, &site::Site::default());
+    let known = Knowledge {
+        facts: &Facts::default(),
+        site: &site::Site::default(),
+        others: &[],
+        span_of: &|_| None,
+        now_ms: 0,
+    };
+    let problems = problems::committee::problems(&shown, view, background, known);
     let mut shown = Overview::new(shown, problems, results::Results::default()).view;
     keep_only(&mut shown, subject);
     shown

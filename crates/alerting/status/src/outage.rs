@@ -3,18 +3,15 @@
 use crate::attention::Attention;
 use crate::health::{self, Assessment, FirstTick, Health};
 use crate::problems::Problem;
+use crate::span::Span;
 use crate::{missing_votes, wording};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
+use zeta_bft_alerter::Spells;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
-use zeta_bft_settings::duration::span;
 use zeta_bft_untrusted as untrusted;
-
-/// A shorter outage is not given a length, because the page reports it as it begins.
-const MIN_SHOWN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -26,7 +23,13 @@ pub struct Outage {
     pub why: Option<String>,
     /// When the incident began, in Unix milliseconds. `None` if the subject works, and only needs attention.
     pub since_ms: Option<u64>,
+    /// The bad spells that have ended, if the subject comes and goes. In a resolved notice, these are all of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spells: Option<Spells>,
     pub needs_person: bool,
+    /// Whether the page is sent because the error line has changed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_new_error: bool,
 }
 
 impl Outage {
@@ -44,8 +47,11 @@ impl Outage {
         }
 
         let shown = Self::of_subject(view, subject, found, cause);
+        let explanation =
+            problem.prospect.as_ref().and_then(|it| it.explanation.as_ref()).filter(|_| problem.is_explained);
         Some(Self {
-            why: problem.explanation.clone().or(shown.why.clone()),
+            why: explanation.map(|it| it.text.clone()).or(shown.why.clone()),
+            spells: problem.earlier,
             since_ms: problem.since_ms.filter(|_| !(works && cause == PageCause::WantsHuman)),
             needs_person: problem.attention() == Attention::Needed,
             ..shown
@@ -53,7 +59,7 @@ impl Outage {
     }
 
     /// Describes a subject's present state, for a page with this cause.
-    pub fn of_subject(view: &QuorumView, subject: &SubjectView, found: Assessment, cause: PageCause) -> Self {
+    pub(crate) fn of_subject(view: &QuorumView, subject: &SubjectView, found: Assessment, cause: PageCause) -> Self {
         let absent = || missing_votes::absent_agents(view, subject);
         let missing_votes = if cause == PageCause::NoQuorum {
             absent().or_else(|| missing_votes::dissenting_agents(view, subject))
@@ -65,14 +71,16 @@ impl Outage {
         Self { what, missing_votes, why: why(subject, found), ..Self::default() }
     }
 
-    /// Such as `dep is down for 3 min: the process exited`. Without `now_ms`, it has no length and so stays true.
-    pub fn headline(&self, now_ms: Option<u64>) -> String {
-        let lasted = now_ms.zip(self.since_ms).map(|(now, since)| Duration::from_millis(now.saturating_sub(since)));
+    pub fn span(&self) -> Option<Span> {
+        Some(Span { since_ms: self.since_ms?, earlier: self.spells })
+    }
 
-        let mut headline = self.what.clone();
-        headline.extend(lasted.filter(|lasted| *lasted >= MIN_SHOWN).map(|lasted| format!(" for {}", span(lasted))));
+    /// Such as `dep is down for 3 min: the process exited`. `length` is from [`Span::in_headline`]. Without one, the
+    /// headline stays true.
+    pub(crate) fn headline(&self, length: &str, why: Option<&str>) -> String {
+        let mut headline = format!("{}{length}", self.what);
         headline.extend(self.missing_votes.iter().map(|agents| format!(", and cannot be repaired while {agents}")));
-        headline.extend(self.why.iter().map(|why| format!(": {why}")));
+        headline.extend(why.map(|why| format!(": {why}")));
         untrusted::field(&headline)
     }
 }

@@ -94,7 +94,7 @@ impl Overview {
 fn problems_of_notes(view: &QuorumView) -> Vec<Problem> {
     let is_setting = |note: &str| settings_notes(view).any(|setting| setting == note);
     let notes = view.notes.iter().filter(|note| view.status != Status::Healthy && !is_setting(note));
-    notes.map(|note| Problem::new(Kind::Other, Severity::Warning, note, "Run `zeta-bft doctor`.")).collect()
+    notes.map(|note| Problem::new(Kind::Other, Severity::Warning, note, "See the warden's log.")).collect()
 }
 
 fn notes(problem: &Problem) -> impl Iterator<Item = String> {

@@ -1,6 +1,7 @@
 //! The text of a page: one headline, followed by labelled fields. It is joined into a line only for its reader.
 
 mod of_page;
+mod of_response;
 
 use crate::outage::Outage;
 use crate::problems::Problem;
@@ -25,6 +26,10 @@ impl Field {
     pub fn new(label: &str, text: impl Into<String>) -> Self {
         Self { label: label.to_owned(), text: text.into() }
     }
+
+    fn of_update(outage: &Outage) -> Option<Self> {
+        outage.has_new_error.then(|| Self::new("Update", "the error line has changed"))
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +51,7 @@ impl PageText {
     /// The page about a listed problem. No text but the next step can add a field.
     pub fn of_problem(problem: &Problem) -> Self {
         let fields = [
-            problem.since_ms.map(|ms| Field::new("Since", zeta_bft_host::dates::rfc3339_s(ms / 1000))),
+            problem.span().map(|span| Field::new("Since", zeta_bft_host::dates::rfc3339_s(span.start_ms() / 1000))),
             problem.error.as_ref().map(|error| Field::new("Error", untrusted::quoted(error))),
             Some(Field::new("Action", problem.attention().text())),
             problem.next_step.as_ref().map(|next_step| Field::new("Next step", next_step)),

@@ -44,9 +44,11 @@ pub mod wrappers;
 pub use zeta_bft_alerter::rules::AWAITS_APPLY;
 
 use crate::attention::Attention;
+use crate::prospect::Prospect;
+use crate::span::Span;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use zeta_bft_alerter::Spells;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -178,6 +180,8 @@ pub struct Problem {
     pub text: String,
     /// When the problem began, in Unix milliseconds.
     pub since_ms: Option<u64>,
+    /// The subject's bad spells before that, if it comes and goes.
+    pub earlier: Option<Spells>,
     /// An error message from the subject or from a page destination. It is untrusted text.
     pub error: Option<String>,
     /// The repair state, as a sentence.
@@ -190,8 +194,8 @@ pub struct Problem {
     /// Whether the text and the next step come from the warden's own knowledge of the unit, which a report cannot get
     /// elsewhere.
     pub is_explained: bool,
-    /// The part of `text` that the warden has explained. Only the warden has it.
-    pub explanation: Option<String>,
+    /// The facts from which the response to a subject's state was decided, so that a reader with details can decide again.
+    pub prospect: Option<Prospect>,
     /// The cause of this problem's page, if its kind has several.
     pub cause: Option<PageCause>,
     /// Whether only the operator's hold causes this problem. It then sends no page, but keeps an earlier one open.
@@ -214,13 +218,14 @@ impl Problem {
             subject: None,
             text: text.into(),
             since_ms: None,
+            earlier: None,
             error: None,
             repair: None,
             tried: None,
             attention: None,
             next_step: Some(next_step.into()),
             is_explained: false,
-            explanation: None,
+            prospect: None,
             cause: None,
             is_due_to_hold: false,
             is_normal_at_start: false,
@@ -249,6 +254,10 @@ impl Problem {
         Self { cause: Some(cause), ..self }
     }
 
+    pub fn span(&self) -> Option<Span> {
+        Some(Span { since_ms: self.since_ms?, earlier: self.earlier })
+    }
+
     pub fn attention(&self) -> Attention {
         self.attention.unwrap_or(Attention::usual(self.kind, self.severity))
     }
@@ -273,12 +282,6 @@ impl Problem {
 /// Puts the most important problem first.
 pub fn sort(problems: &mut [Problem]) {
     problems.sort_by_key(|problem| (std::cmp::Reverse(problem.severity), problem.kind));
-}
-
-/// The next steps of the problems of one kind, by subject.
-pub fn next_steps(problems: &[Problem], kind: Kind) -> BTreeMap<String, String> {
-    let of_kind = problems.iter().filter(|problem| problem.kind == kind);
-    of_kind.filter_map(|problem| problem.subject.clone().zip(problem.next_step.clone())).collect()
 }
 
 /// Collects problems with the executor, slow agents, page delivery and the wrappers. Reads files, so it may block.

@@ -1,213 +1,215 @@
-//! What zeta-bft does about a subject, whether a person must act, and the next step.
+//! Decides what is said about one subject: what was observed, since when, the evidence, the next repair, whether a person
+//! must act, and the next step.
 //!
-//! The warden computes this once from the protocol core's facts, and lists it with the subject's problem. `status`,
-//! `explain` and pages all show that value.
+//! 1. **Gather.** The warden has a [`Situation`]. Another process gets that from the warden's list, and adds the
+//!    [`Details`] that the warden may not read.
+//! 2. **Decide.** [`respond`] is pure. Nothing changes its result.
+//! 3. **Render.** Pages ([`crate::page_text`]), the problem list and `explain` choose which parts to show.
 
-mod obstacles;
-mod plan;
+pub mod details;
+mod evidence;
+mod lines;
+mod next_step;
+mod observed;
+mod remedy;
+#[cfg(test)]
+mod tests;
+mod tried;
+
+pub use evidence::Evidence;
+pub use lines::Label;
+pub use next_step::NextStep;
+pub(crate) use observed::{Cause, Observed};
+pub(crate) use remedy::for_missing_unit;
+pub use tried::summary as tried;
 
 use crate::attention::Attention;
-use crate::health::{Assessment, Health};
-use crate::runbooks::progress;
+use crate::health::{self, Assessment, Health};
+use crate::outage::Outage;
+use crate::problems::{Kind, Problem, Severity};
+use crate::prospect::Prospect;
 use crate::site::Site;
-use crate::{advice, wording};
-use zeta_bft_core::protocol::evidence::Reason;
+use crate::span::Span;
+use crate::wording;
+use details::Details;
 use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_core::protocol::statement::{Outcome, StateName};
-use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::view::HeldBy;
-use zeta_bft_core::protocol::warden::facts::{self, Next, Outlook, Plan, SetbackKind, SubjectFacts, Undo};
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 
-const RECOVER_DATASTORE: &str = "Recover the datastore, and only then start it.";
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Response {
-    /// What is wrong, in words that follow the subject's name, if the warden knows that better than the agents.
-    pub(crate) explanation: Option<String>,
-    pub(crate) repair: Option<String>,
-    pub(crate) attention: Option<Attention>,
-    pub(crate) next_step: Option<String>,
+/// What the warden knows of one subject.
+#[derive(Clone, Copy)]
+pub struct Situation<'a> {
+    pub view: &'a QuorumView,
+    pub subject: &'a SubjectView,
+    pub prospect: &'a Prospect,
+    /// The node's listed problems, of which some explain a subject's state or block its repair.
+    pub problems: &'a [Problem],
+    pub site: &'a Site,
+    pub span: Option<Span>,
+    /// Set if the response is for a page that is being delivered.
+    pub page: Option<Paged<'a>>,
+    /// In Unix milliseconds.
+    pub now_ms: u64,
 }
 
-/// One subject, with all that is known of it.
+#[derive(Clone, Copy, Debug)]
+pub struct Paged<'a> {
+    pub cause: PageCause,
+    /// What was observed when the page was raised. `None` if it is not about an outage.
+    pub outage: Option<&'a Outage>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Response {
+    pub found: Assessment,
+    /// How the subject is listed. `None` if it works, and has no repair.
+    pub listing: Option<(Kind, Severity)>,
+    /// One line on the subject's health.
+    pub summary: String,
+    /// The listed problem that `summary` states, if the subject's health does not show it.
+    pub stated: Option<Problem>,
+    /// The headline of a page. `None` unless the response is for a page about an outage.
+    pub(crate) observed: Option<Observed>,
+    pub span: Option<Span>,
+    pub evidence: Evidence,
+    /// The repairs that have run within the span.
+    pub tried: Option<String>,
+    /// The next repair and its time, or why there is none.
+    pub repair: Option<String>,
+    /// `None` if the subject has no problem.
+    pub attention: Option<Attention>,
+    pub next_step: NextStep,
+}
+
+/// A [`Situation`] with what follows from it. Each part of the response reads this, and none reads another part.
 #[derive(Clone, Copy)]
-pub(crate) struct Scene<'a> {
-    pub(crate) view: &'a QuorumView,
-    pub(crate) subject: &'a SubjectView,
-    pub(crate) found: Assessment,
-    pub(crate) site: &'a Site,
-    pub(crate) now: Timestamp,
+struct Case<'a> {
+    facts: Situation<'a>,
+    details: &'a Details,
+    found: Assessment,
+    listing: Option<(Kind, Severity)>,
+    /// A listed problem that says why the subject's health is unknown, or that it only seems to work.
+    underlying: Option<&'a Problem>,
+}
+
+pub fn respond(facts: Situation<'_>, details: Option<&Details>) -> Response {
+    let none = Details::default();
+    let details = details.unwrap_or(&none);
+    let assessed = health::assess(facts.view, facts.subject);
+    let found = if details.is_frozen { assessed.of_frozen_unit() } else { assessed };
+    let listing = observed::listing(facts, found);
+    let case = Case { facts, details, found, listing, underlying: underlying(facts, found, listing) };
+
+    let stated = case.underlying.filter(|problem| case.is_stated(problem));
+    let span = case.span();
+    let observed = facts.page.and_then(|page| Observed::of(case, page));
+    let (attention, next_step) = next_step::decide(case);
+
+    Response {
+        found,
+        listing,
+        summary: stated.map_or_else(|| observed::summary(case), |it| it.text.trim_end_matches('.').to_owned()),
+        stated: stated.cloned(),
+        observed,
+        span,
+        evidence: Evidence::of(case),
+        tried: case.tried(span),
+        repair: case.repair(),
+        attention,
+        next_step,
+    }
+}
+
+fn underlying<'a>(facts: Situation<'a>, found: Assessment, listing: Option<(Kind, Severity)>) -> Option<&'a Problem> {
+    let is_unexplained = match listing {
+        None => true,
+        Some((kind, _)) => found.health == Health::Unknown && matches!(kind, Kind::Unknown | Kind::NoGoodTick),
+    };
+    let explains = |problem: &&Problem| match problem.kind {
+        Kind::TicksFail | Kind::Credential | Kind::CheckFails | Kind::Stalled | Kind::SettingsDamaged => {
+            problem.severity > Severity::Notice
+        }
+        // A job that has not succeeded since it failed.
+        Kind::Failing => listing.is_none() && problem.is_explained,
+        _ => false,
+    };
+
+    let own = facts.problems.iter().filter(|problem| problem.subject.as_ref() == Some(&facts.subject.name));
+    own.filter(|_| is_unexplained).find(explains)
+}
+
+impl<'a> Case<'a> {
+    /// The listed problem of this kind that concerns the subject or the whole node.
+    fn listed(self, kind: Kind) -> Option<&'a Problem> {
+        let concerns = |problem: &Problem| problem.subject.as_ref().is_none_or(|it| *it == self.facts.subject.name);
+        self.facts.problems.iter().find(|problem| problem.kind == kind && concerns(problem))
+    }
+
+    /// Whether calling the subject healthy would hide `problem`.
+    fn is_stated(self, problem: &Problem) -> bool {
+        self.found.health == Health::Ok && (problem.severity == Severity::Error || problem.is_explained)
+    }
+
+    /// Whether the subject fails, and neither the operator nor the state of its unit rules out a step.
+    fn needs_step(self) -> bool {
+        let Situation { view, subject, prospect, .. } = self.facts;
+        let is_held = subject.held_by.is_some() && !subject.is_out_of_repairs();
+        self.found.health == Health::Failing && view.mode == Mode::Act && !is_held && prospect.explanation.is_none()
+    }
+
+    fn missing_executor(self) -> Option<&'a Problem> {
+        self.listed(Kind::ExecutorDown).filter(|_| self.needs_step())
+    }
+
+    fn span(self) -> Option<Span> {
+        let Case { facts, details, found, .. } = self;
+        if facts.page.is_some() {
+            return facts.span;
+        }
+
+        // The warden may have started after the ticks began to fail, or the unit went down.
+        let failing_since_ms = details.ticks.as_ref().and_then(|ticks| ticks.failing_since_ms);
+        let starts = [
+            self.underlying.map_or(facts.span.map(|span| span.since_ms), |problem| problem.since_ms),
+            failing_since_ms.filter(|_| found.has_fault() && self.underlying.is_none()),
+            details.down_since_ms,
+        ];
+        let since_ms = starts.into_iter().flatten().min()?;
+        Some(Span { since_ms, earlier: facts.span.and_then(|span| span.earlier) })
+    }
+
+    fn tried(self, span: Option<Span>) -> Option<String> {
+        let Situation { subject, site, .. } = self.facts;
+        let since_ms = span.map_or(u64::MAX, Span::start_ms);
+        Some(tried::summary(self.details.receipts.as_deref()?, since_ms..u64::MAX, site.steps.running(subject), site))
+    }
+
+    fn repair(self) -> Option<String> {
+        let Situation { view, subject, prospect, .. } = self.facts;
+        match self.listing {
+            // One that works may still be held.
+            None => wording::repair(subject, view.threshold as usize, false, None),
+            Some(_) if self.missing_executor().is_some() => Some("none while the executor is stopped".to_owned()),
+            Some(_) => prospect.repair.clone(),
+        }
+    }
 }
 
 impl Response {
-    /// Without `facts`, as for a caller of the released API, this is only what the view shows.
-    pub(crate) fn of(scene: Scene<'_>, facts: Option<&SubjectFacts>) -> Self {
-        let shown = Self::of_view(scene);
-        let Some(facts) = facts else { return shown };
-
-        let planned = plan::describe(shown.with_next(scene, facts), scene, facts);
-        let mut response = Self { attention: Some(attention(scene, facts)), ..planned };
-        if facts.runs.awaits_good_run() && facts.outage.is_some() && facts.needs_person() {
-            response = response.adding_step("Only a successful run of the job closes its page; a reboot does not.");
-        }
-        facts.setbacks.iter().for_each(|setback| response.add_setback(facts, &setback.kind));
-
-        if facts.setbacks.iter().any(|setback| matches!(setback.kind, SetbackKind::RunbookFailed { .. })) {
-            return response.adding_step(&format!("See `zeta-bft history {}` for the runbook's output.", facts.name));
-        }
-        response
-    }
-
-    fn of_view(Scene { view, subject, found, site, .. }: Scene<'_>) -> Self {
-        let has_repair = !is_idle(subject) && found.health != Health::Stopped;
-        let repair = wording::repair_at(view, subject, site).filter(|_| has_repair);
-        Self {
-            repair: repair.or_else(|| progress::repair(&site.runbooks, subject)),
-            next_step: advice::next_step(view, subject, found, site),
-            ..Self::default()
-        }
-    }
-
-    fn with_next(self, scene: Scene<'_>, facts: &SubjectFacts) -> Self {
-        let name = &facts.name;
-        match &facts.next {
-            Next::Nothing => self.without_repair(facts),
-            Next::Step if wording::fault_under_repair(scene.subject, scene.found).is_some() => {
-                self.with_step(progress::wait_for_result(name.as_str()))
-            }
-            Next::Step | Next::Approval(_) | Next::Votes { lacks_voters: true, .. } => self,
-            Next::Votes { .. } => self.with_step(format!(
-                "If this lasts, compare the agents' reports in `zeta-bft explain {name}`, and repair it yourself."
-            )),
-            Next::Unconfirmed => self.with_step(format!("See the agents' reports in `zeta-bft explain {name}`.")),
-            Next::Slot { blocker } => {
-                let renews = facts.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
-                let what =
-                    if renews { "a certificate expires soon, and the restart that renews it" } else { "its repair" };
-                let why = blocker.as_deref().unwrap_or("the fleet process has given no reason");
-                self.with_repair(format!("{what} is waiting for a fleet slot: {why}")).with_step(
-                    "`zeta-bft fleet` shows what is in the way. To restart without a slot, run `zeta-bft fleet override \
-                     --reason TEXT`.",
-                )
-            }
-            Next::Runbook if facts.health.is_up() || progress::is_under_way(scene.subject) => self,
-            Next::Runbook => {
-                let coming = progress::repair(&scene.site.runbooks, scene.subject);
-                self.with_repair(coming.unwrap_or_else(|| "a runbook is being chosen".to_owned()))
-                    .with_step(progress::wait_for_result(name.as_str()))
-            }
-            Next::RunbookApproval { names, because } => self.with_offer(scene, names, because.as_deref()),
-            Next::Paused { by, outlook } => self.with_pause(scene, *by, *outlook),
-            Next::NoRepair(obstacle) => obstacles::describe(self, scene, obstacle),
-        }
-    }
-
-    fn without_repair(self, facts: &SubjectFacts) -> Self {
-        if let Some(restarts) = facts.restarts.filter(|restarts| restarts.is_crash_loop) {
-            return self.with_repair(format!("systemd has restarted it {} times", restarts.count));
-        }
-        if facts.health != (facts::Health::Stopped { is_own_stop: true }) || facts.is_held {
-            return self;
+    /// `listed` with this response, which replaces the one that it had. Its text and kind stay those of the warden's list.
+    pub fn in_problem(&self, listed: Problem) -> Problem {
+        // The problem has just ended.
+        if self.attention.is_none() {
+            return listed;
         }
 
-        self.adding_step("If it should stay down for over an hour, hold it or disable its unit.")
-    }
-
-    fn with_offer(self, scene: Scene<'_>, names: &[String], because: Option<&str>) -> Self {
-        let runbooks = names.join(" or ");
-        let because = because.map(|because| format!(". {because}")).unwrap_or_default();
-        if scene.view.mode == Mode::Observe {
-            return self.with_repair(format!("runbook {runbooks} applies, but this node is in observe mode{because}"));
+        Problem {
+            error: self.evidence.error_line.clone(),
+            tried: self.tried.clone(),
+            repair: self.repair.clone(),
+            attention: self.attention,
+            next_step: self.next_step.text(),
+            ..listed.since(self.span.map(|span| span.since_ms))
         }
-
-        let commands: Vec<_> = names.iter().map(|name| format!("`zeta-bft runbooks run {name}`")).collect();
-        self.with_repair(format!("runbook {runbooks} needs approval{because}"))
-            .with_step(format!("To approve, run {}. Add --dry-run to see the commands first.", commands.join(" or ")))
-    }
-
-    /// The view shows when the next attempt is due, but not whose it is, or why there is none.
-    fn with_pause(self, scene: Scene<'_>, by: HeldBy, outlook: Outlook) -> Self {
-        let why = if by == HeldBy::Budget { "the budget is spent" } else { "no repair step is left" };
-        match outlook {
-            Outlook::SystemdRestarts(_) => {
-                self.with_repair(format!("repairs paused: {why}. systemd keeps restarting it"))
-            }
-            Outlook::NoBudget(limit) => {
-                self.with_repair(format!("repairs paused: {why}. No restart is retried: {limit}"))
-            }
-            Outlook::Retry(_) if scene.subject.state != StateName::Held && scene.found.health != Health::Ok => {
-                self.with_repair("restarts have not helped so far; another is being tried")
-            }
-            // The next step says what a person must do.
-            Outlook::NeedsOperator if scene.found.health == Health::Failing => {
-                self.with_repair(format!("repairs paused: {why}"))
-            }
-            Outlook::Retry(_) | Outlook::Refill(_) | Outlook::NeedsOperator => self,
-        }
-    }
-
-    fn add_setback(&mut self, facts: &SubjectFacts, setback: &SetbackKind) {
-        let subject = &facts.name;
-        let event = match setback {
-            SetbackKind::PageStep => "its ladder has reached a page step".to_owned(),
-            // The unit's state says that.
-            SetbackKind::Stopped => return,
-            SetbackKind::Copied { outcome: Outcome::Ok, detail } => format!("its datastore was copied: {detail}"),
-            SetbackKind::Copied { outcome: Outcome::Unconfirmed, detail } => {
-                format!("its datastore may not have been copied: {detail}")
-            }
-            SetbackKind::Copied { detail, .. } => format!("copying its datastore failed: {detail}"),
-            SetbackKind::RunbookFailed { name, why, undo } => {
-                let result = match undo {
-                    Undo::Done => "It was undone".to_owned(),
-                    Undo::Skipped(because) => format!("It was not undone, because {because}"),
-                    Undo::Interrupted(because) => {
-                        format!("Its undo was interrupted, and is not run again because {because}")
-                    }
-                    Undo::Failed(error) => format!("Its undo failed, so {subject} is held: {error}"),
-                };
-                format!("runbook {name} did not help: {why}. {result}")
-            }
-        };
-        self.repair = Some(self.repair.take().map_or(event.clone(), |repair| format!("{event}; {repair}")));
-
-        if matches!(setback, SetbackKind::Copied { .. }) && !facts.health.is_up() {
-            self.next_step = Some(RECOVER_DATASTORE.to_owned());
-        }
-    }
-
-    fn with_repair(self, repair: impl Into<String>) -> Self {
-        Self { repair: Some(repair.into()), ..self }
-    }
-
-    fn with_step(self, next_step: impl Into<String>) -> Self {
-        Self { next_step: Some(next_step.into()), ..self }
-    }
-
-    fn adding_step(self, more: &str) -> Self {
-        let next_step = self.next_step.as_ref().map_or(more.to_owned(), |step| format!("{step} {more}"));
-        self.with_step(next_step)
-    }
-}
-
-/// Whether there is no repair to describe: the subject is healthy, or an operator's hold or an unusable journal blocks
-/// repairs. Those two causes are listed as separate problems.
-pub(crate) fn is_idle(subject: &SubjectView) -> bool {
-    subject.state == StateName::Healthy || (subject.held_by.is_some() && !subject.is_out_of_repairs())
-}
-
-fn attention(scene: Scene<'_>, facts: &SubjectFacts) -> Attention {
-    let lacks_executor = scene.site.executor_down.is_some() && scene.found.health == Health::Failing;
-    match (&facts.next, facts.health) {
-        _ if facts.needs_person() || lacks_executor => Attention::Needed,
-        _ if matches!(facts.plan, Some(Plan::Runbook { .. } | Plan::Restart { is_known_fix: true, .. })) => {
-            Attention::NotYet
-        }
-        (Next::Runbook, _) => Attention::NotYet,
-        (Next::Nothing | Next::Step | Next::Paused { .. }, health) if health.is_up() => Attention::NotNeeded,
-        (Next::Step, _) => Attention::NotYet,
-        (_, facts::Health::Stopped { .. }) => Attention::IfUnintended,
-        _ => Attention::IfItLasts,
     }
 }

@@ -35,12 +35,6 @@ pub fn is_declared_stop(persona: &str, reason: Reason) -> bool {
 pub struct Site {
     /// Whether systemd runs the node. False under `zeta-bft up`.
     pub on_systemd: bool,
-    /// If the executor is down, the instructions that tell the operator how to start it.
-    pub executor_down: Option<String>,
-    /// Rollback instructions for each persona whose ticks have failed since its CLI changed.
-    pub bad_updates: BTreeMap<String, String>,
-    /// The next step for each persona whose damaged settings wait for the operator.
-    pub damaged_settings: BTreeMap<String, String>,
     pub runbooks: Status,
     pub steps: StepNames,
     subjects: BTreeMap<String, Subject>,
@@ -56,7 +50,11 @@ impl Site {
     /// Collects the facts about this node, such as each subject's unit and user. `policy` is `None` if the
     /// configuration cannot be loaded. May block, because it looks up user names.
     pub fn read(paths: &Paths, policy: Option<&Policy>) -> Self {
-        let on_systemd = Manager::of(paths) == Manager::Systemd;
+        let runbooks = zeta_bft_published::runbooks::read(paths).unwrap_or_default();
+        Self { runbooks, ..Self::of(policy, Manager::of(paths) == Manager::Systemd) }
+    }
+
+    pub(crate) fn of(policy: Option<&Policy>, on_systemd: bool) -> Self {
         let describe = |subject: &SubjectPolicy| {
             let uid = subject.uid.filter(|_| on_systemd && matches!(subject.kind, SubjectKind::Wrapper(_)));
             Subject {
@@ -67,16 +65,7 @@ impl Site {
         let subjects = policy.into_iter().flat_map(|policy| &policy.subjects);
         let subjects = subjects.map(|(name, subject)| (name.to_string(), describe(subject))).collect();
         let steps = policy.map(StepNames::new).unwrap_or_default();
-        let runbooks = zeta_bft_published::runbooks::read(paths).unwrap_or_default();
-        Self {
-            on_systemd,
-            executor_down: executor_down(paths),
-            bad_updates: BTreeMap::new(),
-            damaged_settings: BTreeMap::new(),
-            runbooks,
-            steps,
-            subjects,
-        }
+        Self { on_systemd, runbooks: Status::default(), steps, subjects }
     }
 
     pub fn unit(&self, subject: &str) -> Option<&str> {
@@ -103,7 +92,7 @@ pub(crate) fn unmask_command(unit: &str) -> String {
 /// The operator's next step if the executor's units are masked or its socket is closed. `None` otherwise.
 ///
 /// While systemd listens on the socket, a request starts the executor, unless the executor's unit is masked.
-pub fn executor_down(paths: &Paths) -> Option<String> {
+pub(crate) fn executor_down(paths: &Paths) -> Option<String> {
     const UNITS: [&str; 2] = ["zeta-bft-hand.service", "zeta-bft-hand.socket"];
     const START: &str = "systemctl start zeta-bft-hand.socket";
     if Manager::of(paths) == Manager::Up {

@@ -212,7 +212,8 @@ fn a_pages_headline_is_the_outage_and_names_the_agent_that_a_repair_lacks() {
         let overview = tracked(&tracker(), view, now(), 0);
         let unlisted = Problem::new(Kind::Unknown, Severity::Warning, "", "").about("otto").since(Some(0));
         let problem = overview.of_subject("otto").unwrap_or(&unlisted);
-        outage::Outage::of_page(&overview.view, problem, cause).map(|outage| outage.headline(Some(180_000)))
+        outage::Outage::of_page(&overview.view, problem, cause)
+            .map(|outage| outage.headline(" for 3 min", outage.why.as_deref()))
     };
 
     let blocked = with_otto(Verdict::Up, Some(FaultClass::Environment), Reason::Quota);
@@ -244,30 +245,31 @@ fn waiting_is_advised_only_while_a_repair_is_possible() {
     let mut crashed = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
     crashed.subjects[1].state = StateName::Certified;
 
-    let advice = |change: &dyn Fn(&mut v1::QuorumView, &mut Site)| {
-        let mut view = shown(&crashed);
-        let mut site = Site::default();
-        site.on_systemd = true;
-        change(&mut view, &mut site);
-        advice::next_step(&view, &view.subjects[1], health::assess(&view, &view.subjects[1]), &site).unwrap()
+    let advice = |next, aborts: bool, others: Vec<Problem>, view: &WardenView| {
+        let tracker = tracker();
+        tracker.set_surveyed(others);
+        tracker.set_facts(facts_with(next));
+
+        let aborted = v1::ActionView { episode: "1.4".into(), outcome: "aborted".into(), ..v1::ActionView::default() };
+        let at = Background { roster: &roster(), policy: &policy(), isolation: true, disk_trouble: false, now: now() };
+        let overview = tracker.overview(without_status(view, at, |_| aborts.then(|| aborted.clone())), view, at, 0);
+        overview.of_subject("otto").unwrap().next_step.clone().unwrap()
     };
 
-    let unhindered = advice(&|_, _| {});
-    assert!(unhindered.starts_with("Wait for") && !unhindered.contains("zeta-bft up"), "{unhindered}");
+    let unhindered = advice(Next::Step, false, vec![], &crashed);
+    assert!(unhindered.ends_with("Wait 40 s for the repair."), "{unhindered}");
 
-    let aborted = v1::ActionView { episode: "1.4".into(), outcome: "aborted".into(), ..v1::ActionView::default() };
-    let fleet_hold =
-        v1::HoldView { uid: zeta_bft_core::protocol::markers::Holder::Fleet.encode(), ..v1::HoldView::default() };
+    let executor = Problem::new(Kind::ExecutorDown, Severity::Error, "the executor is stopped", "Start it.");
+    let mut held = crashed.clone();
+    let uid = zeta_bft_core::protocol::markers::Holder::Fleet.encode();
+    held.holds.push(HoldStatus { subject: None, uid, reason: "upgrade".into(), until: None });
+    held.subjects[1].held_by = Some(HeldBy::Operator);
+
     for (text, wanted) in [
-        (advice(&|_, site| site.executor_down = Some("Start it.".into())), "executor is stopped. Start it."),
-        (advice(&|view, _| view.subjects[1].last_action = Some(aborted.clone())), "was aborted"),
-        (advice(&|view, _| view.subjects[1].state = "frozen".into()), "host is in doubt"),
-        (
-            advice(&|view, _| {
-                (view.holds, view.subjects[1].held_by) = (vec![fleet_hold.clone()], Some("operator".into()))
-            }),
-            "run `zeta-bft fleet release`.",
-        ),
+        (advice(Next::Step, false, vec![executor], &crashed), "Start it."),
+        (advice(Next::Step, true, vec![], &crashed), "was aborted"),
+        (advice(Next::NoRepair(Obstacle::Freeze), false, vec![], &crashed), "Check the host's load"),
+        (advice(Next::NoRepair(Obstacle::FleetHold), false, vec![], &held), "run `zeta-bft fleet release`."),
     ] {
         assert!(text.contains(wanted) && !text.contains("Wait"), "{text}");
     }
@@ -430,7 +432,10 @@ fn facts_with(next: Next) -> Facts {
         outage: Some(facts::Outage { since: now(), since_ms: 5000, is_inherited: false }),
         recoveries: 0,
         fault: None,
+        is_fault_past: false,
         next,
+        cool_down_left: Duration::from_secs(40),
+        is_at_shared_limit: false,
         plan: None,
         setbacks: Vec::new(),
         orders: 0,
@@ -476,13 +481,13 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
     let restrained = |restraint| Next::NoRepair(Obstacle::Restrained { restraint, exit: None });
     let offer = Next::RunbookApproval { names: vec!["prune".into()], because: None };
     for (next, action, words) in [
-        (Next::Step, "none yet; zeta-bft is repairing it", "Wait for the automatic repair"),
+        (Next::Step, "none yet; zeta-bft is repairing it", "Wait 40 s for the repair."),
         (Next::Slot { blocker: Some("n2 has it".into()) }, "a person must act if this lasts", "fleet slot: n2 has it"),
         (offer, "a person must act", "`zeta-bft runbooks run prune`"),
         (Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)), "a person must act", "no repair step applies"),
         (Next::NoRepair(Obstacle::Starved), "a person must act", "no chance to answer"),
         (restrained(Restraint::NeedsStopped("db.service".into())), "a person must act", "start db.service, which was"),
-        (restrained(Restraint::Unavailable), "a person must act", "it is alive, so it is not restarted"),
+        (restrained(Restraint::Unavailable), "a person must act", "with an error, so it is not restarted"),
         (
             restrained(Restraint::SlowStart { until: now() + Duration::from_mins(5) }),
             "a person must act if this lasts",
@@ -501,7 +506,7 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
 
         let topic = Topic { subject: Some("otto".into()), ..Topic::of_node("still_down") };
         let severity = zeta_bft_alerter::Severity::Critical;
-        let page = Page { topic, why: Why::First, severity, since_ms: 5000, needs_person: false };
+        let page = Page { topic, why: Why::First, severity, since_ms: 5000, earlier: None, needs_person: false };
         let text = page_text::PageText::of_page(&page, &overview, &facts, 9000);
 
         let field = |label| text.fields.iter().find(|field| field.label == label).map(|field| field.text.clone());
@@ -537,7 +542,7 @@ fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
 
     let tracker = tracker();
     tracker.set_facts(Facts { subjects, ..Facts::default() });
-    tracker.set_outage_starts([("lior/agent".to_owned(), 1000), ("vera/agent".to_owned(), 2000)].into());
+    tracker.set_outage_starts([("lior/agent".to_owned(), 1000), ("vera/agent".to_owned(), 2000)].into(), [].into());
     tracker.set_problem_starts([(Topic::of_node("no_quorum"), 2000)].into());
 
     let starts = after_start(&tracker, &without_quorum()).problems.into_iter().map(|it| (it.kind, it.since_ms));
@@ -562,7 +567,7 @@ fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_on
 
     let topic = Topic { subject: Some("otto".into()), ..Topic::of_node("no_quorum") };
     let severity = zeta_bft_alerter::Severity::Critical;
-    let page = Page { topic, why: Why::First, severity, since_ms: 5000, needs_person: true };
+    let page = Page { topic, why: Why::First, severity, since_ms: 5000, earlier: None, needs_person: true };
     let text = page_text::PageText::of_page(&page, &overview, &facts, 9000).to_string();
     assert_eq!(text.matches("lior's agent does not report").count(), 1, "{text}");
     assert!(text.contains("| Repair: none until more agents can vote |"), "{text}");
@@ -602,12 +607,13 @@ fn a_subject_whose_step_is_running_is_listed_with_its_fault() {
     for state in [StateName::Acting, StateName::Reconciling] {
         view.subjects[1].state = state;
         view.subjects[1].class = Some(FaultClass::Crash);
+        view.subjects[1].deadline = Some(now() + tracker::START_LIMIT + 30 * SECOND);
         let tracker = tracker();
         tracker.set_facts(facts_with(Next::Step));
 
         let otto = after_start(&tracker, &view).problems.remove(0);
         assert_eq!(otto.text, "otto: it crashed, and is being repaired");
-        assert!(otto.next_step.unwrap().starts_with("Wait for the result."));
+        assert!(otto.next_step.unwrap().starts_with("Wait up to 30 s for the result."));
     }
 }
 

@@ -3,20 +3,22 @@
 
 use super::Background;
 use super::overview::Overview;
-use super::problems::{Kind, Problem, Severity, committee, crashes, fleet, slowness, unchecked};
+use super::problems::committee::Knowledge;
+use super::problems::{Kind, Problem, Severity, committee, crashes, fleet, unchecked};
 use super::results::Results;
 use super::site::Site;
+use super::span::Span;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_alerter::Topic;
+use zeta_bft_alerter::{Spells, Topic};
 use zeta_bft_core::protocol::evidence::Part;
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::WardenEvent;
-use zeta_bft_core::protocol::warden::facts::{Facts, Health};
+use zeta_bft_core::protocol::warden::facts::{Facts, Health, Plan};
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 
 /// For at most this long after the warden starts, missing agents and unknown health are reported only as "starting".
@@ -41,6 +43,7 @@ struct State {
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
     first_seen_ms: BTreeMap<(Kind, Option<String>, Option<String>), u64>,
     outage_starts: BTreeMap<String, u64>,
+    earlier_spells: BTreeMap<String, Spells>,
     problem_starts: BTreeMap<Topic, u64>,
     results: Results,
     have_results_changed: bool,
@@ -57,12 +60,7 @@ impl Tracker {
 
     /// Stores the problems found outside the protocol core.
     pub fn set_surveyed(&self, problems: Vec<Problem>) {
-        let mut state = self.state();
-        let executor = problems.iter().find(|problem| problem.kind == Kind::ExecutorDown);
-        state.site.executor_down = executor.and_then(|problem| problem.next_step.clone());
-        state.site.bad_updates = super::problems::next_steps(&problems, Kind::BadUpdate);
-        state.site.damaged_settings = super::problems::next_steps(&problems, Kind::SettingsDamaged);
-        state.surveyed = Some(problems);
+        self.state().surveyed = Some(problems);
     }
 
     pub fn has_surveyed(&self) -> bool {
@@ -80,9 +78,12 @@ impl Tracker {
         self.state().facts = facts;
     }
 
-    /// Stores when each subject's outage began, in Unix milliseconds. The alerter knows that across restarts.
-    pub fn set_outage_starts(&self, starts: BTreeMap<String, u64>) {
-        self.state().outage_starts = starts;
+    /// Stores when each subject's outage began, in Unix milliseconds, and its bad spells before that. The alerter knows
+    /// these across restarts.
+    pub fn set_outage_starts(&self, starts: BTreeMap<String, u64>, earlier: BTreeMap<String, Spells>) {
+        let mut state = self.state();
+        state.outage_starts = starts;
+        state.earlier_spells = earlier;
     }
 
     /// The same for the other problems that may page.
@@ -123,29 +124,15 @@ impl Tracker {
     /// [`super::without_status`] for `snapshot`, and [`Self::set_facts`] must have had the facts of the same moment.
     pub fn overview(&self, view: QuorumView, snapshot: &WardenView, at: Background<'_>, unix_ms: u64) -> Overview {
         let mut state = self.state();
-        let mut problems = committee::problems(&view, snapshot, &state.facts, at, &state.site);
-        let surveyed = state.surveyed.as_deref().unwrap_or_default();
-        problems.extend_from_slice(surveyed);
-        problems.extend(fleet::of_reports(&state.facts, surveyed, state.site.on_systemd));
-        problems.extend(crashes::frequent(&state.facts, &state.site));
-        problems.extend(crashes::of_jobs(&state.facts, &state.problem_starts, &state.site));
-        problems.extend(state.warnings.iter().chain(&state.unchecked).cloned());
-        for subject in &view.subjects {
-            let spent = spent_budget(subject, at).or_else(|| state.daily_limits.get(&subject.name).copied());
-            problems.extend(spent.and_then(|spent| committee::of_budget(&view, subject, spent)));
-        }
-        // A failing credential or probe says why a subject's health is unknown, and has the better next step.
-        let is_failing_probe = |it: &Problem| it.kind == Kind::CheckFails && it.severity > Severity::Notice;
-        let blind = state.warnings.iter().filter(|it| it.kind == Kind::Credential || is_failing_probe(it));
-        for cause in blind {
-            let symptoms = problems.iter_mut().filter(|it| it.kind == Kind::Unknown && it.subject == cause.subject);
-            for symptom in symptoms {
-                symptom.next_step.clone_from(&cause.next_step);
-                symptom.attention = Some(cause.attention());
-            }
-        }
+        let others = state.outside_problems();
+        let span_of = |name: &str| state.span_of(name);
+        let known =
+            Knowledge { facts: &state.facts, site: &state.site, others: &others, span_of: &span_of, now_ms: unix_ms };
 
-        slowness::explain_symptoms(&mut problems);
+        let mut problems = committee::problems(&view, snapshot, at, known);
+        problems.extend(others);
+        problems.extend(view.subjects.iter().filter_map(|subject| state.of_budget(&view, subject, at)));
+
         state.fold_start(&mut problems, &view, at.now);
         let problems = state.date(problems, unix_ms);
         let results = state.results.clone().with_spent_ladders(&view);
@@ -162,6 +149,26 @@ fn spent_budget(subject: &SubjectView, at: Background<'_>) -> Option<BudgetSpent
 }
 
 impl State {
+    /// The problems that the warden's view does not show.
+    fn outside_problems(&self) -> Vec<Problem> {
+        let surveyed = self.surveyed.as_deref().unwrap_or_default();
+        let mut problems = surveyed.to_vec();
+        problems.extend(fleet::of_reports(&self.facts, surveyed, self.site.on_systemd));
+        problems.extend(crashes::frequent(&self.facts, &self.site));
+        problems.extend(crashes::of_jobs(&self.facts, &self.problem_starts, &self.site));
+        problems.extend(self.warnings.iter().chain(&self.unchecked).cloned());
+        problems
+    }
+
+    fn of_budget(&self, view: &QuorumView, subject: &SubjectView, at: Background<'_>) -> Option<Problem> {
+        // The response to k3s's fault says what is in the way of its restart.
+        if self.facts.subject(&subject.name).is_some_and(|facts| matches!(facts.plan, Some(Plan::Blocked(_)))) {
+            return None;
+        }
+        let spent = spent_budget(subject, at).or_else(|| self.daily_limits.get(&subject.name).copied())?;
+        committee::of_budget(view, subject, spent)
+    }
+
     /// While the warden is starting, replaces the problems that are normal then (`is_normal_at_start`) with one
     /// "starting" problem. Startup ends once no such warning or error remains, or after [`START_LIMIT`].
     fn fold_start(&mut self, problems: &mut Vec<Problem>, view: &QuorumView, now: Timestamp) {
@@ -190,8 +197,9 @@ impl State {
             let key = (kind, problem.subject.clone(), problem.key.clone());
             let first_seen = known.get(&key).copied().unwrap_or(unix_ms);
             self.first_seen_ms.insert(key, first_seen);
-            if let Some(since_ms) = self.outage_start(&problem) {
-                return Problem { since_ms: Some(since_ms), ..problem };
+            let subject = problem.subject.as_deref().filter(|_| problem.kind.is_of_state());
+            if let Some(Span { since_ms, earlier }) = subject.and_then(|name| self.span_of(name)) {
+                return Problem { since_ms: Some(since_ms), earlier, ..problem };
             }
 
             // Problems that share a page may have begun at different times.
@@ -211,8 +219,9 @@ impl State {
         self.outage_starts.get(unit.name.as_str()).copied()
     }
 
-    fn outage_start(&self, problem: &Problem) -> Option<u64> {
-        let subject = self.facts.subject(problem.subject.as_deref().filter(|_| problem.kind.is_of_state())?)?;
-        self.outage_starts.get(subject.name.as_str()).copied().or(subject.outage.map(|outage| outage.since_ms))
+    fn span_of(&self, name: &str) -> Option<Span> {
+        let outage = self.facts.subject(name)?.outage;
+        let since_ms = self.outage_starts.get(name).copied().or(outage.map(|outage| outage.since_ms))?;
+        Some(Span { since_ms, earlier: self.earlier_spells.get(name).copied() })
     }
 }

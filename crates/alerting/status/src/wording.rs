@@ -3,9 +3,7 @@
 pub use super::history_fields::outcome;
 
 use super::health::{self, Assessment, FirstTick, Health};
-use super::missing_votes;
 use super::runbooks::progress;
-use super::site::Site;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
@@ -94,7 +92,7 @@ pub fn counts(view: &QuorumView) -> String {
 }
 
 /// A start time and its age, such as `2026-12-25T21:58:04Z (12 min ago)`. Both times are Unix milliseconds.
-pub fn since(since_ms: u64, now_ms: u64) -> String {
+pub(crate) fn since(since_ms: u64, now_ms: u64) -> String {
     let age = span(Duration::from_secs((now_ms.saturating_sub(since_ms) / 1000).max(1)));
     format!("{} ({age} ago)", zeta_bft_host::dates::rfc3339_s(since_ms / 1000))
 }
@@ -160,24 +158,21 @@ pub const fn cause(reason: Reason) -> &'static str {
     }
 }
 
-/// Describes the warden's repair activity for a subject; `None` if there is none.
-pub fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<String> {
-    let is_waiting = subject.state == StateName::Certified && view.mode == Mode::Act;
-    if is_waiting && site.executor_down.is_some() {
-        return Some("its repair is waiting for the executor".to_owned());
-    }
-
-    let lacks_votes = subject.state == StateName::Suspect && subject.margin < 0;
-    if lacks_votes && missing_votes::absent_agents(view, subject).is_some() {
-        return Some("none until more agents can vote".to_owned());
-    }
-
-    let observing = view.mode == Mode::Observe;
-    let action = site.steps.configured(&subject.name, subject.rung);
-    progress::repair(&site.runbooks, subject).or_else(|| repair(subject, view.threshold as usize, observing, action))
+/// Whether there is no repair to describe: the subject is healthy, or an operator's hold or an unusable journal blocks
+/// repairs. Those two causes are listed as separate problems.
+pub(crate) fn is_idle(subject: &SubjectView) -> bool {
+    subject.state == StateName::Healthy || (subject.held_by.is_some() && !subject.is_out_of_repairs())
 }
 
-/// Describes a subject's repair state without the runbook details that [`repair_at`] adds. `None` if there is nothing
+/// A time to wait, rounded up so that the wait is over by then.
+pub(crate) fn wait(time: Duration) -> String {
+    match time.as_millis().div_ceil(1000).max(1) {
+        seconds @ ..=90 => format!("{seconds} s"),
+        seconds => format!("{} min", seconds.div_ceil(60)),
+    }
+}
+
+/// Describes the state of a subject's ladder, as far as the view shows it. `None` if there is nothing
 /// to report. `action` is that of the subject's current step.
 pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: Option<&Action>) -> Option<String> {
     let name = &subject.name;
@@ -207,7 +202,7 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
         StateName::Certified if subject.why() == Some(Why::FleetSlot) => {
             format!("{class} confirmed; waiting for a fleet slot. See `zeta-bft fleet`")
         }
-        StateName::Certified => format!("{class} confirmed; a repair follows"),
+        StateName::Certified => format!("{class} confirmed"),
         StateName::AwaitingApproval => {
             format!("{step} for {class} needs approval{left}: `zeta-bft approve {}`", subject.episode)
         }

@@ -6,6 +6,7 @@ use crate::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::mpsc;
+use zeta_bft_alerter::Spells;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_diagnosis::coordinator::Input;
@@ -33,8 +34,8 @@ impl WardenLink for Link {
         self.mailbox.note_page(topic.clone(), headline.to_owned());
     }
 
-    fn set_outage_starts(&self, starts: BTreeMap<String, u64>) {
-        self.mailbox.tracker.set_outage_starts(starts);
+    fn set_outage_starts(&self, starts: BTreeMap<String, u64>, earlier: BTreeMap<String, Spells>) {
+        self.mailbox.tracker.set_outage_starts(starts, earlier);
     }
 
     fn set_problem_starts(&self, starts: BTreeMap<Topic, u64>) {

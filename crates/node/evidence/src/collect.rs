@@ -268,7 +268,7 @@ impl<'a> Subject<'a> {
         }
         if let Some(Findings { report, .. }) = findings.filter(|_| errors.is_empty()) {
             errors.extend(self.k3s.and(report.looks.first()).map(|look| look.row.as_str()));
-            errors.extend(report.error_line.as_deref());
+            errors.extend(report.response.evidence.error_line.as_deref());
         }
         errors
     }

@@ -11,7 +11,7 @@ use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
 use zeta_bft_status::overview::Overview;
 
-pub(crate) async fn within<T>(limit: Duration, request: impl Future<Output = Option<T>>) -> Option<T> {
+pub async fn within<T>(limit: Duration, request: impl Future<Output = Option<T>>) -> Option<T> {
     tokio::time::timeout(limit, request).await.ok().flatten()
 }
 

@@ -50,7 +50,7 @@ async fn read_all(settings: &Settings) -> bool {
             has_found |= crash.is_some_and(|crash| crash.error_line.is_some());
         } else if has_unnamed_fault(&overview.view, subject) {
             let ticks = sources::ticks(reader, &settings.paths, subject, TICKS_LIMIT).await;
-            has_found |= ticks.is_some_and(|ticks| ticks.error_line.is_some());
+            has_found |= ticks.and_then(|ticks| ticks.failure?.error_line).is_some();
         }
     }
     has_found

@@ -5,10 +5,12 @@
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_k3s::advice::observation::Observation;
+use zeta_bft_k3s::decision::classify::NO_RULE;
 use zeta_bft_k3s::settings::rules;
 use zeta_bft_net::v1::{LookView, QuorumView};
 use zeta_bft_status::agreement;
 use zeta_bft_status::health::{Assessment, Health};
+use zeta_bft_status::response::details::Finding;
 use zeta_bft_untrusted as untrusted;
 
 /// The k3s rule for a certificate that is not yet valid. It shares its reason with faults that a change can cause.
@@ -23,15 +25,19 @@ const CANNOT_RUN: &str = "cannot-run";
 /// Maximum sentences of advice that are shown.
 const MAX_SENTENCES: usize = 8;
 
-/// Makes the advice of an agreed finding safe to show. Each sentence has its own length limit, so that a command with a
-/// long path stays whole.
-pub(super) fn advice(look: &LookView) -> String {
-    look.says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::line).collect::<Vec<_>>().join(" ")
-}
+/// What a quorum finds, made safe to show. By the convention of the k3s rules, the first sentence is the observation. Each
+/// sentence has its own length limit, so that a command with a long path stays whole.
+pub(super) fn finding(view: &QuorumView, looks: &[LookView]) -> Option<Finding> {
+    let look = agreed(view, looks, |one, other| one.says == other.says)?;
+    let mut sentences = look.says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::line);
 
-/// What an agreed finding observes. By the convention of the k3s rules, that is the first sentence of its advice.
-pub(super) fn cause(look: &LookView) -> String {
-    untrusted::line(look.says.split(". ").next().unwrap_or_default().trim_end_matches('.'))
+    Some(Finding {
+        cause: sentences.next()?.trim_end_matches('.').to_owned(),
+        advice: sentences.reduce(|all, next| format!("{all} {next}")),
+        seen: (!look.seen.is_empty()).then(|| untrusted::line(&look.seen)),
+        is_fault: look.fault_class.is_some() && look.row != CANNOT_RUN,
+        has_rule: look.row != NO_RULE,
+    })
 }
 
 /// Whether a quorum reports a damaged datastore. It still does after k3s was stopped for that.
@@ -42,12 +48,6 @@ pub(super) fn is_datastore_damaged(view: &QuorumView, looks: &[LookView]) -> boo
 /// Whether a quorum finds that every probe of k3s passes. It counts as crash-looping for some minutes more.
 pub(super) fn is_k3s_well(view: &QuorumView, looks: &[LookView]) -> bool {
     agreed(view, looks, |one, other| one.row == other.row).is_some_and(|look| look.row == WELL)
-}
-
-/// Whether a quorum's probes of a service run and fail, even if their failures do not count yet.
-pub(super) fn is_probe_failing(view: &QuorumView, looks: &[LookView]) -> bool {
-    let look = agreed(view, looks, |one, other| one.says == other.says);
-    look.is_some_and(|look| look.fault_class.is_some() && look.row != CANNOT_RUN)
 }
 
 /// One of the reports that are `alike` and come from a quorum. It is the one whose evidence most vendors share.

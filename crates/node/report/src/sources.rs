@@ -19,6 +19,7 @@ use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
 use zeta_bft_paging::error_digests::{self, ErrorDigest};
+use zeta_bft_status::response::details::{self, Ticks};
 use zeta_bft_untrusted as untrusted;
 
 /// How long a page waits for the crash reader, which systemd must start first.
@@ -31,16 +32,7 @@ pub(super) async fn receipts(paths: &Paths, subject: &SubjectView, limit: Durati
     Some(answer.into_inner().receipts)
 }
 
-/// A wrapper's report on its persona's ticks.
-pub(super) struct TickReport {
-    pub state: TickState,
-    /// The error line of the last tick.
-    pub error_line: Option<String>,
-    /// When the ticks began to fail, in Unix milliseconds.
-    pub failing_since_ms: Option<u64>,
-}
-
-pub(super) async fn ticks(reader: Reader, paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<TickReport> {
+pub(super) async fn ticks(reader: Reader, paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<Ticks> {
     let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == KindName::Persona)?;
     let read_ns = clock::now().as_nanos();
     let response = within(limit, client::ticks(paths, &persona)).await?;
@@ -50,7 +42,23 @@ pub(super) async fn ticks(reader: Reader, paths: &Paths, subject: &SubjectView, 
     if let Some(line) = error_line.as_deref().filter(|_| matches!(reader, Reader::Page { .. })) {
         leave_digest(paths, subject, line, read_ns);
     }
-    Some(TickReport { error_line, failing_since_ms: response.failing_since_ms, state: response.try_into().ok()? })
+
+    let failing_since_ms = response.failing_since_ms;
+    let state = TickState::try_from(response).ok()?;
+    let age_ms = |at| u64::try_from(clock::now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
+    let failure = state.last.as_ref().filter(|last| last.fault.is_some()).map(|last| details::Run {
+        exit_code: last.exit_code,
+        signal: last.signal,
+        error_line,
+        ..details::Run::default()
+    });
+    Some(Ticks {
+        last_good_age_ms: state.last_good_at.map(age_ms),
+        running_age_ms: state.running_since.map(age_ms),
+        has_last_failed: state.last.as_ref().map(|last| last.fault.is_some()),
+        failure,
+        failing_since_ms,
+    })
 }
 
 fn leave_digest(paths: &Paths, subject: &SubjectView, line: &str, read_ns: u64) {
@@ -123,11 +131,25 @@ pub(super) async fn crash(
     }
 }
 
-/// For a page: what a service has logged that runs, and has failed its probe since `since_ms`.
-pub(super) async fn running(settings: &Settings, subject: &SubjectView, since_ms: u64) -> Option<Crash> {
+/// What a service has logged that runs, and fails its probe.
+pub(super) async fn running(
+    reader: Reader,
+    settings: &Settings,
+    subject: &SubjectView,
+    limit: Duration,
+) -> Option<Crash> {
     let invocation = Some(subject.incarnation.clone());
-    let run = Run { subject: subject.name.clone(), invocation, since_ms: Some(since_ms) };
-    within(CRASH_READER_LIMIT, crash::service::ask(&settings.paths, &run)).await
+    let run = Run { subject: subject.name.clone(), invocation, since_ms: reader.since_ms() };
+
+    match reader {
+        Reader::Operator if Manager::of(&settings.paths) != Manager::Up => {
+            within(limit, crash::read(settings, &run)).await
+        }
+        Reader::Page { since_ms: Some(_) } => {
+            within(CRASH_READER_LIMIT, crash::service::ask(&settings.paths, &run)).await
+        }
+        _ => None,
+    }
 }
 
 /// When the unit of a subject without a process went down, in Unix milliseconds.

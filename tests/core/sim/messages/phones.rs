@@ -86,7 +86,7 @@ impl Phones {
         for notice in notices {
             match notice {
                 alerter::Notice::Page(page) => dispatch.page(page, text(page)),
-                alerter::Notice::Resolved { topics, .. } => dispatch.resolved(topics, now.unix_ms),
+                alerter::Notice::Resolved { topics, spells, .. } => dispatch.resolved(topics, now.unix_ms, *spells),
                 alerter::Notice::Diagnosis(_) => {}
             }
         }

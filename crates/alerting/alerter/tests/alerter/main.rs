@@ -3,11 +3,14 @@
 mod inhibition;
 mod news;
 mod restarts;
+mod spans;
 mod timing;
 
 use std::time::Duration;
 use zeta_bft_alerter::rules::AWAITS_APPLY;
-use zeta_bft_alerter::{Alerter, ErrorDigest, Facts, Listed, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Topic};
+use zeta_bft_alerter::{
+    Alerter, ErrorDigest, Facts, Listed, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Spells, Topic,
+};
 use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitContext, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::fixture::{persona, subject};
@@ -37,6 +40,7 @@ struct Bench {
     /// Each notice as `SECOND CAUSE`, `SECOND diagnosis` or `SECOND end of CAUSES`.
     sent: Vec<String>,
     open: Vec<(Page, u64)>,
+    resolved_spells: Option<Spells>,
 }
 
 fn settings() -> Settings {
@@ -57,7 +61,10 @@ fn working(name: &str, kind: SubjectKind) -> SubjectFacts {
         outage: None,
         recoveries: 0,
         fault: None,
+        is_fault_past: false,
         next: Next::Nothing,
+        cool_down_left: Duration::ZERO,
+        is_at_shared_limit: false,
         plan: None,
         setbacks: Vec::new(),
         orders: 0,
@@ -109,6 +116,7 @@ impl Bench {
             second: 0,
             sent: Vec::new(),
             open: Vec::new(),
+            resolved_spells: None,
         }
     }
 
@@ -132,7 +140,8 @@ impl Bench {
                 page.topic.cause
             }
             Notice::Diagnosis(_) => "diagnosis".to_owned(),
-            Notice::Resolved { topics, .. } => {
+            Notice::Resolved { topics, spells, .. } => {
+                self.resolved_spells = spells;
                 self.open.retain(|(open, _)| !topics.contains(&open.topic));
                 format!("end of {}", Vec::from_iter(topics.into_iter().map(|topic| topic.cause)).join(" and "))
             }

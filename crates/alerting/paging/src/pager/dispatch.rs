@@ -9,7 +9,7 @@ use super::sent::{Message, Sent};
 use crate::courier::Routes;
 use crate::destination::Destination;
 use crate::notice::Topic;
-use zeta_bft_alerter::{Now, Page, Severity, Why};
+use zeta_bft_alerter::{Now, Page, Severity, Spells, Why};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_status::page_text::PageText;
 
@@ -56,10 +56,10 @@ impl Dispatch<'_> {
     }
 
     /// People get one notice, for the newest alert. A destination that tracks alerts gets one for each.
-    pub fn resolved(&mut self, topics: &[Topic], ended_ms: u64) {
+    pub fn resolved(&mut self, topics: &[Topic], ended_ms: u64, spells: Option<Spells>) {
         let trackers: Vec<_> = self.routes.resolving.iter().copied().filter(|to| to.tracks_alerts()).collect();
         for topic in topics {
-            let Some(message) = self.sent.resolve(self.now.boot, topic, ended_ms) else { continue };
+            let Some(message) = self.sent.resolve(self.now.boot, topic, ended_ms, spells) else { continue };
             self.queue.mark_over(topic, ended_ms);
 
             // A request to Alertmanager has all the alerts of a topic, but an event for PagerDuty has only one.

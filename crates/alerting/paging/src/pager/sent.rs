@@ -4,7 +4,7 @@ use crate::notice::Topic;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft_alerter::{OpenAlert, Severity};
+use zeta_bft_alerter::{OpenAlert, Severity, Spells};
 use zeta_bft_core::protocol::types::{Digest, Timestamp};
 use zeta_bft_status::page_text::PageText;
 
@@ -117,12 +117,21 @@ impl Sent {
         page
     }
 
-    /// Marks the open alert on `topic` as resolved, and returns its notice.
-    pub(super) fn resolve(&mut self, now: Timestamp, topic: &Topic, ended_ms: u64) -> Option<Message> {
+    /// Marks the open alert on `topic` as resolved, and returns its notice. `spells` are all those of its subject.
+    pub(super) fn resolve(
+        &mut self,
+        now: Timestamp,
+        topic: &Topic,
+        ended_ms: u64,
+        spells: Option<Spells>,
+    ) -> Option<Message> {
         let alert = self.0.iter_mut().find(|alert| alert.message.topic == *topic && alert.resolved_at.is_none())?;
         alert.resolved_at = Some(now);
         alert.refreshed_at = now;
         alert.message.ended_ms = Some(ended_ms.max(alert.message.started_ms));
+        if let Some(outage) = &mut alert.message.text.outage {
+            outage.spells = spells;
+        }
         Some(alert.message.clone())
     }
 

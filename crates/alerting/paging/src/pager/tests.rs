@@ -128,12 +128,12 @@ fn a_retry_after_header_pauses_all_notices_to_that_destination_only() {
 fn a_resolved_notice_is_repeated_for_fifteen_minutes_or_until_the_cause_returns() {
     let mut sent = Sent::default();
     let topic = sent.raise(at(0), page("a")).topic;
-    let end = sent.resolve(at(0), &topic, 5).unwrap();
+    let end = sent.resolve(at(0), &topic, 5, None).unwrap();
     let repeats: Vec<_> =
         (0..2000).filter(|second| sent.take_refreshes(at(*second)) == std::slice::from_ref(&end)).collect();
     assert_eq!((&repeats[..7], repeats.last()), (&[2, 4, 8, 16, 32, 64, 124][..], Some(&844)));
     sent.raise(at(2000), page("a"));
-    sent.resolve(at(2001), &topic, 5);
+    sent.resolve(at(2001), &topic, 5, None);
     let again = sent.raise(at(2002), page("a"));
     assert_eq!(Vec::from_iter((2002..2400).flat_map(|second| sent.take_refreshes(at(second)))), [again]);
 }

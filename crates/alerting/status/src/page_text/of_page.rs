@@ -18,7 +18,7 @@ impl PageText {
         let is_listed = |problem: &&Problem| problem.listed().is_some_and(|listed| listed.topic == page.topic);
         let dated = |problem| Self::of_problem(&Problem { since_ms: Some(page.since_ms), ..problem });
 
-        let mut text = match (overview.problems.iter().find(is_listed), page.topic.subject.as_deref(), cause) {
+        match (overview.problems.iter().find(is_listed), page.topic.subject.as_deref(), cause) {
             (Some(listed), _, PageCause::Journal) => dated(with_recovery_steps(listed)),
             (Some(listed), ..) => dated(listed.clone()),
             (None, None, _) => dated(of_node(cause, facts)),
@@ -31,23 +31,21 @@ impl PageText {
                 let text = format!("{name} stays stopped, although its unit is enabled and it has no hold");
                 dated(Problem { text, ..of_subject(overview, name) })
             }
-            (None, Some(name), _) => Self::of_subject(name, cause, page.since_ms, overview),
-        };
-
-        text.fields.extend((page.why == Why::ErrorLine).then(|| Field::new("Update", "the error line has changed")));
-        text
+            (None, Some(name), _) => Self::of_subject(name, cause, page, overview),
+        }
     }
 
-    fn of_subject(name: &str, cause: PageCause, since_ms: u64, overview: &Overview) -> Self {
-        let problem = Problem { since_ms: Some(since_ms), ..of_subject(overview, name) };
+    fn of_subject(name: &str, cause: PageCause, page: &Page, overview: &Overview) -> Self {
+        let problem = Problem { since_ms: Some(page.since_ms), earlier: page.earlier, ..of_subject(overview, name) };
         let Some(outage) = Outage::of_page(&overview.view, &problem, cause) else {
             let text = problem.repair.as_ref().map_or(problem.text.clone(), |repair| format!("{name}: {repair}"));
             return Self::of_problem(&Problem { text, ..problem });
         };
 
+        let outage = Outage { has_new_error: page.why == Why::ErrorLine, ..outage };
         let repair = problem.repair.iter().map(|repair| Field::new("Repair", repair));
-        let fields = repair.chain(Self::of_problem(&problem).fields).collect();
-        Self { headline: outage.headline(None), fields, outage: Some(outage), since_ms: None }
+        let fields = repair.chain(Self::of_problem(&problem).fields).chain(Field::of_update(&outage)).collect();
+        Self { headline: outage.headline("", outage.why.as_deref()), fields, outage: Some(outage), since_ms: None }
     }
 }
 

@@ -1,20 +1,20 @@
 //! Lists the problems that the protocol core knows about: journal, quorum, agents, subjects, budgets and holds.
 
-use super::{Kind, Problem, Severity};
+use super::{Kind, Problem, Severity, slowness};
 use crate::attention::Attention;
-use crate::health::{self, FirstTick, Health};
-use crate::response::{self, Response, Scene};
+use crate::health;
+use crate::prospect::{Prospect, Scene};
+use crate::response::{Situation, respond};
 use crate::site::Site;
+use crate::span::Span;
 use crate::wording::{self, votes_missing};
 use crate::{Background, advice};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
-use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_core::protocol::warden::facts::{self, Facts, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{self, Facts};
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView};
 use zeta_bft_settings::duration::span;
 use zeta_bft_settings::platform::platform;
@@ -27,14 +27,26 @@ const MAX_AGENT_STEPS: usize = 2;
 
 pub(crate) const CHECK_HOST: &str = "Check the host's load, memory, disk and network.";
 
-/// Lists the problems that show in the warden's protocol state. `view`, `state` and `facts` must be of the same moment.
-pub fn problems(
+/// What the warden knows besides its view.
+#[derive(Clone, Copy)]
+pub(crate) struct Knowledge<'a> {
+    pub(crate) facts: &'a Facts,
+    pub(crate) site: &'a Site,
+    /// The problems that were found outside the protocol core.
+    pub(crate) others: &'a [Problem],
+    /// The span of a subject's outage.
+    pub(crate) span_of: &'a dyn Fn(&str) -> Option<Span>,
+    pub(crate) now_ms: u64,
+}
+
+/// Lists the problems that show in the warden's protocol state. `view`, `state` and the facts must be of the same moment.
+pub(crate) fn problems(
     view: &QuorumView,
     state: &WardenView,
-    facts: &Facts,
     background: Background<'_>,
-    site: &Site,
+    known: Knowledge<'_>,
 ) -> Vec<Problem> {
+    let Knowledge { facts, site, others, span_of, now_ms } = known;
     let mut problems = Vec::new();
     if let Some(damage) = &state.journal_damage {
         let text = format!("all repairs are paused because the journal is unusable: {damage}");
@@ -50,18 +62,37 @@ pub fn problems(
     problems.extend_from_slice(&agents);
     problems.extend(view.holds.iter().map(of_hold));
 
-    let scene = |subject| Scene { view, subject, found: health::assess(view, subject), site, now: background.now };
-    let scenes = view.subjects.iter().map(scene);
+    let bring_back = slowness::first_if_slow(others, bring_back_agents(&agents));
+    let scenes = view.subjects.iter().map(|subject| {
+        let found = health::assess(view, subject);
+        Scene { view, subject, found, site, span: span_of(&subject.name), now: background.now, now_ms }
+    });
     if view.vendors_live < view.threshold {
-        let next_step = bring_back_agents(&agents);
-        let down: Vec<_> = scenes.filter_map(|scene| down_without_quorum(scene, facts, &next_step)).collect();
-        problems.push(no_quorum(view, &down, next_step));
+        let down: Vec<_> = scenes.filter_map(|scene| down_without_quorum(scene, facts, &bring_back)).collect();
+        problems.push(no_quorum(view, &down, bring_back));
         problems.extend(down);
         return problems;
     }
+    problems.extend(too_few_votes(view, bring_back));
 
-    problems.extend(scenes.filter_map(|scene| of_scene(scene, facts.subject(&scene.subject.name))));
-    problems.extend(too_few_votes(view, &agents));
+    let listed = [&problems, others].concat();
+    problems.extend(scenes.filter_map(|scene| {
+        let Scene { subject, span, .. } = scene;
+        let prospect = match facts.subject(&subject.name) {
+            Some(facts) => Prospect::of(scene, facts),
+            None => Prospect::of_view(view, subject, site),
+        };
+        of_situation(Situation {
+            view,
+            subject,
+            prospect: &prospect,
+            problems: &listed,
+            site,
+            span,
+            page: None,
+            now_ms,
+        })
+    }));
     problems
 }
 
@@ -120,17 +151,21 @@ fn down_without_quorum(scene: Scene<'_>, facts: &Facts, next_step: &str) -> Opti
         _ => return None,
     };
 
-    let Response { explanation, repair, .. } = Response::of(scene, Some(facts));
-    let text = format!("{name}: failing: {}", explanation.as_deref().unwrap_or(state));
-    let problem = Problem::new(Kind::Failing, Severity::Error, text, next_step).about(name).normal_at_start(true);
-    Some(Problem { repair, is_explained: explanation.is_some(), explanation, ..problem })
+    let prospect = Prospect::of(scene, facts);
+    let text = format!("{name}: failing: {}", prospect.explanation.as_ref().map_or(state, |it| &it.text));
+    Some(Problem {
+        repair: prospect.repair.clone(),
+        is_explained: prospect.explanation.is_some(),
+        prospect: Some(prospect),
+        ..Problem::new(Kind::Failing, Severity::Error, text, next_step).about(name).normal_at_start(true)
+    })
 }
 
-fn too_few_votes(view: &QuorumView, agents: &[Problem]) -> Option<Problem> {
+fn too_few_votes(view: &QuorumView, next_step: String) -> Option<Problem> {
     let names: Vec<_> = view.subjects.iter().filter(|s| s.margin < 0).map(|s| s.name.as_str()).collect();
     (!names.is_empty()).then(|| {
         let text = format!("{} cannot be repaired now: {}", names.join(", "), votes_missing(view.margin));
-        Problem::new(Kind::TooFewVotes, Severity::Warning, text, bring_back_agents(agents)).normal_at_start(true)
+        Problem::new(Kind::TooFewVotes, Severity::Warning, text, next_step).normal_at_start(true)
     })
 }
 
@@ -192,49 +227,23 @@ fn of_hold(hold: &HoldView) -> Problem {
 
 /// The problem of one subject's health or repair, as far as the view shows it.
 pub fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<Problem> {
-    let found = health::assess(view, subject);
-    of_scene(Scene { view, subject, found, site, now: Timestamp::ZERO }, None)
+    let prospect = &Prospect::of_view(view, subject, site);
+    of_situation(Situation { view, subject, prospect, problems: &[], site, span: None, page: None, now_ms: 0 })
 }
 
-fn of_scene(scene: Scene<'_>, facts: Option<&SubjectFacts>) -> Option<Problem> {
-    let Scene { subject, found, .. } = scene;
-    let Response { explanation, repair, attention, next_step } = Response::of(scene, facts);
-    let is_idle = response::is_idle(subject);
-
-    let (kind, severity) = match (found.health, found.first_tick) {
-        (Health::Ok, _) if is_idle && repair.is_some() => (Kind::Repair, Severity::Notice),
-        (Health::Ok, _) if is_idle => return None,
-        (_, Some(FirstTick::Running)) if is_idle => (Kind::Starting, Severity::Notice),
-        (Health::Ok, _) | (_, Some(FirstTick::Running)) => (Kind::Repair, Severity::Warning),
-        (_, Some(FirstTick::Failed)) => (Kind::NoGoodTick, Severity::Error),
-        _ if found.awaits_cli() => (Kind::NoGoodTick, Severity::Warning),
-        (Health::Failing, _) => (Kind::Failing, Severity::Error),
-        (Health::Blocked, _) => (Kind::Blocked, Severity::Warning),
-        // The agents take it for stopped, and the warden knows that no one asked for that.
-        (Health::Stopped, _) if explanation.is_some() => (Kind::Failing, Severity::Error),
-        _ if found.is_declared_stopped(subject) => (Kind::Stopped, Severity::Notice),
-        (Health::Stopped, _) => (Kind::Stopped, Severity::Warning),
-        (Health::Unknown, _) => (Kind::Unknown, Severity::Warning),
-    };
-
-    let name = &subject.name;
-    let needs_attention = found.health == Health::Ok && found.reason.is_some_and(Reason::calls_human);
-    let explanation = explanation.filter(|_| kind.is_health() && kind != Kind::NoGoodTick);
-    let text = match &explanation {
-        Some(explanation) if kind == Kind::Unknown => format!("{name}: health unknown: {explanation}"),
-        Some(explanation) => format!("{name}: {}: {explanation}", kind.as_str()),
-        None if needs_attention => format!("{name}: works, but needs attention ({} vendors agree)", found.vendors),
-        None => wording::headline(subject, found),
-    };
-    let see_findings = || format!("Run `zeta-bft explain {name}` to see what the agents have found.");
+fn of_situation(situation: Situation<'_>) -> Option<Problem> {
+    let Situation { subject, prospect, .. } = situation;
+    let response = respond(situation, None);
+    let (kind, severity) = response.listing?;
 
     Some(Problem {
-        repair,
-        attention,
-        next_step: next_step.or_else(|| needs_attention.then(see_findings)),
-        is_explained: explanation.is_some(),
-        explanation,
-        ..Problem::new(kind, severity, text, "").about(name).normal_at_start(kind == Kind::Unknown && is_idle)
+        repair: response.repair,
+        attention: response.attention,
+        next_step: response.next_step.text(),
+        is_explained: prospect.explanation.is_some() && kind.is_health() && kind != Kind::NoGoodTick,
+        is_normal_at_start: kind == Kind::Unknown && wording::is_idle(subject),
+        prospect: Some(prospect.clone()),
+        ..Problem::new(kind, severity, response.summary, "").about(&subject.name)
     })
 }
 

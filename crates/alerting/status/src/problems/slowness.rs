@@ -83,15 +83,12 @@ pub fn is_reported(run: &Path) -> bool {
         .is_some()
 }
 
-/// While the node is too slow, missing reports and votes are a symptom, so their advice first points to the slowness.
-pub(crate) fn explain_symptoms(problems: &mut [Problem]) {
+/// While the node is too slow, missing reports and votes are a symptom, so their `step` first points to the slowness.
+pub(crate) fn first_if_slow(problems: &[Problem], step: String) -> String {
     if problems.iter().any(|problem| problem.kind == Kind::TooSlow) {
-        let symptoms = [Kind::Unknown, Kind::NoQuorum, Kind::TooFewVotes];
-        for problem in problems.iter_mut().filter(|problem| symptoms.contains(&problem.kind)) {
-            let advice = problem.next_step.get_or_insert_default();
-            advice.insert_str(0, "First reduce the load: the node is too slow, which can cause this. ");
-        }
+        return format!("First reduce the load: the node is too slow, which can cause this. {step}");
     }
+    step
 }
 
 /// `delays` has each late agent's vendor and delay.

@@ -2,6 +2,8 @@
 
 use super::{Kind, Problem, Severity};
 use crate::attention::Attention;
+use crate::prospect::{Explanation, Instruction, Prospect};
+use zeta_bft_alerter::Spells;
 use zeta_bft_core::wire::v1::{self, ProblemView};
 
 impl From<Problem> for ProblemView {
@@ -10,14 +12,6 @@ impl From<Problem> for ProblemView {
             Severity::Notice => v1::Severity::Notice,
             Severity::Warning => v1::Severity::Warning,
             Severity::Error => v1::Severity::Error,
-        };
-        let attention = match problem.attention {
-            None => v1::Attention::Unspecified,
-            Some(Attention::NotNeeded) => v1::Attention::NotNeeded,
-            Some(Attention::NotYet) => v1::Attention::NotYet,
-            Some(Attention::IfUnintended) => v1::Attention::IfUnintended,
-            Some(Attention::IfItLasts) => v1::Attention::IfItLasts,
-            Some(Attention::Needed) => v1::Attention::Needed,
         };
 
         Self {
@@ -28,11 +22,13 @@ impl From<Problem> for ProblemView {
             since_ms: problem.since_ms,
             error: problem.error,
             repair: problem.repair,
-            attention: attention.into(),
+            attention: encode_attention(problem.attention).into(),
             next_step: problem.next_step,
             is_explained: problem.is_explained,
             key: problem.key,
             is_crash_loop: problem.is_crash_loop,
+            prospect: problem.prospect.map(Into::into),
+            earlier: problem.earlier.map(|Spells { since_ms, down_ms }| v1::Spells { since_ms, down_ms }),
         }
     }
 }
@@ -45,14 +41,7 @@ impl From<ProblemView> for Problem {
             v1::Severity::Warning | v1::Severity::Unspecified => Severity::Warning,
             v1::Severity::Error => Severity::Error,
         };
-        let attention = match view.attention() {
-            v1::Attention::Unspecified => None,
-            v1::Attention::NotNeeded => Some(Attention::NotNeeded),
-            v1::Attention::NotYet => Some(Attention::NotYet),
-            v1::Attention::IfUnintended => Some(Attention::IfUnintended),
-            v1::Attention::IfItLasts => Some(Attention::IfItLasts),
-            v1::Attention::Needed => Some(Attention::Needed),
-        };
+        let attention = decode_attention(view.attention());
         let kind = serde_json::from_value(view.kind.into()).unwrap_or(Kind::Other);
 
         Self {
@@ -65,8 +54,61 @@ impl From<ProblemView> for Problem {
             is_explained: view.is_explained,
             key: view.key,
             is_crash_loop: view.is_crash_loop,
+            prospect: view.prospect.map(Into::into),
+            earlier: view.earlier.map(|v1::Spells { since_ms, down_ms }| Spells { since_ms, down_ms }),
             ..Self::new(kind, severity, view.text, "")
         }
+    }
+}
+
+impl From<Prospect> for v1::Prospect {
+    fn from(Prospect { explanation, repair, attention, instruction }: Prospect) -> Self {
+        Self {
+            explanation_has_exit: explanation.as_ref().is_some_and(|it| it.has_exit),
+            explanation: explanation.map(|it| it.text),
+            repair,
+            attention: encode_attention(attention).into(),
+            instruction: instruction.map(|instruction| match instruction {
+                Instruction::Only(text) => v1::prospect::Instruction::Only(text),
+                Instruction::AfterCause(text) => v1::prospect::Instruction::AfterCause(text),
+            }),
+        }
+    }
+}
+
+impl From<v1::Prospect> for Prospect {
+    fn from(view: v1::Prospect) -> Self {
+        Self {
+            attention: decode_attention(view.attention()),
+            explanation: view.explanation.map(|text| Explanation { text, has_exit: view.explanation_has_exit }),
+            repair: view.repair,
+            instruction: view.instruction.map(|instruction| match instruction {
+                v1::prospect::Instruction::Only(text) => Instruction::Only(text),
+                v1::prospect::Instruction::AfterCause(text) => Instruction::AfterCause(text),
+            }),
+        }
+    }
+}
+
+const fn encode_attention(attention: Option<Attention>) -> v1::Attention {
+    match attention {
+        None => v1::Attention::Unspecified,
+        Some(Attention::NotNeeded) => v1::Attention::NotNeeded,
+        Some(Attention::NotYet) => v1::Attention::NotYet,
+        Some(Attention::IfUnintended) => v1::Attention::IfUnintended,
+        Some(Attention::IfItLasts) => v1::Attention::IfItLasts,
+        Some(Attention::Needed) => v1::Attention::Needed,
+    }
+}
+
+const fn decode_attention(attention: v1::Attention) -> Option<Attention> {
+    match attention {
+        v1::Attention::Unspecified => None,
+        v1::Attention::NotNeeded => Some(Attention::NotNeeded),
+        v1::Attention::NotYet => Some(Attention::NotYet),
+        v1::Attention::IfUnintended => Some(Attention::IfUnintended),
+        v1::Attention::IfItLasts => Some(Attention::IfItLasts),
+        v1::Attention::Needed => Some(Attention::Needed),
     }
 }
 

@@ -66,23 +66,19 @@ pub(crate) fn repair(status: &Status, subject: &SubjectView) -> Option<String> {
 
 /// Words the time that is `left` until a planned repair.
 pub fn due_in(left: Duration) -> String {
-    match left.as_secs() {
-        0 => "now".to_owned(),
-        seconds @ 1..=90 => format!("in {seconds} s"),
-        seconds => format!("in {} min", (seconds + 30) / 60),
-    }
+    if left.is_zero() { "now".to_owned() } else { format!("in {}", crate::wording::wait(left)) }
 }
 
-pub(crate) fn wait_for_result(subject: &str) -> String {
-    format!("Wait for the result. `zeta-bft history {subject}` shows each step.")
+pub(crate) fn follow(subject: &str) -> String {
+    format!("`zeta-bft history {subject}` shows each step and its result.")
 }
 
-/// The operator's next step concerning the subject's runbooks: wait, finish a failed undo, or try again. `None` if none
+/// The operator's next step concerning the subject's runbooks: follow one, finish a failed undo, or try again. `None` if none
 /// applies.
 pub(crate) fn next_step(status: &Status, view: &QuorumView, subject: &SubjectView) -> Option<String> {
     let name = &subject.name;
     if is_under_way(subject) {
-        return Some(wait_for_result(name));
+        return Some(follow(name));
     }
     let undo_failed = |it: &&RunbookStatus| {
         view.holds.iter().any(|hold| hold.reason == format!("the undo of runbook {} failed", it.runbook.name))

@@ -3,11 +3,13 @@
 use crate::document::Lines;
 use crate::limit::{self, SOURCE_LIMIT};
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::tick_log::TickLog;
-use zeta_bft_report::{Label, Report, client};
+use zeta_bft_report::{Listed, Reader, Report, client};
 use zeta_bft_status::problems::{Kind, Problem};
+use zeta_bft_status::response::Label;
 
 pub(crate) struct Findings {
     pub(crate) report: Report,
@@ -25,17 +27,18 @@ impl Findings {
         let overview = overview.ok().flatten().ok_or("the warden does not answer")?;
         let subject = overview.view.subjects.iter().find(|subject| subject.name == name);
         let subject = subject.ok_or("the running warden does not know this subject")?;
-        let report = Report::collect(paths, &overview.view, subject, SOURCE_LIMIT).await;
+        let listed = Listed { view: &overview.view, problems: &overview.problems, subject };
+        let report = Report::collect(Reader::Operator, paths, listed, SOURCE_LIMIT).await;
 
         let (mut own, others): (Vec<_>, Vec<_>) =
             overview.problems.into_iter().partition(|problem| problem.subject.as_deref() == Some(name));
         own.sort_by_key(|problem| workload.is_some() && problem.key.as_deref() != workload);
-        let since_ms = report.since_ms.or_else(|| own.first()?.since_ms);
+        let since_ms = report.response.span.map(|span| span.since_ms).or_else(|| own.first()?.since_ms);
         Ok(Self { report, own, others, since_ms, is_running: subject.pid.is_some() })
     }
 
     pub(crate) fn status(&self) -> Vec<String> {
-        let mut lines = vec![self.report.headline.clone()];
+        let mut lines = vec![self.report.response.summary.clone()];
         lines.extend(self.labelled(&[Label::Since, Label::Error, Label::Exit, Label::Ticks, Label::Stalled]));
 
         for warning in self.own.iter().filter(|problem| problem.kind.is_node_warning()) {
@@ -54,7 +57,7 @@ impl Findings {
     }
 
     fn labelled(&self, labels: &[Label]) -> Vec<String> {
-        let wanted = self.report.lines().into_iter().filter(|(label, _)| labels.contains(label));
+        let wanted = self.report.response.lines(clock::unix_ms()).filter(|(label, _)| labels.contains(label));
         wanted.map(|(label, text)| format!("{}: {text}", label.as_str())).collect()
     }
 }

@@ -1,6 +1,6 @@
 //! What else belongs in a page: a runbook that may help, and other problems with the same cause.
 
-use crate::{Report, findings, is_k3s_finding};
+use crate::{Report, findings};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
@@ -24,8 +24,7 @@ pub(super) fn runbook_hint(
     let runbooks = settings.map(|settings| &settings.runbooks[..]).unwrap_or_default();
 
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == notice.topic.subject.as_ref());
-    let has_k3s_finding =
-        subject.is_some_and(|it| it.kind == KindName::K3s && is_k3s_finding(health::assess(view, it)));
+    let has_k3s_finding = subject.is_some_and(|it| it.kind == KindName::K3s && health::assess(view, it).has_fault());
     if let Some(report) = report.filter(|_| has_k3s_finding) {
         let look = findings::agreed(view, &report.looks, |one, other| one.row == other.row)?;
         let has_new_binary = report.changes.as_ref().is_some_and(|changes| changes.has_new_binary);

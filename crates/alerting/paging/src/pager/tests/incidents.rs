@@ -38,7 +38,8 @@ impl Bench {
     fn page(&mut self, second: u64, cause: &str, why: Why, severity: alerter::Severity, since_ms: u64) {
         let outage = Outage { what: "db is down".into(), since_ms: Some(since_ms), ..Outage::default() };
         let text = PageText { outage: Some(outage), ..PageText::from("db is down") };
-        self.at(second).page(&Page { topic: of_db(cause), why, severity, since_ms, needs_person: false }, text);
+        self.at(second)
+            .page(&Page { topic: of_db(cause), why, severity, since_ms, earlier: None, needs_person: false }, text);
     }
 
     fn deliver(&mut self) -> Vec<Notice> {
@@ -56,7 +57,7 @@ fn people_get_one_resolved_notice_and_each_alert_of_a_tracker_gets_its_own() {
     let mut bench = Bench::new();
     bench.page(1, "still_down", Why::First, alerter::Severity::Critical, 0);
     bench.page(2, "ladder_spent", Why::Request, alerter::Severity::Critical, 0);
-    bench.at(9).resolved(&["still_down", "ladder_spent"].map(of_db), 5000);
+    bench.at(9).resolved(&["still_down", "ladder_spent"].map(of_db), 5000, None);
 
     let notices = bench.deliver();
     let count = |to| notices.iter().filter(|notice| notice.destination == to && notice.ended_ms.is_some()).count();
@@ -92,7 +93,7 @@ pub(crate) fn outage_with_news() -> Vec<Notice> {
     }
     assert!(notices.iter().all(|notice| notice.ended_ms.is_none()));
 
-    bench.at(9).resolved(&[of_db("environment")], 5000);
+    bench.at(9).resolved(&[of_db("environment")], 5000, None);
     notices.extend(bench.deliver());
     notices
 }
@@ -103,7 +104,7 @@ fn the_last_message_about_a_subject_is_the_newest_although_its_destination_was_d
         let mut bench = Bench::new();
         bench.page(1, "ladder_spent", Why::First, alerter::Severity::Critical, 0);
         bench.deliver();
-        bench.at(2).resolved(&[of_db("ladder_spent")], 2000);
+        bench.at(2).resolved(&[of_db("ladder_spent")], 2000, None);
         while let Some(notice) = bench.queue.take_due(at(0)) {
             bench.queue.finish(at(0), 0, &notice, failure.clone());
         }
@@ -121,7 +122,7 @@ fn a_resolved_notice_tells_a_person_of_the_subjects_page_that_stays_open() {
     bench.page(2, "still_stopped", Why::First, alerter::Severity::Warning, 0);
 
     for (cause, expected) in [("still_stopped", Some("db is down")), ("ladder_spent", None)] {
-        bench.at(3).resolved(&[of_db(cause)], 3000);
+        bench.at(3).resolved(&[of_db(cause)], 3000, None);
         let last = bench.deliver().into_iter().rfind(|notice| notice.destination == Ntfy).unwrap();
         assert_eq!(last.still_open.as_deref(), expected);
     }

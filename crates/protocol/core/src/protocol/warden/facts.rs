@@ -89,7 +89,13 @@ pub struct SubjectFacts {
     pub recoveries: u32,
     /// The last fault of this outage, which stays known while the unit restarts. A subject that works can have one too.
     pub fault: Option<Fault>,
+    /// Whether it is `Down` only because it has not been seen to work since its fault, as during a first tick.
+    pub is_fault_past: bool,
     pub next: Next,
+    /// No step starts sooner than this, even after a release.
+    pub cool_down_left: Duration,
+    /// Whether a daily limit of the node or of its vendor is reached, which only `release --all` resets.
+    pub is_at_shared_limit: bool,
     pub plan: Option<Plan>,
     pub setbacks: Vec<Setback>,
     /// How often the operator has resumed or approved its repairs, since the warden started.

@@ -89,7 +89,10 @@ impl<C: StatementCodec> Warden<C> {
         if subject.plan.incidents.repairs.has_run_step {
             return Err(RestartBlocker::Tried);
         }
-        self.budget_allows(subject).map_err(RestartBlocker::Budget)?;
-        subject.has_restart_left(is_renewed).then_some(()).ok_or(RestartBlocker::Ladder)
+        // A release lifts only the budget, so that comes last.
+        if !subject.has_restart_left(is_renewed) {
+            return Err(RestartBlocker::Ladder);
+        }
+        self.budget_allows(subject).map_err(RestartBlocker::Budget)
     }
 }

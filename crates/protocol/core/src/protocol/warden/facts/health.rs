@@ -114,7 +114,7 @@ impl<C: StatementCodec> Warden<C> {
             let is_stop = reading == Some(UnitReading::Operator(Reason::Stopped));
             return Health::Stopped { is_own_stop: is_stop && subject.context().is_own_stop };
         }
-        if self.kernel.has_crashed(subject) || self.is_down(subject) {
+        if self.shows_fault(subject) {
             return Health::Down;
         }
 
@@ -135,6 +135,11 @@ impl<C: StatementCodec> Warden<C> {
         } else {
             Health::Unproven
         }
+    }
+
+    /// Whether systemd or a quorum shows a fault now.
+    pub(super) fn shows_fault(&self, subject: &Subject) -> bool {
+        self.kernel.has_crashed(subject) || self.is_down(subject)
     }
 
     pub(super) fn blindness(&self) -> Option<Blindness> {

@@ -95,8 +95,13 @@ impl<C: StatementCodec> Warden<C> {
             return Some(Obstacle::Environment { reason: Reason::ALL.iter().copied().find(is_agreed), stays_down });
         }
 
-        let gets_no_restart = self.policy.mode == Mode::Observe
-            || matches!(subject.state, State::Healthy | State::Held(_)) && self.is_held_back(subject);
+        let is_unrepaired = match subject.state {
+            State::Healthy | State::Held(_) => true,
+            // The step that is being judged belongs to an earlier incident.
+            State::Settling { .. } => !subject.plan.incidents.repairs.has_run_step,
+            _ => false,
+        };
+        let gets_no_restart = self.policy.mode == Mode::Observe || (is_unrepaired && self.is_held_back(subject));
         let request = |verdict: &Attestation| match (&subject.policy.kind, subject.policy.meaning(verdict)) {
             (SubjectKind::K3s, Meaning::Unexplained) => gets_no_restart.then_some(Reason::WantsHuman),
             (SubjectKind::K3s, _) if verdict.repairable_fault().is_none() => Some(verdict.reason),

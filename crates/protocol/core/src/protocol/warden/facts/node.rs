@@ -5,6 +5,8 @@ use super::{Blindness, Facts, Health, JournalFault, Restarts, SubjectFacts, Vote
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, Part};
 use crate::protocol::forecast::Forecast;
+use crate::protocol::kernel::Cost;
+use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::types::{PersonaId, SubjectName, VendorId};
 use std::collections::BTreeMap;
@@ -52,8 +54,14 @@ impl<C: StatementCodec> Warden<C> {
             outage: self.published_outage(subject).map(|outage| self.backdated(outage, forecast)),
             recoveries: observed.recoveries,
             fault: fault.filter(|_| !matches!(observed.health, Health::Stopped { .. })),
+            is_fault_past: observed.health == Health::Down && !self.shows_fault(subject),
             plan: self.later_repair(subject, &next, forecast.restart),
             next,
+            cool_down_left: self.kernel.cool_down_left(subject),
+            is_at_shared_limit: matches!(
+                self.kernel.can_pay(subject, Cost::RUNBOOK),
+                Err(BudgetSpent::Node { .. } | BudgetSpent::Vendor { .. })
+            ),
             setbacks: observed.setbacks.clone(),
             orders: observed.orders,
             restarts: self.restarts(subject),

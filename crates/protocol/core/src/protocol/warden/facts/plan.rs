@@ -35,6 +35,7 @@ pub enum RestartBlocker {
     Tried,
     /// The ladder's next step is no plain restart.
     Ladder,
+    /// Nothing else is in the way, so a release allows the restart.
     Budget(BudgetSpent),
     ObserveMode,
     Hold,

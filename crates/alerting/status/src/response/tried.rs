@@ -1,21 +1,16 @@
 //! Summarises the repairs that have run for a subject's current fault.
 
+use crate::receipts;
+use crate::runbooks::record::{Kind, RunbookRecord};
+use crate::site::Site;
 use std::ops::Range;
 use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::wire::Known;
-use zeta_bft_net::v1::HistoryEntry;
-use zeta_bft_status::receipts;
-use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
-use zeta_bft_status::site::Site;
+use zeta_bft_core::wire::v1::HistoryEntry;
 
 /// A list such as `restart (3 times), runbook clear-lock`. `receipts` are the subject's recent ones, oldest first, and
 /// `incident_ms` is when its incident began and ended. A step that is still `running` has no receipt yet.
-pub(super) fn summary(
-    receipts: &[HistoryEntry],
-    incident_ms: Range<u64>,
-    running: Option<&str>,
-    site: &Site,
-) -> String {
+pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Option<&str>, site: &Site) -> String {
     let steps: Vec<_> = receipts.iter().filter(|entry| step_name(entry, site).is_some()).cloned().collect();
     let of_fault = receipts::of_incident(&steps, incident_ms).iter();
 

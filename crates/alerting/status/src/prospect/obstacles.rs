@@ -1,9 +1,8 @@
 //! Puts into words why a subject gets no repair. The agents' verdicts have no room for that, or for other units' names.
 
-use super::{RECOVER_DATASTORE, Response, Scene};
-use crate::health::{Assessment, Health};
-use crate::{advice, wording};
-use zeta_bft_core::protocol::evidence::{DownCause, LastExit, Reason};
+use super::{Course, Explanation, RECOVER_DATASTORE, Scene, ladder};
+use crate::{response, wording};
+use zeta_bft_core::protocol::evidence::{DownCause, LastExit};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::types::Timestamp;
@@ -11,8 +10,7 @@ use zeta_bft_core::protocol::warden::facts::{Obstacle, Restraint};
 
 const NO_STEP: &str = "no repair step applies to this fault";
 
-/// Corrects `shown`, which is what the view alone suggests.
-pub(super) fn describe(shown: Response, scene: Scene<'_>, obstacle: &Obstacle) -> Response {
+pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Course {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let check_yourself =
@@ -20,20 +18,17 @@ pub(super) fn describe(shown: Response, scene: Scene<'_>, obstacle: &Obstacle) -
 
     match obstacle {
         Obstacle::Environment { stays_down: true, .. } => {
-            shown.with_repair(NO_STEP).adding_step("When the cause is fixed, start it.")
+            Course::repair(NO_STEP).after_cause("When the cause is fixed, start it.".to_owned())
         }
         // The advice for a blocked persona says whether a restart helps.
-        Obstacle::Environment { .. } if scene.subject.kind == KindName::Persona => Response { repair: None, ..shown },
-        Obstacle::Environment { .. } | Obstacle::NoStep(_) => shown.with_repair(NO_STEP),
-        Obstacle::ObserveMode { .. } => shown.with_repair("none, because this node is in observe mode"),
-        Obstacle::FleetHold => shown.with_repair("none, because the fleet is on hold"),
-        Obstacle::Hold | Obstacle::Journal | Obstacle::Freeze => shown,
+        Obstacle::Environment { .. } if scene.subject.kind == KindName::Persona => Course::default(),
+        Obstacle::Environment { .. } | Obstacle::NoStep(_) => Course::repair(NO_STEP),
+        Obstacle::ObserveMode { .. } => Course::repair("none, because this node is in observe mode"),
+        Obstacle::FleetHold => Course::repair("none, because the fleet is on hold"),
+        Obstacle::Hold | Obstacle::Journal | Obstacle::LeftDown { cause: None, .. } => ladder::state(scene),
+        Obstacle::Freeze => ladder::state(scene).after_cause("Check the host's load, clock and network.".to_owned()),
         // The agents may still judge the unit by its earlier definition.
-        Obstacle::UnitNotFound => {
-            let found = Assessment { health: Health::Unknown, reason: Some(Reason::NotFound), ..scene.found };
-            Response { next_step: advice::next_step(scene.view, scene.subject, found, scene.site), ..shown }
-        }
-        Obstacle::LeftDown { cause: None, .. } => shown,
+        Obstacle::UnitNotFound => ladder::state(scene).only(response::for_missing_unit(scene.subject, scene.site)),
 
         Obstacle::Restrained { restraint, exit } => restrained(scene, restraint, *exit),
         Obstacle::LeftDown { cause: Some(cause), is_job, is_forgotten } => {
@@ -59,33 +54,30 @@ pub(super) fn describe(shown: Response, scene: Scene<'_>, obstacle: &Obstacle) -
         }
 
         Obstacle::StoppedByStep(ActionKind::CopyAside) => {
-            shown.with_repair("it was stopped for a copy of its datastore").with_step(RECOVER_DATASTORE)
+            Course::repair("it was stopped for a copy of its datastore").only(RECOVER_DATASTORE)
         }
-        Obstacle::StoppedByStep(_) => shown.with_repair("it was stopped by a repair step"),
-        Obstacle::NoExecutor(error) => shown.with_repair(format!("cannot start the authorised repair: {error}")),
-        Obstacle::Aborted => shown
-            .with_repair("several repairs were aborted")
-            .with_step(format!("See why in `zeta-bft history {name}`, and repair it yourself.")),
-        Obstacle::Unheard => shown
-            .with_repair("none, because it answers the warden, although not the agents")
-            .with_step("See `zeta-bft quorum`, or restart it yourself."),
-        Obstacle::ConnectionRefused => shown
-            .with_repair("none, because the warden refused its connection")
-            .with_step("Search the warden's log for \"connection rejected\"."),
-        Obstacle::CpuTimeUnknown => {
-            shown.with_repair("none, because its CPU time cannot be read").with_step(check_yourself)
-        }
-        Obstacle::KeptFromAnswering(kept) => shown
-            .with_repair(format!("none, because it missed many challenges while unable to run; it now {}", kept.text()))
-            .with_step("Check the host's load."),
+        Obstacle::StoppedByStep(_) => Course::repair("it was stopped by a repair step"),
+        Obstacle::NoExecutor(error) => Course::repair(format!("cannot start the authorised repair: {error}")),
+        Obstacle::Aborted => Course::repair("several repairs were aborted")
+            .only(format!("See why in `zeta-bft history {name}`, and repair it yourself.")),
+        Obstacle::Unheard => Course::repair("none, because it answers the warden, although not the agents")
+            .only("See `zeta-bft quorum`, or restart it yourself."),
+        Obstacle::ConnectionRefused => Course::repair("none, because the warden refused its connection")
+            .only("Search the warden's log for \"connection rejected\"."),
+        Obstacle::CpuTimeUnknown => Course::repair("none, because its CPU time cannot be read").only(check_yourself),
+        Obstacle::KeptFromAnswering(kept) => Course::repair(format!(
+            "none, because it missed many challenges while unable to run; it now {}",
+            kept.text()
+        ))
+        .only("Check the host's load."),
     }
 }
 
-fn explained(explanation: String, next_step: String) -> Response {
-    Response { explanation: Some(explanation), next_step: Some(next_step), ..Response::default() }
+fn explained(text: String, next_step: String) -> Course {
+    Course { explanation: Some(Explanation { text, has_exit: false }), ..Course::default() }.only(next_step)
 }
 
-fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -> Response {
+fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -> Course {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let fault = match exit {
@@ -94,34 +86,38 @@ fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -
         Some(_) => "is down".to_owned(),
         None => "fails its health checks".to_owned(),
     };
+    let has_exit = matches!(exit, Some(LastExit::Code(1..) | LastExit::Signal(_)));
+    let after_fault = |text, next_step: String| {
+        Course { explanation: Some(Explanation { text, has_exit }), ..Course::default() }.only(next_step)
+    };
     let fix_and_start = format!("Fix the cause (see `journalctl -u {unit}`), then run `systemctl start {unit}`.");
 
     match restraint {
-        Restraint::NeedsStopped(other) => explained(
+        Restraint::NeedsStopped(other) => after_fault(
             format!("it {fault}, and a restart would also start {other}, which was shut down"),
             format!("When the work is done, run `systemctl start {other}`. The repair then follows."),
         ),
-        Restraint::NeedsHeld(other) => explained(
+        Restraint::NeedsHeld(other) => after_fault(
             format!("it {fault}, and a restart would also start {other}, which is down and held"),
             format!("When the work is done, start {other} and release its hold. The repair then follows."),
         ),
-        Restraint::WouldStop(other) => explained(
+        Restraint::WouldStop(other) => after_fault(
             format!("it {fault}, and is not restarted because that would stop {other} (Conflicts=)"),
             format!("Decide which of the two should run. To switch, run `systemctl start {unit}`."),
         ),
-        Restraint::PreventsRestart => explained(
+        Restraint::PreventsRestart => after_fault(
             format!("it {fault}, and is not restarted because of its RestartPreventExitStatus="),
             fix_and_start,
         ),
-        Restraint::AnnouncedStop => explained(
+        Restraint::AnnouncedStop => after_fault(
             format!("it reported STOPPING=1 and then {fault}. Its unit was not stopped, and it is not restarted"),
             fix_and_start,
         ),
         Restraint::Job => {
-            explained(format!("its scheduled job {fault}, and is not run again before its next turn"), fix_and_start)
+            after_fault(format!("its scheduled job {fault}, and is not run again before its next turn"), fix_and_start)
         }
         Restraint::Unavailable => explained(
-            "its probe gets an error, but it is alive, so it is not restarted".to_owned(),
+            "it answers its probe with an error, so it is not restarted".to_owned(),
             format!(
                 "Fix what the answer names (see `journalctl -u {unit}`). If a restart does help with this answer, \
                      write a `ladder` for {name}."
@@ -132,7 +128,7 @@ fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -
     }
 }
 
-fn waiting(scene: Scene<'_>, why: &str, until: Timestamp) -> Response {
+fn waiting(scene: Scene<'_>, why: &str, until: Timestamp) -> Course {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let minutes = until.saturating_since(scene.now).as_secs().div_ceil(60);
@@ -146,7 +142,7 @@ fn waiting(scene: Scene<'_>, why: &str, until: Timestamp) -> Response {
 }
 
 /// Explains a unit that is down without a crash, although the operator did not ask for that.
-fn left_down(scene: Scene<'_>, cause: &DownCause, is_job: bool, is_forgotten: bool) -> Response {
+fn left_down(scene: Scene<'_>, cause: &DownCause, is_job: bool, is_forgotten: bool) -> Course {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let start = format!("To start it, run `systemctl start {unit}`.");

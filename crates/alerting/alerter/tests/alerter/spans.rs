@@ -1,0 +1,85 @@
+//! A subject that comes and goes gets one page, which covers the whole span.
+
+use super::*;
+
+const UNAVAILABLE: Next = Next::NoRepair(Obstacle::Restrained { restraint: core::Restraint::Unavailable, exit: None });
+
+impl Bench {
+    /// Its probe has begun to fail, and no quorum reports a fault yet.
+    fn is_unproven(&mut self, name: &str) -> &mut Self {
+        let Now { boot: since, unix_ms: since_ms } = at(self.second);
+        self.with(name, |subject| {
+            subject.outage = Some(Outage { since, since_ms, is_inherited: false });
+            subject.health = Health::Unproven;
+        })
+    }
+
+    fn earlier(&self) -> Option<Spells> {
+        self.open.last().unwrap().0.earlier
+    }
+}
+
+fn seconds(since: u64, down: u64) -> Option<Spells> {
+    Some(Spells { since_ms: since * 1000, down_ms: down * 1000 })
+}
+
+#[test]
+fn a_service_that_fails_for_45_s_of_every_minute_gets_one_page_with_its_cause() {
+    let mut bench = Bench::new();
+    for _ in 0..30 {
+        bench.is_unproven("db").run(20).fails("db", "BROKEN probe_failed", UNAVAILABLE).run(25);
+        bench.recovers("db").run(15);
+    }
+
+    let (page, second) = &bench.open[0];
+    assert_eq!(bench.sent, [format!("{second} still_down")]);
+    assert!(page.needs_person);
+    assert_eq!(page.earlier, seconds(0, second / 60 * 45));
+}
+
+#[test]
+fn a_service_whose_fault_no_quorum_ever_confirms_is_still_paged() {
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, Next::Step).run(25).recovers("db").run(5);
+    for _ in 0..40 {
+        bench.is_unproven("db").run(25).recovers("db").run(5);
+    }
+
+    assert_eq!(bench.sent.len(), 1, "{:?}", bench.sent);
+}
+
+#[test]
+fn the_span_begins_with_the_first_of_the_same_faults() {
+    for (first_fault, works_for, expected) in [(EXIT_1, 60, seconds(0, 5)), (EXIT_2, 60, None), (EXIT_1, 600, None)] {
+        let mut bench = Bench::new();
+        bench.fails("db", first_fault, Next::Step).run(5).recovers("db").run(works_for);
+        bench.fails("db", EXIT_1, GIVEN_UP).run(1);
+
+        assert_eq!(bench.earlier(), expected, "{first_fault} after {works_for} s");
+    }
+}
+
+#[test]
+fn the_resolved_notice_adds_up_the_spells_across_a_restart_and_the_next_outage_has_none() {
+    let mut bench = Bench::new();
+    bench.fails("db", EXIT_1, GIVEN_UP).run(100).recovers("db").run(5);
+    bench.fails("db", EXIT_1, GIVEN_UP).run(50).restart_warden().run(50).recovers("db").run(300);
+    assert_eq!(bench.resolved_spells, seconds(0, 200));
+
+    bench.fails("db", EXIT_1, GIVEN_UP).run(30);
+    assert_eq!(bench.earlier(), None);
+    bench.recovers("db").run(300);
+    assert_eq!((bench.open.len(), bench.resolved_spells), (0, None));
+}
+
+#[test]
+fn earlier_spells_do_not_page_a_persona_whose_first_tick_after_a_repair_is_running() {
+    for (tick_takes, expected) in [(100, 0), (300, 1)] {
+        let mut bench = Bench::new();
+        bench.fails("otto", "BROKEN tick_failed", Next::Step).run(240).recovers("otto").run(20);
+        bench.fails("otto", "BROKEN tick_failed", Next::Step).run(30);
+        bench.with("otto", |otto| otto.is_fault_past = true).run(tick_takes);
+
+        assert_eq!(bench.sent.len(), expected, "{:?}", bench.sent);
+    }
+}

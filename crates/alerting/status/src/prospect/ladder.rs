@@ -1,0 +1,106 @@
+//! Puts into words where a subject's ladder stands, and when its next step starts.
+
+use super::{Course, Scene};
+use crate::health::Health;
+use crate::runbooks::progress;
+use crate::{advice, missing_votes, wording};
+use std::time::Duration;
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::statement::{Outcome, StateName};
+use zeta_bft_core::protocol::view::HeldBy;
+use zeta_bft_core::protocol::warden::facts::{Outlook, SubjectFacts};
+use zeta_bft_core::wire::Known;
+
+/// A release is worth advising only if it brings the next attempt forward by this much.
+const MIN_GAIN: Duration = Duration::from_secs(30);
+
+/// What the view says of the repair, with no instruction.
+pub(super) fn state(Scene { view, subject, found, site, .. }: Scene<'_>) -> Course {
+    let lacks_votes = subject.state == StateName::Suspect && subject.margin < 0;
+    if lacks_votes && missing_votes::absent_agents(view, subject).is_some() {
+        return Course::repair("none until more agents can vote");
+    }
+
+    let action = site.steps.configured(&subject.name, subject.rung);
+    let of_ladder = wording::repair(subject, view.threshold as usize, view.mode == Mode::Observe, action);
+    let has_repair = !wording::is_idle(subject) && found.health != Health::Stopped;
+    let repair = progress::repair(&site.runbooks, subject).or(of_ladder.filter(|_| has_repair));
+    Course { repair, ..Course::default() }
+}
+
+/// Without the core's facts, no time is known and no command is promised to start a repair.
+pub(super) fn of_view(scene: Scene<'_>) -> Course {
+    match scene.subject.state {
+        Known(StateName::AwaitingApproval) => approval(scene),
+        _ => state(scene),
+    }
+}
+
+pub(super) fn step(scene: Scene<'_>, cool_down_left: Duration) -> Course {
+    let Scene { subject, found, site, .. } = scene;
+    let name = &subject.name;
+    let is_in_episode = |episode: &String| *episode == subject.episode;
+    if subject.last_action.as_ref().is_some_and(|last| is_in_episode(&last.episode) && last.outcome == Outcome::Aborted)
+        && scene.needs_repair()
+    {
+        let restart = advice::systemctl("restart", name, site);
+        return state(scene).only(format!(
+            "The last repair was aborted; `zeta-bft history {name}` says why. To repair it yourself, {restart}."
+        ));
+    }
+
+    let may_wait = scene.needs_repair() && !scene.is_overdue();
+    let for_result = subject.deadline_ms.map(|ms| {
+        let limit = wording::wait(Duration::from_millis(ms));
+        format!("Wait up to {limit} for the result.")
+    });
+
+    match subject.state {
+        Known(StateName::Certified) if scene.view.mode == Mode::Act => {
+            let due = progress::due_in(cool_down_left);
+            let repair = if scene.has_failed_repair() {
+                format!("the last repair did not fix it; the next starts {due}")
+            } else {
+                format!("a repair starts {due}")
+            };
+            let wait = format!("Wait {} for the repair.", wording::wait(cool_down_left));
+            Course::repair(repair).after_cause((may_wait && !cool_down_left.is_zero()).then_some(wait))
+        }
+        _ if wording::fault_under_repair(subject, found).is_some() => {
+            state(scene).only(for_result.unwrap_or_else(|| progress::follow(name)))
+        }
+        Known(StateName::Acting | StateName::Settling) => state(scene).after_cause(for_result.filter(|_| may_wait)),
+        _ => state(scene),
+    }
+}
+
+pub(super) fn approval(scene: Scene<'_>) -> Course {
+    let approve = format!("To allow the repair, run `zeta-bft approve {}`.", scene.subject.episode);
+    state(scene).after_cause(approve)
+}
+
+pub(super) fn pause(scene: Scene<'_>, facts: &SubjectFacts, by: HeldBy, outlook: Outlook) -> Course {
+    let name = &facts.name;
+    let why = if by == HeldBy::Budget { "the budget is spent" } else { "no repair step is left" };
+    let release = advice::release_of_limit(name.as_str(), facts.is_at_shared_limit);
+    let when_fixed = scene.needs_repair().then(|| format!("When it is fixed, run {release}."));
+
+    match outlook {
+        Outlook::SystemdRestarts(_) => Course::repair(format!("repairs paused: {why}. systemd keeps restarting it")),
+        Outlook::NoBudget(limit) => {
+            Course::repair(format!("repairs paused: {why}. No restart is retried: {limit}")).after_cause(when_fixed)
+        }
+        Outlook::NeedsOperator => Course::repair(format!("repairs paused: {why}")).after_cause(when_fixed),
+        Outlook::Retry(_) if scene.subject.state != StateName::Held && scene.found.health != Health::Ok => {
+            Course::repair("restarts have not helped so far; another is being tried")
+        }
+        Outlook::Retry(at) | Outlook::Refill(at) => {
+            let left = at.saturating_since(scene.now);
+            let is_sooner = scene.needs_repair() && facts.cool_down_left + MIN_GAIN <= left;
+
+            let due = progress::due_in(left);
+            Course::repair(format!("repairs paused: {why}. If {name} stays down, it is tried again {due}"))
+                .after_cause(is_sooner.then(|| format!("To try again sooner, run {release}.")))
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! What the wrapper, the agents, systemd and the journal say about a subject. The warden reads none of it, so it cannot
+//! influence a vote. All text is masked, and safe to show.
+
+use zeta_bft_core::protocol::evidence::LastExit;
+use zeta_bft_core::wire::v1::HistoryEntry;
+use zeta_bft_published::wrapper_notes::Notes;
+
+/// A source that was not asked, or did not answer, is left at its default.
+#[derive(Clone, Debug, Default)]
+pub struct Details {
+    pub ticks: Option<Ticks>,
+    pub notes: Notes,
+    /// The advice for a tick's error that logging in again does not fix.
+    pub login_advice: Option<&'static str>,
+    /// The advice for the damaged settings in `notes`.
+    pub settings_advice: Option<String>,
+    /// How the unit ended, according to its service manager.
+    pub last_exit: Option<LastExit>,
+    /// The unit's run, if it is down. Otherwise its last run that failed.
+    pub failed_run: Option<Run>,
+    /// The run of a service whose probe fails.
+    pub probed_run: Option<Run>,
+    pub is_frozen: bool,
+    /// When the unit stopped being active, in Unix milliseconds.
+    pub down_since_ms: Option<u64>,
+    pub finding: Option<Finding>,
+    /// Whether a quorum finds that every probe of k3s passes. It counts as crash-looping for some minutes more.
+    pub is_k3s_well: bool,
+    /// Whether a quorum reports a damaged datastore. It still does after k3s was stopped for that.
+    pub is_datastore_damaged: bool,
+    pub change: Option<Change>,
+    /// The subject's recent receipts, oldest first.
+    pub receipts: Option<Vec<HistoryEntry>>,
+}
+
+/// A persona's ticks. Ages are in milliseconds.
+#[derive(Clone, Debug, Default)]
+pub struct Ticks {
+    pub last_good_age_ms: Option<u64>,
+    pub running_age_ms: Option<u64>,
+    /// `None` until a tick has finished.
+    pub has_last_failed: Option<bool>,
+    /// The last tick, if it failed.
+    pub failure: Option<Run>,
+    /// When the ticks began to fail, in Unix milliseconds.
+    pub failing_since_ms: Option<u64>,
+}
+
+/// A tick, or a run of a unit.
+#[derive(Clone, Debug, Default)]
+pub struct Run {
+    pub exit_code: Option<i32>,
+    pub signal: Option<i32>,
+    /// When its process failed, in Unix milliseconds.
+    pub ended_ms: Option<u64>,
+    pub error_line: Option<String>,
+    /// Such as `8080 is held by node (pid 7, shop.service)`.
+    pub port_holder: Option<String>,
+    /// The end of its log, if the reader may see that.
+    pub last_lines: Vec<String>,
+}
+
+/// What a quorum of agents finds when it checks k3s or probes a service.
+#[derive(Clone, Debug, Default)]
+pub struct Finding {
+    /// What the agents observe, as a sentence without its full stop.
+    pub cause: String,
+    pub advice: Option<String>,
+    /// The log line or the answer on which it rests.
+    pub seen: Option<String>,
+    /// Whether a check has run and failed, even if its failures do not count yet.
+    pub is_fault: bool,
+    /// False if no rule of k3s matches.
+    pub has_rule: bool,
+}
+
+/// What has changed in k3s since it was last stable, if undoing that could help.
+#[derive(Clone, Debug)]
+pub struct Change {
+    pub what: String,
+    pub way_back: String,
+}

@@ -1,0 +1,111 @@
+//! Chooses the evidence that belongs to a subject's present fault.
+
+use super::Case;
+use super::details::{Change, Finding, Run, Ticks};
+use crate::health::Health;
+use crate::problems::Kind;
+use zeta_bft_core::protocol::evidence::{LastExit, Reason};
+use zeta_bft_core::protocol::policy::KindName;
+use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_untrusted as untrusted;
+
+/// How long a crash explains a unit that runs again, but is not seen to work.
+const CRASH_LIFE_MS: u64 = 60_000;
+const SIGKILL: i32 = 9;
+const NO_LINE: &str = "no new error in the journal; the service may have a log file of its own";
+
+#[derive(Clone, Debug, Default)]
+pub struct Evidence {
+    /// The text is untrusted, and has passed through [`zeta_bft_untrusted::line`].
+    pub error_line: Option<String>,
+    /// For a page: what the journal adds to a failing probe, or that it has no error.
+    pub log: Option<String>,
+    /// Of the last failed tick, or of the crashed process.
+    pub exit_code: Option<i32>,
+    pub signal: Option<i32>,
+    pub port_holder: Option<String>,
+    /// The end of the failed run's log. No page or brief has it.
+    pub last_lines: Vec<String>,
+    pub ticks: Option<Ticks>,
+    pub notes: Notes,
+    pub change: Option<Change>,
+}
+
+impl Evidence {
+    pub(super) fn of(case: Case<'_>) -> Self {
+        let details = case.details;
+        let failed_tick = details.ticks.as_ref().and_then(|ticks| ticks.failure.clone());
+        let run = case.failed_run().or(failed_tick).unwrap_or_default();
+
+        let (exit_code, signal) = match details.last_exit {
+            Some(LastExit::Code(code)) => (run.exit_code.or(Some(code)), run.signal),
+            Some(LastExit::Signal(signal)) => (run.exit_code, Some(signal)),
+            _ => (run.exit_code, run.signal),
+        };
+
+        // A service's next start is probed too, and that probe says nothing about the run that failed. For k3s, the
+        // agents know best which of its log lines apply.
+        let seen = case.finding().and_then(|finding| finding.seen.clone());
+        let is_k3s = case.facts.subject.kind == KindName::K3s;
+        let own_line = if is_k3s { seen.or(run.error_line) } else { run.error_line.or(seen) };
+        let error_line = case.underlying.and_then(|problem| problem.error.clone()).or(own_line);
+
+        let is_silent_exit = details.failed_run.as_ref().is_some_and(|run| run.error_line.is_none())
+            && exit_code.is_some_and(|code| code != 0)
+            && case.facts.subject.kind == KindName::Unit
+            && case.facts.page.is_some();
+        let log = match details.probed_run.as_ref().filter(|_| case.facts.page.is_some()) {
+            Some(run) => Some(run.error_line.as_deref().map_or(NO_LINE.to_owned(), untrusted::quoted)),
+            None => is_silent_exit.then(|| NO_LINE.to_owned()),
+        };
+
+        Self {
+            error_line,
+            log,
+            exit_code,
+            signal,
+            port_holder: run.port_holder,
+            last_lines: details.probed_run.clone().map_or(run.last_lines, |probed| probed.last_lines),
+            ticks: details.ticks.clone(),
+            notes: details.notes.clone(),
+            change: details.change.clone(),
+        }
+    }
+
+    pub fn has_last_tick_failed(&self) -> bool {
+        self.ticks.as_ref().is_some_and(|ticks| ticks.has_last_failed == Some(true))
+    }
+}
+
+impl<'a> Case<'a> {
+    /// The agents' finding, if it is about the subject's present fault. In a crash loop, the subject's own error line is
+    /// more useful, unless k3s's probes explain the loop.
+    pub(super) fn finding(self) -> Option<&'a Finding> {
+        let finding = self.details.finding.as_ref()?;
+        let is_looping = self.found.reason == Some(Reason::AutoRestart);
+        let applies = if self.facts.subject.kind == KindName::Unit {
+            finding.is_fault && !is_looping
+        } else {
+            self.found.has_fault() && !(is_looping && self.details.is_k3s_well)
+        };
+        (applies || self.details.is_datastore_damaged).then_some(finding)
+    }
+
+    /// The unit's failed run, unless it belongs to an earlier fault.
+    fn failed_run(self) -> Option<Run> {
+        let subject = self.facts.subject;
+        let run = self.details.failed_run.clone().filter(|_| self.details.last_exit != Some(LastExit::Dependency))?;
+        let is_down_unseen = subject.pid.is_none() && self.listed(Kind::NoQuorum).is_some();
+        if self.found.has_exited(subject) || is_down_unseen || self.found.reason == Some(Reason::AutoRestart) {
+            return Some(run);
+        }
+
+        // The subject runs again. A kill may have been a repair.
+        let is_recent = self.facts.now_ms.saturating_sub(run.ended_ms?) <= CRASH_LIFE_MS;
+        match subject.kind.known() {
+            _ if !is_recent || run.signal == Some(SIGKILL) => None,
+            Some(KindName::K3s) => Some(Run { port_holder: run.port_holder, ..Run::default() }),
+            _ => (self.found.health == Health::Unknown).then_some(run),
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Renders a response as labelled lines, for `explain`, briefs and the fields of a page.
+
+use super::{Evidence, Response};
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::closed_set;
+use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_settings::duration::span;
+
+closed_set!(
+    /// The heading of a line. The lines come in this order.
+    Label {
+        Changed = "Changed",
+        WayBack = "Way back",
+        Since = "Since",
+        Error = "Error",
+        Log = "Log",
+        Exit = "Exit",
+        Port = "Port",
+        Ticks = "Ticks",
+        Cli = "CLI",
+        Settings = "Settings",
+        Stalled = "Stalled",
+        Idle = "Idle",
+        Check = "Check",
+        Hint = "Hint",
+        Tried = "Tried",
+        Action = "Action",
+        NextStep = "Next step",
+    }
+);
+
+impl Response {
+    /// Every line that the response has.
+    pub fn lines(&self, now_ms: u64) -> impl Iterator<Item = (Label, String)> {
+        Label::ALL.iter().filter_map(move |&label| Some((label, self.line(label, now_ms)?)))
+    }
+
+    pub fn line(&self, label: Label, now_ms: u64) -> Option<String> {
+        let evidence = &self.evidence;
+        let Notes { cli, settings, stall, idle, quiet_interval, failed_check, same_answers, .. } = &evidence.notes;
+
+        match label {
+            Label::Changed => evidence.change.as_ref().map(|change| change.what.clone()),
+            Label::WayBack => evidence.change.as_ref().map(|change| change.way_back.clone()),
+            Label::Since => self.span.map(|span| span.text(now_ms)),
+            Label::Error => evidence.error_line.as_ref().map(|line| format!("\"{line}\"")),
+            Label::Log => evidence.log.clone(),
+            Label::Exit => evidence.exit_code.map(|code| format!("status {code}")).or_else(|| evidence.kill()),
+            Label::Port => evidence.port_holder.clone(),
+            Label::Ticks => evidence.ticks(),
+            Label::Cli => cli.as_ref().map(ToString::to_string),
+            Label::Settings => settings.first().map(ToString::to_string),
+            Label::Stalled => stall.map(|stall| stall.to_string()),
+            Label::Idle => idle.map(|idle| idle.to_string()).or(quiet_interval.map(|interval| {
+                format!("while nothing changes, the model runs every {} (`quiet_interval`)", span(interval))
+            })),
+            Label::Check => failed_check.clone(),
+            Label::Hint => same_answers.map(|count| {
+                format!(
+                    "its last {count} ticks gave the same answer and called no tool. To detect a stall, set `progress`"
+                )
+            }),
+            Label::Tried => self.tried.clone(),
+            Label::Action => self.attention.map(|attention| attention.text().to_owned()),
+            Label::NextStep => self.next_step.text(),
+        }
+    }
+}
+
+impl Evidence {
+    pub(crate) fn kill(&self) -> Option<String> {
+        self.signal.map(|signal| format!("killed by signal {signal}"))
+    }
+
+    /// Describes the last tick and the running one.
+    pub fn ticks(&self) -> Option<String> {
+        let ticks = self.ticks.as_ref()?;
+        let age = |ms| span(Duration::from_millis(ms));
+        let failed = self.has_last_tick_failed().then(|| "the last one failed".to_owned());
+        let running = ticks.running_age_ms.map(|ms| format!("one has been running for {}", age(ms)));
+
+        let good = match ticks.last_good_age_ms {
+            Some(ms) => format!("last success {} ago", age(ms)),
+            None if failed.is_none() && running.is_none() => return None,
+            None => "no success since the wrapper started".to_owned(),
+        };
+        Some([failed, Some(good), running].into_iter().flatten().collect::<Vec<_>>().join("; "))
+    }
+}

@@ -1,0 +1,169 @@
+//! Advises on the cause of a subject's fault. Advice names only the affected units, so following it starts no other unit.
+
+use super::{Case, Situation};
+use crate::advice::{log, systemctl};
+use crate::health::{FirstTick, Health};
+use crate::problems::Kind;
+use crate::rollout;
+use crate::site::{Site, unmask_command};
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::policy::{KindName, Mode};
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::wire::v1::SubjectView;
+use zeta_bft_published::wrapper_notes::Obstacle;
+use zeta_bft_settings::platform::platform;
+
+/// `None` if the subject needs no attention.
+pub(super) fn of(case: Case<'_>) -> Option<String> {
+    let Case { facts: Situation { view, subject, site, .. }, found, details, .. } = case;
+    let name = &subject.name;
+    let log = log(name, site);
+    let systemctl = |verb| systemctl(verb, name, site);
+    let has_k3s_advice = subject.kind == KindName::K3s && case.finding().is_some_and(|it| it.advice.is_some());
+
+    Some(match (found.health, found.reason) {
+        (Health::Ok, _) if found.calls_human() && case.listing.is_some() && case.finding().is_none() => {
+            format!("Run `zeta-bft explain {name}` to see what the agents have found.")
+        }
+        (Health::Ok, _) => return None,
+        _ if found.first_tick == Some(FirstTick::Running) => return None,
+        (_, Some(Reason::TickNotStarted)) if found.first_tick.is_some() || found.awaits_cli() => {
+            format!("Install the CLI, or correct `program` or `command` in {}.", platform().persona(name))
+        }
+        _ if found.first_tick.is_some() => match details.login_advice {
+            Some(advice) => advice.to_owned(),
+            None => format!("Run the CLI{} and fix what it reports, or see {log}.", as_user(name, site)),
+        },
+
+        (_, Some(Reason::NotFound)) => for_missing_unit(subject, site),
+        (_, Some(Reason::Disabled)) => match site.unit(name) {
+            Some(unit) => {
+                format!("To guard it, {}.", platform().enable(unit, &format!("systemctl enable --now {unit}")))
+            }
+            None => "To guard it, enable its unit and start it.".to_owned(),
+        },
+        (_, Some(Reason::Masked)) => match site.unit(name) {
+            Some(unit) => {
+                let persona = (subject.kind == KindName::Persona).then_some(name.as_str());
+                let command = format!("{} && systemctl start {unit}", unmask_command(unit));
+                format!("To guard it, {}.", platform().unmask(unit, persona, &command))
+            }
+            None => "To guard it, unmask its unit and start it.".to_owned(),
+        },
+        (_, Some(Reason::FrozenUnit)) => format!("To resume it, {}.", systemctl("thaw")),
+        (_, Some(Reason::Dependency)) => "Find the failed unit with `systemctl --failed`.".to_owned(),
+        (Health::Stopped, _) => format!("zeta-bft leaves it stopped. To start it, {}.", systemctl("start")),
+
+        (Health::Blocked, Some(reason)) if subject.kind == KindName::Persona => for_blocked_persona(case, reason),
+        (Health::Blocked, _) if has_k3s_advice => return None,
+        (Health::Blocked, _) => format!("See {log}."),
+        (Health::Unknown, Some(Reason::ProbeFailed)) if subject.kind == KindName::Unit && !case.is_unattended() => {
+            format!("See {log}. To prevent a restart, run `zeta-bft hold {name} --reason TEXT`.")
+        }
+        (Health::Unknown, _) => format!("If this lasts, see {log}."),
+        (Health::Failing, _) if view.mode == Mode::Observe => {
+            format!("Observe mode repairs nothing. See {log}, then {}.", systemctl("restart"))
+        }
+        (Health::Failing, _) if subject.state == StateName::Operator => {
+            format!("Find the cause in {log}, then {}.", systemctl("start"))
+        }
+        (Health::Failing, _) if has_k3s_advice => return None,
+        (Health::Failing, _) => format!("Find the cause in {log}."),
+    })
+}
+
+fn as_user(persona: &str, site: &Site) -> String {
+    site.user(persona).map(|user| format!(" as user {user}")).unwrap_or_default()
+}
+
+pub(crate) fn for_missing_unit(subject: &SubjectView, site: &Site) -> String {
+    let name = &subject.name;
+    let unit = site.unit(name).unwrap_or("the unit");
+
+    match subject.kind.known() {
+        Some(KindName::Persona) if platform().is_nixos() => format!(
+            "{} To replace the unit's earlier program now, run `systemctl restart {unit}`. If that does not help, {}.",
+            rollout::next_step(),
+            platform().adopt()
+        ),
+        Some(KindName::Persona) => format!(
+            "`zeta-bft adopt` shows what {unit} runs and how to switch it to the wrapper. If it is the wrong unit, \
+             correct `unit` in node.toml."
+        ),
+        Some(KindName::Unit) if site.on_systemd && !platform().is_nixos() => format!(
+            "If you have removed {unit}, run `zeta-bft guard --remove {name}`. Otherwise install it, or correct `unit` in \
+             node.toml. User units (`systemctl --user`) are not supported."
+        ),
+        _ => format!(
+            "Install {unit}, or correct `unit` in {}. User units (`systemctl --user`) are not supported.",
+            platform().configuration()
+        ),
+    }
+}
+
+/// The wrapper's notes and the error line are more exact than the agents' `reason`.
+fn for_blocked_persona(case: Case<'_>, reason: Reason) -> String {
+    let Case { facts: Situation { subject, site, .. }, details, .. } = case;
+    if reason == Reason::Setup {
+        let obstacle = details.notes.obstacle.map(|obstacle| for_obstacle(obstacle, &subject.name, site));
+        // The warden reads the notes a moment after the agents have reported the tick.
+        let listed = || case.listed(Kind::SettingsDamaged)?.next_step.clone();
+        if let Some(step) = obstacle.or_else(|| details.settings_advice.clone()).or_else(listed) {
+            return step;
+        }
+    }
+
+    let step = details.login_advice.map_or_else(|| unblock(reason, &subject.name, site), str::to_owned);
+    if details.notes.names_changes && matches!(reason, Reason::Auth | Reason::NetworkDown | Reason::Setup) {
+        return format!("First check the changes that the error names. If they are harmless: {step}");
+    }
+    step
+}
+
+/// It has no path, because the persona could choose that.
+fn for_obstacle(obstacle: Obstacle, persona: &str, site: &Site) -> String {
+    let as_user = as_user(persona, site);
+    let fix = match obstacle {
+        Obstacle::StaleLock => format!("Check that no process is using that lock, then remove it{as_user}."),
+        Obstacle::Interpreter => "Reinstall that interpreter. A restart or a rollback does not restore it.".to_owned(),
+        Obstacle::WorkingDir => {
+            format!("Bring that directory back{as_user}, or correct `working_dir` in {}.", platform().persona(persona))
+        }
+        Obstacle::RequestTooLarge => {
+            "Shorten the CLI's instruction files, such as CLAUDE.md, AGENTS.md or GEMINI.md, or the prompt.".to_owned()
+        }
+    };
+
+    format!("{fix} Ticks are retried; to get one right after the fix, {}.", systemctl("restart", persona, site))
+}
+
+/// The wrapper reads the environment only when it starts, so a fix that changes a variable needs a restart.
+fn unblock(reason: Reason, persona: &str, site: &Site) -> String {
+    const NO_RESTART: &str = "A restart will not help.";
+    let as_user = as_user(persona, site);
+    let restart = systemctl("restart", persona, site);
+    let for_variable = format!("If you change an environment variable, {restart}.");
+    let place = if site.on_systemd { format!(" (by default in /etc/zeta-bft/env/{persona})") } else { String::new() };
+
+    match reason {
+        Reason::Auth => format!("Log in to the CLI{as_user}. Or replace its API key{place}, then {restart}."),
+        Reason::Quota => format!("Wait for the quota to reset, or raise the limit with the vendor. {NO_RESTART}"),
+        Reason::VendorDown | Reason::VendorSilent => {
+            format!("Check the vendor's status page; ticks are retried. {NO_RESTART}")
+        }
+        Reason::TickFailed => format!(
+            "Run that call{as_user} in a login shell, and fix what it reports. Check any file that the error names. If \
+             the persona no longer needs its tools, {restart}."
+        ),
+        Reason::NetworkDown => format!("Check this node's DNS, proxy and routes. {for_variable}"),
+        Reason::DiskFull => format!("Free disk space or inodes (`df -h`, `df -i`). {NO_RESTART}"),
+        Reason::OutOfMemory => {
+            format!("Free memory, or raise the unit's MemoryMax or the CLI's heap limit. {for_variable}")
+        }
+        _ => format!(
+            "Run the CLI{as_user} and fix what it reports. If you change {}, {}. {for_variable}",
+            platform().configuration(),
+            platform().apply()
+        ),
+    }
+}

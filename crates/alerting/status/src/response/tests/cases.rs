@@ -1,0 +1,330 @@
+//! The faults of the gallery.
+
+use super::example::{Example, START_MS};
+use crate::problems::{Kind, Problem, Severity};
+use crate::response::details::{Change, Details, Finding, Run, Ticks};
+use std::time::Duration;
+use zeta_bft_alerter::Spells;
+use zeta_bft_core::fixture::now;
+use zeta_bft_core::protocol::evidence::FaultClass::{Broken, Crash, Environment, Hang, Operator, Unknown};
+use zeta_bft_core::protocol::evidence::{DownCause, LastExit, Reason};
+use zeta_bft_core::protocol::forecast::Objection;
+use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::roster::fixture::persona;
+use zeta_bft_core::protocol::statement::StateName::{
+    Acting, AwaitingApproval, Certified, Frozen, Healthy, Held, Settling, Suspect, Unconfirmed,
+};
+use zeta_bft_core::protocol::statement::{ActionKind, Outcome, StateName};
+use zeta_bft_core::protocol::types::{Rung, Timestamp};
+use zeta_bft_core::protocol::view::{HeldBy, HoldStatus};
+use zeta_bft_core::protocol::warden::facts::{
+    Health, Next, Obstacle, Outlook, Plan, RestartBlocker, Restarts, Restraint, Setback, SetbackKind, Undo, Vote,
+};
+use zeta_bft_published::settings_note::{Damage, Exposure, SettingsNote, SettingsStage};
+
+const LADDER: [&str; 4] = ["restart", "reset-failed", "reset-failed", "reset-failed"];
+
+pub(super) fn all() -> impl Iterator<Item = (&'static str, Example)> {
+    [of_ladder(), without_repair(), of_probes(), of_personas(), of_k3s(), of_runbooks(), of_committee()]
+        .into_iter()
+        .flatten()
+}
+
+fn in_minutes(minutes: u64) -> Timestamp {
+    now() + Duration::from_mins(minutes)
+}
+
+fn paused(by: HeldBy, outlook: Outlook) -> Next {
+    Next::Paused { by, outlook }
+}
+
+fn restrained(restraint: Restraint, exit: Option<LastExit>) -> Next {
+    Next::NoRepair(Obstacle::Restrained { restraint, exit })
+}
+
+fn setback(kind: SetbackKind) -> impl FnOnce(&mut Example) {
+    |it| it.facts.setbacks.push(Setback { serial: 1, at: now(), kind })
+}
+
+fn exit(line: &str) -> Option<Run> {
+    Some(Run { exit_code: Some(1), error_line: Some(line.to_owned()), ..Run::default() })
+}
+
+fn finding(cause: &str, advice: Option<&str>, seen: &str) -> Option<Finding> {
+    let advice = advice.map(str::to_owned);
+    Some(Finding { cause: cause.into(), advice, seen: Some(seen.into()), is_fault: true, has_rule: true })
+}
+
+fn crashed() -> Example {
+    let failed_run = exit("fatal: cannot connect to db:5432");
+    Example::failing("shop", Crash, Reason::Exited).with_details(Details { failed_run, ..Details::default() })
+}
+
+fn hung() -> Example {
+    Example::failing("otto", Hang, Reason::PingSilent)
+}
+
+fn unanswered(seen: &str) -> Example {
+    let finding = finding("The probe fails", None, seen);
+    let details = Details { finding, probed_run: Some(Run::default()), ..Details::default() };
+    Example::failing("shop", Broken, Reason::ProbeFailed).with_details(details)
+}
+
+fn failed_ticks(line: &str) -> Details {
+    let ticks =
+        Ticks { last_good_age_ms: Some(180_000), has_last_failed: Some(true), failure: exit(line), ..Ticks::default() };
+    Details { ticks: Some(ticks), ..Details::default() }
+}
+
+fn blocked(reason: Reason, line: &str) -> Example {
+    let next = Next::NoRepair(Obstacle::Environment { reason: Some(reason), stays_down: false });
+    Example::failing("otto", Environment, reason).next(Healthy, next).with_details(failed_ticks(line))
+}
+
+pub(super) fn logged_out() -> Example {
+    blocked(Reason::Auth, "Not logged in · Please run /login")
+}
+
+fn lost_services(plan: Plan) -> Example {
+    let finding = finding("Services do not work", Some("Check the node's iptables rules."), "10.43.0.1:443: timed out");
+    Example::failing("k3s", Unknown, Reason::WantsHuman)
+        .next(Healthy, Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)))
+        .with_details(Details { finding, ..Details::default() })
+        .with(|it| it.facts.plan = Some(plan))
+}
+
+fn of_ladder() -> Vec<(&'static str, Example)> {
+    let cool_down = |it: &mut Example| it.facts.cool_down_left = Duration::from_secs(220);
+    let deadline = |it: &mut Example| it.status.deadline = Some(now() + Duration::from_secs(30));
+    let retry = paused(HeldBy::Ladder, Outlook::Retry(in_minutes(2)));
+    let node_limit = paused(HeldBy::Budget, Outlook::NoBudget(BudgetSpent::Node { spent: 10, per_day: 10 }));
+    let looping = Restarts { count: 21, latest: Some(now()), is_crash_loop: true };
+
+    vec![
+        ("The first repair waits for a cool-down", crashed().next(Certified, Next::Step).with(cool_down)),
+        (
+            "Repairs have failed, and another follows",
+            crashed().next(Certified, Next::Step).after(&LADDER[..2]).with(cool_down),
+        ),
+        ("A step is running", crashed().next(Acting, Next::Step).with(deadline)),
+        ("A step is being judged", hung().next(Settling, Next::Step).after(&["restart"]).with(deadline)),
+        ("The ladder is spent, and retries follow", crashed().next(Held, retry).after(&LADDER)),
+        (
+            "The service has died after each of five repairs",
+            crashed()
+                .next(Held, paused(HeldBy::Budget, Outlook::Refill(in_minutes(50))))
+                .after(&["restart"; 5])
+                .with(|it| it.earlier = Some(Spells { since_ms: START_MS - 480_000, down_ms: 150_000 })),
+        ),
+        (
+            "The node's daily limit is reached",
+            crashed().next(Held, node_limit).after(&["restart"]).with(|it| it.facts.is_at_shared_limit = true),
+        ),
+        (
+            "systemd goes on restarting it",
+            crashed().next(Held, paused(HeldBy::Ladder, Outlook::SystemdRestarts(now()))).after(&LADDER),
+        ),
+        (
+            "A crash loop",
+            Example::failing("shop", Crash, Reason::AutoRestart)
+                .with_details(crashed().details)
+                .with(|it| it.facts.restarts = Some(looping)),
+        ),
+        ("A step needs approval", crashed().next(AwaitingApproval, Next::Approval(Rung(0)))),
+        (
+            "The ladder has a page step",
+            crashed().next(Certified, Next::Step).after(&["restart"]).with(setback(SetbackKind::PageStep)),
+        ),
+        (
+            "A step has stopped it",
+            Example::failing("shop", Operator, Reason::Stopped)
+                .next(StateName::Operator, Next::NoRepair(Obstacle::StoppedByStep(ActionKind::Stop)))
+                .after(&["restart", "stop"])
+                .with(|it| it.facts.health = Health::Stopped { is_own_stop: true }),
+        ),
+        (
+            "No quorum confirms a repair",
+            Example::working("shop").next(Unconfirmed, Next::Unconfirmed).after(&["restart"]),
+        ),
+    ]
+}
+
+fn without_repair() -> Vec<(&'static str, Example)> {
+    let none = Next::NoRepair;
+    let exit = Some(LastExit::Code(1));
+    let left_down = Obstacle::LeftDown {
+        cause: Some(DownCause::FailureOf("db.service".into())),
+        is_job: false,
+        is_forgotten: false,
+    };
+    let step_hangs = Obstacle::StepHangs { step: ActionKind::Restart, class: Crash, is_stopping: false };
+    let start_executor = "To allow repairs again, run `systemctl start zeta-bft-hand.socket`.";
+    let executor = Problem::new(Kind::ExecutorDown, Severity::Error, "the executor is stopped", start_executor);
+
+    vec![
+        (
+            "Observe mode",
+            crashed()
+                .next(Certified, none(Obstacle::ObserveMode { is_confirmed: true }))
+                .with(|it| it.policy.mode = Mode::Observe),
+        ),
+        ("The fleet is on hold", crashed().next(Healthy, none(Obstacle::FleetHold))),
+        (
+            "The executor is stopped",
+            crashed()
+                .next(Certified, none(Obstacle::NoExecutor("connection refused".into())))
+                .with(|it| it.others.push(executor)),
+        ),
+        ("Repairs were aborted", crashed().next(Suspect, none(Obstacle::Aborted))),
+        (
+            "A restart would start a stopped unit",
+            crashed().next(Healthy, restrained(Restraint::NeedsStopped("db.service".into()), exit)),
+        ),
+        ("The unit forbids a restart", crashed().next(Healthy, restrained(Restraint::PreventsRestart, exit))),
+        ("A timer's job has failed", crashed().next(Healthy, restrained(Restraint::Job, exit))),
+        (
+            "A unit that it requires has failed",
+            Example::failing("shop", Operator, Reason::Dependency).next(StateName::Operator, none(left_down)),
+        ),
+        (
+            "The unit does not exist",
+            Example::failing("shop", Operator, Reason::NotFound)
+                .next(StateName::Operator, none(Obstacle::UnitNotFound)),
+        ),
+        ("A step's job hangs", Example::failing("shop", Unknown, Reason::JobPending).next(Acting, none(step_hangs))),
+        ("The host is in doubt", hung().next(Frozen, none(Obstacle::Freeze))),
+    ]
+}
+
+fn of_probes() -> Vec<(&'static str, Example)> {
+    let unavailable = || unanswered("status 503").next(Healthy, restrained(Restraint::Unavailable, None));
+    let slow_start = restrained(Restraint::SlowStart { until: in_minutes(5) }, None);
+
+    vec![
+        ("The probe gets 503", unavailable()),
+        (
+            "The probe gets 503 for 45 s of every minute",
+            unavailable().with(|it| it.earlier = Some(Spells { since_ms: START_MS - 540_000, down_ms: 405_000 })),
+        ),
+        ("The probe has not passed since the start", unanswered("Connection refused").next(Healthy, slow_start)),
+        ("The host is too busy", unanswered("timed out").next(Frozen, Next::NoRepair(Obstacle::Starved))),
+    ]
+}
+
+fn of_personas() -> Vec<(&'static str, Example)> {
+    let halt = SettingsNote {
+        files: ".claude/settings.json".into(),
+        damage: Damage::Syntax,
+        stage: SettingsStage::MayLoosen,
+        exposure: Some(Exposure::Halted),
+    };
+    let halted = blocked(Reason::Setup, &halt.to_string()).with(|it| {
+        let problem = crate::problems::wrappers::of_settings(&persona("otto"), &halt, None);
+        it.details.settings_advice = problem.next_step;
+        it.details.notes.settings.push(halt);
+    });
+    let failing = Example::failing("otto", Broken, Reason::TickFailed).with_details(failed_ticks("Cannot find module"));
+
+    vec![
+        ("A persona is logged out", logged_out()),
+        ("A persona's quota is used up", blocked(Reason::Quota, "You have hit your usage limit")),
+        ("A vendor's API fails", blocked(Reason::VendorDown, "API Error: 529 Overloaded")),
+        ("A persona is halted for its settings", halted),
+        (
+            "A persona's ticks fail after every step",
+            failing.next(Held, paused(HeldBy::Ladder, Outlook::NeedsOperator)).after(&["restart"]),
+        ),
+    ]
+}
+
+fn of_k3s() -> Vec<(&'static str, Example)> {
+    let blocked = |blocker| lost_services(Plan::Blocked(blocker));
+    let budget = BudgetSpent::Subject { capacity: 2, refill: Duration::from_hours(1) };
+
+    let edit = Details {
+        finding: finding("config.yaml does not parse", Some("Correct it."), "yaml: line 3: did not find expected ']'"),
+        change: Some(Change { what: "config.yaml, 2 min ago".into(), way_back: "Undo that edit.".into() }),
+        ..Details::default()
+    };
+    let bad_edit = Example::failing("k3s", Environment, Reason::Setup)
+        .next(Healthy, Next::NoRepair(Obstacle::Environment { reason: Some(Reason::Setup), stays_down: false }))
+        .with_details(edit)
+        .with(|it| it.facts.plan = Some(Plan::Runbook { name: "roll-back-config".into(), at: in_minutes(9) }));
+
+    let damage = finding("The datastore is damaged", Some("Restore a snapshot."), "database disk image is malformed");
+    let copied = Example::failing("k3s", Operator, Reason::Stopped)
+        .next(StateName::Operator, Next::NoRepair(Obstacle::StoppedByStep(ActionKind::CopyAside)))
+        .with_details(Details { finding: damage, is_datastore_damaged: true, ..Details::default() })
+        .after(&["copy-aside"])
+        .with(setback(SetbackKind::Copied { outcome: Outcome::Ok, detail: "server/db.aside-1".into() }))
+        .with(|it| it.facts.health = Health::Stopped { is_own_stop: true });
+
+    let slot = || Next::Slot { blocker: Some("node-2 has the slot".into()) };
+    vec![
+        ("A trial restart is planned", lost_services(Plan::Restart { at: in_minutes(4), is_known_fix: false })),
+        ("Only the budget prevents the trial restart", blocked(RestartBlocker::Budget(budget))),
+        ("The fault is back soon after its restart", blocked(RestartBlocker::Ladder)),
+        ("The agents object to the trial restart", blocked(RestartBlocker::Agents(Objection::Edited))),
+        ("A runbook is planned", bad_edit),
+        ("The datastore was copied", copied),
+        (
+            "The restart waits for a fleet slot",
+            Example::failing("k3s", Broken, Reason::ProbeFailed).next(Certified, slot()),
+        ),
+        (
+            "A renewal waits for a fleet slot",
+            Example::failing("k3s", Broken, Reason::CertificateEnds).next(Certified, slot()),
+        ),
+    ]
+}
+
+fn of_runbooks() -> Vec<(&'static str, Example)> {
+    let spent = || crashed().next(Held, paused(HeldBy::Ladder, Outlook::Retry(in_minutes(2)))).after(&LADDER);
+    let failed = |undo| SetbackKind::RunbookFailed { name: "clear-lock".into(), why: "shop still fails".into(), undo };
+    let held = crashed().next(Held, Next::NoRepair(Obstacle::Hold)).after(&LADDER).with(|it| {
+        let hold = HoldStatus { subject: Some(it.facts.name.clone()), uid: 0, reason: String::new(), until: None };
+        it.view.holds.push(hold);
+        it.status.held_by = Some(HeldBy::Operator);
+        it.facts.is_held = true;
+    });
+    let offer = Next::RunbookApproval { names: vec!["clear-lock".into()], because: None };
+
+    vec![
+        ("A runbook is being chosen", crashed().next(Held, Next::Runbook).after(&LADDER)),
+        ("A runbook needs approval", crashed().next(Held, offer).after(&LADDER)),
+        ("A runbook did not help", spent().with(setback(failed(Undo::Done)))),
+        ("A runbook's undo failed", held.with(setback(failed(Undo::Failed("\"exit status 2\"".into()))))),
+    ]
+}
+
+fn of_committee() -> Vec<(&'static str, Example)> {
+    let votes = |lacks_voters| Next::Votes { delay: Duration::ZERO, lacks_voters };
+    let without_agents = |it: &mut Example| {
+        it.view.personas[0].live = false;
+        it.view.personas[2].live = false;
+        it.view.vendors_live = 1;
+        it.status.margin = -1;
+    };
+    let disputed = |it: &mut Example| it.status.verdicts[0].1 = Example::working("otto").status.verdicts.remove(0).1;
+    let silent = |it: &mut Example| {
+        it.view.personas[1].live = false;
+        it.view.personas[1].heartbeat_at = Some(now() - Duration::from_mins(1));
+        it.facts.vote = Some(Vote::Missing);
+    };
+    let quarantined = |it: &mut Example| {
+        it.view.personas[1].quarantined = true;
+        it.facts.vote = Some(Vote::Quarantined);
+    };
+    let none = Next::NoRepair;
+
+    vec![
+        ("Too few agents can vote", crashed().next(Suspect, votes(true)).with(without_agents)),
+        ("The agents disagree", hung().next(Suspect, votes(false)).with(disputed)),
+        ("It answers only the warden", hung().next(Suspect, none(Obstacle::Unheard))),
+        ("The warden has refused its connection", hung().next(Suspect, none(Obstacle::ConnectionRefused))),
+        ("Its CPU time cannot be read", hung().next(Suspect, none(Obstacle::CpuTimeUnknown))),
+        ("An agent does not vote", Example::working("otto/agent").with(silent)),
+        ("An agent has signed conflicting statements", Example::working("otto/agent").with(quarantined)),
+    ]
+}

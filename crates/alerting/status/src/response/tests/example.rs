@@ -1,0 +1,178 @@
+//! Takes one constructed fault through the alerter, the warden's list, the wire and the delivery of its page.
+
+use crate::overview::Overview;
+use crate::page_text::PageText;
+use crate::problems::Problem;
+use crate::prospect::Prospect;
+use crate::response::details::Details;
+use crate::response::{Paged, Situation, respond};
+use crate::site::Site;
+use crate::tracker::Tracker;
+use crate::{Background, without_status};
+use std::time::Duration;
+use zeta_bft_alerter::{self as alerter, Alerter, NodeFacts, Notice, Now, Page, Spells};
+use zeta_bft_core::fixture::{all_well, healthy, now, policy, said};
+use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
+use zeta_bft_core::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
+use zeta_bft_core::protocol::roster::fixture::{persona, roster, subject};
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::view::{SubjectStatus, WardenView};
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::{Facts, Fault, Health, Next, Outage, SubjectFacts};
+use zeta_bft_core::wire::v1::{ActionView, HistoryEntry};
+use zeta_bft_host::dates::rfc3339_s;
+
+/// When each fault begins, in Unix milliseconds.
+pub(super) const START_MS: u64 = 1_800_000_000_000;
+
+pub(super) struct Example {
+    pub(super) policy: Policy,
+    /// The committee, without the subject.
+    pub(super) view: WardenView,
+    pub(super) status: SubjectStatus,
+    pub(super) facts: SubjectFacts,
+    pub(super) others: Vec<Problem>,
+    pub(super) earlier: Option<Spells>,
+    pub(super) details: Details,
+}
+
+impl Example {
+    /// `name` is `shop`, `k3s`, `otto` or `otto/agent`. Its process runs.
+    pub(super) fn working(name: &str) -> Self {
+        let mut policy = policy();
+        let template = policy.subjects[&subject("otto")].clone();
+        let unit = |kind, unit: &str| SubjectPolicy { kind, unit: unit.to_owned(), ..template.clone() };
+        policy.subjects.insert(subject("shop"), unit(SubjectKind::Unit, "shop.service"));
+        policy.subjects.insert(subject("k3s"), unit(SubjectKind::K3s, "k3s.service"));
+        for owner in ["lior", "otto", "vera"] {
+            let agent = unit(SubjectKind::Agent(persona(owner)), &format!("zeta-bft-agent@{owner}.service"));
+            policy.subjects.insert(subject(&format!("{owner}/agent")), agent);
+        }
+
+        let facts = SubjectFacts {
+            name: subject(name),
+            kind: policy.subjects[&subject(name)].kind.clone(),
+            health: Health::Works,
+            is_held: false,
+            outage: None,
+            recoveries: 0,
+            fault: None,
+            is_fault_past: false,
+            next: Next::Nothing,
+            cool_down_left: Duration::ZERO,
+            is_at_shared_limit: false,
+            plan: None,
+            setbacks: Vec::new(),
+            orders: 0,
+            restarts: None,
+            runs: Default::default(),
+            start_grace: None,
+            needs_runbook: false,
+            vote: None,
+        };
+        let view = WardenView { subjects: Vec::new(), ..all_well() };
+        let details = Details { receipts: Some(Vec::new()), ..Details::default() };
+        Self { policy, view, status: healthy(name), facts, others: Vec::new(), earlier: None, details }
+    }
+
+    /// Every agent reports this fault. After a crash, the subject has no process.
+    pub(super) fn failing(name: &str, class: FaultClass, reason: Reason) -> Self {
+        let mut example = Self::working(name);
+        let verdict = match class {
+            FaultClass::Operator | FaultClass::Unknown => Verdict::Unknown,
+            _ => Verdict::Down,
+        };
+        for (_, reported) in &mut example.status.verdicts {
+            *reported = Attestation { reason, ..said(name, verdict, Some(class)) };
+        }
+
+        example.status.class = Some(class);
+        example.status.pid.take_if(|_| matches!(class, FaultClass::Crash | FaultClass::Operator));
+        example.facts.health = Health::Down;
+        example.facts.fault = Fault::parse(&format!("{class} {reason}"));
+        example.facts.outage = Some(Outage { since: now(), since_ms: START_MS, is_inherited: false });
+        example
+    }
+
+    pub(super) fn next(mut self, state: StateName, next: Next) -> Self {
+        self.status.state = state;
+        self.status.held_by = if let Next::Paused { by, .. } = next { Some(by) } else { None };
+        self.facts.next = next;
+        self
+    }
+
+    /// These steps have run since the fault began.
+    pub(super) fn after(mut self, steps: &[&str]) -> Self {
+        let receipt = |action: &&str| HistoryEntry {
+            at: rfc3339_s(START_MS / 1000),
+            action: (*action).to_owned(),
+            outcome: Some("ok".into()),
+            ..HistoryEntry::default()
+        };
+        self.details.receipts = Some(steps.iter().map(receipt).collect());
+        self
+    }
+
+    pub(super) fn with_details(self, details: Details) -> Self {
+        Self { details: Details { receipts: self.details.receipts, ..details }, ..self }
+    }
+
+    pub(super) fn with(mut self, change: impl FnOnce(&mut Self)) -> Self {
+        change(&mut self);
+        self
+    }
+
+    pub(super) fn page(&self) -> (PageCause, PageText) {
+        let facts = Facts { subjects: vec![self.facts.clone()], ..Facts::default() };
+        let (page, now_ms) = first_page(&facts);
+        let page = Page { earlier: self.earlier, ..page };
+        let cause = page.topic.known_cause().expect("the alerter has paged with it");
+
+        let site = Site::of(Some(&self.policy), true);
+        let overview = self.overview(&facts, &site, now_ms);
+        let queued = PageText::of_page(&page, &overview, &facts, now_ms);
+
+        let overview = Overview::decode(overview.encode());
+        let Overview { view, problems, .. } = &overview;
+        let subject = &view.subjects[0];
+        let listed = overview.of_subject(&subject.name).and_then(|problem| problem.prospect.clone());
+        let prospect = &listed.unwrap_or_else(|| Prospect::of_view(view, subject, &site));
+
+        let span = Some(crate::span::Span { since_ms: page.since_ms, earlier: page.earlier });
+        let page = Some(Paged { cause, outage: queued.outage.as_ref() });
+        let situation = Situation { view, subject, prospect, problems, site: &site, span, page, now_ms };
+        let response = respond(situation, Some(&self.details));
+        (cause, PageText::of_response(queued, &response, now_ms))
+    }
+
+    fn overview(&self, facts: &Facts, site: &Site, now_ms: u64) -> Overview {
+        let tracker = Tracker::new(site.clone(), Timestamp::ZERO);
+        tracker.set_surveyed(self.others.clone());
+        tracker.set_facts(facts.clone());
+
+        let view = WardenView { subjects: vec![self.status.clone()], ..self.view.clone() };
+        let at =
+            Background { roster: &roster(), policy: &self.policy, isolation: true, disk_trouble: false, now: now() };
+        let last = self.details.receipts.iter().flatten().last().map(|last| ActionView {
+            at: last.at.clone(),
+            outcome: "ok".into(),
+            ..ActionView::default()
+        });
+        tracker.overview(without_status(&view, at, |_| last.clone()), &view, at, now_ms)
+    }
+}
+
+/// The first page about these facts, and its Unix time in milliseconds.
+fn first_page(facts: &Facts) -> (Page, u64) {
+    let at = |second: u64| Now { boot: now() + Duration::from_secs(second), unix_ms: START_MS + second * 1000 };
+    let settings = alerter::Settings { fleet_wait: Duration::from_mins(5), ..alerter::Settings::default() };
+    let mut alerter = Alerter::new(settings, at(0));
+
+    let page_at =
+        |second| match alerter.step(at(second), alerter::Facts { warden: facts, node: &NodeFacts::default() }).pop()? {
+            Notice::Page(page) => Some((page, at(second).unix_ms)),
+            _ => None,
+        };
+    (0..3600).find_map(page_at).unwrap_or_else(|| panic!("no page about {facts:?}"))
+}

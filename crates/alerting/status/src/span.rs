@@ -1,0 +1,53 @@
+//! Since when a problem has lasted, and for how much of that time its subject was down.
+
+use crate::wording;
+use std::time::Duration;
+use zeta_bft_alerter::Spells;
+use zeta_bft_settings::duration::span;
+
+/// A shorter outage is not given a length, because the page reports it as it begins.
+const MIN_SHOWN: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Span {
+    /// When the present bad spell began, in Unix milliseconds.
+    pub since_ms: u64,
+    /// The bad spells before it, if the subject comes and goes.
+    pub earlier: Option<Spells>,
+}
+
+impl Span {
+    pub const fn unbroken(since_ms: u64) -> Self {
+        Self { since_ms, earlier: None }
+    }
+
+    /// When the first bad spell began, in Unix milliseconds.
+    pub fn start_ms(self) -> u64 {
+        self.earlier.map_or(self.since_ms, |earlier| earlier.since_ms)
+    }
+
+    pub(crate) fn length(self, now_ms: u64) -> Duration {
+        Duration::from_millis(now_ms.saturating_sub(self.start_ms()))
+    }
+
+    /// `None` if the subject was down for the whole span.
+    fn downtime(self, now_ms: u64) -> Option<Duration> {
+        Some(Duration::from_millis(self.earlier?.down_ms.saturating_add(now_ms.saturating_sub(self.since_ms))))
+    }
+
+    /// The words that follow a subject's state in a headline, such as ` for 3 min`.
+    pub(crate) fn in_headline(self, now_ms: u64) -> String {
+        let length = self.length(now_ms);
+        match self.downtime(now_ms) {
+            Some(down) => format!(", and was down for {} of the last {}", span(down), span(length)),
+            None if length < MIN_SHOWN => String::new(),
+            None => format!(" for {}", span(length)),
+        }
+    }
+
+    /// The field `Since`, such as `2026-12-25T21:58:04Z (14 min ago), down for 10 min of that time`.
+    pub fn text(self, now_ms: u64) -> String {
+        let down = self.downtime(now_ms).map(|down| format!(", down for {} of that time", span(down)));
+        wording::since(self.start_ms(), now_ms) + &down.unwrap_or_default()
+    }
+}

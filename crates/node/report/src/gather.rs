@@ -1,0 +1,128 @@
+//! Asks the sources that could say something about a subject's state, and changes none of their answers.
+
+use crate::crash::Crash;
+use crate::{Listed, Reader, findings, sources};
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::{LastExit, Reason};
+use zeta_bft_core::protocol::policy::{KindName, Policy};
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_core::wire::Known;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_k3s::advice::changes::Changes;
+use zeta_bft_net::v1::LookView;
+use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_status::health::{self, Health};
+use zeta_bft_status::problems::{Kind, wrappers};
+use zeta_bft_status::response::details::{Change, Details, Run};
+use zeta_bft_status::site::Site;
+
+pub(crate) struct Gathered {
+    pub(crate) site: Site,
+    pub(crate) details: Details,
+    pub(crate) changes: Option<Changes>,
+    pub(crate) looks: Vec<LookView>,
+    pub(crate) node_facts: Vec<String>,
+}
+
+pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, limit: Duration) -> Gathered {
+    let Listed { view, subject, .. } = listed;
+    let found = health::assess(view, subject);
+    let settings = zeta_bft_config::load(paths).ok();
+    let policy = settings.as_ref().map(|settings| &*settings.policy);
+    let is_paged = reader.since_ms().is_some();
+
+    let has_exited = found.has_exited(subject);
+    let last_exit = async {
+        match found.reason {
+            _ if !has_exited => None,
+            // The unit's own properties do not show that another unit took it down.
+            Some(Reason::Dependency) => Some(LastExit::Dependency),
+            _ => sources::last_exit(paths, policy?, subject, limit).await,
+        }
+    };
+
+    // A unit in a crash loop runs between its crashes.
+    let is_looping = found.reason == Some(Reason::AutoRestart);
+    let may_be_looping = is_paged && (subject.kind == KindName::K3s || found.health == Health::Unknown);
+    let has_failed_run = has_exited || is_looping || may_be_looping;
+    let crash = async { sources::crash(reader, settings.as_ref().filter(|_| has_failed_run)?, subject, limit).await };
+
+    // The warden may not know of a freeze, because it does not reread the unit's state in observe mode or during a hold.
+    let is_frozen = async {
+        let Some(policy) = policy.filter(|_| found.health == Health::Failing) else { return false };
+        sources::is_frozen(paths, policy, subject, limit).await
+    };
+
+    let is_under_repair = matches!(subject.state, Known(StateName::Acting | StateName::Reconciling));
+    let has_steps = found.has_fault() || is_paged || is_under_repair;
+    let receipts = async { if has_steps { sources::receipts(paths, subject, limit).await } else { None } };
+
+    // The unit may have gone down while no warden ran.
+    let down_since = async {
+        let policy = policy.filter(|_| reader == Reader::Operator && found.health != Health::Ok)?;
+        sources::down_since(paths, policy, subject, limit).await
+    };
+
+    let (receipts, ticks, observations, last_exit, crash, is_frozen, down_since_ms) = tokio::join!(
+        receipts,
+        sources::ticks(reader, paths, subject, limit),
+        sources::observations(paths, subject, limit),
+        last_exit,
+        crash,
+        is_frozen,
+        down_since
+    );
+
+    let looks: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
+    let finding = findings::finding(view, &looks);
+    let changes = findings::changes(view, &observations).filter(|_| findings::may_go_back(view, found, &looks));
+    let node_facts = observations.iter().take(1).flat_map(|seen| &seen.facts);
+
+    let fails_probe = subject.kind == KindName::Unit && finding.as_ref().is_some_and(|finding| finding.is_fault);
+    let probed_run = match settings.as_ref().filter(|_| fails_probe && !has_exited && !is_looping) {
+        Some(settings) => sources::running(reader, settings, subject, limit).await,
+        None => None,
+    };
+
+    let site = Site::read(paths, policy);
+    let persona =
+        PersonaId::new(&subject.name).ok().filter(|_| subject.kind == KindName::Persona && subject.pid.is_some());
+    let notes = persona.as_ref().and_then(|persona| Notes::read(paths, persona)).unwrap_or_default();
+    let tick_error = ticks.as_ref().and_then(|ticks| ticks.failure.as_ref()?.error_line.as_deref());
+
+    let details = Details {
+        login_advice: tick_error.and_then(zeta_bft_harness::login_remedy),
+        settings_advice: persona.and_then(|id| settings_advice(&id, &notes, policy.filter(|_| site.on_systemd))),
+        ticks,
+        notes,
+        last_exit,
+        failed_run: crash.map(run),
+        probed_run: probed_run.map(run),
+        is_frozen,
+        down_since_ms,
+        finding,
+        is_k3s_well: findings::is_k3s_well(view, &looks),
+        is_datastore_damaged: findings::is_datastore_damaged(view, &looks),
+        change: changes.clone().map(|Changes { what, way_back, .. }| Change { what, way_back }),
+        receipts,
+    };
+    Gathered {
+        site,
+        details,
+        changes,
+        node_facts: node_facts.map(|fact| zeta_bft_untrusted::line(fact)).collect(),
+        looks,
+    }
+}
+
+fn run(Crash { exit_code, signal, at_ms, error_line, port_holder, last_lines }: Crash) -> Run {
+    Run { exit_code, signal, ended_ms: at_ms, error_line, port_holder, last_lines }
+}
+
+/// `policy` is `None` under `up`, where a persona has no user of its own.
+fn settings_advice(persona: &PersonaId, notes: &Notes, policy: Option<&Policy>) -> Option<String> {
+    let uid = policy.and_then(|policy| policy.subject(&SubjectName::wrapper(persona))?.uid);
+    let problem = wrappers::of_settings(persona, notes.settings.first()?, uid);
+    problem.next_step.filter(|_| problem.kind == Kind::SettingsDamaged)
+}

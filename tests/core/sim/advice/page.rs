@@ -1,0 +1,108 @@
+//! Writes a page as the warden does, and reads it as an operator does.
+
+use std::time::Duration;
+use zeta_bft_alerter::{Page, Severity, Topic, Why};
+use zeta_bft_core::protocol::policy::Policy;
+use zeta_bft_core::protocol::record::OperatorOrder;
+use zeta_bft_core::protocol::roster::Roster;
+use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
+use zeta_bft_core::protocol::view::WardenView;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::Facts;
+use zeta_bft_status::page_text::PageText;
+use zeta_bft_status::site::Site;
+use zeta_bft_status::tracker::Tracker;
+use zeta_bft_status::{Background, without_status};
+
+/// The words after which a page gives the time until a repair.
+const BEFORE_TIME: [&str; 3] = ["starts in ", "tried again in ", "is due in "];
+
+pub struct Node<'a> {
+    pub roster: &'a Roster,
+    pub policy: &'a Policy,
+    pub unix_ms: u64,
+}
+
+impl Node<'_> {
+    /// The page about a subject's outage. `None` if it has none.
+    pub fn page(&self, view: &WardenView, facts: Facts, subject: &SubjectName) -> Option<String> {
+        let since_ms = facts.subject(subject.as_str())?.outage?.since_ms;
+        let tracker = Tracker::new(Site::default(), Timestamp::ZERO);
+        tracker.set_surveyed(Vec::new());
+        tracker.set_facts(facts.clone());
+
+        let at = Background {
+            roster: self.roster,
+            policy: self.policy,
+            isolation: true,
+            disk_trouble: false,
+            now: facts.at,
+        };
+        let overview = tracker.overview(without_status(view, at, |_| None), view, at, self.unix_ms);
+
+        let topic = Topic { subject: Some(subject.to_string()), ..Topic::of_node(PageCause::StillDown.as_str()) };
+        let page =
+            Page { topic, why: Why::First, severity: Severity::Critical, since_ms, earlier: None, needs_person: false };
+        Some(PageText::of_page(&page, &overview, &facts, self.unix_ms).to_string())
+    }
+}
+
+/// How soon a command is said to start a repair.
+#[derive(Clone, Copy, Debug)]
+pub enum Speed {
+    AtOnce,
+    /// Before the time that the page gives.
+    Sooner,
+    Unstated,
+}
+
+pub struct Advice {
+    pub repair_in: Option<Duration>,
+    pub order: Option<(OperatorOrder, Speed)>,
+}
+
+impl Advice {
+    /// Fails if the page breaks rule A1.
+    pub fn read(text: &str) -> Result<Self, String> {
+        let after = |words: &str| text.split_once(words).map(|(_, rest)| rest);
+        let wait = after("Wait ").map(|rest| rest.trim_start_matches("up to "));
+        if wait.is_some_and(|rest| time(rest).is_none()) {
+            return Err(format!("A1: no time in {text}"));
+        }
+
+        let wait_for_repair = wait.filter(|rest| rest.contains("for the repair"));
+        let repair_in = BEFORE_TIME.into_iter().filter_map(after).chain(wait_for_repair).filter_map(time).min();
+
+        let speed = match text {
+            _ if text.contains("at once") => Speed::AtOnce,
+            _ if text.contains("sooner") => Speed::Sooner,
+            _ => Speed::Unstated,
+        };
+        let order = text.split('`').find_map(order).map(|order| (order, speed));
+        Ok(Self { repair_in, order })
+    }
+}
+
+/// Reads a time at the start of `text`, such as `4 min`.
+fn time(text: &str) -> Option<Duration> {
+    let (number, rest) = text.split_once(' ')?;
+    let (unit, rest) = rest.split_once(|it: char| !it.is_alphabetic()).unwrap_or((rest, ""));
+    let number = number.parse().ok()?;
+
+    match unit {
+        "ms" => Some(Duration::from_millis(number)),
+        "s" => Some(Duration::from_secs(number)),
+        "min" => Some(Duration::from_mins(number)),
+        "h" => Some(Duration::from_hours(number) + time(rest).unwrap_or_default()),
+        _ => None,
+    }
+}
+
+fn order(command: &str) -> Option<OperatorOrder> {
+    match command.strip_prefix("zeta-bft ")?.split_once(' ')? {
+        ("release", "--all") => Some(OperatorOrder::Release { subject: None }),
+        ("release", name) => Some(OperatorOrder::Release { subject: Some(SubjectName::new(name).ok()?) }),
+        ("approve", episode) => Some(OperatorOrder::Approve { episode: episode.parse().ok()? }),
+        _ => None,
+    }
+}
