@@ -1,5 +1,8 @@
 //! What pages say about real units: forgotten failures, hidden crashes, and the lines of their journal.
 
+mod quotes;
+
+use quotes::postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors;
 use std::time::Duration;
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node};
@@ -10,6 +13,7 @@ super::tests! {
     reset_failed_does_not_end_a_jobs_page,
     a_good_run_ends_a_jobs_page,
     pages_report_hidden_crashes_and_quote_only_new_errors,
+    postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors,
 }
 
 const PAGE: &str = r#"[page]

@@ -1,0 +1,54 @@
+//! What `explain` quotes of a run or a probe that failed.
+
+use crate::packages;
+use testkit::system::lab::{Unavailable, await_lasting};
+use testkit::system::node::{Config, Node, PATIENCE};
+use testkit::system::stage::Stage;
+
+const POSTGRES: &str = "[subjects.postgres]\nkind = 'unit'\nunit = 'postgresql@15-main.service'\n";
+const SMALL_VOLUME: &str = "cd /var/lib/postgresql/15 && systemctl stop postgresql@15-main && cp -a main copy &&
+    mount -t tmpfs -o size=64m,mode=700 volume main && cp -a copy/. main && systemctl start postgresql@15-main";
+
+/// A table's file is emptied, as if its writes were lost, so that the recovery needs space.
+const FILL_AND_KILL: &str = r#"set -e; cd /var/lib/postgresql/15/main
+    runuser -u postgres -- psql -c 'create table t as select generate_series(1, 50000)'
+    truncate -s 0 "$(runuser -u postgres -- psql -Atc "select pg_relation_filepath('t')")"
+    cat /dev/zero >filler || systemctl kill -s KILL postgresql@15-main"#;
+
+/// Waits until `explain` shows `part` on an 80-column terminal, and returns its output.
+fn await_explained(node: &Node, subject: &str, part: &str) -> String {
+    let command = format!("COLUMNS=80 NO_COLOR=1 script -qc 'zeta-bft explain {subject}' /dev/null");
+    let mut text = String::new();
+    let is_shown = await_lasting(PATIENCE, || {
+        text = node.sh(&command).out;
+        unwrapped(&text).contains(part)
+    });
+    assert!(is_shown, "expected `{part}` in:\n{text}");
+    println!("{text}");
+    text
+}
+
+fn unwrapped(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+pub(super) fn postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let machine = stage.with_committee_under(&[&packages::layer(stage, "postgres", "postgresql curl")?])?;
+    machine
+        .prepare("/etc/systemd/system/zeta-bft-agent@.service.d/probe.conf", "[Service]\nExecPaths=/usr/bin/curl\n")?;
+    let probe = "probe = { exec = ['/usr/bin/curl', '--fial', 'http://127.0.0.1:8009/'] }";
+    let config = Config::acting().with(POSTGRES).service("web", "[Service]\nExecStart=/bin/sleep infinity\n", probe);
+    let node = Node::set_up(machine, &config)?;
+    await_explained(&node, "web", "exit status 2: curl: option --fial: is unknown");
+
+    node.sh(SMALL_VOLUME).expect_ok();
+    await_explained(&node, "postgres", "postgres: healthy");
+    node.sh(FILL_AND_KILL).expect_ok();
+
+    let text = unwrapped(&await_explained(&node, "postgres", "Error: \""));
+    let quote = text.split_once("Error: \"").and_then(|(_, rest)| rest.split_once("Action:")).expect(&text).0;
+    assert!(quote.contains("FATAL: could not extend file") && !quote.contains("starting PostgreSQL"), "{quote}");
+    Ok(())
+}
