@@ -31,6 +31,14 @@ fn alertmanager() -> Command {
     command
 }
 
+/// Makes a route and its children notify the receiver `r` at once.
+fn redirect(route: &mut serde_json::Value) {
+    route["receiver"] = json!("r");
+    route["group_wait"] = json!("0s");
+    route["group_interval"] = json!("1s");
+    route.get_mut("routes").and_then(serde_json::Value::as_array_mut).into_iter().flatten().for_each(redirect);
+}
+
 pub struct Server {
     pub address: String,
     _process: Process,
@@ -52,11 +60,15 @@ impl Server {
 
     /// An Alertmanager without clustering that notifies `receiver` at once.
     pub fn alertmanager(receiver: &str) -> Self {
-        let config = json!({
-            "global": {"resolve_timeout": "1s"},
-            "route": {"receiver": "r", "group_by": ["..."], "group_wait": "0s", "group_interval": "1s"},
-            "receivers": [{"name": "r", "webhook_configs": [{"url": receiver}]}],
-        });
+        let config = json!({"global": {"resolve_timeout": "1s"}, "route": {"group_by": ["..."]}});
+        Self::alertmanager_with(config, receiver)
+    }
+
+    /// The same with the routes and inhibit rules of `config`. `receiver` replaces all of its receivers.
+    pub fn alertmanager_with(mut config: serde_json::Value, receiver: &str) -> Self {
+        config["receivers"] = json!([{"name": "r", "webhook_configs": [{"url": receiver}]}]);
+        redirect(&mut config["route"]);
+
         let mut command = alertmanager();
         command.args(["--config.file=config.yml", "--storage.path=data", "--cluster.listen-address="]);
         Self::start(&mut command, &config, "--web.listen-address")

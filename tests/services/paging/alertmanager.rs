@@ -1,10 +1,92 @@
 //! Page delivery to Debian's Alertmanager.
 
-use crate::{LOGIN, QUOTA, start, write};
+use crate::delivery::SPOOL;
+use crate::{LOGIN, OVERLOADED, QUOTA, configure, start, write};
 use serde_json::{Value, json};
+use std::fs;
+use std::process::Command;
 use testkit::local::{http_get, stays_true, wait_until};
 use testkit::servers::Server;
 use testkit::webhook::Webhook;
+
+const DEBIANS_FILE: &str = "etc/prometheus/alertmanager.yml";
+const DEBIANS_EXAMPLE: &str = "usr/share/doc/prometheus-alertmanager/examples/ha/alertmanager.yml";
+
+fn from_package(file: &str) -> Value {
+    let path = testkit::debian::unpack("prometheus-alertmanager", None).join(file);
+    serde_norway::from_str(&fs::read_to_string(path).unwrap()).unwrap()
+}
+
+fn from_guide() -> Value {
+    let guide = fs::read_to_string(testkit::in_repository("docs/paging.md")).unwrap();
+    serde_norway::from_str(guide.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap()).unwrap()
+}
+
+/// The labels of each alert that was notified with this status.
+fn notified_labels(receiver: &Webhook, status: &str) -> Vec<Value> {
+    let alerts = receiver.accepted().into_iter().flat_map(|body| body["alerts"].as_array().unwrap().clone());
+    alerts.filter(|alert| alert["status"] == status).map(|alert| alert["labels"].clone()).collect()
+}
+
+#[test]
+fn a_critical_page_mutes_no_other_nodes_warning_with_debians_files_or_the_guides() {
+    let setups = [from_package(DEBIANS_FILE), from_package(DEBIANS_EXAMPLE), from_guide()].map(|config| {
+        let receiver = Webhook::new(None);
+        (Server::alertmanager_with(config, &receiver.url("/")), receiver)
+    });
+    let urls = json!(setups.iter().map(|(server, _)| format!("http://{}", server.address)).collect::<Vec<_>>());
+
+    let page = |name: &str, error: &str, severity: &str| {
+        let mut node = configure(name, "act", &format!("alertmanager = {urls}\n[policy]\npage_interval = '10s'\n"));
+        write(&node, "etc/node.toml", &format!("page_severities = true\n{}", node.read("etc/node.toml")));
+        node.start_committee();
+        write(&node, "error", error);
+
+        let is_the_page = |labels: &Value| labels["node"] == name && labels["severity"] == severity;
+        wait_until(&format!("each Alertmanager notifies of {name}'s {severity} page"), || {
+            setups.iter().all(|(_, receiver)| notified_labels(receiver, "firing").iter().any(is_the_page))
+        });
+    };
+    // The first node's alert stays open after it has stopped.
+    page("a", LOGIN, "critical");
+    page("b", OVERLOADED, "warning");
+
+    let [.., (_, guides)] = &setups;
+    let group = guides.accepted().pop().unwrap()["groupLabels"].take();
+    assert_eq!(group, json!({"cluster": "zeta", "node": "b", "subject": "otto"}));
+}
+
+#[test]
+fn the_alerts_that_release_0_6_0_opened_are_resolved_and_not_opened_again() {
+    let recorded = |name: &str| {
+        fs::read_to_string(testkit::in_repository(&format!("tests/fixtures/released-f1019ae6/files/{name}"))).unwrap()
+    };
+    let receiver = Webhook::new(None);
+    let alertmanager = Server::alertmanager_with(from_package(DEBIANS_FILE), &receiver.url("/"));
+    let url = format!("http://{}/api/v2/alerts", alertmanager.address);
+
+    // The last request about lior has its page and the news. Without their times, the alerts are open from now on.
+    let requests = recorded("alertmanager.jsonl");
+    let request = requests.lines().rfind(|request| request.contains(r#""subject":"lior""#)).unwrap();
+    let opened: Vec<Value> = serde_json::from_str(request).unwrap();
+    let opened: Vec<_> = opened.iter().map(|alert| alert["labels"].clone()).collect();
+    let alerts = Value::from_iter(opened.iter().map(|labels| json!({ "labels": labels })));
+    let post = Command::new("curl").args(["--silent", "--fail", "--json", &alerts.to_string(), &url]).status();
+    assert!(post.unwrap().success() && opened.len() == 2);
+    let has_all = |status| opened.iter().all(|labels| notified_labels(&receiver, status).contains(labels));
+    wait_until("they are notified", || has_all("firing"));
+
+    let mut node = configure("node-1", "act", &format!("alertmanager = '{url}'\n"));
+    write(&node, "etc/node.toml", &node.read("etc/node.toml").replacen("\"zeta\"", "\"compat\"", 1));
+    node.start_committee();
+    node.process = None;
+    write(&node, SPOOL, &recorded("pages-news.json"));
+    node.start_up();
+
+    wait_until("they are resolved", || has_all("resolved"));
+    let all = ["firing", "resolved"].map(|status| notified_labels(&receiver, status)).concat();
+    assert!(all.iter().all(|labels| labels["subject"] != "lior" || opened.contains(labels)), "{all:?}");
+}
 
 #[test]
 fn each_alert_keeps_firing_in_alertmanager_until_it_is_resolved() {
@@ -28,7 +110,7 @@ fn each_alert_keeps_firing_in_alertmanager_until_it_is_resolved() {
     wait_until("the quota is notified", || notified() == ["test firing", "quota firing"]);
     let alert = firing().remove(0);
     let labels = json!({"alertname": "ZetaBftPage", "severity": "critical", "cluster": "zeta", "node": "a", "cause": "environment",
-                        "subject": "otto", "reason": "quota"});
+                        "subject": "otto", "reason": "quota", "service": "a/otto", "instance": "a/otto"});
     assert_eq!(alert["labels"], labels);
     assert!(alert["annotations"]["description"].as_str().unwrap().contains(QUOTA), "{alert}");
     stays_true(3, "it outlives resolve_timeout", || firing().len() == 1);

@@ -1,12 +1,9 @@
 //! Tests that pages follow the table of causes.
 
-use crate::{start, write};
+use crate::{OVERLOADED, start, write};
 use serde_json::Value;
 use testkit::local::{stays_true, wait_until};
 use testkit::webhook::Webhook;
-
-const OVERLOADED: &str =
-    r#"API Error: 529 {"type":"error","error":{"type":"overloaded_error","message":"Overloaded"}}"#;
 
 fn firing(webhook: &Webhook, cause: &str) -> Vec<Value> {
     webhook.accepted().into_iter().filter(|page| page["cause"] == cause && page["status"] == "firing").collect()

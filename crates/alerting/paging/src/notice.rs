@@ -52,6 +52,10 @@ pub struct Notice {
     /// notify only of a new alert, so they have one for each. All stay open until the problem ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<Severity>,
+    /// Whether Alertmanager's alert has the labels `service` and `instance`. One that 0.6.0 or earlier opened has not. Its
+    /// labels identify an alert, so they stay the same until it is resolved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_service_labels: bool,
     /// The headline of another page about the subject, which this resolved notice leaves open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub still_open: Option<String>,
@@ -82,6 +86,7 @@ impl Notice {
             ended_ms: None,
             is_warning: false,
             replaced: Vec::new(),
+            has_service_labels: true,
             still_open: None,
             diagnosis: None,
             is_update: false,

@@ -138,7 +138,8 @@ impl Watch {
         let began_ms = wall_ms.saturating_sub(lasted.as_millis().try_into().unwrap_or(u64::MAX));
         let started_ms = self.state.page.as_ref().map_or(began_ms, |open| open.started_ms);
         let text = PageText::of_problem(&self.problem(how).since(Some(started_ms)));
-        let page = Message::new(topic(), text, started_ms);
+        let has_service_labels = self.state.page.as_ref().is_none_or(|open| open.has_service_labels);
+        let page = Message { has_service_labels, ..Message::new(topic(), text, started_ms) };
 
         super::log_page(&page.topic, &page.text);
         self.queue.push(wall_ms, &page, &self.routes.all);

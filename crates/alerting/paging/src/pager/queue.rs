@@ -142,6 +142,7 @@ impl Queue {
             ended_ms,
             is_warning,
             replaced,
+            has_service_labels: message.has_service_labels,
             still_open: still_open.filter(|_| !destination.tracks_alerts()),
             diagnosis,
             is_update: false,

@@ -26,9 +26,11 @@ pub(crate) struct Message {
     pub(super) ended_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_warning: bool,
-    /// This and the next are as in [`crate::notice::Notice`].
+    /// This and the next two are as in [`crate::notice::Notice`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) replaced: Vec<Severity>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_service_labels: bool,
     #[serde(skip)]
     pub(super) still_open: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -51,6 +53,7 @@ impl Message {
             ended_ms: None,
             is_warning: false,
             replaced: Vec::new(),
+            has_service_labels: true,
             still_open: None,
             diagnosis: None,
             raised_ms: None,
@@ -109,6 +112,7 @@ impl Sent {
             let is_later = open.outage_since_ms().zip(page.outage_since_ms()).is_some_and(|(old, new)| old < new);
             page.started_ms = if is_later { page.started_ms } else { open.started_ms };
             page.is_warning &= open.is_warning;
+            page.has_service_labels = open.has_service_labels;
             page.diagnosis.clone_from(&open.diagnosis);
         }
 

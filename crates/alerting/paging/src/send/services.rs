@@ -121,6 +121,12 @@ fn alert(origin: Origin<'_>, notice: &Notice, update: usize, severity: &str) -> 
         "cause": topic.cause,
         "subject": topic.subject_or_node(),
     });
+    // Debian's inhibit rules compare these. Where both alerts lack one, any critical alert mutes every warning.
+    if notice.has_service_labels {
+        let service = format!("{}/{}", origin.node, topic.subject_or_node());
+        labels["service"] = json!(service);
+        labels["instance"] = json!(service);
+    }
     if let Some(reason) = &topic.reason {
         labels["reason"] = json!(reason);
     }
