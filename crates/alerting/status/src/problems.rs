@@ -29,6 +29,7 @@ pub mod disk;
 pub mod executor;
 pub mod fleet;
 mod handling;
+pub(crate) mod jobs;
 pub mod journal;
 mod overrides;
 mod pages;

@@ -6,6 +6,7 @@
 mod ladder;
 mod obstacles;
 mod plan;
+mod unit_note;
 
 use crate::advice;
 use crate::attention::Attention;
@@ -125,7 +126,7 @@ impl Prospect {
             Some(plan) if !matches!(facts.next, Next::Step | Next::Slot { .. } | Next::Votes { .. }) => {
                 plan::course(scene, facts, plan)
             }
-            _ => course(scene, facts),
+            _ => unit_note::slow_stop(scene, facts).unwrap_or_else(|| course(scene, facts)),
         };
 
         let is_copied = facts.setbacks.iter().any(|it| matches!(it.kind, SetbackKind::Copied { .. }));
@@ -236,6 +237,7 @@ fn remarks(facts: &SubjectFacts) -> impl Iterator<Item = String> {
     let awaits_job = facts.runs.awaits_good_run() && facts.outage.is_some() && facts.needs_person();
     let has_failed_runbook = facts.setbacks.iter().any(|it| matches!(it.kind, SetbackKind::RunbookFailed { .. }));
     let remarks = [
+        unit_note::remark(facts),
         awaits_job.then(|| "Only a successful run of the job closes its page; a reboot does not.".to_owned()),
         has_failed_runbook.then(|| format!("See `zeta-bft history {}` for the runbook's output.", facts.name)),
     ];

@@ -4,7 +4,7 @@
 use super::Background;
 use super::overview::Overview;
 use super::problems::committee::Knowledge;
-use super::problems::{Kind, Problem, Severity, committee, crashes, fleet, unchecked};
+use super::problems::{Kind, Problem, Severity, committee, crashes, fleet, jobs, unchecked};
 use super::results::Results;
 use super::site::Site;
 use super::span::Span;
@@ -155,6 +155,7 @@ impl State {
         let mut problems = surveyed.to_vec();
         problems.extend(fleet::of_reports(&self.facts, surveyed, self.site.on_systemd));
         problems.extend(crashes::frequent(&self.facts, &self.site));
+        problems.extend(jobs::problems(&self.facts, &self.site));
         problems.extend(crashes::of_jobs(&self.facts, &self.problem_starts, &self.site));
         problems.extend(self.warnings.iter().chain(&self.unchecked).cloned());
         problems

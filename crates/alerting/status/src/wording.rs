@@ -261,8 +261,5 @@ pub fn is_fleet_hold(hold: &HoldView) -> bool {
 
 /// The display name of the user that placed a hold.
 pub fn holder(hold: &HoldView) -> String {
-    match Holder::decode(hold.uid) {
-        Holder::Fleet => "the fleet".to_owned(),
-        Holder::User { uid } => format!("uid {uid}"),
-    }
+    Holder::decode(hold.uid).to_string()
 }

@@ -41,6 +41,7 @@ mod runbooks;
 mod self_damage;
 mod shapes;
 mod steps;
+mod unit_states;
 mod vendor_clis;
 mod vendor_presets;
 
@@ -87,6 +88,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         full_run::TESTS,
         changes::TESTS,
         steps::TESTS,
+        unit_states::TESTS,
         executor::TESTS,
         k3s_faults::TESTS,
         k3s_credential::TESTS,

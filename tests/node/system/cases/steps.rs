@@ -51,7 +51,7 @@ fn status_names_the_cause_of_a_failure_and_a_restart_that_hangs(stage: &'static 
     for (command, text) in [
         ("status", "ERROR unknown variable max_conections / ERROR Aborting"),
         ("status", "Failed to load environment files: No such file or directory"),
-        ("status", "it failed its health checks, and zeta-bft's restart is still running"),
+        ("status", "zeta-bft's restart is still running, and waits for its ExecStop= command"),
         ("status", "restart (still running)"),
         ("history", "restart of stuck after BROKEN: still running"),
     ] {

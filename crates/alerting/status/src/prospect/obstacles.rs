@@ -35,8 +35,8 @@ pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Course {
             left_down(scene, cause, *is_job, *is_forgotten)
         }
         Obstacle::JobRuns => explained(
-            "its job is still running, and has no time limit".to_owned(),
-            format!("See `journalctl -u {unit}`. If a run may take this long, set its TimeoutStartSec=."),
+            "its job's last run failed, and the next is still running".to_owned(),
+            format!("See `journalctl -u {unit}` for the failure, and for this run's progress."),
         ),
         Obstacle::Starved => explained(
             "it has no chance to answer its probe, so it is not restarted".to_owned(),
@@ -73,7 +73,7 @@ pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Course {
     }
 }
 
-fn explained(text: String, next_step: String) -> Course {
+pub(super) fn explained(text: String, next_step: String) -> Course {
     Course { explanation: Some(Explanation { text, has_exit: false }), ..Course::default() }.only(next_step)
 }
 

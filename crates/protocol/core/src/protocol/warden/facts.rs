@@ -276,7 +276,7 @@ pub enum Obstacle {
         is_forgotten: bool,
     },
     UnitNotFound,
-    /// A timer's job without a time limit has run for too long.
+    /// A timer's job runs again after a failure.
     JobRuns,
     /// The host is too busy for it to answer its probe.
     Starved,

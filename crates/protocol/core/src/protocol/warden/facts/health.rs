@@ -77,6 +77,7 @@ impl<C: StatementCodec> Warden<C> {
         let is_stopped = matches!(observed.health, Health::Stopped { .. });
         observed.outage = (!is_shown && !is_stopped).then_some(outage);
 
+        observed.runs.describe(subject.context());
         if let Some(unit) = &subject.unit {
             observed.runs.observe(self.now(), unit, subject.context());
         }
@@ -97,14 +98,12 @@ impl<C: StatementCodec> Warden<C> {
     fn continued_outage(&self, subject: &Subject) -> Outage {
         let observed = &subject.plan.observed;
         observed.outage.unwrap_or_else(|| {
-            // A timer's job shows as starting only once it has run for too long.
-            let job = subject.unit.filter(|_| subject.is_activating() && subject.context().is_job);
-            let since = job.and_then(|unit| unit.began_at).map_or(self.now(), |began| began.min(self.now()));
-
-            let age_ms = u64::try_from(self.now().saturating_since(since).as_millis()).unwrap_or(u64::MAX);
             let first_failure_ms = observed.failing_since_ms.filter(|_| subject.unit.is_some_and(|it| it.is_running()));
-            let since_ms = first_failure_ms.unwrap_or(self.kernel.wall_ms().saturating_sub(age_ms));
-            Outage { since, since_ms, is_inherited: false }
+            Outage {
+                since: self.now(),
+                since_ms: first_failure_ms.unwrap_or(self.kernel.wall_ms()),
+                is_inherited: false,
+            }
         })
     }
 

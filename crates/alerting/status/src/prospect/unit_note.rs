@@ -1,0 +1,73 @@
+//! Puts into words what systemd shows of a unit beyond its exit status: its result, or what its stop waits for.
+
+use super::obstacles::explained;
+use super::{Course, Scene};
+use zeta_bft_core::protocol::evidence::{RunResult, StopStage, UnitNote};
+use zeta_bft_core::protocol::warden::facts::{Health, Next, Obstacle, SubjectFacts};
+use zeta_bft_settings::duration::span;
+use zeta_bft_untrusted as untrusted;
+
+/// `None` unless a stop is slow, and nothing else keeps the subject from working.
+pub(super) fn slow_stop(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Course> {
+    let Some(&UnitNote::SlowStop { stage, until }) = facts.runs.note() else { return None };
+    let unit = scene.site.unit(&scene.subject.name).unwrap_or(&scene.subject.name);
+    let stopping = match facts.next {
+        Next::NoRepair(Obstacle::StepHangs { step, .. }) => {
+            format!("zeta-bft's {step} is still running, and waits for")
+        }
+        Next::Nothing | Next::Votes { .. } | Next::Paused { .. } => "systemd is stopping it, and waits for".to_owned(),
+        _ => return None,
+    };
+
+    let awaited = match stage {
+        StopStage::Command => "its ExecStop= command",
+        StopStage::Cleanup => "its ExecStopPost= command",
+        StopStage::Signalled => "its processes to exit",
+        StopStage::Aborted => "its processes to exit after the watchdog's signal",
+        StopStage::Killed => "a process that has survived SIGKILL",
+    };
+    let setting = if stage == StopStage::Aborted { "TimeoutAbortSec=" } else { "TimeoutStopSec=" };
+    let limit = match until {
+        Some(until) if until > scene.now => format!("{setting} ends in {}", span(until.saturating_since(scene.now))),
+        Some(_) => format!("the service has extended its {setting}"),
+        None => format!("{setting}infinity never ends that"),
+    };
+
+    let next_step = if stage == StopStage::Killed {
+        format!("That process is stuck in the kernel. See `systemctl status {unit}` and `dmesg`, and check its mounts.")
+    } else {
+        format!(
+            "See `systemctl status {unit}`. To end the wait, run `systemctl kill --signal=KILL {unit}`, which loses any \
+             data that it has not saved."
+        )
+    };
+    Some(explained(format!("{stopping} {awaited}; {limit}"), next_step))
+}
+
+/// A sentence on the last run's result, unless the exit status says it all.
+pub(super) fn remark(facts: &SubjectFacts) -> Option<String> {
+    if facts.health.is_up() || matches!(facts.health, Health::Stopped { .. }) {
+        return None;
+    }
+
+    match facts.runs.note()? {
+        UnitNote::Failed(result) => Some(format!("systemd's result is {result}: {}.", meaning(*result)?)),
+        UnitNote::Unknown(value) => {
+            Some(format!("systemd reports {}, which this version does not know.", untrusted::quoted(value)))
+        }
+        UnitNote::SlowStop { .. } => None,
+    }
+}
+
+fn meaning(result: RunResult) -> Option<&'static str> {
+    Some(match result {
+        RunResult::Success | RunResult::ExecCondition | RunResult::ExitCode | RunResult::Signal => return None,
+        RunResult::StartLimitHit => "it was started too often, and hit its start limit (StartLimitBurst=)",
+        RunResult::Resources => "it could not prepare the process",
+        RunResult::Protocol => "the service did not report its start as its Type= requires",
+        RunResult::Timeout => "the run exceeded TimeoutStartSec=, TimeoutStopSec= or RuntimeMaxSec=",
+        RunResult::CoreDump => "`coredumpctl` may have the dump",
+        RunResult::Watchdog => "the service sent no keep-alive within WatchdogSec=",
+        RunResult::OomKill => "memory ran out, on the node or under MemoryMax=",
+    })
+}
