@@ -307,6 +307,9 @@ fn render_evidence(
     let mut verdicts = agents::verdicts(subject, is_verbose);
     if is_verbose {
         verdicts.extend(detail_lines(subject));
+    } else if verdicts.len() == 1 && !evidence.last_lines.is_empty() {
+        // The first line says that the agents agree, and the log needs the space.
+        verdicts.clear();
     }
     let checks = if subject.kind == KindName::Unit { "Probes" } else { "k3s checks" };
 

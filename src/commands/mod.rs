@@ -27,6 +27,7 @@ mod log_filter;
 pub mod lookout;
 pub mod man;
 mod names;
+mod overview;
 pub mod page;
 pub mod polkit;
 mod post;

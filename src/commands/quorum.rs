@@ -5,26 +5,22 @@ mod text;
 pub use crate::compat::cli::subject_lines; // released path
 pub(crate) use text::detail_lines;
 
-use super::ask::{
-    Remote, Silence, ask_overview, ask_quorum, block_on, inspector, json_line, print, print_to_reader, query,
-};
+use super::ask::{Remote, Silence, block_on, inspector, json_line, print, print_to_reader, query};
 use super::history::action::step_names;
 use super::names::{self, Names};
+use super::overview::{ask_here, exit_code, unverified};
 use super::status::problems::no_warden;
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::wire::MAX_ATTESTATIONS;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::Backoff;
 use zeta_bft_net::grpc::older_peers::Responses;
 use zeta_bft_net::grpc::tls::Holder;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
-use zeta_bft_status::Status;
 use zeta_bft_status::health;
 use zeta_bft_status::overview::Overview;
 
@@ -136,50 +132,6 @@ async fn ask(whom: &Whom<'_>, request: &QuorumRequest) -> Result<(Overview, Opti
     }
 }
 
-/// Asks this node's warden for the committee's status. If the warden does not answer, uses the first agent that does,
-/// marks the result as unverified, and returns that agent too.
-pub(super) async fn ask_here(paths: &Paths, request: &QuorumRequest) -> Result<(Overview, Option<Holder>), Failure> {
-    let silence = match ask_overview(paths, request.clone()).await {
-        Ok(overview) => return Ok((overview, None)),
-        Err(silence) if silence.is_refusal() => return Err(silence.into_failure()),
-        Err(silence) => silence,
-    };
-    let mut silent = Vec::new();
-    for persona in agents(paths) {
-        let agent = Holder::Agent(persona.clone());
-        match ask_quorum(&paths.agent_socket(&persona), request.clone()).await {
-            Ok(view) => {
-                let mut overview = unverified(&agent, view);
-                let notes = &mut overview.view.notes;
-                notes.insert(0, format!("the warden does not answer ({silence}); nothing is being repaired"));
-                notes.extend(silent);
-                return Ok((overview, Some(agent)));
-            }
-            Err(why) => silent.push(format!("{agent} does not answer either: {why}")),
-        }
-    }
-    Err(silence.into_failure())
-}
-
-/// Prepares a status that came from one agent instead of the warden: marks it as unverified, and adds a note that names
-/// the agent. The name comes from the agent's TLS key or socket path, because its reply could claim any name. The
-/// result has no problem list, because only the warden is trusted to report problems.
-fn unverified(agent: &Holder, mut view: QuorumView) -> Overview {
-    view.verified = false;
-    view.problem_list = None;
-    view.notes.insert(0, format!("unverified: this view comes from {agent} alone"));
-    Overview { view, ..Overview::default() }
-}
-
-/// The personas whose agents have a socket on this node.
-fn agents(paths: &Paths) -> BTreeSet<PersonaId> {
-    let folders = std::fs::read_dir(paths.run()).into_iter().flatten().flatten();
-    folders
-        .filter_map(|folder| PersonaId::new(folder.file_name().to_str()?.strip_prefix("agent-")?).ok())
-        .filter(|persona| paths.agent_socket(persona).exists())
-        .collect()
-}
-
 /// Prints every new view until interrupted or the pipe closes. Reconnects if the daemon goes away.
 async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<ExitCode, Failure> {
     let page = if args.json { "" } else { Terminal::stdout().clear_screen() };
@@ -227,15 +179,6 @@ async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<E
         }
 
         tokio::time::sleep(backoff.next_delay()).await;
-    }
-}
-
-pub(super) fn exit_code(view: &QuorumView) -> u8 {
-    match view.status.known().filter(|_| view.verified) {
-        Some(Status::Healthy) => 0,
-        Some(Status::Degraded) => 1,
-        Some(Status::Lost) => 2,
-        None => 3,
     }
 }
 

@@ -7,8 +7,9 @@ mod since;
 
 use super::ask::{PATIENCE, block_on, json_line, plain, print};
 use super::error::Failure;
+use super::names;
+use super::overview::{ask_here, exit_code};
 use super::terminal::{Terminal, Tone};
-use super::{names, quorum};
 use std::process::ExitCode;
 use zeta_bft_config::{ConfigError, Settings};
 use zeta_bft_core::protocol::policy::Mode;
@@ -75,11 +76,9 @@ async fn examine(paths: &Paths, subject: Option<&str>) -> (Answer, u8) {
     let settings = loaded.as_ref().ok();
     let too_slow = settings.and_then(|settings| slowness::problem(paths, &settings.policy));
 
-    let (overview, fleet) = tokio::join!(quorum::ask_here(paths, &everything), super::fleet::troubles(paths));
+    let (overview, fleet) = tokio::join!(ask_here(paths, &everything), super::fleet::troubles(paths));
     let (mut answer, code) = match overview {
-        Ok((overview, None)) => {
-            (of_overview(paths, settings, &overview, subject).await, quorum::exit_code(&overview.view))
-        }
+        Ok((overview, None)) => (of_overview(paths, settings, &overview, subject).await, exit_code(&overview.view)),
         other => (without_warden(paths, &loaded, other.ok().map(|(overview, _)| overview.view)).await, UNKNOWN),
     };
 

@@ -3,6 +3,8 @@
 mod health;
 
 use super::*;
+use crate::commands::overview::agents;
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_net::v1::{ActionView, PersonaView, VerdictView, VoteView};
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 

@@ -2,7 +2,10 @@
 
 mod quotes;
 
-use quotes::postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors;
+use quotes::{
+    a_failed_start_is_quoted_instead_of_its_probe_and_only_root_sees_its_last_lines,
+    postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors,
+};
 use std::time::Duration;
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node};
@@ -14,6 +17,7 @@ super::tests! {
     a_good_run_ends_a_jobs_page,
     pages_report_hidden_crashes_and_quote_only_new_errors,
     postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors,
+    a_failed_start_is_quoted_instead_of_its_probe_and_only_root_sees_its_last_lines,
 }
 
 const PAGE: &str = r#"[page]

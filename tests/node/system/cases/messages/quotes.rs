@@ -1,5 +1,6 @@
-//! What `explain` quotes of a run or a probe that failed.
+//! What `explain` and pages quote of a run or a probe that failed, and who sees the end of the run's log.
 
+use super::PAGE;
 use crate::packages;
 use testkit::system::lab::{Unavailable, await_lasting};
 use testkit::system::node::{Config, Node, PATIENCE};
@@ -14,6 +15,15 @@ const FILL_AND_KILL: &str = r#"set -e; cd /var/lib/postgresql/15/main
     runuser -u postgres -- psql -c 'create table t as select generate_series(1, 50000)'
     truncate -s 0 "$(runuser -u postgres -- psql -Atc "select pg_relation_filepath('t')")"
     cat /dev/zero >filler || systemctl kill -s KILL postgresql@15-main"#;
+
+/// Constructed after `docker run`, which runs for a while before it fails. Nothing listens on the probe's port.
+const CONTAINER: &str = r#"test -e /srv/typo || exec sleep infinity
+seq -f 'layer %g: pulled' 12
+echo 'using password=swordfish'
+sleep 4
+echo 'docker: Error response from daemon: manifest unknown.'
+exit 125
+"#;
 
 /// Waits until `explain` shows `part` on an 80-column terminal, and returns its output.
 fn await_explained(node: &Node, subject: &str, part: &str) -> String {
@@ -30,6 +40,13 @@ fn await_explained(node: &Node, subject: &str, part: &str) -> String {
 
 fn unwrapped(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn await_page(node: &Node) -> String {
+    let sent = || node.sh("cat /var/lib/zeta-bft-page/sent").out;
+    node.await_lasting("a page", || !sent().is_empty());
+    println!("{}", sent());
+    sent()
 }
 
 pub(super) fn postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors(
@@ -50,5 +67,33 @@ pub(super) fn postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors(
     let text = unwrapped(&await_explained(&node, "postgres", "Error: \""));
     let quote = text.split_once("Error: \"").and_then(|(_, rest)| rest.split_once("Action:")).expect(&text).0;
     assert!(quote.contains("FATAL: could not extend file") && !quote.contains("starting PostgreSQL"), "{quote}");
+    Ok(())
+}
+
+pub(super) fn a_failed_start_is_quoted_instead_of_its_probe_and_only_root_sees_its_last_lines(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    const ERROR: &str = "\"docker: Error response from daemon: manifest unknown.\"";
+    let machine = stage.with_committee()?;
+    machine.prepare("/srv/container", CONTAINER)?;
+    let probe = "probe = { tcp = '127.0.0.1:8009' }\nladder = [{ action = 'restart' }]";
+    let config = Config::acting().with(PAGE).service("shop", "[Service]\nExecStart=/bin/sh /srv/container\n", probe);
+    let node = Node::set_up(machine, &config)?;
+    node.sh("touch /srv/typo && systemctl restart shop").expect_ok();
+
+    let page = await_page(&node);
+    assert!(page.contains(ERROR) && !page.contains("refused") && !page.contains("pulled"), "{page}");
+
+    let text = await_explained(&node, "shop", "layer 5: pulled");
+    assert!(unwrapped(&text).contains(ERROR) && text.contains("password=[masked]"), "{text}");
+    assert!(text.lines().count() <= 25, "{text}");
+    assert!(!text.contains("layer 4") && !text.contains("swordfish"), "{text}");
+
+    for shown in [
+        node.exec_as("zeta-otto", &["zeta-bft", "explain", "shop", "--verbose"]),
+        node.sh("zeta-bft explain shop --json; zeta-bft status"),
+    ] {
+        assert!(shown.out.contains("shop") && !shown.out.contains("pulled"), "{shown}");
+    }
     Ok(())
 }

@@ -1,0 +1,64 @@
+//! Gets the committee's status for `status` and `quorum`: from the warden, or else from an agent.
+
+use super::ask::{ask_overview, ask_quorum};
+use super::error::Failure;
+use std::collections::BTreeSet;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::tls::Holder;
+use zeta_bft_net::v1::{QuorumRequest, QuorumView};
+use zeta_bft_status::Status;
+use zeta_bft_status::overview::Overview;
+
+/// Asks this node's warden for the committee's status. If the warden does not answer, uses the first agent that does,
+/// marks the result as unverified, and returns that agent too.
+pub(super) async fn ask_here(paths: &Paths, request: &QuorumRequest) -> Result<(Overview, Option<Holder>), Failure> {
+    let silence = match ask_overview(paths, request.clone()).await {
+        Ok(overview) => return Ok((overview, None)),
+        Err(silence) if silence.is_refusal() => return Err(silence.into_failure()),
+        Err(silence) => silence,
+    };
+    let mut silent = Vec::new();
+    for persona in agents(paths) {
+        let agent = Holder::Agent(persona.clone());
+        match ask_quorum(&paths.agent_socket(&persona), request.clone()).await {
+            Ok(view) => {
+                let mut overview = unverified(&agent, view);
+                let notes = &mut overview.view.notes;
+                notes.insert(0, format!("the warden does not answer ({silence}); nothing is being repaired"));
+                notes.extend(silent);
+                return Ok((overview, Some(agent)));
+            }
+            Err(why) => silent.push(format!("{agent} does not answer either: {why}")),
+        }
+    }
+    Err(silence.into_failure())
+}
+
+/// Prepares a status that came from one agent instead of the warden: marks it as unverified, and adds a note that names
+/// the agent. The name comes from the agent's TLS key or socket path, because its reply could claim any name. The
+/// result has no problem list, because only the warden is trusted to report problems.
+pub(super) fn unverified(agent: &Holder, mut view: QuorumView) -> Overview {
+    view.verified = false;
+    view.problem_list = None;
+    view.notes.insert(0, format!("unverified: this view comes from {agent} alone"));
+    Overview { view, ..Overview::default() }
+}
+
+/// The personas whose agents have a socket on this node.
+pub(super) fn agents(paths: &Paths) -> BTreeSet<PersonaId> {
+    let folders = std::fs::read_dir(paths.run()).into_iter().flatten().flatten();
+    folders
+        .filter_map(|folder| PersonaId::new(folder.file_name().to_str()?.strip_prefix("agent-")?).ok())
+        .filter(|persona| paths.agent_socket(persona).exists())
+        .collect()
+}
+
+pub(super) fn exit_code(view: &QuorumView) -> u8 {
+    match view.status.known().filter(|_| view.verified) {
+        Some(Status::Healthy) => 0,
+        Some(Status::Degraded) => 1,
+        Some(Status::Lost) => 2,
+        None => 3,
+    }
+}
