@@ -114,11 +114,12 @@ fn await_screen(node: &Node, args: &str, part: &str) -> String {
 }
 
 #[test]
-fn after_one_repair_explain_fits_25_lines() {
+fn after_one_repair_the_subject_counts_as_recovering_and_explain_fits_25_lines() {
     let node = TestDir::new().up(&Config::default().persona("lior", tick("seq 200 | xargs", "200ms")), &[]);
     node.wait_healthy();
     kill(node.pid("lior"), Signal::KILL);
 
+    await_screen(&node, "status", "degraded: 5 of 6 subjects ok, 1 recovering, 3 of 3");
     let text = await_screen(&node, "explain lior", "): ran and helped");
     assert!(text.lines().count() <= 25 && !text.contains("votes APPROVE"), "{text}");
     await_screen(&node, "explain lior --verbose", "votes APPROVE");

@@ -74,9 +74,18 @@ pub(crate) const fn past_fault(class: FaultClass) -> &'static str {
     }
 }
 
+/// Whether a subject that works now has not yet worked for long enough to end its repair.
+fn is_recovering(subject: &SubjectView) -> bool {
+    use StateName::{Reconciling, Settling, Unconfirmed};
+    matches!(subject.state, Known(Settling | Unconfirmed | Reconciling)) || subject.is_out_of_repairs()
+}
+
 /// The node's totals, such as `5 of 6 subjects ok, 3 of 3 vendors can vote`.
 pub fn counts(view: &QuorumView) -> String {
-    let ok = view.subjects.iter().filter(|subject| health::assess(view, subject).health == Health::Ok).count();
+    let working = view.subjects.iter().filter(|subject| health::assess(view, subject).health == Health::Ok);
+    let recovering = working.clone().filter(|subject| is_recovering(subject)).count();
+    let ok = working.count() - recovering;
+    let recovering = if recovering == 0 { String::new() } else { format!("{recovering} recovering, ") };
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
 
     let should_work = |subject: &&SubjectView| !health::assess(view, subject).is_declared_stopped(subject);
@@ -88,7 +97,11 @@ pub fn counts(view: &QuorumView) -> String {
     };
     let idle = if !personas.is_empty() && personas.iter().all(is_down) { "no persona can work; " } else { "" };
 
-    format!("{idle}{ok} of {} subjects ok, {} of {vendors} vendors can vote", expected.count(), view.vendors_live)
+    format!(
+        "{idle}{ok} of {} subjects ok, {recovering}{} of {vendors} vendors can vote",
+        expected.count(),
+        view.vendors_live
+    )
 }
 
 /// A start time and its age, such as `2026-12-25T21:58:04Z (12 min ago)`. Both times are Unix milliseconds.
@@ -153,7 +166,7 @@ pub const fn cause(reason: Reason) -> &'static str {
         Reason::Datastore => "the datastore is damaged",
         Reason::CertificateEnds => "a certificate expires soon",
         Reason::CameBack => "the fault returned after a repair",
-        Reason::HostInDoubt => "the host's load, clock or network is suspect",
+        Reason::HostInDoubt => "its checks are inconclusive",
         Reason::WantsHuman => "a check has found a problem",
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use zeta_bft_alerter::Spells;
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::FaultClass::{Broken, Crash, Environment, Hang, Operator, Unknown};
-use zeta_bft_core::protocol::evidence::{DownCause, LastExit, Reason};
+use zeta_bft_core::protocol::evidence::{DownCause, LastExit, Reason, RunResult, StopStage, UnitContext, UnitNote};
 use zeta_bft_core::protocol::forecast::Objection;
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::policy::Mode;
@@ -26,7 +26,7 @@ use zeta_bft_published::settings_note::{Damage, Exposure, SettingsNote, Settings
 const LADDER: [&str; 4] = ["restart", "reset-failed", "reset-failed", "reset-failed"];
 
 pub(super) fn all() -> impl Iterator<Item = (&'static str, Example)> {
-    [of_ladder(), without_repair(), of_probes(), of_personas(), of_k3s(), of_runbooks(), of_committee()]
+    [of_ladder(), without_repair(), of_systemd(), of_probes(), of_personas(), of_k3s(), of_runbooks(), of_committee()]
         .into_iter()
         .flatten()
 }
@@ -147,6 +147,28 @@ fn of_ladder() -> Vec<(&'static str, Example)> {
             "No quorum confirms a repair",
             Example::working("shop").next(Unconfirmed, Next::Unconfirmed).after(&["restart"]),
         ),
+    ]
+}
+
+fn of_systemd() -> Vec<(&'static str, Example)> {
+    let noted =
+        |note| |it: &mut Example| it.facts.runs.describe(&UnitContext { note: Some(note), ..UnitContext::default() });
+    let stopping = |stage, until| {
+        let example = Example::failing("shop", Unknown, Reason::Stopping).with(|it| it.facts.health = Health::Unproven);
+        example.with(noted(UnitNote::SlowStop { stage, until }))
+    };
+    let ended = |reason, note| {
+        let retried = paused(HeldBy::Ladder, Outlook::Retry(in_minutes(1)));
+        Example::failing("shop", Crash, reason).next(Held, retried).after(&LADDER[..2]).with(noted(note))
+    };
+
+    vec![
+        ("At its start limit", ended(Reason::StartLimit, UnitNote::Failed(RunResult::StartLimitHit))),
+        ("Out of memory", ended(Reason::Killed, UnitNote::Failed(RunResult::OomKill))),
+        ("A result of a newer systemd", ended(Reason::Exited, UnitNote::Unknown("Result=new-name".into()))),
+        ("A stop that waits for its timeout", stopping(StopStage::Command, Some(in_minutes(55)))),
+        ("A stop without a timeout", stopping(StopStage::Signalled, None)),
+        ("A process that survives SIGKILL", stopping(StopStage::Killed, Some(in_minutes(1)))),
     ]
 }
 
