@@ -5,7 +5,7 @@ use super::disk_pressure;
 use super::downtime::{CATCH_UP, Downtime};
 use super::flapping::{Calm, Flapping, MARGIN};
 use super::notice::{Notice, Page, Severity, Topic, Why};
-use super::rules::{CALM, Case, End};
+use super::rules::{CALM, Case};
 use super::spells::Tally;
 use super::time::Moment;
 use super::told::{MIN_FAULT, Told, Trouble};
@@ -26,10 +26,7 @@ pub(super) enum Key {
 
 impl Key {
     pub(super) fn of(topic: &Topic) -> Self {
-        match &topic.subject {
-            Some(name) if case_of(topic).end() == End::SubjectWorks => Self::Subject(name.clone()),
-            _ => Self::Problem(topic.clone()),
-        }
+        topic.outage_of().map_or_else(|| Self::Problem(topic.clone()), |name| Self::Subject(name.to_owned()))
     }
 }
 

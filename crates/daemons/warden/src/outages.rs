@@ -12,7 +12,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::warn;
 use zeta_bft_alerter::Topic;
-use zeta_bft_alerter::rules::{Case, End};
 use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::outages::{Record, RepairResult, published_file, stored_file};
@@ -60,8 +59,7 @@ impl Outages {
 
     /// Warnings, and other pages that do not end when their subject works, are no outage.
     pub(super) fn on_page(&mut self, topic: &Topic) {
-        let is_outage = topic.known_cause().is_some_and(|cause| Case::of(cause, true).end() == End::SubjectWorks);
-        if let Some(name) = topic.subject.as_ref().filter(|_| is_outage) {
+        if let Some(name) = topic.outage_of() {
             self.recorder.add_page(name);
         }
     }

@@ -5,7 +5,6 @@ mod related;
 use super::{Listed, Reader, Report, gather, sources};
 use crate::client;
 use std::time::Duration;
-use zeta_bft_alerter::rules::{Case, End};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -137,7 +136,6 @@ async fn await_finding(
     cause: PageCause,
     limit: Duration,
 ) -> (Overview, Option<Report>) {
-    let needs_details = Case::of(cause, true).end() == End::SubjectWorks;
     let is_from_rule = matches!(cause, PageCause::Environment | PageCause::WantsHuman | PageCause::CopiedAside);
     let age = Duration::from_millis(clock::unix_ms().saturating_sub(notice.raised_ms.unwrap_or(notice.started_ms)));
     let deadline = clock::now() + FINDING_WAIT.saturating_sub(age);
@@ -145,7 +143,7 @@ async fn await_finding(
 
     loop {
         let overview = client::within(limit, client::overview(paths)).await.unwrap_or_default();
-        let is_paged = |subject: &&SubjectView| needs_details && Some(&subject.name) == notice.topic.subject.as_ref();
+        let is_paged = |subject: &&SubjectView| notice.topic.outage_of() == Some(&subject.name);
         let Some(subject) = overview.view.subjects.iter().find(is_paged) else { return (overview, None) };
 
         let listed = Listed { view: &overview.view, problems: &overview.problems, subject };
@@ -170,6 +168,7 @@ async fn await_finding(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use zeta_bft_alerter::Spells;
     use zeta_bft_paging::destination::Destination;
     use zeta_bft_status::outage::Outage;
 
@@ -190,7 +189,7 @@ mod tests {
         assert_eq!(resolution(&notice, 181_000, true), "k3s works again after 3 min");
         assert_eq!(resolution(&notice, 181_000, false), "k3s is no longer guarded");
 
-        let spells = Some(zeta_bft_alerter::Spells { since_ms: 1000, down_ms: 540_000 });
+        let spells = Some(Spells { since_ms: 1000, down_ms: 540_000 });
         notice.outage = Some(Outage { since_ms: Some(601_000), spells, ..Outage::default() });
         assert_eq!(
             resolution(&notice, 1_021_000, true),

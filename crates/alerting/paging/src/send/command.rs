@@ -4,7 +4,6 @@ use super::Origin;
 use super::secret::SecretFile;
 use crate::destination::Destination;
 use crate::notice::{self, Notice, Topic};
-use zeta_bft_alerter::rules::{Case, End};
 use zeta_bft_backend::page::{CommandSettings, Page};
 use zeta_bft_host::paths::Paths;
 
@@ -42,9 +41,7 @@ pub(super) async fn run(
 /// What all pages about one problem share with its resolved notice. An outage keeps it when its cause changes.
 pub(super) fn key(origin: Origin<'_>, topic: &Topic) -> String {
     let mut parts = vec![origin.cluster, origin.node, topic.subject_or_node()];
-
-    let ends_when_subject_works = |cause| Case::of(cause, true).end() == End::SubjectWorks;
-    if topic.subject.is_none() || !topic.known_cause().is_some_and(ends_when_subject_works) {
+    if topic.outage_of().is_none() {
         parts.push(&topic.cause);
         parts.extend(topic.reason.as_deref());
     }

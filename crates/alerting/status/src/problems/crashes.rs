@@ -5,7 +5,6 @@ use crate::advice;
 use crate::site::Site;
 use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
-use zeta_bft_alerter::rules::{Case, End};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::warden::facts::{Facts, Runs, SubjectFacts};
 
@@ -28,9 +27,8 @@ pub(crate) fn frequent(facts: &Facts, site: &Site) -> Vec<Problem> {
 /// The jobs whose page is still open, although a reboot or `reset-failed` has made systemd forget their failure.
 pub(crate) fn of_jobs(facts: &Facts, starts: &BTreeMap<Topic, u64>, site: &Site) -> Vec<Problem> {
     let problem = |(topic, since_ms): (&Topic, &u64)| {
-        let name = topic.subject.as_deref()?;
-        let is_outage = Case::of(topic.known_cause()?, true).end() == End::SubjectWorks;
-        facts.subject(name).filter(|job| is_outage && job.health.is_up() && job.runs.awaits_good_run())?;
+        let name = topic.outage_of()?;
+        facts.subject(name).filter(|job| job.health.is_up() && job.runs.awaits_good_run())?;
 
         let text = format!("{name}'s job has not succeeded since it last failed");
         let unit = site.unit(name).unwrap_or(name);

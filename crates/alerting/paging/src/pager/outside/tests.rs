@@ -101,3 +101,14 @@ fn a_released_open_page_is_read_whole() {
     assert_eq!(loaded.page.unwrap().topic, topic());
     assert!(!loaded.queue.is_empty() && loaded.queue == state.queue);
 }
+
+#[test]
+fn a_released_open_page_keeps_its_labels_and_the_next_gets_todays() {
+    let mut bench = Bench::new();
+    std::fs::write(bench.dir.path().join("warden-down.json"), recorded("warden-down")).unwrap();
+    bench.watch = load(&bench.dir);
+
+    let state = &bench.see(5, &silent()).watch.state;
+    assert!(state.paged_at.is_some() && !state.page.as_ref().unwrap().has_service_labels);
+    assert!(bench.see(1, &WORKS).see(5, &silent()).watch.state.page.as_ref().unwrap().has_service_labels);
+}

@@ -2,7 +2,7 @@
 
 use super::incidents::now;
 use crate::error_digests;
-use crate::pager::sent::Sent;
+use crate::pager::sent::{Message, Sent};
 use crate::pager::spool::Spool;
 use std::collections::BTreeSet;
 use std::fs;
@@ -67,6 +67,17 @@ fn an_alerter_resumes_with_all_that_the_operator_was_told_and_every_wait() {
 
         assert_whole(&alerter.memory(), &memory.to_string());
     }
+}
+
+#[test]
+fn a_released_alert_keeps_its_labels_when_it_pages_again() {
+    let spool = Spool::parse(recorded("pages-news").as_bytes()).unwrap();
+    let page = Message::new(spool.alerts[0].topic.clone(), "again".into(), 0);
+    assert!(Sent::default().raise(Timestamp::ZERO, page.clone()).has_service_labels);
+
+    let mut sent = Sent::default();
+    sent.restore(Timestamp::ZERO, spool.alerts);
+    assert!(!sent.raise(Timestamp::ZERO, page).has_service_labels);
 }
 
 #[test]
