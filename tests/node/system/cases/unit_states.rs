@@ -51,6 +51,9 @@ fn quick_restarts_are_repaired_unless_a_stop_follows(node: &Node) {
         assert!(node.intents(name) > 0);
     }
 
+    let outages = node.ask(&["zeta-bft", "history", "--outages", "--subject", "sshd"]);
+    assert!(outages.contains("start limit"), "{outages}");
+
     node.await_healthy();
     node.ask(&["zeta-bft", "hold", "java", "--reason", "test"]);
     restart_until_refused("java");

@@ -7,7 +7,7 @@
 
 use super::retention;
 use std::collections::BTreeMap;
-use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, RunResult, UnitNote};
 use zeta_bft_core::protocol::meaning::Meaning;
 use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::protocol::warden::facts::{Facts, Health, SubjectFacts};
@@ -261,6 +261,9 @@ fn cause(facts: &SubjectFacts) -> Option<Cause> {
         // The signed reasons of these cases stand for others too.
         Meaning::AnswersWithError | Meaning::DeadOrBusy | Meaning::Unexplained => {
             Some((fault.class?, Reason::ProbeFailed))
+        }
+        _ if facts.runs.note() == Some(&UnitNote::Failed(RunResult::StartLimitHit)) => {
+            Some((fault.class?, Reason::StartLimit))
         }
         _ => Some((fault.class?, fault.reason)),
     });

@@ -402,7 +402,7 @@ impl Facts {
     }
 
     /// Whether the unit is down, and left `active` before its main process exited, without systemd having killed it.
-    fn left_before_exit(&self) -> bool {
+    pub(super) fn left_before_exit(&self) -> bool {
         let by_systemd =
             matches!(self.result(), Some(RunResult::Watchdog | RunResult::OomKill)) || self.ran_out_of_time();
         let was_active = self.active_exit_at > self.run_began_at();
@@ -412,7 +412,7 @@ impl Facts {
 
     /// Whether the start limit has refused the last start. If the stop before it failed, as with Java's status 143,
     /// systemd 252 keeps that result. The refused start then shows only in the time at which it checked the conditions.
-    fn hit_start_limit(&self) -> bool {
+    pub(super) fn hit_start_limit(&self) -> bool {
         let was_tried_since = self.condition_at > self.inactive_enter_at.max(self.main_exit_at) && !self.check_failed();
         let is_failed = self.active() == Some(ActiveState::Failed);
         self.result() == Some(RunResult::StartLimitHit) || (is_failed && was_tried_since && self.left_before_exit())

@@ -330,6 +330,7 @@ impl Graph {
             // A restart that systemd refuses after the stop, as at its start limit, may leave no trace of a new attempt.
             ("failed", Phase::Down) => {
                 self.end(name, Some((name.to_owned(), Event::Failed)));
+                self.revise_endings();
                 Some(JobEnd::TakenDown)
             }
             ("assert", Phase::Down) => {

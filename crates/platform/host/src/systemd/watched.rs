@@ -22,6 +22,8 @@ pub(super) struct Watched {
     /// Counts the unit's `PropertiesChanged` D-Bus signals, so that a read can be repeated if one arrived during it.
     pub(super) signals: u64,
     pub(super) memory: Memory,
+    /// Whether the operator has stopped the unit since a repair's final check. Unlike `memory`, no later job clears it.
+    pub(super) was_stopped_since_check: bool,
     /// Whether the last reported state is provisional, because systemd might still restart the unit.
     settling: bool,
     /// When the last reported state expires for another reason.
@@ -42,6 +44,7 @@ impl Watched {
             facts: Facts::default(),
             signals: 0,
             memory,
+            was_stopped_since_check: false,
             settling: false,
             expires_at: None,
             reported: None,
@@ -62,6 +65,7 @@ impl Watched {
         if graph.ending(&self.unit).is_some_and(|it| it.origin != self.unit && it.event != Event::Stopped) {
             // What looked like the operator's stop has turned out to be another unit's doing.
             self.memory.stopped = None;
+            self.was_stopped_since_check = false;
         }
         let own = if reloading { None } else { self.facts.state(self.memory, boot, clocks) };
         let is_stop_saved = self.memory.stopped == Some(self.facts.invocation());
@@ -106,6 +110,7 @@ impl Watched {
         let run = Some(self.facts.invocation());
         self.memory.stopped = run.filter(|_| end == JobEnd::Stopped);
         self.memory.dependency = run.filter(|_| end == JobEnd::Blocked);
+        self.was_stopped_since_check |= end == JobEnd::Stopped;
     }
 }
 
@@ -225,6 +230,14 @@ mod tests {
         assert!(watched.form(&Graph::default(), BOOT, at(end + 5), false));
         assert_eq!(watched.state().unwrap().activity, Activity::Failed);
         assert_eq!(watched.settles_in(at(end + 5)), None);
+    }
+
+    #[test]
+    fn a_refused_start_does_not_hide_the_stop_before_it_from_the_repair() {
+        let mut watched = failed(1_000_000);
+        watched.job_ended(JobEnd::Stopped);
+        watched.job_ended(JobEnd::TakenDown);
+        assert_eq!((watched.memory.stopped, watched.was_stopped_since_check), (None, true));
     }
 
     #[test]

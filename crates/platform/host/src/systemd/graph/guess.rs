@@ -44,7 +44,9 @@ impl Graph {
         if self.is_known_as_stopped(name, unit) {
             return own(Event::Stopped);
         }
-        if !facts.looks_stopped(name) {
+        // A stop after a refused start changes no property, and only a subject's stops are saved.
+        let may_be_stopped = unit.subject.is_none() && facts.left_before_exit();
+        if !facts.looks_stopped(name) && !may_be_stopped {
             return own(if facts.has_failed(name) { Event::Failed } else { Event::Ended });
         }
 

@@ -42,9 +42,15 @@ impl Graph {
         let ending = unit.current_ending().filter(|it| it.event == Event::Failed && unit.phase == Phase::Down)?;
         let started_at = unit.facts.last_attempt_at();
 
+        // A whole that its start limit has failed too does not leave `active` again, so only the jobs have an order.
+        let last_job = |it: &Unit| it.job.as_ref().map(|job| job.id);
+        let is_later = |whole: &&Unit| {
+            let are_refused = unit.facts.hit_start_limit() && whole.facts.hit_start_limit();
+            whole.facts.left_active_at() > started_at || (are_refused && last_job(whole) > last_job(unit))
+        };
+
         let wholes = unit.facts.links.part_of.iter().filter(|whole| **whole != ending.origin);
-        let mut later =
-            wholes.filter_map(|whole| self.units.get(whole)).filter(|it| it.facts.left_active_at() > started_at);
+        let mut later = wholes.filter_map(|whole| self.units.get(whole)).filter(is_later);
         later.find_map(|whole| {
             let is_down = whole.phase == Phase::Down && whole.facts.job() == 0;
             whole.current_ending().filter(|it| is_down && it.event == Event::Stopped).map(super::Ending::cause)

@@ -202,6 +202,10 @@ impl Observer {
     /// operator's stop wins.
     async fn order(&mut self, allowed: Allowed) -> Result<Result<String, BackendError>, Lost> {
         let Allowed { path, unit, run, job, began } = allowed;
+        if let Some(watched) = self.units.get_mut(&path) {
+            watched.was_stopped_since_check = false;
+        }
+
         let manager = self.manager.clone();
         if job == Job::ResetAndRestart
             && let Err(error) = self.attend(manager.reset_failed_unit(&unit)).await?
@@ -228,8 +232,12 @@ impl Observer {
         };
         tracing::info!(unit, ?job, window_us, "queued systemd job");
 
-        let stopped = self.units.get(&path).and_then(|watched| watched.memory.stopped);
-        if job != Job::Stop && stopped == Some(run.invocation) {
+        // If the start limit refuses our job, that job may have ended by now too.
+        let was_stopped = self
+            .units
+            .get(&path)
+            .is_some_and(|watched| watched.was_stopped_since_check || watched.memory.stopped == Some(run.invocation));
+        if job != Job::Stop && was_stopped {
             tracing::warn!(unit, "the operator stopped the unit during the restart; stopping it again");
             // Use mode `replace`, because this stop must cancel our own restart job.
             self.attend(manager.stop_unit(&unit, "replace")).await??;

@@ -8,6 +8,14 @@ const TIMER: &str = "app.timer";
 const MINUTE: u64 = 60_000_000;
 
 impl Systemd {
+    /// Runs the queued restart `job`, whose start the start limit refuses.
+    fn refuse_restart(&mut self, unit: &str, job: u32) {
+        self.leave_active(unit);
+        self.exit(unit, 0);
+        self.signal(unit, vec![("ActiveState", "failed".into()), ("Result", "start-limit-hit".into())]);
+        self.finish(unit, job, "failed");
+    }
+
     /// `app` is an idle oneshot job, and its timer is in this state.
     fn with_timer(sub_state: &str, setting: &str, calendar: Option<&str>) -> Self {
         let mut timer = Facts::default();
@@ -32,6 +40,34 @@ impl Systemd {
         let Reading { state, context, .. } = self.judge();
         (state.is_running(), context.job_trouble)
     }
+}
+
+#[test]
+fn the_stop_of_a_whole_that_is_at_its_start_limit_too_counts_until_the_part_is_started() {
+    let mut systemd = Systemd::with("PartOf");
+    let jobs = [DB, APP].map(|unit| systemd.queue(unit));
+    systemd.refuse_restart(APP, jobs[1]);
+    systemd.refuse_restart(DB, jobs[0]);
+    assert_eq!(systemd.read().0, UnitReading::Crashed(Reason::StartLimit));
+
+    let stop = systemd.queue(DB);
+    systemd.finish(DB, stop, "done");
+    assert_eq!(systemd.read().0, STOPPED);
+
+    let start = systemd.queue(APP);
+    systemd.finish(APP, start, "failed");
+    assert_eq!(systemd.read().0, UnitReading::Crashed(Reason::StartLimit));
+}
+
+#[test]
+fn a_dependency_at_its_start_limit_may_have_been_stopped_while_no_signal_was_seen() {
+    let mut systemd = Systemd::with("Wants");
+    let restart = systemd.queue(DB);
+    systemd.refuse_restart(DB, restart);
+    systemd.forget();
+    systemd.exit(APP, 1);
+
+    assert!(systemd.judge().context.would_start[0].is_stopped);
 }
 
 #[test]
