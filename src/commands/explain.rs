@@ -314,7 +314,7 @@ fn render_evidence(
     let checks = if subject.kind == KindName::Unit { "Probes" } else { "k3s checks" };
 
     [
-        list("Last lines of its log", evidence.last_lines.clone(), terminal),
+        list("Last lines of its log", last_lines(subject, report), terminal),
         list(last_ticks::TITLE, last_ticks.lines(ticks), terminal),
         list("Agent reports", verdicts, terminal),
         list(checks, agents::checks(&explanation.looks, is_verbose), terminal),
@@ -322,6 +322,17 @@ fn render_evidence(
         render_past(explanation, detail, terminal),
     ]
     .concat()
+}
+
+/// Says so if the log is missing only because this user may not read the journal.
+fn last_lines(subject: &SubjectView, report: &Report) -> Vec<String> {
+    let lines = &report.response.evidence.last_lines;
+    let has_log =
+        report.response.found.has_exited(subject) && (subject.kind == KindName::Unit || subject.kind == KindName::K3s);
+    if has_log && lines.is_empty() && !rustix::process::geteuid().is_root() {
+        return vec!["Run this command as root to see them.".to_owned()];
+    }
+    lines.clone()
 }
 
 fn render_past(explanation: &Explanation, detail: Detail, terminal: Terminal) -> String {

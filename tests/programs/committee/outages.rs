@@ -45,11 +45,10 @@ fn a_repaired_crash_is_recorded_and_kept_but_an_apply_is_no_outage() {
 
     let text = node.ask(&["history", "--outages", "--since", "1h"]);
     assert!(text.contains("  lior down for ") && text.contains("; not paged; restart: helped\n"), "{text}");
-    assert_eq!(listed(&node, "outage", &["--since", "2999-01-01"]), [json!(0); 0]);
+    assert_eq!(listed(&node, "outage", &["--since", "2999-01-01"]), Vec::<Value>::new());
     assert_eq!(node.run(&["history", "--outages", "loir"]).status.code(), Some(3));
 
     let (_, directory) = node.stop(Signal::TERM);
-    let _ = std::fs::remove_file(directory.file("run/warden/outages.json"));
     let node = directory.up(&config, &[]);
     assert_eq!(listed(&node, "outage", &[]), [outage]);
 }

@@ -46,7 +46,8 @@ use zeta_bft_host::clock;
 use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_host::paths::{Manager, Paths, with_fallback};
 use zeta_bft_net::v1::{HistoryEntry, QuorumView};
-use zeta_bft_status::problems::{Problem, committee};
+use zeta_bft_status::committee;
+use zeta_bft_status::problems::Problem;
 use zeta_bft_status::site::Site;
 
 /// The message shown when a check is skipped because it applies only to an installed node.

@@ -1,6 +1,5 @@
 //! The alerter's output.
 
-use super::rules::{Case, End};
 use super::spells::Spells;
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::warden::PageCause;
@@ -23,12 +22,6 @@ impl Topic {
     /// `None` for a test page, a heartbeat, or a saved page whose cause only another version has.
     pub fn known_cause(&self) -> Option<PageCause> {
         PageCause::from_word(&self.cause)
-    }
-
-    /// The subject, if the alert is about its outage. All such alerts of one subject are one problem.
-    pub fn outage_of(&self) -> Option<&str> {
-        let ends_when_subject_works = |cause| Case::of(cause, true).end() == End::SubjectWorks;
-        self.subject.as_deref().filter(|_| self.known_cause().is_some_and(ends_when_subject_works))
     }
 
     pub fn has_same_subject(&self, other: &Self) -> bool {

@@ -3,7 +3,7 @@
 //! docs/metrics.md has this table for operators.
 
 use super::facts::Settings;
-use super::notice::Severity;
+use super::notice::{Severity, Topic};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -75,6 +75,14 @@ enum Repeat {
 }
 
 struct Row(Severity, Duration, Repeat, End);
+
+impl Topic {
+    /// The subject, if the alert is about its outage. All such alerts of one subject are one problem.
+    pub fn outage_of(&self) -> Option<&str> {
+        let ends_when_subject_works = |cause| Case::of(cause, true).end() == End::SubjectWorks;
+        self.subject.as_deref().filter(|_| self.known_cause().is_some_and(ends_when_subject_works))
+    }
+}
 
 impl Case<'_> {
     pub const fn of(cause: PageCause, has_subject: bool) -> Self {

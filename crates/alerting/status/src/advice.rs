@@ -1,8 +1,11 @@
 //! Phrases that several next steps share. Each names only the affected unit, so following it starts no other.
 
+use super::rollout;
 use super::site::Site;
 use zeta_bft_core::protocol::markers::Holder;
-use zeta_bft_core::wire::v1::HoldView;
+use zeta_bft_core::protocol::policy::KindName;
+use zeta_bft_core::wire::v1::{HoldView, SubjectView};
+use zeta_bft_settings::platform::platform;
 
 pub(crate) const RESET_DAILY_LIMITS: &str =
     "To reset the daily limits and resume all paused repairs now, run `zeta-bft release --all`.";
@@ -33,6 +36,31 @@ pub(crate) fn for_silent_agent(persona: &str, site: &Site) -> String {
         log(&subject, site),
         systemctl("restart", &subject, site)
     )
+}
+
+pub(crate) fn for_missing_unit(subject: &SubjectView, site: &Site) -> String {
+    let name = &subject.name;
+    let unit = site.unit(name).unwrap_or("the unit");
+
+    match subject.kind.known() {
+        Some(KindName::Persona) if platform().is_nixos() => format!(
+            "{} To replace the unit's earlier program now, run `systemctl restart {unit}`. If that does not help, {}.",
+            rollout::next_step(),
+            platform().adopt()
+        ),
+        Some(KindName::Persona) => format!(
+            "`zeta-bft adopt` shows what {unit} runs and how to switch it to the wrapper. If it is the wrong unit, \
+             correct `unit` in node.toml."
+        ),
+        Some(KindName::Unit) if site.on_systemd && !platform().is_nixos() => format!(
+            "If you have removed {unit}, run `zeta-bft guard --remove {name}`. Otherwise install it, or correct `unit` in \
+             node.toml. User units (`systemctl --user`) are not supported."
+        ),
+        _ => format!(
+            "Install {unit}, or correct `unit` in {}. User units (`systemctl --user`) are not supported.",
+            platform().configuration()
+        ),
+    }
 }
 
 pub(crate) fn log(subject: &str, site: &Site) -> String {

@@ -8,6 +8,7 @@
 mod advice;
 pub mod agreement;
 pub mod attention;
+pub mod committee;
 mod compat;
 pub mod health;
 pub mod history_fields;
@@ -32,8 +33,8 @@ pub mod wording;
 pub use wording::votes_missing;
 pub use zeta_bft_core::protocol::view::Status;
 
+use committee::Knowledge;
 use overview::Overview;
-use problems::committee::Knowledge;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::policy::{KindName, Mode, Policy};
@@ -88,7 +89,7 @@ pub fn quorum(
         span_of: &|_| None,
         now_ms: 0,
     };
-    let problems = problems::committee::problems(&shown, view, background, known);
+    let problems = committee::problems(&shown, view, background, known);
     let mut shown = Overview::new(shown, problems, results::Results::default()).view;
     keep_only(&mut shown, subject);
     shown

@@ -23,7 +23,6 @@
 //! The fleet's faults come from the fleet process's reports. `status` adds notices about other nodes, which only root can read.
 
 pub mod collectors;
-pub mod committee;
 pub(crate) mod crashes;
 pub mod disk;
 pub mod executor;

@@ -20,7 +20,6 @@ pub use evidence::Evidence;
 pub use lines::Label;
 pub use next_step::NextStep;
 pub(crate) use observed::{Cause, Observed};
-pub(crate) use remedy::for_missing_unit;
 pub use tried::summary as tried;
 
 use crate::attention::Attention;
@@ -129,8 +128,8 @@ fn underlying<'a>(facts: Situation<'a>, found: Assessment, listing: Option<(Kind
         Kind::TicksFail | Kind::Credential | Kind::CheckFails | Kind::Stalled | Kind::SettingsDamaged => {
             problem.severity > Severity::Notice
         }
-        // A job that has not succeeded since it failed.
-        Kind::Failing => listing.is_none() && problem.is_explained,
+        // A job that has not succeeded since it failed, or a unit that is down while there is no quorum.
+        Kind::Failing => true,
         _ => false,
     };
 
@@ -145,9 +144,9 @@ impl<'a> Case<'a> {
         self.facts.problems.iter().find(|problem| problem.kind == kind && concerns(problem))
     }
 
-    /// Whether calling the subject healthy would hide `problem`.
+    /// Whether stating only the agents' view of the subject would hide `problem`.
     fn is_stated(self, problem: &Problem) -> bool {
-        self.found.health == Health::Ok && (problem.severity == Severity::Error || problem.is_explained)
+        problem.kind == Kind::Failing || (self.found.health == Health::Ok && problem.severity == Severity::Error)
     }
 
     /// Whether the subject fails, and neither the operator nor the state of its unit rules out a step.

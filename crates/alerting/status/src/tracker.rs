@@ -2,9 +2,9 @@
 //! problem began, whether the node is still starting, and whether repairs helped.
 
 use super::Background;
+use super::committee::{self, Knowledge};
 use super::overview::Overview;
-use super::problems::committee::Knowledge;
-use super::problems::{Kind, Problem, Severity, committee, crashes, fleet, jobs, unchecked};
+use super::problems::{Kind, Problem, Severity, crashes, fleet, jobs, unchecked};
 use super::results::Results;
 use super::site::Site;
 use super::span::Span;

@@ -177,14 +177,6 @@ pub(crate) fn is_idle(subject: &SubjectView) -> bool {
     subject.state == StateName::Healthy || (subject.held_by.is_some() && !subject.is_out_of_repairs())
 }
 
-/// A time to wait, rounded up so that the wait is over by then.
-pub(crate) fn wait(time: Duration) -> String {
-    match time.as_millis().div_ceil(1000).max(1) {
-        seconds @ ..=90 => format!("{seconds} s"),
-        seconds => format!("{} min", seconds.div_ceil(60)),
-    }
-}
-
 /// Describes the state of a subject's ladder, as far as the view shows it. `None` if there is nothing
 /// to report. `action` is that of the subject's current step.
 pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: Option<&Action>) -> Option<String> {

@@ -50,7 +50,9 @@ impl Outages {
         let mut writers = JoinSet::new();
         let published = published_file(paths);
         let stored = stored_file(paths);
-        writers.spawn(keep_written("publish", outages.to_publish.subscribe(), move |it| published.write(it)));
+        // A copy that cannot be renewed would show a failed subject as up. Removing it takes no space.
+        let publish = move |record: &Record| published.write(record).inspect_err(|_| drop(published.remove()));
+        writers.spawn(keep_written("publish", outages.to_publish.subscribe(), publish));
         writers.spawn(keep_written("store", outages.to_store.subscribe(), move |it| stored.write(it)));
 
         outages.write_if_due();

@@ -2,9 +2,10 @@
 
 use super::{Field, PageText};
 use crate::attention::Attention;
+use crate::committee;
 use crate::outage::Outage;
 use crate::overview::Overview;
-use crate::problems::{Kind, Problem, Severity, committee, fleet};
+use crate::problems::{Kind, Problem, Severity, fleet};
 use std::time::Duration;
 use zeta_bft_alerter::{Page, Why};
 use zeta_bft_core::protocol::policy::KindName;

@@ -11,6 +11,7 @@ use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::facts::{Outlook, SubjectFacts};
 use zeta_bft_core::wire::Known;
 
+const NO_VOTES: &str = "none until more agents can vote";
 /// A release is worth advising only if it brings the next attempt forward by this much.
 const MIN_GAIN: Duration = Duration::from_secs(30);
 
@@ -18,7 +19,7 @@ const MIN_GAIN: Duration = Duration::from_secs(30);
 pub(super) fn state(Scene { view, subject, found, site, .. }: Scene<'_>) -> Course {
     let lacks_votes = subject.state == StateName::Suspect && subject.margin < 0;
     if lacks_votes && missing_votes::absent_agents(view, subject).is_some() {
-        return Course::repair("none until more agents can vote");
+        return Course::repair(NO_VOTES);
     }
 
     let action = site.steps.configured(&subject.name, subject.rung);
@@ -51,7 +52,7 @@ pub(super) fn step(scene: Scene<'_>, cool_down_left: Duration) -> Course {
 
     let may_wait = scene.needs_repair() && !scene.is_overdue();
     let for_result = subject.deadline_ms.map(|ms| {
-        let limit = wording::wait(Duration::from_millis(ms));
+        let limit = progress::wait(Duration::from_millis(ms));
         format!("Wait up to {limit} for the result.")
     });
 
@@ -63,7 +64,7 @@ pub(super) fn step(scene: Scene<'_>, cool_down_left: Duration) -> Course {
             } else {
                 format!("a repair starts {due}")
             };
-            let wait = format!("Wait {} for the repair.", wording::wait(cool_down_left));
+            let wait = format!("Wait {} for the repair.", progress::wait(cool_down_left));
             Course::repair(repair).after_cause((may_wait && !cool_down_left.is_zero()).then_some(wait))
         }
         _ if wording::fault_under_repair(subject, found).is_some() => {
@@ -86,6 +87,7 @@ pub(super) fn pause(scene: Scene<'_>, facts: &SubjectFacts, by: HeldBy, outlook:
     let when_fixed = scene.needs_repair().then(|| format!("When it is fixed, run {release}."));
 
     match outlook {
+        _ if scene.subject.margin < 0 && !facts.health.is_up() => Course::repair(NO_VOTES),
         Outlook::SystemdRestarts(_) => Course::repair(format!("repairs paused: {why}. systemd keeps restarting it")),
         Outlook::NoBudget(limit) => {
             Course::repair(format!("repairs paused: {why}. No restart is retried: {limit}")).after_cause(when_fixed)

@@ -1,7 +1,7 @@
 //! Puts into words why a subject gets no repair. The agents' verdicts have no room for that, or for other units' names.
 
 use super::{Course, Explanation, RECOVER_DATASTORE, Scene, ladder};
-use crate::{response, wording};
+use crate::{advice, wording};
 use zeta_bft_core::protocol::evidence::{DownCause, LastExit};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::ActionKind;
@@ -28,7 +28,7 @@ pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Course {
         Obstacle::Hold | Obstacle::Journal | Obstacle::LeftDown { cause: None, .. } => ladder::state(scene),
         Obstacle::Freeze => ladder::state(scene).after_cause("Check the host's load, clock and network.".to_owned()),
         // The agents may still judge the unit by its earlier definition.
-        Obstacle::UnitNotFound => ladder::state(scene).only(response::for_missing_unit(scene.subject, scene.site)),
+        Obstacle::UnitNotFound => ladder::state(scene).only(advice::for_missing_unit(scene.subject, scene.site)),
 
         Obstacle::Restrained { restraint, exit } => restrained(scene, restraint, *exit),
         Obstacle::LeftDown { cause: Some(cause), is_job, is_forgotten } => {

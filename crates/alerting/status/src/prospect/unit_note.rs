@@ -20,7 +20,7 @@ pub(super) fn slow_stop(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Course
     };
 
     let awaited = match stage {
-        StopStage::Command => "its ExecStop= command",
+        StopStage::ExecStop => "its ExecStop= command",
         StopStage::Cleanup => "its ExecStopPost= command",
         StopStage::Signalled => "its processes to exit",
         StopStage::Aborted => "its processes to exit after the watchdog's signal",

@@ -77,7 +77,7 @@ fn attention(case: Case<'_>, has_step: bool) -> Option<Attention> {
 
 impl<'a> Case<'a> {
     /// The listed problem of the subject's vote, if it is an agent.
-    pub(super) fn missing_vote(self) -> Option<&'a Problem> {
+    fn missing_vote(self) -> Option<&'a Problem> {
         let subject = self.facts.subject;
         let persona = subject.name.strip_suffix("/agent").filter(|_| subject.kind == KindName::Agent)?;
         self.facts.problems.iter().find(|it| it.kind == Kind::Agent && it.key.as_deref() == Some(persona))
@@ -97,7 +97,7 @@ impl<'a> Case<'a> {
         self.listed(Kind::BadUpdate).filter(|_| ticks_fail && self.is_unattended())?.next_step.clone()
     }
 
-    pub(super) fn is_unattended(self) -> bool {
+    fn is_unattended(self) -> bool {
         let subject = self.facts.subject;
         self.facts.view.mode == Mode::Observe || subject.held_by.is_some() || subject.margin < 0
     }

@@ -1,15 +1,13 @@
 //! Advises on the cause of a subject's fault. Advice names only the affected units, so following it starts no other unit.
 
 use super::{Case, Situation};
-use crate::advice::{log, systemctl};
+use crate::advice::{for_missing_unit, log, systemctl};
 use crate::health::{FirstTick, Health};
 use crate::problems::Kind;
-use crate::rollout;
 use crate::site::{Site, unmask_command};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::statement::StateName;
-use zeta_bft_core::wire::v1::SubjectView;
 use zeta_bft_published::wrapper_notes::Obstacle;
 use zeta_bft_settings::platform::platform;
 
@@ -57,9 +55,6 @@ pub(super) fn of(case: Case<'_>) -> Option<String> {
         (Health::Blocked, Some(reason)) if subject.kind == KindName::Persona => for_blocked_persona(case, reason),
         (Health::Blocked, _) if has_k3s_advice => return None,
         (Health::Blocked, _) => format!("See {log}."),
-        (Health::Unknown, Some(Reason::ProbeFailed)) if subject.kind == KindName::Unit && !case.is_unattended() => {
-            format!("See {log}. To prevent a restart, run `zeta-bft hold {name} --reason TEXT`.")
-        }
         (Health::Unknown, _) => format!("If this lasts, see {log}."),
         (Health::Failing, _) if view.mode == Mode::Observe => {
             format!("Observe mode repairs nothing. See {log}, then {}.", systemctl("restart"))
@@ -74,31 +69,6 @@ pub(super) fn of(case: Case<'_>) -> Option<String> {
 
 fn as_user(persona: &str, site: &Site) -> String {
     site.user(persona).map(|user| format!(" as user {user}")).unwrap_or_default()
-}
-
-pub(crate) fn for_missing_unit(subject: &SubjectView, site: &Site) -> String {
-    let name = &subject.name;
-    let unit = site.unit(name).unwrap_or("the unit");
-
-    match subject.kind.known() {
-        Some(KindName::Persona) if platform().is_nixos() => format!(
-            "{} To replace the unit's earlier program now, run `systemctl restart {unit}`. If that does not help, {}.",
-            rollout::next_step(),
-            platform().adopt()
-        ),
-        Some(KindName::Persona) => format!(
-            "`zeta-bft adopt` shows what {unit} runs and how to switch it to the wrapper. If it is the wrong unit, \
-             correct `unit` in node.toml."
-        ),
-        Some(KindName::Unit) if site.on_systemd && !platform().is_nixos() => format!(
-            "If you have removed {unit}, run `zeta-bft guard --remove {name}`. Otherwise install it, or correct `unit` in \
-             node.toml. User units (`systemctl --user`) are not supported."
-        ),
-        _ => format!(
-            "Install {unit}, or correct `unit` in {}. User units (`systemctl --user`) are not supported.",
-            platform().configuration()
-        ),
-    }
 }
 
 /// The wrapper's notes and the error line are more exact than the agents' `reason`.

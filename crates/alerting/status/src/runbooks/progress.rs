@@ -64,9 +64,17 @@ pub(crate) fn repair(status: &Status, subject: &SubjectView) -> Option<String> {
     })
 }
 
+/// A time to wait, rounded up so that the wait is over by then.
+pub(crate) fn wait(time: Duration) -> String {
+    match time.as_millis().div_ceil(1000).max(1) {
+        seconds @ ..=90 => format!("{seconds} s"),
+        seconds => format!("{} min", seconds.div_ceil(60)),
+    }
+}
+
 /// Words the time that is `left` until a planned repair.
 pub fn due_in(left: Duration) -> String {
-    if left.is_zero() { "now".to_owned() } else { format!("in {}", crate::wording::wait(left)) }
+    if left.is_zero() { "now".to_owned() } else { format!("in {}", wait(left)) }
 }
 
 pub(crate) fn follow(subject: &str) -> String {

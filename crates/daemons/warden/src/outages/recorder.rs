@@ -179,14 +179,16 @@ impl Recorder {
 fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms: u64) {
     let has_paged = std::mem::take(&mut notes.has_new_page);
     let is_failing = (facts.health == Health::Down || (has_paged && !facts.health.is_up())) && facts.outage.is_some();
-    let is_unended = subject.outages.last().is_some_and(|outage| outage.end.is_none());
+    let unended = subject.outages.last().filter(|outage| outage.end.is_none());
     let state = match facts.health {
-        Health::Works | Health::Runs | Health::Recovering => State::Up,
+        Health::Works | Health::Recovering => State::Up,
+        // A new process ends a crash or a hang. Only a good tick ends any other fault of a persona.
+        Health::Runs if unended.is_none_or(is_of_process) => State::Up,
         Health::Stopped { .. } => State::Off,
         _ if facts.is_held => State::Off,
         Health::Unseen => State::Unseen,
-        Health::Unproven if !is_failing && !is_unended => State::Unproven,
-        Health::Unproven | Health::Down => State::Down,
+        Health::Unproven if !is_failing && unended.is_none() => State::Unproven,
+        Health::Runs | Health::Unproven | Health::Down => State::Down,
     };
 
     let since_ms = facts.outage.map_or(now_ms, |outage| outage.since_ms);
@@ -219,6 +221,11 @@ fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms
     };
     end_outage(subject, End { at_ms: now_ms, by: ending });
     subject.is_in_outage &= matches!(facts.health, Health::Runs | Health::Recovering) && !facts.is_held;
+}
+
+fn is_of_process(outage: &Outage) -> bool {
+    let class = outage.cause.as_ref().and_then(|cause| FaultClass::from_word(&cause.class));
+    matches!(class, Some(FaultClass::Crash | FaultClass::Hang))
 }
 
 fn enter(subject: &mut Subject, state: State, now_ms: u64) {

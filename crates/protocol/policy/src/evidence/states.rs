@@ -73,7 +73,7 @@ closed_set!(
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StopStage {
     /// `ExecStop=`.
-    Command,
+    ExecStop,
     /// `ExecStopPost=`.
     Cleanup,
     /// Its processes, after the signal to end or its own `STOPPING=1`.
@@ -87,7 +87,7 @@ pub enum StopStage {
 impl SubState {
     pub const fn stop_stage(self) -> Option<StopStage> {
         match self {
-            Self::Stop => Some(StopStage::Command),
+            Self::Stop => Some(StopStage::ExecStop),
             Self::StopPost => Some(StopStage::Cleanup),
             Self::StopSigterm | Self::FinalSigterm => Some(StopStage::Signalled),
             Self::StopWatchdog | Self::FinalWatchdog => Some(StopStage::Aborted),

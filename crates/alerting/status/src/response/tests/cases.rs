@@ -166,7 +166,7 @@ fn of_systemd() -> Vec<(&'static str, Example)> {
         ("At its start limit", ended(Reason::StartLimit, UnitNote::Failed(RunResult::StartLimitHit))),
         ("Out of memory", ended(Reason::Killed, UnitNote::Failed(RunResult::OomKill))),
         ("A result of a newer systemd", ended(Reason::Exited, UnitNote::Unknown("Result=new-name".into()))),
-        ("A stop that waits for its timeout", stopping(StopStage::Command, Some(in_minutes(55)))),
+        ("A stop that waits for its timeout", stopping(StopStage::ExecStop, Some(in_minutes(55)))),
         ("A stop without a timeout", stopping(StopStage::Signalled, None)),
         ("A process that survives SIGKILL", stopping(StopStage::Killed, Some(in_minutes(1)))),
     ]
@@ -342,6 +342,10 @@ fn of_committee() -> Vec<(&'static str, Example)> {
 
     vec![
         ("Too few agents can vote", crashed().next(Suspect, votes(true)).with(without_agents)),
+        (
+            "Too few agents can vote on a retry",
+            crashed().next(Held, paused(HeldBy::Ladder, Outlook::Retry(now()))).after(&LADDER).with(without_agents),
+        ),
         ("The agents disagree", hung().next(Suspect, votes(false)).with(disputed)),
         ("It answers only the warden", hung().next(Suspect, none(Obstacle::Unheard))),
         ("The warden has refused its connection", hung().next(Suspect, none(Obstacle::ConnectionRefused))),

@@ -121,7 +121,18 @@ fn a_failure_continues_the_outage_only_until_the_recovery_is_confirmed() {
     let mut scene = Scene::new();
     scene.play(&[(Down, 20), (Recovering, 5), (Down, 20), (Runs, 5), (Down, 10), (Works, 5), (Down, 7)]);
 
-    assert_eq!(scene.outages(), [(10, Some(70), 50), (75, None, 7)]);
+    assert_eq!(scene.outages(), [(10, Some(70), 55), (75, None, 7)]);
+}
+
+#[test]
+fn a_persona_is_down_until_its_first_good_tick_unless_it_only_crashed() {
+    for (fault, end) in [("ENVIRONMENT auth", 75), ("CRASH exited", 30)] {
+        let mut scene = Scene::new();
+        scene.facts.subjects[0].fault = zeta_bft_core::protocol::warden::facts::Fault::parse(fault);
+        scene.play(&[(Down, 20), (Runs, 45), (Works, 5)]);
+
+        assert_eq!(scene.periods(), [(State::Up, 0, 10), (State::Down, 10, end), (State::Up, end, 80)], "{fault}");
+    }
 }
 
 #[test]

@@ -148,7 +148,7 @@ fn a_running_job_works_and_is_trouble_after_an_hour_unless_it_has_a_time_limit()
 fn a_slow_stop_is_noted_with_its_stage_and_the_end_of_that_stages_timeout() {
     let at = |seconds| Some(Timestamp::ZERO + std::time::Duration::from_secs(seconds));
     for (sub_state, limit, stage, until) in [
-        ("stop", 60 * MINUTE, StopStage::Command, at(3601)),
+        ("stop", 60 * MINUTE, StopStage::ExecStop, at(3601)),
         ("stop-sigterm", u64::MAX, StopStage::Signalled, None),
         ("stop-watchdog", u64::MAX, StopStage::Aborted, at(61)),
         ("final-sigkill", 2 * MINUTE, StopStage::Killed, at(121)),

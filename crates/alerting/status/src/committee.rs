@@ -1,8 +1,8 @@
 //! Lists the problems that the protocol core knows about: journal, quorum, agents, subjects, budgets and holds.
 
-use super::{Kind, Problem, Severity, slowness};
 use crate::attention::Attention;
 use crate::health;
+use crate::problems::{Kind, Problem, Severity, slowness};
 use crate::prospect::{Prospect, Scene};
 use crate::response::{Situation, respond};
 use crate::site::Site;
