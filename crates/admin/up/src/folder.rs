@@ -166,7 +166,7 @@ fn leftovers(paths: &Paths) -> std::io::Result<Vec<PathBuf>> {
     let left = |path: &PathBuf| {
         path.extension().is_some_and(|kind| kind == "sock")
             || path.file_name().is_some_and(|name| {
-                ["metrics", "loaded.json", "notes.json", "outages.json", "last-error.json"]
+                ["metrics", "loaded.json", "notes.json", "outages.json", "late.json", "last-error.json"]
                     .iter()
                     .any(|own| name == *own || name == format!("{own}.new").as_str())
             })

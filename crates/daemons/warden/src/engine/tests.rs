@@ -7,8 +7,8 @@ use zeta_bft_core::fixture::{policy, receipt};
 use zeta_bft_core::protocol::evidence::UnitState;
 use zeta_bft_core::protocol::record::OpenIntent;
 use zeta_bft_core::protocol::roster::fixture::{key, roster};
-use zeta_bft_core::protocol::statement::ReceiptKind;
-use zeta_bft_core::protocol::types::{BootId, Nonce, WardenInstance};
+use zeta_bft_core::protocol::statement::{Codec as _, ReceiptKind};
+use zeta_bft_core::protocol::types::{BootId, Digest, Nonce, WardenInstance};
 use zeta_bft_core::protocol::warden::{PeerUnit, PlacedHold, Recovered, WardenConfig};
 use zeta_bft_net::exposition::Format;
 
@@ -214,7 +214,7 @@ async fn a_warden_with_a_large_journal_exits_once_no_repair_is_running() {
             .unwrap();
         engine.parts.journal = Some(journal);
         let record = Record::Boot { instance: WardenInstance(1), boot: BootId::default(), at: Timestamp::ZERO };
-        engine.append(1, Digest::default(), &record);
+        engine.append(Append { seq: 1, previous: Digest::default(), encoded: Proto.encode(&record) }, &record);
         // The shutdown signal, `one_turn()`, completes on its second poll. Queue an input, so that the engine finishes
         // one loop iteration before that.
         ends.returns.send(WardenInput::Timer).unwrap();
