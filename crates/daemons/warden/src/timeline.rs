@@ -246,7 +246,7 @@ mod tests {
             timelines.record(0, &event, None);
         }
         let told: Vec<_> = timelines.entries(&otto(), None).into_iter().map(|entry| entry.text).collect();
-        let changed = "idle → suspect (vote counted)";
+        let changed = "idle → suspect (accused)";
         assert_eq!(told, [changed, "vera votes APPROVE", "lior votes APPROVE", changed, "vera votes APPROVE"]);
         let second = EpisodeId::new(WardenInstance(1), 2);
         assert_eq!(timelines.entries(&otto(), Some(second)).len(), 2);

@@ -46,7 +46,11 @@ impl Graph {
         let last_job = |it: &Unit| it.job.as_ref().map(|job| job.id);
         let is_later = |whole: &&Unit| {
             let are_refused = unit.facts.hit_start_limit() && whole.facts.hit_start_limit();
-            whole.facts.left_active_at() > started_at || (are_refused && last_job(whole) > last_job(unit))
+            if are_refused && whole.job.is_some() {
+                last_job(whole) > last_job(unit)
+            } else {
+                whole.facts.left_active_at() > started_at
+            }
         };
 
         let wholes = unit.facts.links.part_of.iter().filter(|whole| **whole != ending.origin);
