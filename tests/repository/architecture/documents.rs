@@ -34,13 +34,15 @@ fn prose(document: &str) -> String {
     document.split("```").step_by(2).collect()
 }
 
-/// The anchors that GitHub gives a document's headings.
+/// The anchors that GitHub gives a document's headings, and those written as `<a id="NAME">`.
 fn anchors(document: &str) -> Vec<String> {
     let anchor = |heading: &str| {
         let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
         title.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
     };
-    prose(document).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
+    let prose = prose(document);
+    let written = prose.split("<a id=\"").skip(1).filter_map(|rest| rest.split('"').next()).map(str::to_owned);
+    prose.lines().filter(|line| line.starts_with('#')).map(anchor).chain(written).collect()
 }
 
 /// The targets of a document's relative links and images.
@@ -103,6 +105,27 @@ fn every_address_that_a_release_printed_still_resolves() {
     assert!(addresses.len() > 30, "{addresses:?}");
     for address in addresses {
         assert!(resolves(&repository().join("README.md"), address), "{address}");
+    }
+}
+
+#[test]
+fn the_security_page_keeps_the_anchors_that_released_pages_link_to() {
+    let found = anchors(&read(&repository().join("SECURITY.md")));
+    let released = [
+        "a-personas-brief",
+        "diagnosis",
+        "guard-posts",
+        "masking",
+        "runbooks",
+        "sandboxes",
+        "the-fleet",
+        "the-status-page",
+        "trust",
+        "what-runs-as-root",
+    ];
+
+    for anchor in released {
+        assert!(found.contains(&anchor.to_owned()), "{anchor}");
     }
 }
 
