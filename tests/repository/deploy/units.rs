@@ -394,7 +394,7 @@ fn every_persona_and_agent_has_a_small_private_tmpfs_in_run() {
     }
 
     let mount = room.value("ExecStart").unwrap();
-    assert!(mount.contains(",size=256k,nr_inodes=64,") && mount.ends_with(" /run/zeta-bft/%i"), "{mount}");
+    assert!(mount.contains(",nr_blocks=64,nr_inodes=64,") && mount.ends_with(" /run/zeta-bft/%i"), "{mount}");
 
     for unit in Unit::services() {
         let Some(folder) = unit.value("RuntimeDirectory") else { continue };
