@@ -46,8 +46,12 @@ pub(crate) fn http(data: &[u8]) {
     let _ = ready_condition(data);
 }
 
-/// Fuzzes the parser of `journalctl` output. The first byte says whether k3s has a current invocation ID.
+/// Fuzzes the parsers of plain lines and of `journalctl` output. The first byte says whether k3s has a current invocation ID.
 pub(crate) fn journal(data: &[u8]) {
+    let mut tally = Tally::default();
+    String::from_utf8_lossy(data).split(char::is_control).for_each(|line| tally.push(line, Duration::ZERO, None));
+    assert!(tally.summary(Duration::ZERO).errors.iter().all(|error| error.line.len() <= FATAL_MAX));
+
     let mut data = Reader(data);
     let present = (data.byte() & 1 == 1).then_some(RUN.invocation);
     let read = |present| last_fatal(data.0, "k3s.service", present).expect("memory can be read");

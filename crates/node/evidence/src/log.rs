@@ -67,9 +67,13 @@ impl Record {
         line.starts_with(' ') || line.starts_with("Caused by") || is_in_trace
     }
 
-    /// The line that names the error. Python and Rust print it after a line that ends in a colon.
+    /// The line that names the error. Python and Rust print it after a line that ends in a colon, and klog after `err=<`.
     fn summary(&self) -> &str {
         let first = &self.lines[0];
+        if first.ends_with(" err=<") {
+            return self.lines.get(1).unwrap_or(first).trim_start();
+        }
+
         let later = self.lines[1..].iter().find(|line| !line.starts_with(' '));
         later.filter(|_| first.ends_with(':')).unwrap_or(first)
     }

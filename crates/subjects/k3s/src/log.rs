@@ -12,12 +12,14 @@
 pub mod fatal;
 pub(crate) mod journal;
 mod minor;
+mod multiline;
 mod panic;
 pub(crate) mod record;
 pub mod signature;
 
 use fatal::{AFTERWORDS, ends_in_order, publishable};
 use minor::MinorLines;
+use multiline::OpenRecord;
 use record::{Record, Severity};
 use serde::{Deserialize, Serialize};
 use signature::signature;
@@ -133,6 +135,8 @@ impl Candidate {
 pub struct Tally {
     errors: BTreeMap<String, Seen>,
     lines: u64,
+    /// A record of several lines that is still being read, with its time and process.
+    open: Option<(OpenRecord, Duration, Option<u32>)>,
     minor: MinorLines,
     fatal: Option<Candidate>,
     /// The first lines after `fatal`.
@@ -152,6 +156,32 @@ impl Tally {
     /// Adds the next line, which must have no control characters. `at` may come from any monotonic clock.
     pub fn push(&mut self, line: &str, at: Duration, pid: Option<u32>) {
         let line = record::without_query(zeta_bft_untrusted::cut(line, MAX_LINE).trim_end());
+        if let Some((open, ..)) = self.open.as_mut().filter(|(.., writer)| *writer == pid) {
+            if !multiline::is_continuation(line) {
+                self.flush();
+            } else if let Some(record) = open.push(line) {
+                self.open = None;
+                return self.count(&record, at, pid);
+            }
+        }
+
+        match OpenRecord::begin(line) {
+            Some(open) => {
+                self.flush();
+                self.open = Some((open, at, pid));
+            }
+            None => self.count(line, at, pid),
+        }
+    }
+
+    /// Stops waiting for the end of a record.
+    pub(crate) fn flush(&mut self) {
+        if let Some((open, at, pid)) = self.open.take() {
+            self.count(&open.first_line, at, pid);
+        }
+    }
+
+    fn count(&mut self, line: &str, at: Duration, pid: Option<u32>) {
         let Some(record) = Record::parse(line) else { return };
         if record.starts_run() {
             // k3s reads its configuration before it logs its start.

@@ -97,3 +97,9 @@ proptest! {
         prop_assert_eq!(text.lines().filter(|line| line.starts_with('#')).count(), 2);
     }
 }
+
+#[test]
+fn a_klog_error_of_several_lines_is_named_by_its_text() {
+    let log = Log::new(&input::parse("E0102 1] \"Sync failed\" err=<\n\texit status 2\n >\n".as_bytes()), None);
+    assert_eq!(Vec::from_iter(log.errors()), ["exit status 2"]);
+}

@@ -314,7 +314,7 @@ impl Reader {
         if identifier == Some("kernel") {
             return self.changes.kernel_line(line);
         }
-        let Some(record) = Record::parse(line) else { return };
+        let Some(record) = Record::parse(line) else { return self.tally.push(line, self.now, pid) };
         match line.strip_prefix("+ ") {
             Some(command) if command.starts_with("exit ") => {}
             command => self.traced = command.map(untrusted::line),
@@ -347,6 +347,7 @@ impl Reader {
     }
 
     fn finish_run(&mut self, exited: bool, killed: bool) {
+        self.tally.flush();
         let tally = std::mem::take(&mut self.tally);
         let has_lost_link = std::mem::take(&mut self.has_lost_link);
         if tally.is_empty() && !exited {

@@ -13,7 +13,7 @@
 //! follows. That error line also counts as fatal ([`ENDS_IN_ORDER`]). If one process logs it twice, it is treated as a
 //! quotation and ignored.
 
-use super::panic;
+use super::{multiline, panic};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -45,6 +45,8 @@ const KUBELET_REFUSALS: [&str; 3] =
     ["\"Failed to parse kubelet flag\"", "\"Failed to validate kubelet ", "\"Failed to load kubelet config file\""];
 /// How many entries before a panic are searched for its log record. Deferred functions can log in between.
 const MAX_PANIC_DELAY: usize = 16;
+/// A fatal record of more lines than this keeps only its first.
+const MAX_CONTINUATIONS: usize = 256;
 /// Maximum size of a journald entry, in bytes. Longer entries are skipped.
 const ENTRY_MAX: usize = 64 * 1024;
 /// Maximum bytes to read from systemd's journal, starting with the newest entries.
@@ -90,8 +92,9 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
     // k3s may log an error and then shut down in an orderly way instead of crashing. Once such a line is found, this
     // holds the pid that logged it and the line.
     let mut in_order: Option<(u32, Fatal)> = None;
-    // The lines that follow the current entry, oldest first.
+    // The unindented lines that follow the current entry, and the indented ones before those, oldest first.
     let mut stack = VecDeque::new();
+    let mut continuations = VecDeque::new();
 
     let mut journal = journal.take(READ_MAX);
     let mut bytes = Vec::new();
@@ -132,11 +135,16 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
             }
         } else if !went_on && is_fatal(line) {
             let announced = announcement(&mut journal, line, process)?;
-            let line = announced.unwrap_or_else(|| panic::located(line, stack.make_contiguous()));
+            let whole = announced.or_else(|| multiline::join(line, continuations.make_contiguous()));
+            let line = whole.unwrap_or_else(|| panic::located(line, stack.make_contiguous()));
             return Ok(Some(Fatal { line: publishable(&line), run }));
         }
 
-        if panic::may_be_frame(line) {
+        if multiline::is_continuation(line) {
+            continuations.truncate(MAX_CONTINUATIONS - 1);
+            continuations.push_front(line.to_owned());
+        } else {
+            continuations.clear();
             stack.truncate(panic::STACK_LINES - 1);
             stack.push_front(line.to_owned());
         }
@@ -451,6 +459,14 @@ mod tests {
         }
         let more = entry("k3s.service", NOW, &"panic: no\nfile is not a database".into());
         assert_eq!(read(&more).as_deref(), Some("panic: no"));
+    }
+
+    #[test]
+    fn a_fatal_error_of_several_lines_is_read_whole() {
+        let lines =
+            [r#"E0102 1 run.go:72] "command failed" err=<"#, "\tyaml: errors:", "\t  line 3: bad", " >", "Usage:"];
+        let journal: String = lines.into_iter().rev().map(|line| entry("k3s.service", NOW, &line.into())).collect();
+        assert_eq!(read(&journal).unwrap(), r#"E0102 1 run.go:72] "command failed" err="yaml: errors: line 3: bad""#);
     }
 
     #[test]

@@ -28,11 +28,6 @@ pub(crate) fn is_panic(line: &str) -> bool {
     line.starts_with("panic: ") || line.starts_with("fatal error: ")
 }
 
-/// Whether `line` may be a function in a stack trace. The indented lines between those name source files.
-pub(crate) fn may_be_frame(line: &str) -> bool {
-    line.starts_with(|first: char| !first.is_whitespace())
-}
-
 /// Returns `earlier` without its stack trace, if it is the log record that announced `panic`.
 pub(crate) fn announcement(panic: &str, earlier: &str) -> Option<String> {
     let message = panic.strip_prefix("panic: ")?.split(" [recovered").next()?;

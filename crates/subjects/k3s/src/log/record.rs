@@ -1,6 +1,7 @@
 //! Recognises one log line of k3s: logrus (k3s, kine), klog (Kubernetes), zap and capnslog (etcd), and Go's panics.
 
 use super::fatal::{ends_in_order, is_fatal, is_klog, reports_child_exit};
+use super::multiline::is_continuation;
 use regex::{Regex, RegexBuilder};
 use std::sync::LazyLock;
 
@@ -23,6 +24,8 @@ static DROPPED: LazyLock<Regex> = LazyLock::new(|| {
         // An event can repeat a pod's error, and settings such as `--fail-swap-on` report nothing.
         r#""Event occurred"|\bEvent\(v1\.|\bFLAG: |\bnodeConfig=|"#,
         r"PullImage|nm-cloud-setup|^modprobe: |load kernel module|",
+        // The agents' own probe causes this one.
+        r"cannot exclude some health checks|",
         // Also drop these container runtime errors, because they can quote a container's command with the values of
         // Secrets filled in.
         r"(StartContainer|CreateContainer in sandbox|ExecSync cmd) from runtime service"
@@ -117,7 +120,7 @@ pub(crate) struct Record<'a> {
 impl<'a> Record<'a> {
     /// Parses one log line. Returns `None` for an empty or indented line, which continues an earlier record.
     pub(crate) fn parse(line: &'a str) -> Option<Self> {
-        if line.is_empty() || line.starts_with(char::is_whitespace) {
+        if is_continuation(line) {
             return None;
         }
 

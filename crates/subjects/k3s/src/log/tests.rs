@@ -36,6 +36,7 @@ fn routine_lines_and_continuations_are_not_errors() {
         r#"time="x" level=debug msg="retry failed""#,
         "I0102 03:04:05.678901   1234 x.go:9] failed to renew lease",
         "\tError: file is not a database",
+        r#"W0102 1 healthz.go:241] cannot exclude some health checks, no health checks are installed matching "etcd-readiness""#,
         r#"E0102 03:04:05.678901   1234 log.go:32] "StartContainer from runtime service failed" err="exec: mysql -phunter2""#,
         "Failed to get unit file state for nm-cloud-setup.service: No such file or directory",
         "k8s.io/apimachinery/pkg/util/runtime.Error(0x1)",
@@ -96,6 +97,38 @@ fn errors_expire_by_the_journals_timestamps() {
     assert_eq!(errors.iter().map(|error| error.age.as_secs()).collect::<Vec<_>>(), [0, 1200]);
 }
 
+const OPENING: &str = r#"E0102 03:04:05.678901 7 proxier.go:1511] "Sync failed" err=<"#;
+
+/// The records are constructed.
+#[test]
+fn an_error_of_several_lines_is_quoted_whole_unless_it_may_be_about_a_pod() {
+    let long = "\tx\n".repeat(5000) + " > pod=\"shop/web\"";
+    for (rest, quote) in [
+        ("\texit status 2\n\t\n\tunknown option \"-x\"\n >", Some("Sync failed err=exit status 2 unknown option -x")),
+        ("\tone\n\t> two\n > output=<\n\tprivate\n > family=6", Some("Sync failed err=one > two output= family=6")),
+        ("\tname: DB_PASSWORD\n\tvalue: hunter2\n >", Some("Sync failed err=name: DB_PASSWORD value: [masked]")),
+        ("\tprivate\n > pod=\"shop/web\"", None),
+        (&long, None),
+        ("\tprivate", Some("Sync failed err=<")),
+        ("\tprivate\nI0102 1] going on\n >", Some("Sync failed err=<")),
+    ] {
+        for prefix in ["", "Jan 02 03:04:05 n k3s[7]: "] {
+            let log: String = [OPENING].into_iter().chain(rest.lines()).flat_map(|line| [prefix, line, "\n"]).collect();
+            let errors = input::read(log.as_bytes()).unwrap().runs.remove(0).log.errors;
+            assert_eq!(Vec::from_iter(errors.iter().map(|error| message(&error.line))), Vec::from_iter(quote));
+        }
+    }
+}
+
+#[test]
+fn another_process_does_not_break_a_record() {
+    let mut log = Tally::default();
+    for (line, pid) in [(OPENING, 7), (INFO, 8), (" other", 8), (" own", 7), (" >", 7)] {
+        log.push(line, Duration::ZERO, Some(pid));
+    }
+    assert_eq!(message(&log.summary(Duration::ZERO).errors[0].line), "Sync failed err=own");
+}
+
 fn any_line() -> impl Strategy<Value = String> {
     let start = prop::sample::select(vec![
         "",
@@ -117,6 +150,17 @@ fn any_line() -> impl Strategy<Value = String> {
 }
 
 proptest! {
+    #[test]
+    fn any_continuations_give_one_short_line(lines in prop::collection::vec(r" (>|> err=<|> a=<|>?\PC*)", 0..12)) {
+        let mut log = tally(&Vec::from_iter([OPENING].into_iter().chain(lines.iter().map(String::as_str))));
+        log.flush();
+
+        prop_assert_eq!(log.lines, 1);
+        for error in log.summary(Duration::ZERO).errors {
+            prop_assert!(error.line.len() <= FATAL_MAX && !error.line.contains(char::is_control));
+        }
+    }
+
     #[test]
     fn any_input_gives_short_printable_lines(lines in prop::collection::vec(any_line(), 0..12)) {
         for run in input::read(lines.join("\n").as_bytes()).unwrap_or_default().runs {

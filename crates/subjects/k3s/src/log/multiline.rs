@@ -1,0 +1,66 @@
+//! Joins a klog record that spans several lines.
+//!
+//! klog writes a value with line breaks as `KEY=<`, indented lines, and ` >` before the record's other fields. Those
+//! fields may show that the record is about a pod, so a record that lacks its end keeps only its first line. Values
+//! other than `err` are left out, because they hold a program's output or whole objects.
+
+use super::MAX_LINE;
+use super::fatal::is_klog;
+use zeta_bft_untrusted::mask::mask_lines;
+
+/// A record whose end has not been read yet.
+#[derive(Clone, Debug)]
+pub(super) struct OpenRecord {
+    pub(super) first_line: String,
+    /// The record up to the `=` of the open value.
+    fields: String,
+    value: String,
+}
+
+impl OpenRecord {
+    pub(super) fn begin(line: &str) -> Option<Self> {
+        let fields = before_value(line).filter(|_| is_klog(line, b"IWEF"))?;
+        Some(Self { first_line: line.to_owned(), fields: fields.to_owned(), value: String::new() })
+    }
+
+    /// Adds a [continuation](is_continuation). If it is the last, returns the record as klog would write it on one line.
+    pub(super) fn push(&mut self, line: &str) -> Option<String> {
+        let Some(rest) = after_value(line) else {
+            if self.fields.ends_with(" err=") && self.value.len() < MAX_LINE {
+                self.value.extend([line, "\n"]);
+            }
+            return None;
+        };
+
+        // Some secrets are recognised only by their line breaks.
+        let value = mask_lines(&std::mem::take(&mut self.value)).replace('"', "\\\"");
+        let record = format!("{}\"{}\"{rest}", self.fields, Vec::from_iter(value.split_whitespace()).join(" "));
+        match before_value(&record) {
+            Some(fields) if fields.len() > 4 * MAX_LINE => Some(self.first_line.clone()),
+            Some(fields) => {
+                fields.clone_into(&mut self.fields);
+                None
+            }
+            None => Some(record),
+        }
+    }
+}
+
+pub(super) fn is_continuation(line: &str) -> bool {
+    line.chars().next().is_none_or(char::is_whitespace)
+}
+
+/// The whole record, if `line` opens one and `continuations` has its end.
+pub(super) fn join(line: &str, continuations: &[String]) -> Option<String> {
+    let mut record = OpenRecord::begin(line)?;
+    continuations.iter().find_map(|line| record.push(line))
+}
+
+fn before_value(line: &str) -> Option<&str> {
+    line.strip_suffix('<').filter(|fields| fields.ends_with('='))
+}
+
+fn after_value(line: &str) -> Option<&str> {
+    let rest = line.strip_prefix(" >")?;
+    rest.split_whitespace().next().is_none_or(|field| field.contains('=')).then_some(rest)
+}
