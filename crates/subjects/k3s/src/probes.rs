@@ -62,10 +62,6 @@ use zeta_bft_host::clock;
 /// The path of the API server's liveness probe. It excludes the etcd check, which takes two seconds to fail and would
 /// look like a hang. `/readyz` covers etcd.
 const LIVEZ: &str = "/livez?exclude=etcd";
-/// The path of the API server's readiness probe. It excludes the `etcd-readiness` check and keeps the `etcd` check.
-/// Each waits two seconds for a dead datastore, so with both the probe would time out before it learned that the
-/// datastore is at fault.
-const READYZ: &str = "/readyz?exclude=etcd-readiness";
 
 /// Within this many seconds of a certificate's expiry, k3s may be restarted to renew it. Matches the rule in
 /// `faults.toml`.
@@ -348,15 +344,19 @@ impl Observer {
 
         let this = &*self;
         let limit = this.settings.limit;
-        let api = async |path: &str, limit: Duration| match this.settings.role {
+        let api = async |path: &str| match this.settings.role {
             Role::Server => request::https(&this.api, &this.identity, path, limit).await,
+            Role::Agent => Probe::Off,
+        };
+        let readiness = async || match this.settings.role {
+            Role::Server => request::readiness(&this.api, &this.identity, this.settings.readyz_limit()).await,
             Role::Agent => Probe::Off,
         };
         // The API probes share one connection and use it in this order.
         let (ping, livez, readyz, (api_query, conditions), kubelet, kube_proxy, others, server, former_nodes) = tokio::join!(
-            api("/ping", limit),
-            api(LIVEZ, limit),
-            api(READYZ, this.settings.readyz_limit()),
+            api("/ping"),
+            api(LIVEZ),
+            readiness(),
             this.api_query(&this.api),
             request::http(this.kubelet.as_ref(), "/healthz", limit),
             request::http(this.kube_proxy.as_ref(), "/livez", limit),
@@ -464,7 +464,7 @@ impl Observer {
             return (0, 0);
         }
         let limit = self.settings.readyz_limit();
-        let asking = self.others.iter().map(|other| request::https(other, &self.identity, READYZ, limit));
+        let asking = self.others.iter().map(|other| request::readiness(other, &self.identity, limit));
         let judged = join_all(asking).await.into_iter().filter(|probe| probe.answers() || probe.fails());
         judged.fold((0, 0), |(asked, failing), probe| (asked + 1, failing + u32::from(probe.fails())))
     }

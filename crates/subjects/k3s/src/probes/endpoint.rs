@@ -18,6 +18,7 @@ use hyper::header::{AUTHORIZATION, HOST, USER_AGENT};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -42,6 +43,8 @@ pub(crate) struct Endpoint {
     patience: Duration,
     held: tokio::sync::Mutex<Option<Held>>,
     leaf: Mutex<Option<Certificate>>,
+    /// Whether this API server has said that it has no such check.
+    pub(super) lacks_etcd_readiness: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +100,14 @@ impl Endpoint {
     /// loopback, because the kernel does not know other nodes' sockets.
     pub(crate) fn new(address: SocketAddr, listeners: Option<Listeners>, patience: Duration) -> Self {
         let listeners = listeners.filter(|_| address.ip().is_loopback());
-        Self { address, listeners, patience, held: tokio::sync::Mutex::default(), leaf: Mutex::default() }
+        Self {
+            address,
+            listeners,
+            patience,
+            held: tokio::sync::Mutex::default(),
+            leaf: Mutex::default(),
+            lacks_etcd_readiness: false.into(),
+        }
     }
 
     /// The TLS certificate that the server most recently presented, if the pinned CA signed it. It may have expired.

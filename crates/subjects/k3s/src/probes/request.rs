@@ -5,6 +5,7 @@ use super::node::{self, Condition};
 use super::sample::{Probe, Sample};
 use super::tls::Identity;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use zeta_bft_untrusted::plain;
@@ -26,6 +27,21 @@ pub(crate) async fn https(
         Ok(identity) => seen(endpoint.get(Some(identity), Get { path, keep: BODY_MAX, limit }).await),
         Err(reason) => Probe::Unable(reason.into()),
     }
+}
+
+/// Probes an API server's `/readyz`.
+///
+/// The checks `etcd` and `etcd-readiness` each wait two seconds for a dead datastore, so the probe would time out unless
+/// it excluded one. An older server lacks the second, and logs every attempt to exclude it. It is asked again only after
+/// it has failed to answer, as during an upgrade.
+pub(super) async fn readiness(api: &Endpoint, identity: &Result<Arc<Identity>, String>, limit: Duration) -> Probe {
+    let was_lacking = api.lacks_etcd_readiness.load(Relaxed);
+    let path = if was_lacking { "/readyz" } else { "/readyz?exclude=etcd-readiness&verbose" };
+    let probe = https(api, identity, path, limit).await;
+
+    let is_lacking = matches!(&probe, Probe::Status { said, .. } if was_lacking || said.contains("cannot be excluded"));
+    api.lacks_etcd_readiness.store(is_lacking, Relaxed);
+    probe
 }
 
 /// Probes a health endpoint without TLS.

@@ -24,7 +24,7 @@ fn healthy(request: &str) -> Reply {
     match request.split(' ').nth(1).unwrap() {
         "/api/v1/nodes/node-1" => answer(200, NODE),
         "/ping" => answer(200, "pong"),
-        "/livez" | "/livez?exclude=etcd" | "/readyz?exclude=etcd-readiness" | "/healthz" => answer(200, "ok"),
+        "/livez" | "/livez?exclude=etcd" | "/readyz?exclude=etcd-readiness&verbose" | "/healthz" => answer(200, "ok"),
         _ => answer(404, ""),
     }
 }
@@ -95,6 +95,20 @@ async fn a_healthy_node_is_fully_sampled_over_one_connection_per_port() {
     }
 
     assert_eq!([api.accepts(), kubelet.accepts(), kube_proxy.accepts()], [1, 1, 1]);
+}
+
+/// The warning is constructed after `handleRootHealth` in Kubernetes's `healthz.go`.
+#[tokio::test]
+async fn a_server_without_the_check_is_asked_only_once_to_exclude_it() {
+    const WARNING: &str = r#"warn: some health checks cannot be excluded: no matches for "etcd-readiness""#;
+    let older = |request: &str| answer(200, if request.contains("etcd-readiness&verbose") { WARNING } else { "ok" });
+    let api = Server::tls(&Authority::fixed().leaf(&["127.0.0.1"]), older).await;
+    let place = place(&api);
+    let mut observer = place.observer();
+
+    for said in [WARNING, "ok", "ok"] {
+        assert_eq!(observer.sample(|| Some(run(1))).await.readyz, status(200, said));
+    }
 }
 
 /// The scripted responses match those of a real kube-apiserver whose etcd is stopped or killed.
