@@ -11,6 +11,7 @@ mod host;
 pub mod record;
 
 use crate::collector::report::fingerprint::{Fingerprint, Host};
+use crate::settings::discovery::drop_ins::is_drop_in;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -183,6 +184,7 @@ fn changed_files(before: &Fingerprint, now: &Fingerprint) -> Vec<(String, &'stat
                 Some((old, new)) => (old != new).then_some("changed")?,
                 None => (old.stamp != new.stamp).then_some("was written to")?,
             },
+            _ if before.covers_drop_ins != now.covers_drop_ins && is_drop_in(path) => return None,
             (None, _) => "was added",
             (_, None) => "was removed",
         };

@@ -50,6 +50,7 @@ impl Fingerprint {
             run,
             binary: inputs.programs.iter().find_map(|path| binary(&below(root, path))),
             files: Some(inputs.files.iter().filter_map(hashes).collect()),
+            covers_drop_ins: true,
             key: key.as_deref().map(|key| hash(&[key, b"key"])),
             ..Self::default()
         }

@@ -4,6 +4,7 @@ use super::etcd_files::is_sole_server;
 use super::report::Restartable;
 use super::stamp::Stamp;
 use crate::settings::discovery::Setup;
+use crate::settings::discovery::drop_ins::is_generated;
 use crate::settings::discovery::inputs::inputs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -27,8 +28,15 @@ impl RestartWatch {
     pub(super) fn read(&mut self, root: &Path, unit: &str, setup: &Setup, now: Timestamp) -> Option<Restartable> {
         let start = root.join(format!("run/systemd/units/invocation:{unit}")).symlink_metadata().ok()?;
         let inputs = inputs(root, unit, &setup.data_dir)?;
-        let paths =
-            inputs.programs.iter().chain(&inputs.files).map(|path| root.join(path.strip_prefix("/").unwrap_or(path)));
+        let mut of_kubelet = setup.kubelet_arguments.files(root);
+        of_kubelet.retain(|file| !is_generated(file, &setup.data_dir));
+
+        let paths = inputs
+            .programs
+            .iter()
+            .chain(&inputs.files)
+            .chain(&of_kubelet)
+            .map(|path| root.join(path.strip_prefix("/").unwrap_or(path)));
         let stamps: Vec<_> = paths.filter_map(|path| Stamp::of(&path).ok().map(|stamp| (path, stamp))).collect();
 
         let is_newer =
@@ -94,6 +102,30 @@ mod tests {
 
             change(root.path());
             assert_eq!(read(&mut watch, root.path()), None);
+        }
+    }
+
+    #[test]
+    fn a_drop_in_rules_out_a_restart_unless_k3s_writes_it_or_does_not_read_it() {
+        for (file, is_edit) in [
+            ("kubelet.conf.d/50-pods.conf", true),
+            ("kubelet.conf.d/site/pods.conf", true),
+            ("containerd/config-v3.toml.d/gpu.toml", true),
+            ("containerd/config.toml.d/gpu.toml", true),
+            ("/etc/kubelet.yaml", true),
+            ("kubelet.conf.d/00-k3s-defaults.conf", false),
+            ("kubelet.conf.d/10-cli-config.conf", false),
+            ("kubelet.conf.d/20-cli-config-dir/pods.conf", false),
+            ("kubelet.conf.d/50-pods.conf.zeta-bft-aside", false),
+            ("containerd/config.toml", false),
+        ] {
+            let root = started(&[(CONFIG, "kubelet-arg: config=/etc/kubelet.yaml")]);
+            let mut watch = RestartWatch::default();
+            assert!(read(&mut watch, root.path()).is_some());
+
+            let path = root.path().join("data/agent/etc").join(file);
+            write(root.path(), (path.to_str().unwrap().trim_start_matches('/'), ""));
+            assert_eq!(read(&mut watch, root.path()).is_none(), is_edit, "{file}");
         }
     }
 

@@ -4,6 +4,7 @@
 //! and `config.yaml` contain tokens and are readable by root only. A [`Setup`] holds only selected settings that are
 //! not secret, and errors never quote file contents.
 
+pub(crate) mod drop_ins;
 pub mod effective;
 pub mod eviction;
 mod flags;

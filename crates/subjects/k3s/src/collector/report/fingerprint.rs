@@ -19,6 +19,9 @@ pub struct Fingerprint {
     pub binary: Option<String>,
     /// The configuration files that exist, by path; `None` if they could not be listed.
     pub files: Option<BTreeMap<String, FileHashes>>,
+    /// Whether `files` covers the drop-ins of the kubelet and containerd. Earlier releases left them out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) covers_drop_ins: bool,
     /// Identifies, by its hash, the secret with which each [`FileHashes::content`] was keyed. The content hashes of two
     /// fingerprints can be compared only if this field is equal.
     pub key: Option<String>,

@@ -11,7 +11,7 @@ pub(crate) mod host;
 pub mod usage;
 
 use super::yaml::Value;
-use super::{DiscoveryError, Root};
+use super::{DiscoveryError, Root, drop_ins};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -19,8 +19,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use usage::{Resource, Usage};
 
-/// The kubelet's drop-in configuration directory, relative to k3s's data directory.
-const DROP_INS: &str = "agent/etc/kubelet.conf.d";
 const KEPT_ARGUMENTS: [&str; 5] = ["config", "config-dir", "eviction-hard", "eviction-soft", "root-dir"];
 
 /// The `kubelet-arg` values that affect eviction, in order.
@@ -32,6 +30,13 @@ impl KubeletArguments {
         let pairs = arguments.iter().filter_map(|pair| pair.trim_start_matches('-').split_once('='));
         let kept = pairs.filter(|(key, _)| KEPT_ARGUMENTS.contains(key));
         Self(kept.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    }
+
+    /// The configuration files that the arguments name.
+    pub(crate) fn files(&self, root: &Path) -> Vec<PathBuf> {
+        let drop_ins =
+            self.all("config-dir").last().map(|directory| drop_ins::of_kubelet(Root(root), Path::new(directory)));
+        self.all("config").last().map(PathBuf::from).into_iter().chain(drop_ins.unwrap_or_default()).collect()
     }
 
     fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
@@ -76,19 +81,6 @@ impl Amount {
     }
 }
 
-/// The `*.conf` files in a directory and its subdirectories, in the kubelet's order.
-fn drop_ins(root: Root<'_>, directory: &Path, depth: u8) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(root.join(directory)).into_iter().flatten().flatten();
-    let mut paths: Vec<_> = entries.map(|entry| directory.join(entry.file_name())).collect();
-    paths.sort();
-    let expand = |path: PathBuf| match path.extension() {
-        _ if depth > 0 && root.join(&path).is_dir() => drop_ins(root, &path, depth - 1),
-        Some(extension) if extension == "conf" => vec![path],
-        _ => Vec::new(),
-    };
-    paths.into_iter().flat_map(expand).collect()
-}
-
 /// Adds the eviction thresholds from one section of a kubelet configuration file. A null value removes a threshold.
 fn merge(thresholds: &mut BTreeMap<String, String>, section: Value) {
     let Value::Mapping(entries) = section else { return };
@@ -107,14 +99,9 @@ pub(crate) fn thresholds(
     arguments: &KubeletArguments,
 ) -> Result<Vec<Threshold>, DiscoveryError> {
     let root = Root(root);
-    let managed = data_dir.join(DROP_INS);
-    let is_managed = root.join(managed.join("00-k3s-defaults.conf")).exists();
-    let files = if is_managed {
-        drop_ins(root, &managed, 3)
-    } else {
-        let directory = arguments.all("config-dir").last().map(|directory| drop_ins(root, Path::new(directory), 3));
-        arguments.all("config").last().map(PathBuf::from).into_iter().chain(directory.unwrap_or_default()).collect()
-    };
+    let managed = data_dir.join(drop_ins::KUBELET);
+    let is_managed = root.join(managed.join(drop_ins::K3S_DEFAULTS)).exists();
+    let files = if is_managed { drop_ins::of_kubelet(root, &managed) } else { arguments.files(root.0) };
 
     let defaults = ["imagefs.available", "nodefs.available"].map(|signal| (signal.to_owned(), "5%".to_owned()));
     let mut hard = BTreeMap::from(defaults);

@@ -1,7 +1,7 @@
 //! Lists the files that decide how k3s starts. It parses no YAML, so it also works when `config.yaml` is invalid.
 
 use super::flags::{config_files, config_path};
-use super::{Root, unit};
+use super::{Root, drop_ins, unit};
 use std::path::{Path, PathBuf};
 
 /// Templates for containerd's configuration, relative to k3s's data directory.
@@ -27,6 +27,9 @@ pub(crate) fn inputs(root: &Path, unit: &str, data_dir: &Path) -> Option<Inputs>
     let files = service.files.iter().chain(&config).map(String::as_str).chain([REGISTRIES]).map(PathBuf::from);
     Some(Inputs {
         programs: service.program().iter().flat_map(|name| PATH.map(|path| Path::new(path).join(name))).collect(),
-        files: files.chain(TEMPLATES.map(|template| data_dir.join(template))).collect(),
+        files: files
+            .chain(TEMPLATES.map(|template| data_dir.join(template)))
+            .chain(drop_ins::of_operator(root, data_dir))
+            .collect(),
     })
 }
