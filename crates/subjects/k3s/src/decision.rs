@@ -1,12 +1,13 @@
 //! Stage 5: decides what a sample means, and what to do about it. It does no I/O, and reads no clock.
 //!
 //! [`Decider::decide`] is the whole path: [`classify`] gives the finding, [`restart_trial`] the plan, and [`verdict`] what
-//! the agent signs for the two.
+//! the agent signs for the two. [`datastore`] fits the advice to this node.
 
 mod blame;
 pub(crate) mod causes;
 pub mod classify;
 pub mod conditions;
+pub(crate) mod datastore;
 mod detected;
 pub mod history;
 pub mod restart_trial;
@@ -18,6 +19,7 @@ use crate::settings::rules::Table;
 use blame::Blame;
 use classify::steady::SteadyCause;
 use classify::{Finding, Judge, Unit, readiness};
+use datastore::Adviser;
 use history::History;
 use restart_trial::RestartTrial;
 use std::time::Duration;
@@ -35,6 +37,10 @@ pub(crate) struct Input<'a> {
     /// `None` unless the sample [shows a failure](Sample::shows_failure), or the probe of Services has begun to fail.
     pub(crate) prospects: Option<Prospects>,
     pub(crate) credential_fails: bool,
+    /// The hosts of an external datastore.
+    pub(crate) datastore_hosts: Option<&'a str>,
+    /// Whether k3s's data is on another file system than it last worked with.
+    pub(crate) has_untried_volume: bool,
 }
 
 pub(crate) struct Decision {
@@ -54,6 +60,7 @@ pub(crate) struct Decider {
     judge: Judge,
     history: History,
     steady: SteadyCause,
+    adviser: Adviser,
     blame: Blame,
     trial: RestartTrial,
     /// The restart that this agent has asked for. It stays the plan for [`RESTART_TIME`], or until k3s fails again.
@@ -66,6 +73,7 @@ impl Decider {
             judge: Judge::new(config),
             history: History::default(),
             steady: SteadyCause::new(config.grace),
+            adviser: Adviser::new(config),
             blame: Blame::default(),
             trial: RestartTrial::new(restart, config),
             requested: None,
@@ -78,7 +86,7 @@ impl Decider {
 
     /// The same sample may be decided again when the unit's state changes.
     pub(crate) fn decide(&mut self, now: Timestamp, input: Input<'_>) -> Decision {
-        let Input { sample, unit, prospects, credential_fails } = input;
+        let Input { sample, unit, prospects, credential_fails, datastore_hosts, has_untried_volume } = input;
         let by_rules = self.judge.finding(now, sample, unit, &self.history);
         let unverified = credential_fails.then(|| readiness::unknown(&by_rules, sample, unit.state)).flatten();
         let is_unverified = unverified.is_some();
@@ -103,6 +111,14 @@ impl Decider {
         } else if is_unverified {
             // The signed verdict is UP, but the log and `explain` must not say "healthy".
             shown.class = Some(FaultClass::Unknown);
+        }
+
+        self.adviser.complete(&mut shown, sample, unit.state);
+        if let Some(hosts) = datastore_hosts {
+            datastore::suspect_external(&mut shown, sample, hosts);
+        }
+        if has_untried_volume {
+            datastore::suspect_volume(&mut shown);
         }
 
         self.blame.note(unit.state);

@@ -12,7 +12,7 @@
 use crate::advice::changes::Changes;
 use crate::advice::changes::record::Record;
 use crate::advice::credential::{self, Monitor};
-use crate::advice::datastore::{Adviser, suspect_external, weigh_changes};
+use crate::advice::datastore::weigh_changes;
 use crate::advice::observation::Observation;
 use crate::advice::pods::Watcher;
 use crate::advice::renamed::{self, Renames};
@@ -74,7 +74,6 @@ pub struct Sampler {
     exit_zero: ExitZero,
     observer: Observer,
     decider: Decider,
-    adviser: Adviser,
     credential: Monitor,
     starvation: Starvation,
     record: Option<Record>,
@@ -123,7 +122,6 @@ impl Sampler {
             has_credential: config.credential != Credential::Nobody,
             observer: Observer::start(settings, collector, Some(config.clone()))?,
             decider: Decider::new(config, restart),
-            adviser: Adviser::new(config),
             credential: Monitor::new(config),
             starvation: Starvation::default(),
             experience: record.as_ref().map(Record::experience).unwrap_or_default(),
@@ -351,16 +349,22 @@ impl Sampler {
         let state = self.unit?;
         let now = clock::now();
         let unit = Unit { state: &state, since: self.since, exit_zero: self.exit_zero };
-        let may_fail = sample.shows_failure(&state) || self.service.is_failing();
-        let prospects = may_fail.then(|| self.observer.prospects());
-        let input = Input { sample, unit, prospects, credential_fails: self.credential.fails() };
-        let Decision { finding, mut shown, forecast, reading, has_failed } = self.decider.decide(now, input);
-
-        self.adviser.complete(&mut shown, sample, &state);
-        if let Some(hosts) = self.observer.datastore_hosts() {
-            suspect_external(&mut shown, sample, hosts);
+        if let Some((record, seen)) = self.record.as_mut().zip(self.observer.fingerprint.as_ref()) {
+            record.follow(seen);
         }
-        let changes = self.changes(sample, &mut shown);
+
+        let may_fail = sample.shows_failure(&state) || sample.service_outage.is_some();
+        let input = Input {
+            sample,
+            unit,
+            prospects: may_fail.then(|| self.observer.prospects()),
+            credential_fails: self.credential.fails(),
+            datastore_hosts: self.observer.datastore_hosts(),
+            has_untried_volume: self.record.as_ref().is_some_and(Record::has_untried_volume),
+        };
+        let Decision { finding, shown, forecast, reading, has_failed } = self.decider.decide(now, input);
+
+        let changes = self.changes(sample, &shown);
         self.note_change(&shown);
 
         let facts = facts(sample).into_iter().chain(self.service.fact()).collect();
@@ -375,11 +379,11 @@ impl Sampler {
     }
 
     /// Updates the record of k3s's last stable setup. Returns what has changed since then.
-    fn changes(&mut self, sample: &Sample, finding: &mut Finding) -> Option<Changes> {
+    fn changes(&mut self, sample: &Sample, finding: &Finding) -> Option<Changes> {
         let record = self.record.as_mut()?;
         if let Some(seen) = &self.observer.fingerprint {
             let healthy = finding.class.is_none() && seen.run == sample.run.map(|run| run.invocation.to_string());
-            record.note(sample.at, seen, healthy);
+            record.note_health(sample.at, healthy);
         }
         weigh_changes(record, finding)
     }

@@ -1,53 +1,17 @@
-//! Advises on a datastore that is damaged, is on the wrong disk, or is external and may be at fault.
-//!
-//! Restoring a snapshot removes every other etcd member and loses all later changes. It is therefore advised only if
-//! this server is known to be the only member.
+//! The advice on a damaged datastore that needs more than a sample: the record of changes, or this host's files.
 
 use super::changes::Changes;
 use super::changes::record::Record;
 use crate::collector::etcd_files::{Membership, Survey};
-use crate::decision::causes::symptom;
 use crate::decision::classify::Finding;
-use crate::decision::conditions::quoted;
-use crate::probes::sample::Sample;
-use crate::settings::config::K3sConfig;
-use crate::settings::rules::{ETCD_DAMAGED, Table, damage_rule, is_damage};
+use crate::decision::datastore::advise;
+use crate::settings::rules::{ETCD_DAMAGED, is_damage};
 use std::path::Path;
-use zeta_bft_core::protocol::evidence::{Activity, FaultClass, UnitState};
-use zeta_bft_host::dates::rfc3339_s;
 
-/// The rules that blame the datastore, or whose symptom a slow one often causes.
-const SUSPECTING_RULES: [&str; 8] = [
-    "api-start-timeout",
-    "database-refuses",
-    "database-unreachable",
-    "datastore-errors",
-    "datastore-fails-too",
-    "datastore-refuses",
-    "datastore-unavailable",
-    "leader-election-lost",
-];
-
-const REJOIN: &str = "etcd's data files are damaged, and the cluster has had other servers. Stop k3s and copy server/db. \
-    If `kubectl get nodes` works on another server, they have quorum: set `server` and rejoin this one, which loses no \
-    data. If not, bring them back first. Follow docs/recovery.md.";
-
-const WRONG_VOLUME: &str = "k3s's data is not on the file system that it last worked with. Mount the right one before you \
-    reset, restore or delete anything.";
-
-fn pages_for_fault(finding: &Finding) -> bool {
-    finding.page && finding.class.is_some_and(|class| class != FaultClass::Operator)
-}
-
-/// The changes that may have caused `finding`. Another file system replaces its advice, which would treat the wrong data.
-pub(crate) fn weigh_changes(record: &Record, finding: &mut Finding) -> Option<Changes> {
+/// The changes that may have caused `finding`. On another file system, the real datastore may be intact.
+pub(crate) fn weigh_changes(record: &Record, finding: &Finding) -> Option<Changes> {
     let changes = record.changes_for(&format!("{} {}", finding.row, finding.detail))?;
-
-    if record.has_untried_volume() && (pages_for_fault(finding) || is_damage(&finding.row)) {
-        finding.says = format!("{}. {WRONG_VOLUME}", symptom(&finding.says));
-        return Some(changes);
-    }
-    Some(withdraw_rollback(changes, finding))
+    Some(if record.has_untried_volume() { changes } else { withdraw_rollback(changes, finding) })
 }
 
 /// Withdraws the advice to undo `changes` if the datastore is damaged, because no rollback repairs that.
@@ -60,19 +24,6 @@ pub fn withdraw_rollback(changes: Changes, finding: &Finding) -> Changes {
     Changes { way_back, has_new_binary: false, ..changes }
 }
 
-/// Names the external datastore at `hosts` if the API server fails and no rule knows another cause. Without its
-/// datastore, k3s may log no more than a time-out.
-pub(crate) fn suspect_external(finding: &mut Finding, sample: &Sample, hosts: &str) {
-    let is_unexplained = pages_for_fault(finding) && !finding.is_explained && sample.readyz.fails();
-
-    if is_unexplained || SUSPECTING_RULES.contains(&finding.row.as_str()) {
-        let (symptom, advice) = finding.says.split_once(". ").unwrap_or((finding.says.trim_end_matches('.'), ""));
-        let says =
-            format!("{symptom}. Check the external datastore at {hosts}, which zeta-bft does not probe. {advice}");
-        finding.says = says.trim_end().to_owned();
-    }
-}
-
 /// Fits the advice for a damaged etcd to the files of this host's `k3s.service`, if they can be read.
 pub fn advise_from_local_files(finding: &mut Finding) {
     if finding.row == ETCD_DAMAGED
@@ -82,74 +33,3 @@ pub fn advise_from_local_files(finding: &mut Finding) {
         advise(finding, &survey);
     }
 }
-
-fn advise(finding: &mut Finding, survey: &Survey) {
-    const SOLE: &str = "etcd's data files are damaged, and they name no other server. Stop k3s and copy server/db.";
-
-    finding.says = match survey {
-        Survey::Unknown => return,
-        Survey::Shared => REJOIN.to_owned(),
-        Survey::Sole { snapshot: None, directory } => format!(
-            "{SOLE} No snapshot was found in {directory}. Look for one in your backups or in S3, and follow docs/recovery.md."
-        ),
-        Survey::Sole { snapshot: Some(snapshot), .. } => format!(
-            "{SOLE} Restoring the newest local snapshot loses every change to the cluster since {}. \
-             To restore it, run `{}`. Add the unit's other options, and afterwards start k3s; see docs/recovery.md.",
-            rfc3339_s(snapshot.taken),
-            snapshot.restore_command
-        ),
-    };
-}
-
-/// Gives an agent's findings the advice for a damaged datastore, also after k3s was stopped because of it.
-#[derive(Debug)]
-pub(crate) struct Adviser {
-    /// Whether `node.toml` lists other servers.
-    has_others: bool,
-    /// The rule and evidence of the last damage, until k3s gets past it.
-    damage: Option<(String, String)>,
-}
-
-impl Adviser {
-    pub(crate) fn new(config: &K3sConfig) -> Self {
-        Self { has_others: !config.observer().others.is_empty(), damage: None }
-    }
-
-    /// Changes only the rule's name and the text of `finding`, never the response.
-    pub(crate) fn complete(&mut self, finding: &mut Finding, sample: &Sample, unit: &UnitState) {
-        let is_stopped = unit.activity == Activity::Deactivating
-            || finding.class == Some(FaultClass::Operator) && sample.age.is_none() && !finding.page;
-
-        if is_damage(&finding.row) {
-            self.damage = Some((finding.row.clone(), finding.detail.clone()));
-        } else if is_stopped {
-            self.recall(finding, sample);
-        } else if sample.livez.answers() || finding.class.is_none() || finding.page {
-            self.damage = None;
-        }
-
-        let survey = if self.has_others { Some(&Survey::Shared) } else { sample.etcd.as_ref() };
-        if let Some(survey) = survey.filter(|_| finding.row == ETCD_DAMAGED) {
-            advise(finding, survey);
-        }
-    }
-
-    fn recall(&self, finding: &mut Finding, sample: &Sample) {
-        // An agent that started after the stop has only the fatal line.
-        let logged = || {
-            let fatal =
-                sample.fatal.as_ref().filter(|fatal| sample.log.as_ref().is_some_and(|(run, _)| *run == fatal.run))?;
-            Some((damage_rule(&fatal.line)?.to_owned(), quoted(&fatal.line)))
-        };
-        let Some((name, detail)) = self.damage.clone().or_else(logged) else { return };
-
-        if let Some(rule) = Table::built_in().row(&name) {
-            finding.says.clone_from(&rule.says);
-            finding.row = name;
-            finding.detail = detail;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests;

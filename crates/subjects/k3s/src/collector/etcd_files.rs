@@ -112,6 +112,12 @@ pub struct Snapshot {
     pub(crate) restore_command: String,
 }
 
+impl Snapshot {
+    pub(crate) fn date(&self) -> String {
+        zeta_bft_host::dates::rfc3339_s(self.taken)
+    }
+}
+
 impl Survey {
     pub(crate) fn new(data_dir: &Path, options: &EtcdOptions, membership: Membership) -> Self {
         if options.joins || membership == Membership::Shared {

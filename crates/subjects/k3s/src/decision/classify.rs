@@ -382,7 +382,8 @@ impl Judge {
 
         // A finding that asks for no repair is shown at once, but it may page only after enough consecutive samples
         // agree.
-        let confirmed = counts.is_none() || samples >= self.required_samples;
+        let is_brief = self.table.detected(rule).is_some_and(|detected| detected.is_brief(sample));
+        let confirmed = !is_brief && (counts.is_none() || samples >= self.required_samples);
 
         // If k3s dies with the same fatal line again, restarting does not help, so stop requesting restarts. Keep
         // requesting steps that deal with an empty key or a damaged datastore. Their fatal line repeats until the step

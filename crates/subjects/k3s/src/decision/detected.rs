@@ -37,6 +37,12 @@ impl Detected {
         )
     }
 
+    /// Whether the condition may still pass by itself, so that it does not page yet.
+    pub(crate) fn is_brief(self, sample: &Sample) -> bool {
+        matches!(self, Self::ServicesUnreachable | Self::ServicesUnreachableWithoutKubeProxy)
+            && sample.lasting_outage().is_none()
+    }
+
     /// The log line that is the evidence for this condition, if any.
     pub(crate) fn log_line(self, sample: &Sample) -> Option<&str> {
         if self == Self::PauseImageMissing {
@@ -117,7 +123,7 @@ impl Detected {
                 let is_broken = failing.is_some_and(|runtime| runtime.was_ready)
                     || sample.lost_link.is_some()
                     || sample.cut_off.is_some()
-                    || outage.is_some_and(|it| it.is_kube_proxys(sample))
+                    || sample.lasting_outage().is_some_and(|it| it.is_kube_proxys(sample))
                     || [Port::Kubelet, Port::KubeProxy].iter().any(has_stopped);
                 (!is_broken).then(|| "no part of k3s has stopped".to_owned())
             }

@@ -74,11 +74,15 @@ impl RestartTrial {
         let has_obstacle = prospects.is_some_and(|prospects| prospects.restartable.is_err());
         let prospects = prospects.filter(|_| finding.verdict != Verdict::Up && sample.shows_failure(unit));
         let is_known_fix = prospects.is_some_and(|prospects| is_known_fix(sample, unit, prospects));
-        let is_allowed = finding.verdict == Verdict::Up || rules_allow(finding, table, sample, is_known_fix);
+        let awaits_probe = prospects.is_none() && sample.service_outage.is_some();
+        let is_allowed =
+            finding.verdict == Verdict::Up || rules_allow(finding, table, sample, is_known_fix || awaits_probe);
         let restartable = prospects.map(|prospects| check_start(sample, unit, prospects.restartable?));
 
         let is_unopposed = is_allowed && !has_obstacle && !matches!(restartable, Some(Err(_)));
-        self.failing_since = prospects.map(|_| self.failing_since.unwrap_or(sample.at));
+        if !awaits_probe || sample.lasting_outage().is_none() {
+            self.failing_since = prospects.map(|_| self.failing_since.unwrap_or(sample.at));
+        }
         self.unopposed_since = is_unopposed.then(|| self.unopposed_since.unwrap_or(sample.at));
 
         let delay = match restartable.filter(|_| is_allowed)? {
@@ -139,7 +143,7 @@ fn is_known_fix(sample: &Sample, unit: &UnitState, prospects: Prospects) -> bool
 }
 
 /// An operator's own rule has the response that the operator chose.
-fn rules_allow(finding: &Finding, table: &Table, sample: &Sample, is_known_fix: bool) -> bool {
+fn rules_allow(finding: &Finding, table: &Table, sample: &Sample, may_be_known_fix: bool) -> bool {
     // These have restart rules of their own, which the operator may have turned off.
     let has_runtime_stopped =
         sample.runtime.as_ref().is_some_and(|runtime| runtime.was_ready && runtime.state.passes() == Some(false));
@@ -147,7 +151,7 @@ fn rules_allow(finding: &Finding, table: &Table, sample: &Sample, is_known_fix: 
 
     // A known fix waits out the grace after a start, and needs no second one after it.
     let is_withheld = match finding.withheld {
-        Some(Withheld::Grace { .. }) => !is_known_fix,
+        Some(Withheld::Grace { .. }) => !may_be_known_fix,
         Some(_) => true,
         None => false,
     };

@@ -202,8 +202,12 @@ impl Sample {
             || Port::probes(self).any(|(_, probe)| probe.fails())
     }
 
+    pub(crate) fn lasting_outage(&self) -> Option<&ServiceOutage> {
+        self.service_outage.as_ref().filter(|outage| !outage.is_brief)
+    }
+
     pub(crate) fn confirmed_outage(&self) -> Option<&ServiceOutage> {
-        self.service_outage.as_ref().filter(|outage| outage.is_confirmed)
+        self.lasting_outage().filter(|outage| outage.is_confirmed)
     }
 
     pub(crate) fn has_time_out(&self) -> bool {

@@ -3,6 +3,7 @@
 //! * That tests the rules of kube-proxy or its replacement, but not the forwarding between pods.
 //! * An outage begins only if the probe has passed on this node, and every endpoint answers directly. Otherwise the
 //!   cause may be the agents' sandbox or a server that is down.
+//! * It is brief until such failures add up to a minute in one run of k3s. A doubtful round only pauses that sum.
 //! * Only a passing probe ends an outage. A restart of k3s or of the agent is then not taken for a repair.
 
 pub(crate) mod prober;
@@ -18,7 +19,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
-use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 use zeta_bft_published::warnings::Warning;
 use zeta_bft_settings::platform::platform;
 
@@ -60,6 +61,28 @@ pub(crate) enum Doubt {
     Silent(SocketAddr, Addresses),
 }
 
+/// For how long the probe has failed without a doubt, in one run of k3s.
+#[derive(Debug, Default)]
+struct FailedTime {
+    run: Option<Incarnation>,
+    sum: Duration,
+    /// The time of the last sample, if the probe was failing then.
+    failing_at: Option<Timestamp>,
+}
+
+impl FailedTime {
+    fn add(&mut self, sample: &Sample, is_failing: bool) {
+        if sample.run.is_some() && sample.run != self.run {
+            *self = Self { run: sample.run, ..Self::default() };
+        }
+
+        // The age starts again after a suspend.
+        let passed = self.failing_at.zip(sample.age).map(|(at, age)| sample.at.saturating_since(at).min(age));
+        self.sum += passed.unwrap_or_default();
+        self.failing_at = is_failing.then_some(sample.at);
+    }
+}
+
 /// Follows the rounds of probes.
 #[derive(Debug)]
 pub(crate) struct Monitor {
@@ -67,14 +90,14 @@ pub(crate) struct Monitor {
     wait: Duration,
     grace: Duration,
     latest: Option<Round>,
-    failing_since: Option<Timestamp>,
+    failed: FailedTime,
     /// Since when a failure would not have counted, although k3s was ready.
     blind_since: Option<Timestamp>,
 }
 
 impl Monitor {
     pub(crate) fn new(grace: Duration) -> Self {
-        Self { wait: grace.min(SELF_REPAIR), grace, latest: None, failing_since: None, blind_since: None }
+        Self { wait: grace.min(SELF_REPAIR), grace, latest: None, failed: FailedTime::default(), blind_since: None }
     }
 
     /// Takes the latest round, and returns the outage if there is one.
@@ -90,6 +113,7 @@ impl Monitor {
         if let Some((address, _)) = answer.as_ref().filter(|(_, answer)| answer.answers()) {
             *passed = Some(address.ip());
             *outage = None;
+            self.failed = FailedTime::default();
         }
 
         let counts = |(address, _): &(SocketAddr, Probe)| *passed == Some(address.ip()) && doubt.is_none();
@@ -100,23 +124,22 @@ impl Monitor {
         self.blind_since = is_blind.then(|| self.blind_since.unwrap_or(sample.at));
 
         let failure = answer.filter(|(_, answer)| !answer.answers());
-        self.failing_since = failure.as_ref().map(|_| self.failing_since.unwrap_or(sample.at));
-        let has_lasted = self.failing_since.is_some_and(|since| sample.at.saturating_since(since) >= self.wait);
+        self.failed.add(sample, failure.is_some());
 
-        match failure.filter(|_| has_lasted || outage.is_some()) {
+        match failure {
             Some((address, answer)) => {
-                let since = outage.as_ref().and_then(|outage| outage.since).or(self.failing_since);
-                *outage =
-                    Some(ServiceOutage { address, failure: shown(&answer), has_cilium, is_confirmed: true, since });
+                *outage = Some(ServiceOutage {
+                    address,
+                    failure: shown(&answer),
+                    has_cilium,
+                    is_brief: self.failed.sum < self.wait && outage.as_ref().is_none_or(|outage| outage.is_brief),
+                    is_confirmed: true,
+                    since: outage.as_ref().and_then(|outage| outage.since).or(Some(sample.at)),
+                });
             }
             None => outage.iter_mut().for_each(|outage| outage.is_confirmed = false),
         }
         outage.clone()
-    }
-
-    /// Whether the latest probe failed, even if that has not lasted long enough for an outage.
-    pub(crate) fn is_failing(&self) -> bool {
-        self.failing_since.is_some()
     }
 
     /// The latest answer, for `explain`.

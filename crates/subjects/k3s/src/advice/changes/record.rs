@@ -90,12 +90,17 @@ impl Record {
         self.stored.experience.clone()
     }
 
-    /// Updates the record with one sample.
-    pub(crate) fn note(&mut self, now: Timestamp, seen: &Fingerprint, healthy: bool) {
+    /// Takes the fingerprint of a sample.
+    pub(crate) fn follow(&mut self, seen: &Fingerprint) {
         let current = self.as_started(seen);
         let previous = std::mem::replace(&mut self.current, current);
         let is_unchanged = previous.run == self.current.run && self.is_same_as(&previous);
-        self.healthy_since = healthy.then(|| self.healthy_since.filter(|_| is_unchanged).unwrap_or(now));
+        self.healthy_since.take_if(|_| !is_unchanged);
+    }
+
+    /// Records whether k3s works with that fingerprint.
+    pub(crate) fn note_health(&mut self, now: Timestamp, healthy: bool) {
+        self.healthy_since = healthy.then(|| self.healthy_since.unwrap_or(now));
         let Some(healthy_for) = self.healthy_since.map(|since| now.saturating_since(since)) else { return };
 
         if let Some((seconds, _)) = WORKED.into_iter().rfind(|(seconds, _)| healthy_for.as_secs() >= *seconds) {

@@ -103,7 +103,8 @@ impl Node {
         let record = self.record.as_mut().unwrap();
         for _ in 0..minutes {
             self.now = self.now + Duration::from_secs(60);
-            record.note(self.now, &fingerprint, healthy);
+            record.follow(&fingerprint);
+            record.note_health(self.now, healthy);
             if let Some(save) = record.pending_write(&record.experience()) {
                 save();
             }
@@ -221,7 +222,7 @@ fn an_upgrade_that_has_worked_is_listed_but_gets_a_way_back_only_if_the_error_po
         node.boot();
         node.fails();
 
-        let changes = weigh_changes(node.record.as_ref().unwrap(), &mut crash_loop(error)).unwrap();
+        let changes = weigh_changes(node.record.as_ref().unwrap(), &crash_loop(error)).unwrap();
         assert!(changes.what.contains("the k3s binary changed") && changes.what.ends_with(worked), "{changes}");
         assert_eq!((changes.way_back.contains("Reinstall"), changes.has_new_binary), (is_blamed, is_blamed));
     }
@@ -280,7 +281,11 @@ fn on_the_wrong_disk_no_advice_treats_the_data() {
         node.fails();
 
         let mut finding = crash_loop(error);
-        let changes = weigh_changes(node.record.as_ref().unwrap(), &mut finding).unwrap();
+        let record = node.record.as_ref().unwrap();
+        assert!(record.has_untried_volume());
+        crate::decision::datastore::suspect_volume(&mut finding);
+
+        let changes = weigh_changes(record, &finding).unwrap();
         assert!(changes.what.contains("another file system was mounted at /var/lib/rancher"), "{changes}");
         assert!(changes.way_back.contains("mount the earlier file system"), "{changes}");
         assert!(finding.says.contains("Mount the right one") && !finding.says.contains("recovery.md"), "{finding}");
@@ -418,7 +423,18 @@ fn a_released_record_is_read_whole_and_still_names_its_change() {
     let written: serde_json::Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     testkit::whole::assert_whole(&written, released);
 
-    record.note(Timestamp::ZERO, &serde_json::from_value(written["worked"]["with"].clone()).unwrap(), false);
+    record.follow(&serde_json::from_value(written["worked"]["with"].clone()).unwrap());
     let changes = record.changes_for("").unwrap();
     assert!(changes.what.contains("from node-1 to node-2") && changes.what.contains("10 s"), "{changes}");
+}
+
+#[test]
+fn a_drop_in_is_a_change_unless_an_earlier_release_did_not_look_for_it() {
+    let node = Node::new();
+    let before = node.fingerprint();
+    node.write(&format!("{}/agent/etc/kubelet.conf.d/pods.conf", DATA.trim_start_matches('/')), "maxPods: 9");
+    let now = node.fingerprint();
+
+    assert!(Changes::between(&before, &now, false).unwrap().what.ends_with("pods.conf was added."));
+    assert_eq!(Changes::between(&Fingerprint { covers_drop_ins: false, ..before }, &now, false), None);
 }

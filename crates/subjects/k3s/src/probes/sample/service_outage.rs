@@ -11,6 +11,9 @@ pub struct ServiceOutage {
     /// How the probe fails, such as `times out`.
     pub(crate) failure: String,
     pub(crate) has_cilium: bool,
+    /// Whether kube-proxy may still repair it. k3s is then not shown to work, but there is no page or restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_brief: bool,
     /// Whether every endpoint answered in the latest round too.
     #[serde(skip)]
     pub(crate) is_confirmed: bool,

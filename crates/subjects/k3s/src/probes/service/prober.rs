@@ -21,12 +21,13 @@ const ENDPOINTS: &str =
 const MAX_BODY: usize = 64 * 1024;
 const LIMIT: Duration = Duration::from_secs(3);
 const INTERVAL: Duration = Duration::from_secs(15);
-/// The interval until the first answer, and while the Service fails although its endpoints answer.
+/// The interval until the first answer, and from an undoubted failure until the next answer.
 const SHORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Publishes a round at each interval. While all is well, a round is one connection to the cluster address.
 pub(crate) async fn run(target: watch::Receiver<Option<Target>>, rounds: watch::Sender<Option<Round>>) {
     let mut known = None;
+    let mut is_failing = false;
     loop {
         let latest = target.borrow().clone().filter(|target| target.is_ready || known.is_some());
         let mut is_urgent = true;
@@ -34,7 +35,9 @@ pub(crate) async fn run(target: watch::Receiver<Option<Target>>, rounds: watch::
         if let Some(Target { address, identity: Ok(identity), .. }) = latest {
             let was_sure = rounds.borrow().as_ref().is_some_and(|round| round.doubt.is_none());
             let round = round(address, &identity, &mut known, was_sure).await;
-            is_urgent = round.doubt.is_none() && round.answer.as_ref().is_some_and(|(_, answer)| !answer.answers());
+            let fails = round.answer.as_ref().is_some_and(|(_, answer)| !answer.answers());
+            is_failing = fails && (is_failing || round.doubt.is_none());
+            is_urgent = is_failing;
             rounds.send_replace(Some(round));
         }
         tokio::time::sleep(if is_urgent { SHORT_INTERVAL } else { INTERVAL }).await;

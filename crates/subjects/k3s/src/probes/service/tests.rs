@@ -54,6 +54,7 @@ fn play(kube_proxy: &Probe, passed: Option<IpAddr>, round_at: impl Fn(u64) -> Ro
 
         let decision = decide(&mut decider, &sample, &state, prospects);
         let finding = decision.finding;
+        assert_eq!(decision.reading.verdict == Verdict::Up, sample.service_outage.is_none(), "second {second}");
 
         events.restart = events.restart.or((decision.reading.verdict == Verdict::Down).then_some(second));
         events.recovery = events.recovery.or((events.page.is_some() && finding.class.is_none()).then_some(second));
@@ -70,8 +71,42 @@ fn after_a_pass(round_at: impl Fn(u64) -> Round) -> Events {
 #[test]
 fn flushed_rules_get_a_restart_once_kube_proxy_has_had_its_minute() {
     let events = play(&well().kube_proxy, None, |second| if second < 100 { passing() } else { failing() });
-    let page = Some((170, "services-unreachable".to_owned()));
-    assert_eq!(events, Events { page, restart: Some(170), ..Events::default() });
+    let page = Some((160, "services-unreachable".to_owned()));
+    assert_eq!(events, Events { page, restart: Some(160), ..Events::default() });
+}
+
+#[test]
+fn doubtful_rounds_only_pause_the_wait() {
+    let overloaded = |second| match second {
+        0..200 => passing(),
+        _ if second % 40 < 20 => failing(),
+        _ => with_silent_endpoint(),
+    };
+    assert_eq!(after_a_pass(overloaded).restart, Some(320));
+    assert_eq!(after_a_pass(|second| Round { has_cilium: true, ..overloaded(second) }).restart, Some(640));
+}
+
+#[test]
+fn a_new_run_starts_the_wait_again_but_only_a_pass_shows_that_k3s_works() {
+    let mut experience = Experience { service: Some(addresses().cluster.ip()), ..Experience::default() };
+    let mut monitor = Monitor::new(Duration::from_mins(2));
+    let new_run = Some(Incarnation::default());
+
+    for (second, run, round, is_brief) in [
+        (0, well().run, failing(), Some(true)),
+        (55, well().run, with_silent_endpoint(), Some(true)),
+        (400, new_run, with_silent_endpoint(), Some(true)),
+        (405, new_run, failing(), Some(true)),
+        (460, None, failing(), Some(true)),
+        (465, new_run, failing(), Some(false)),
+        (470, new_run, passing(), None),
+        (475, new_run, failing(), Some(true)),
+    ] {
+        let sample = Sample { at: well().at + Duration::from_secs(second), run, ..well() };
+        let outage = monitor.note(&sample, Some(round), &mut experience);
+        assert_eq!(outage.map(|outage| outage.is_brief), is_brief, "second {second}");
+        experience = serde_json::from_value(json!(experience)).unwrap();
+    }
 }
 
 #[test]
@@ -89,7 +124,7 @@ fn an_outage_is_dated_from_its_first_failed_probe() {
             let sample = Sample { at: well().at + Duration::from_secs(second), ..well() };
             monitor.note(&sample, Some(round), &mut experience)?.since
         });
-    assert_eq!(starts, [None, Some(well().at), Some(well().at), Some(well().at)]);
+    assert_eq!(starts, [Some(well().at); 4]);
 }
 
 #[test]
@@ -142,7 +177,7 @@ fn a_silent_endpoint_pages_if_it_was_this_hosts_own_address() {
 fn k3s_is_not_restarted_if_cilium_replaces_kube_proxy() {
     for health_port in [Probe::Off, Probe::Status { code: 404, said: String::new() }] {
         let events = play(&health_port, Some(addresses().cluster.ip()), |_| Round { has_cilium: true, ..failing() });
-        let page = Some((70, "services-unreachable-without-kube-proxy".to_owned()));
+        let page = Some((60, "services-unreachable-without-kube-proxy".to_owned()));
         assert_eq!(events, Events { page, ..Events::default() });
     }
 }

@@ -161,7 +161,9 @@ pub(crate) fn decide(decider: &mut Decider, sample: &Sample, state: &UnitState, 
     let unit = Unit { state, since: at(0), exit_zero: ExitZero::Operator };
     let prospects = Some(prospects);
 
-    let decision = decider.decide(sample.at, Input { sample, unit, prospects, credential_fails: false });
+    let input =
+        Input { sample, unit, prospects, credential_fails: false, datastore_hosts: None, has_untried_volume: false };
+    let decision = decider.decide(sample.at, input);
     decider.record(&decision.finding, sample, state);
     decision
 }

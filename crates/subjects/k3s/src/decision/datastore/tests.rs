@@ -1,4 +1,7 @@
 use super::*;
+use crate::advice::changes::Changes;
+use crate::advice::datastore::withdraw_rollback;
+use crate::collector::etcd_files::Membership;
 use crate::decision::classify::tests::bench::{silent, unit, well};
 use crate::diagnose::{Scene, State, diagnose, input};
 use crate::settings::Role;
