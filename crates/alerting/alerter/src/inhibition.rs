@@ -8,6 +8,7 @@ use super::group::{Group, Key};
 use super::notice::Topic;
 use super::observation::Observation;
 use super::rules::{CALM, Case, DAMAGED, End};
+use super::time::Moment;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
@@ -74,7 +75,10 @@ pub(super) fn is_inhibited<'a>(
 fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condition) -> Option<Duration> {
     if is_same_full_disk(context, source, &target.topic) {
         let resolved_at = group.resolved.as_ref().map(|(at, _)| *at);
-        let was_covered = target.since.zip(resolved_at).is_some_and(|(since, at)| since.since(at).is_zero());
+        // After a reboot, old evictions are dated from when k3s lists them again.
+        let may_be_older = |since: Moment| since.since(context.started) < DISK_AFTERMATH;
+        let was_covered =
+            target.since.zip(resolved_at).is_some_and(|(since, at)| !at.is_before(since) || may_be_older(since));
         let is_eviction = target.topic.known_cause() == Some(PageCause::Workload);
         return Some(if is_eviction && was_covered { EVICTIONS_AFTERMATH } else { DISK_AFTERMATH });
     }
@@ -115,9 +119,8 @@ enum DiskReport {
     Pressure,
 }
 
-fn is_same_full_disk(context: Context<'_>, source: &Topic, target: &Topic) -> bool {
-    let is_listed = context.facts.node.listed.iter().any(|it| it.topic.known_cause() == Some(PageCause::DiskFull));
-    let report = |topic: &Topic, may_be_journal: bool| match (topic.known_cause()?, topic.reason.as_deref()) {
+fn disk_report(topic: &Topic, may_be_journal: bool) -> Option<DiskReport> {
+    match (topic.known_cause()?, topic.reason.as_deref()) {
         (PageCause::DiskFull, _) => Some(DiskReport::Full),
         (PageCause::Environment, Some(reason)) if reason == Reason::DiskFull.as_str() => Some(DiskReport::Blocked),
         (PageCause::Journal, _) if may_be_journal => Some(DiskReport::Blocked),
@@ -127,9 +130,17 @@ fn is_same_full_disk(context: Context<'_>, source: &Topic, target: &Topic) -> bo
         // The key of a warning about a file system begins with its path.
         (PageCause::EvictionNear, Some(key)) if key.starts_with('/') => Some(DiskReport::Pressure),
         _ => None,
-    };
+    }
+}
 
-    match (report(source, is_listed), report(target, is_listed)) {
+pub(super) fn is_full_disk(topic: &Topic) -> bool {
+    matches!(disk_report(topic, false), Some(DiskReport::Full | DiskReport::Blocked))
+}
+
+fn is_same_full_disk(context: Context<'_>, source: &Topic, target: &Topic) -> bool {
+    let is_listed = context.facts.node.listed.iter().any(|it| it.topic.known_cause() == Some(PageCause::DiskFull));
+
+    match (disk_report(source, is_listed), disk_report(target, is_listed)) {
         // Each file system has its own page.
         (Some(DiskReport::Full), Some(DiskReport::Full)) => false,
         // Two personas may each have filled their own directory.

@@ -7,6 +7,7 @@ use super::downtime::{PastSpell, Spell};
 use super::facts::Settings;
 use super::flapping::Calm;
 use super::group::{Alert, Group, Key};
+use super::inhibition::is_full_disk;
 use super::notice::{Severity, Topic};
 use super::spells::Tally;
 use super::time::{Moment, Now};
@@ -53,6 +54,15 @@ struct Saved {
     tally: Option<Tally>,
     /// `None` until the problem has paged.
     told: Option<SavedPages>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    full_disk: Option<FullDisk>,
+}
+
+/// The resolved alerts about a full disk, which still stand for its effects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct FullDisk {
+    resolved_ms: u64,
+    topics: Vec<Topic>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,15 +96,22 @@ impl Memory {
 
     /// Call this after a reboot, which gives each problem that has not paged its whole wait again.
     pub fn forget_waits(&mut self) {
-        self.0.retain(|saved| saved.told.is_some());
-        self.0.iter_mut().for_each(|saved| saved.spells.clear());
+        self.0.retain(|saved| saved.told.is_some() || saved.full_disk.is_some());
+        for saved in &mut self.0 {
+            saved.spells.clear();
+            if saved.told.is_none() {
+                saved.since_ms = None;
+                saved.tally = None;
+            }
+        }
     }
 }
 
 impl Alerter {
     pub fn memory(&self) -> Memory {
         let is_saved = |group: &Group| {
-            group.is_open() || !group.downtime.past.is_empty() || group.age().is_some_and(|age| age >= MIN_SAVED)
+            let has_waited = !group.downtime.past.is_empty() || group.age().is_some_and(|age| age >= MIN_SAVED);
+            group.is_open() || has_waited || group.full_disk().is_some()
         };
         let save_change = |(fault, at): &(Option<Fault>, Moment)| (fault.map(|fault| fault.to_string()), at.unix_ms);
         let save_spell = |it: &PastSpell| SavedSpell {
@@ -126,6 +143,7 @@ impl Alerter {
                 spells: group.downtime.past.iter().map(save_spell).collect(),
                 tally: group.downtime.tally,
                 told,
+                full_disk: group.full_disk(),
             }
         };
         Memory(self.groups.iter().filter(|(_, group)| is_saved(group)).map(save).collect())
@@ -146,6 +164,11 @@ impl Alerter {
 }
 
 impl Group {
+    fn full_disk(&self) -> Option<FullDisk> {
+        let (at, topics) = self.resolved.as_ref().filter(|(_, topics)| topics.iter().any(is_full_disk))?;
+        Some(FullDisk { resolved_ms: at.unix_ms, topics: topics.clone() })
+    }
+
     fn inherit_start(&mut self, now: Moment, since_ms: Option<u64>) {
         self.since = since_ms.map(|since_ms| now.at_unix_ms(since_ms));
         self.downtime.present = self.since.map(|since| Spell::new(since, since.unix_ms, false));
@@ -178,6 +201,7 @@ impl Group {
         };
         self.downtime.past = saved.spells.into_iter().map(spell).collect();
         self.downtime.tally = saved.tally;
+        self.resolved = saved.full_disk.map(|disk| (now.at_unix_ms(disk.resolved_ms), disk.topics));
 
         let Some(told) = saved.told.filter(|_| self.is_open()) else { return };
 

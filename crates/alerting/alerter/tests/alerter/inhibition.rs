@@ -75,6 +75,30 @@ fn a_restart_of_the_warden_does_not_shorten_the_wait_after_disk_pressure() {
     assert_eq!(bench.sent, ["0 environment", "530 end of environment"]);
 }
 
+fn list_evictions(bench: &mut Bench) -> &mut Bench {
+    let since_ms = Some(bench.second * 1000);
+    bench.list([Listed { since_ms, ..listed("workload", Some("k3s"), Some("evictions")) }])
+}
+
+#[test]
+fn a_reboot_does_not_page_the_evictions_of_a_full_disk() {
+    for delay in [10, 200, 1000] {
+        let mut bench = after_disk_pressure();
+        bench.run(delay).reboot().run(200);
+        list_evictions(&mut bench).run(1600 - delay).list([]).run(HOUR);
+
+        assert_eq!(bench.sent.len(), 2, "{:?}", bench.sent);
+        assert!(bench.alerter.memory().is_empty());
+    }
+}
+
+#[test]
+fn evictions_that_begin_well_after_that_reboot_page() {
+    let mut bench = after_disk_pressure();
+    bench.run(200).reboot().run(700);
+    assert_eq!(list_evictions(&mut bench).run(100).sent[2..], ["1345 workload"]);
+}
+
 #[test]
 fn a_pause_image_that_the_full_disk_has_cost_pages_before_any_all_clear() {
     let mut bench = after_disk_pressure();

@@ -9,7 +9,7 @@ mod timing;
 use std::time::Duration;
 use zeta_bft_alerter::rules::AWAITS_APPLY;
 use zeta_bft_alerter::{
-    Alerter, ErrorDigest, Facts, Listed, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Spells, Topic,
+    Alerter, ErrorDigest, Facts, Listed, Memory, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Spells, Topic,
 };
 use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitContext, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -177,10 +177,20 @@ impl Bench {
         self
     }
 
-    /// The new warden gets the memory through JSON, and dates every outage from its own start.
     fn restart_warden(&mut self) -> &mut Self {
+        self.resume(&self.alerter.memory())
+    }
+
+    fn reboot(&mut self) -> &mut Self {
+        let mut memory = self.alerter.memory();
+        memory.forget_waits();
+        self.list([]).resume(&memory)
+    }
+
+    /// The new warden gets the memory through JSON, and dates every outage from its own start.
+    fn resume(&mut self, memory: &Memory) -> &mut Self {
         let now = at(self.second);
-        let memory = serde_json::from_value(serde_json::json!(self.alerter.memory())).unwrap();
+        let memory = serde_json::from_value(serde_json::json!(memory)).unwrap();
         let saved = |(page, second): &(Page, u64)| OpenAlert {
             topic: page.topic.clone(),
             severity: page.severity,
