@@ -18,8 +18,8 @@ let
   # The named options come first on k3s's command line, so `extraFlags` wins.
   option = name: flag: lib.optional ((k3s.${name} or null) != null) "--${flag}=${toString k3s.${name}}";
   words = lib.optionals (k3s.enable or false) (
-    option "nodeName" "node-name" ++ option "nodeIP" "node-ip" ++ option "configPath" "config"
-    ++ lib.optional (k3s.disableAgent or false) "--disable-agent"
+    option "nodeName" "node-name" ++ option "nodeIP" "node-ip" ++ option "nodeExternalIP" "node-external-ip"
+    ++ option "configPath" "config" ++ lib.optional (k3s.disableAgent or false) "--disable-agent"
     ++ map (found: unquote (head found)) (filter isList quotedWords));
 
   # Every use of a flag: `inline` is the text after `=`, and `next` the following word.

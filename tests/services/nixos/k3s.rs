@@ -97,6 +97,11 @@ fn agents_can_reach_only_localhost_and_the_named_servers() {
              zeta.bft = { active = true; k3s.enable = true; }; }"#,
     );
     assert_eq!(allowed(&addressed, "zeta-bft-agent@"), json!(["localhost", "10.96.0.1", "10.0.0.5"]));
+    let external = node(
+        r#"{ services.k3s = { enable = true; nodeIP = "10.0.0.5"; nodeExternalIP = "192.0.2.5,2001:db8::5"; };
+             zeta.bft = { active = true; k3s.enable = true; }; }"#,
+    );
+    assert_eq!(allowed(&external, "zeta-bft-agent@"), json!(["localhost", "10.43.0.1", "192.0.2.5"]));
     let worker = node(
         r#"{ services.k3s = { role = "agent"; serverAddr = "https://10.0.0.1:6443"; };
              zeta.bft = { active = true; k3s.enable = true; }; }"#,

@@ -69,6 +69,7 @@ in
     services.k3s.extraFlags = option (types.oneOf [ types.str (types.listOf types.str) ]) [ ];
     services.k3s.disableAgent = option types.bool false;
     services.k3s.nodeName = option (types.nullOr types.str) null;
+    services.k3s.nodeExternalIP = option (types.nullOr types.str) null;
     services.k3s.nodeIP = option (types.nullOr types.str) null;
     services.k3s.configPath = option (types.nullOr types.path) null;
     services.k3s.serverAddr = option types.str "";
