@@ -24,8 +24,9 @@ await() {
 
 # k3s writes these files at each start.
 write_configuration() {
-    mkdir -p $agent/{etc/{containerd,cni/net.d,flannel},containerd} /run/flannel
+    mkdir -p $agent/{etc/{containerd,cni/net.d,flannel,kubelet.conf.d},containerd} /run/flannel
     cp /opt/k3s_outages/containerd.toml $agent/etc/containerd/config.toml
+    cp /opt/k3s_outages/kubelet.yaml $agent/etc/kubelet.conf.d/00-k3s-defaults.conf
     cp /opt/k3s_outages/bridge.conflist $agent/etc/cni/net.d/10-flannel.conflist
     echo '{"Backend": {"Type": "host-gw"}}' >$agent/etc/flannel/net-conf.json
     echo FLANNEL_SUBNET=10.42.0.1/24 >/run/flannel/subnet.env

@@ -203,7 +203,7 @@ flushed_iptables() {
 }
 
 an_edit_rules_out_the_restart() {
-    touch $config
+    cp $data/agent/etc/kubelet.conf.d/{00-k3s-defaults,50-staged}.conf
 
     await has_text explain 'its configuration or binary has changed since it started'
     has_text status 'its configuration or binary has changed since it started'
