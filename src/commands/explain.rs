@@ -7,6 +7,7 @@ mod evidence;
 mod last_ticks;
 mod past;
 mod question;
+mod warnings;
 
 use super::ask::{PATIENCE, Silence, ask_overview, block_on, inspector, json_line, plain, print, query};
 use super::history::action::step_names;
@@ -18,6 +19,7 @@ use crate::commands::error::Failure;
 use diagnoses::Diagnoses;
 use last_ticks::LastTicks;
 use std::process::ExitCode;
+use warnings::Warning;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::EpisodeId;
 use zeta_bft_host::clock;
@@ -26,7 +28,7 @@ use zeta_bft_net::v1::{ExplainRequest, Explanation, HistoryEntry, QuorumRequest,
 use zeta_bft_report::{Listed, Reader, Report};
 use zeta_bft_status::health::Health;
 use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::{Kind, Problem};
+use zeta_bft_status::problems::Kind;
 use zeta_bft_status::results::{Followed, Results};
 use zeta_bft_status::runbooks::record::{JsonEntry, as_repair, is_checkpoint};
 use zeta_bft_status::wording;
@@ -156,6 +158,7 @@ async fn explain(
             || matches!(problem.kind, Kind::Credential | Kind::CheckFails | Kind::RolledBack);
         is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)
     });
+    let warnings = warnings::with_logs(paths, warnings);
 
     let past_episode = about != subject.name && about != subject.episode;
     let actions = step_names(paths);
@@ -198,7 +201,7 @@ async fn explain(
     json["receipts"] = receipts_json(&explanation.receipts)?;
     json["subject"] = subject_json(&view, &subject)?;
     if subject.kind == KindName::K3s {
-        json["warnings"] = warnings.iter().map(Problem::to_json).collect();
+        json["warnings"] = warnings.iter().map(Warning::to_json).collect();
     }
     if let Some(ticks) = &last_ticks.ticks {
         json["last_ticks"] = serde_json::to_value(ticks)?;
@@ -277,7 +280,7 @@ struct Json<'a> {
     report: &'a Report,
 }
 
-fn render_head(explanation: &Explanation, report: &Report, warnings: &[Problem], terminal: Terminal) -> String {
+fn render_head(explanation: &Explanation, report: &Report, warnings: &[Warning], terminal: Terminal) -> String {
     let health = report.response.found.health;
     let health = if health == Health::Ok { "healthy" } else { health.as_str() };
     let summary =
@@ -287,7 +290,7 @@ fn render_head(explanation: &Explanation, report: &Report, warnings: &[Problem],
     for (label, detail) in [("Node", report.node.clone())].into_iter().chain(details) {
         text += &terminal.field(label, &plain(&detail));
     }
-    text + &list("Warnings", warnings.iter().flat_map(warning_lines), terminal)
+    text + &list("Warnings", warnings.iter().flat_map(Warning::lines), terminal)
 }
 
 fn render_evidence(
@@ -353,12 +356,6 @@ fn list(title: &str, lines: impl IntoIterator<Item = String>, terminal: Terminal
 
 fn section(title: &str, body: String, terminal: Terminal) -> String {
     if body.is_empty() { body } else { format!("\n{}\n{body}", terminal.paint(Tone::Heading, &plain(title))) }
-}
-
-fn warning_lines(warning: &Problem) -> Vec<String> {
-    let error = warning.error.as_ref().map(|error| format!("    \"{error}\""));
-    let next_step = warning.next_step.as_ref().map(|step| format!("    Next step: {step}"));
-    [Some(warning.text.clone()), error, next_step].into_iter().flatten().collect()
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
     daemon::block_on(None, |shutdown| async move {
         notify(&[NotifyState::Ready]);
         tokio::select! {
-            ended = collector::run(watched, shutdown) => ended.map_err(Failure::new)?,
+            ended = collector::run(watched, settings.pods, shutdown) => ended.map_err(Failure::new)?,
             never = feed_watchdog() => match never {},
         }
         notify(&[NotifyState::Stopping]);

@@ -1,6 +1,11 @@
 //! Keeps the public API `zeta_bft::lookout` of earlier releases working.
 
-pub use zeta_bft_k3s::collector::{CollectorError, CollectorError as LookoutError, LOOK_EVERY, Watched, run};
+pub use zeta_bft_k3s::collector::{CollectorError, CollectorError as LookoutError, LOOK_EVERY, Watched};
+
+/// Collects and publishes reports until `shutdown` completes, or until the collector needs a new start.
+pub async fn run(watched: Vec<Watched>, shutdown: impl Future<Output = ()>) -> Result<(), CollectorError> {
+    zeta_bft_k3s::collector::run(watched, std::collections::BTreeMap::new(), shutdown).await
+}
 
 pub fn watched(settings: &super::config::Settings) -> Vec<Watched> {
     zeta_bft_config::k3s::watched(&settings.current())

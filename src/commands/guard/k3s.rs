@@ -14,6 +14,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::advice::pods;
 use zeta_bft_k3s::probes::service;
 use zeta_bft_k3s::settings::discovery::DiscoveryError;
+use zeta_bft_k3s::settings::pods::PodSettings;
 use zeta_bft_k3s::settings::renewal::Holder;
 use zeta_bft_k3s::{Credential, Role};
 use zeta_bft_runbooks::catalogue::ENTRIES;
@@ -257,7 +258,7 @@ fn add_pod_watch(paths: &Paths, found: Option<&Found>, dry_run: bool) -> Result<
 }
 
 fn watches_pods(settings: &config::Settings) -> bool {
-    settings.pod_namespaces.values().any(|namespaces| !namespaces.is_empty())
+    settings.pods.values().any(PodSettings::has_watch)
 }
 
 /// Writes a new file of `conf.d`, and removes it again if it makes the configuration invalid.

@@ -73,7 +73,7 @@ impl Settings {
             policy: current_policy(&released.policy),
             personas: released.personas.into_iter().map(|(id, persona)| (id, persona.current())).collect(),
             page: PageSettings { command: released.page, ..PageSettings::default() },
-            probes: BTreeMap::new(), runbooks: Vec::new(), pod_namespaces: BTreeMap::new(),
+            probes: BTreeMap::new(), runbooks: Vec::new(), pods: BTreeMap::new(),
             status_page: Default::default(), default_limits: Default::default(), fleet: None, posts: None,
             diagnosis: None
         } }

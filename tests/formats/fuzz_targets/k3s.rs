@@ -11,6 +11,7 @@ use zeta_bft::protocol::evidence::{
     Activity, Enablement, Evidence, ExitZero, FaultClass, LastExit, UnitReading, UnitState, Verdict, classify_unit,
 };
 use zeta_bft::protocol::types::{Incarnation, InvocationId};
+use zeta_bft_k3s::advice::pods::container_log;
 use zeta_bft_k3s::decision::classify::{self, Finding, Judge, Unit};
 use zeta_bft_k3s::decision::history::History;
 use zeta_bft_k3s::log::Tally;
@@ -46,11 +47,28 @@ pub(crate) fn http(data: &[u8]) {
     let _ = ready_condition(data);
 }
 
+/// Reads the input as a container's log, and as the fields of the kubelet's line about a failed sandbox.
+fn pod_errors(data: &[u8]) {
+    let fields = String::from_utf8_lossy(data).replace(char::is_control, " ");
+    let mut tally = Tally::default();
+    tally.push(
+        &format!("E0102 03:04:05.6 1 a.go:1] \"CreatePodSandbox for pod failed\"{fields}"),
+        Duration::ZERO,
+        None,
+    );
+
+    let of_sandbox = tally.summary(Duration::ZERO).sandboxes.and_then(|failures| failures.error);
+    for line in of_sandbox.into_iter().chain(container_log::error_in(data, true)) {
+        assert!(line.chars().count() <= 300 && is_plain(&line), "{line:?}");
+    }
+}
+
 /// Fuzzes the parsers of plain lines and of `journalctl` output. The first byte says whether k3s has a current invocation ID.
 pub(crate) fn journal(data: &[u8]) {
     let mut tally = Tally::default();
     String::from_utf8_lossy(data).split(char::is_control).for_each(|line| tally.push(line, Duration::ZERO, None));
     assert!(tally.summary(Duration::ZERO).errors.iter().all(|error| error.line.len() <= FATAL_MAX));
+    pod_errors(data);
 
     let mut data = Reader(data);
     let present = (data.byte() & 1 == 1).then_some(RUN.invocation);

@@ -102,7 +102,7 @@ pub fn check(facts: &Facts<'_>, configured: &BTreeMap<SubjectName, K3sConfig>) -
 /// The pod watch is the operator's choice, so its absence is only a note.
 pub(crate) fn unwatched_pods(settings: &Settings) -> Vec<Section> {
     let mut sections = Vec::new();
-    for name in settings.k3s.keys().filter(|name| settings.pod_namespaces.get(*name).is_none_or(Vec::is_empty)) {
+    for (name, _) in settings.pods.iter().filter(|(_, pods)| !pods.has_watch()) {
         let fix =
             format!("if the agents may read the specifications of kube-system's pods, {}", platform().watch_pods());
         let mut section = Section::new(Group::K3s);

@@ -19,6 +19,8 @@ use zeta_bft_core::protocol::warden::facts::Runs;
 const DISK_AFTERMATH: Duration = Duration::from_mins(10);
 /// An eviction is listed for 30 minutes.
 const EVICTIONS_AFTERMATH: Duration = Duration::from_mins(30);
+/// Failed sandboxes are listed for 10 minutes after the last one.
+const SANDBOXES_AFTERMATH: Duration = Duration::from_mins(12);
 /// How long the pods and the Node object may need to settle once k3s is back.
 const K3S_AFTERMATH: Duration = Duration::from_mins(2);
 
@@ -90,8 +92,11 @@ fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condi
     let is_node_warning = target.rule.end == End::Checked && target.topic.subject.is_none();
     let is_about_damage =
         source.reason.as_deref() == Some(Reason::Setup.as_str()) && target.topic.reason.as_deref() == Some(DAMAGED);
+    let is_about_sandboxes = effect == PageCause::Workload && target.topic.reason.as_deref() == Some("sandboxes");
+    let stops_pods = is_outage || matches!(cause, PageCause::NodeCondition | PageCause::DiskFull);
 
     match (cause, effect) {
+        _ if is_about_sandboxes && stops_pods => return Some(SANDBOXES_AFTERMATH),
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoQuorum) if target.topic.subject.is_none() => {}
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoVote) => {}
         (PageCause::NoQuorum, PageCause::NoVote) if source.subject.is_none() => {}

@@ -38,6 +38,28 @@ pub struct Warning {
     /// Whether the workload that `key` names is in a crash loop, which a restart may end.
     #[serde(default)]
     pub is_crash_loop: bool,
+    /// The run whose log may say why that workload fails. The log itself is private, and never part of a warning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<ContainerRun>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContainerRun {
+    pub container: Container,
+    /// The container's restart count during this run.
+    pub number: u32,
+    /// Whether it has failed by itself, as opposed to running, ending normally or being killed.
+    pub has_failed: bool,
+}
+
+/// A container of a pod. A reader must validate the names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Container {
+    pub namespace: String,
+    pub pod: String,
+    /// The pod's UID, as the kubelet knows it.
+    pub uid: String,
+    pub name: String,
 }
 
 /// Limits the number of warnings and makes their text safe to show.

@@ -112,18 +112,17 @@ impl Reports {
         let crash_loops = reports.iter().filter(|(_, warning)| warning.is_crash_loop);
         let is_crash_loop = agreement::is_quorum(crash_loops.map(|(vendor, _)| vendor), self.quorum);
 
+        let runs: Vec<_> = reports.iter().filter_map(|(vendor, it)| Some((*vendor, it.run.as_ref()?))).collect();
+        let runs = agreement::agreed(&runs, self.quorum, |a, b| a.container == b.container).unwrap_or_default();
+        let common = Warning { is_crash_loop, run: runs.first().map(|&(_, run)| run.clone()), ..common.clone() };
+
         let Some(text) = self.agreed_text(&reports) else {
             let error = common.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
             let error = untrusted::line(&format!("one agent reports: {}{error}", common.text));
-            return Some(Warning {
-                text: format!("{}: {key}", headline(cause)).into(),
-                error: Some(error),
-                is_crash_loop,
-                ..common.clone()
-            });
+            return Some(Warning { text: format!("{}: {key}", headline(cause)).into(), error: Some(error), ..common });
         };
 
-        Some(Warning { text, is_crash_loop, ..common.clone() })
+        Some(Warning { text, ..common })
     }
 
     /// The words that a quorum reports, with the median of the vendors' figures.
@@ -233,6 +232,23 @@ mod tests {
 
             let received = Problem::from(sent);
             assert_eq!((received.key.as_deref(), received.is_crash_loop), (Some("/"), said == [true, true]));
+        }
+    }
+
+    #[test]
+    fn one_vendor_cannot_choose_the_container_whose_log_is_read() {
+        use zeta_bft_published::warnings::{Container, ContainerRun};
+
+        for (pods, expected) in [(["vault", "web"], None), (["web", "web"], Some("web"))] {
+            let [one, other] = pods.map(|pod| {
+                let container = Container { namespace: "a".into(), pod: pod.into(), uid: "1".into(), name: "b".into() };
+                Some(vec![Warning {
+                    run: Some(ContainerRun { container, number: 5, has_failed: true }),
+                    ..warning("x")
+                }])
+            });
+            let (_, agreed) = reports(&[("a", one), ("b", other)]).agreed().remove(0);
+            assert_eq!(agreed.run.map(|run| run.container.pod).as_deref(), expected);
         }
     }
 

@@ -72,10 +72,8 @@ impl Observers {
             self.boards.insert(subject.clone(), board.clone());
 
             let (reports, pods) = watch::channel(None);
-            if let Some(namespaces) = settings.pod_namespaces.get(subject) {
-                let publish = move |report| drop(reports.send_replace(Some(report)));
-                tasks.spawn(sampler.pod_watcher(namespaces).run(board.clone(), publish));
-            }
+            let watcher = sampler.pod_watcher(settings.pods.get(subject).cloned().unwrap_or_default());
+            tasks.spawn(watcher.run(board.clone(), move |report| drop(reports.send_replace(Some(report)))));
 
             let link = k3s::Link {
                 subject: subject.clone(),

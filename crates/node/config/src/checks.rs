@@ -69,12 +69,12 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     }
 
     let k3s = each_k3s(inputs, &subjects)?;
-    let pod_namespaces = k3s::pod_namespaces(inputs, k3s.keys())?;
+    let pods = k3s::pods(inputs, k3s.keys())?;
     let guarded = Vec::from_iter(k3s.iter().map(|(subject, config)| zeta_bft_runbooks::settings::K3s {
         subject,
         unit: &subjects[subject].unit,
         data_dir: config.data(),
-        pod_namespaces: pod_namespaces.get(subject).map(Vec::as_slice).unwrap_or_default(),
+        pod_namespaces: &pods[subject].namespaces,
     }));
     let runbooks = zeta_bft_runbooks::settings::read(&inputs.table(|file| Some(&file.runbooks)), &subjects, &guarded)?;
 
@@ -84,7 +84,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         node,
         f,
         q,
-        pod_namespaces,
+        pods,
         k3s,
         tcp: tcp::from_inputs(inputs, &personas)?,
         personas,

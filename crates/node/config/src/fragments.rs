@@ -69,6 +69,9 @@ pub(super) struct SubjectFragment {
     pub failed_looks: Written<u32>,
     pub window: Written<String>,
     pub pod_namespaces: Written<Vec<String>>,
+    pub pod_logs: Written<bool>,
+    pub ignored_workloads: Written<Vec<String>>,
+    pub sandbox_warning: Written<bool>,
     pub faults: Option<Vec<FaultFragment>>,
     pub ignored_faults: Option<Vec<Spanned<String>>>,
 }

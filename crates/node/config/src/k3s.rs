@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_k3s::collector::Watched;
 use zeta_bft_k3s::settings::keys::Keys;
+use zeta_bft_k3s::settings::pods::PodSettings;
 use zeta_bft_policy::never;
 use zeta_bft_settings::merged::{At, Merged};
 
@@ -15,22 +16,15 @@ pub(super) fn keys<'a>(inputs: &'a Inputs, name: &str) -> Merged<Keys<'a>> {
     }
     select! {
         role, data_dir, api, ca, credential, node_name, kubelet, kube_proxy, mounts, others, grace, failed_looks, window,
-        pod_namespaces, faults, ignored_faults
+        pod_namespaces, pod_logs, ignored_workloads, sandbox_warning, faults, ignored_faults
     }
 }
 
-/// Maps each of the k3s `subjects` to the namespaces whose pods are watched. Subjects with no such namespace are left
-/// out.
-pub(super) fn pod_namespaces<'a>(
+pub(super) fn pods<'a>(
     inputs: &Inputs,
     subjects: impl Iterator<Item = &'a SubjectName>,
-) -> Result<BTreeMap<SubjectName, Vec<String>>, ConfigError> {
-    let mut all = BTreeMap::new();
-    for subject in subjects {
-        all.insert(subject.clone(), zeta_bft_k3s::settings::keys::pod_namespaces(&keys(inputs, subject.as_str()))?);
-    }
-    all.retain(|_, namespaces| !namespaces.is_empty());
-    Ok(all)
+) -> Result<BTreeMap<SubjectName, PodSettings>, ConfigError> {
+    subjects.map(|name| Ok((name.clone(), zeta_bft_k3s::settings::keys::pods(&keys(inputs, name.as_str()))?))).collect()
 }
 
 pub(super) fn data_dir(inputs: &Inputs, name: &str) -> Result<Option<PathBuf>, ConfigError> {

@@ -14,6 +14,7 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::K3sSettings;
 use zeta_bft_k3s::settings::config::K3sConfig;
+use zeta_bft_k3s::settings::pods::PodSettings;
 use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_policy::never::Grounds;
 use zeta_bft_posts::settings::PostsConfig;
@@ -34,8 +35,8 @@ pub struct Settings {
     pub q: u32,
     pub personas: BTreeMap<PersonaId, PersonaSettings>,
     pub k3s: BTreeMap<SubjectName, K3sConfig>,
-    /// The namespaces whose pods are watched, for each k3s subject that watches any.
-    pub pod_namespaces: BTreeMap<SubjectName, Vec<String>>,
+    /// What is reported about the pods of each k3s subject.
+    pub pods: BTreeMap<SubjectName, PodSettings>,
     /// Agents that listen on TCP, by persona.
     pub tcp: BTreeMap<PersonaId, TcpSettings>,
     /// Subjects, ladders, budgets and timeouts.

@@ -79,7 +79,7 @@ impl<'a> Subject<'a> {
             workload,
             policy,
             k3s: settings.k3s.get(key),
-            namespaces: settings.pod_namespaces.get(key).map_or(&[], Vec::as_slice),
+            namespaces: settings.pods.get(key).map_or(&[], |pods| pods.namespaces.as_slice()),
             on_systemd: Manager::of(&settings.paths) == Manager::Systemd,
         })
     }

@@ -5,6 +5,7 @@
 mod port;
 pub mod service;
 mod usual;
+pub mod workloads;
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

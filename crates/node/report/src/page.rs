@@ -21,6 +21,7 @@ use zeta_bft_status::problems::Problem;
 use zeta_bft_status::response::{self, Label, Paged};
 use zeta_bft_status::site::Site;
 use zeta_bft_status::span::Span;
+use zeta_bft_untrusted as untrusted;
 use zeta_bft_untrusted::mask::mask_lines;
 
 /// How long after it was raised a page may wait for [`await_finding`].
@@ -119,10 +120,26 @@ async fn of_lasting(paths: &Paths, settings: Option<&Settings>, notice: &Notice,
         None => queued,
     };
 
+    let quotes_logs = settings.is_some_and(|settings| settings.pods.values().any(|pods| pods.quotes_logs));
+    if let Some(key) = notice.topic.reason.as_deref().filter(|_| cause == PageCause::Workload && quotes_logs) {
+        // They come first, because some destinations cut a long page.
+        text.fields = [log_fields(paths, key).await, text.fields].concat();
+    }
+
     let hint = related::runbook_hint(settings, &overview, notice, report.as_ref());
     text.fields.extend(hint.map(|hint| Field::new("Runbook", hint)));
     text.fields.extend(related::problems(&overview, &notice.topic));
     text
+}
+
+/// Quotes the containers' logs. This is done only at delivery, so that the lines are never stored.
+async fn log_fields(paths: &Paths, warning_key: &str) -> Vec<Field> {
+    let field = |(workload, line): (String, String)| {
+        let source =
+            if workload == warning_key { String::new() } else { format!(" ({})", untrusted::field(&workload)) };
+        Field::new("Log", untrusted::quoted(&line) + &source)
+    };
+    sources::workload_errors(paths, warning_key).await.into_iter().map(field).collect()
 }
 
 /// Reads the node's state and, if the page is about a subject that does not work, the report on that subject. Any other

@@ -2,7 +2,9 @@
 
 use crate::Reader;
 use crate::client::{self, within};
+use crate::crash::workloads::Paged;
 use crate::crash::{self, Crash, Run};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_backend::Backend as _;
 use zeta_bft_backend::process::ProcessBackend;
@@ -150,6 +152,12 @@ pub(super) async fn running(
         }
         _ => None,
     }
+}
+
+/// For a page: the last errors of the workloads that a warning is about.
+pub(super) async fn workload_errors(paths: &Paths, warning_key: &str) -> BTreeMap<String, String> {
+    let paged = Paged { warning_key: warning_key.to_owned() };
+    within(CRASH_READER_LIMIT, crash::service::ask_about_workloads(paths, &paged)).await.unwrap_or_default()
 }
 
 /// When the unit of a subject without a process went down, in Unix milliseconds.

@@ -37,6 +37,7 @@ pub(crate) mod worker;
 
 use crate::log::fatal::invocation;
 use crate::settings::K3sSettings;
+use crate::settings::pods::PodSettings;
 use details::DetailsWatch;
 use etcd::EtcdWatch;
 use files::{FileFacts, Files};
@@ -44,6 +45,7 @@ use journal::Journal;
 use report::{RootFacts, SeenRun, publish, publish_details};
 use schedule::Schedule;
 use stale_mount::StaleMount;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -86,7 +88,11 @@ pub struct Watched {
 }
 
 /// Collects and publishes reports until `shutdown` completes, or until the collector needs a new start.
-pub async fn run(watched: Vec<Watched>, shutdown: impl Future<Output = ()>) -> Result<(), CollectorError> {
+pub async fn run(
+    watched: Vec<Watched>,
+    mut pods: BTreeMap<SubjectName, PodSettings>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), CollectorError> {
     let boot = clock::boot_id().map_err(CollectorError::Boot)?;
     let subjects: Vec<_> = watched.iter().map(|watched| watched.subject.as_str()).collect();
     zeta_bft_host::service_manager::set_status(|| {
@@ -96,7 +102,8 @@ pub async fn run(watched: Vec<Watched>, shutdown: impl Future<Output = ()>) -> R
     for watched in watched {
         info!(subject = %watched.subject, unit = watched.unit, place = %watched.place.display(), "collecting");
         let mut files = Files::new(&watched.settings);
-        watches.spawn(Watch::new(watched, boot, Box::new(move || files.look()), Journal::of_systemd()).run());
+        let pods = pods.remove(&watched.subject).unwrap_or_default();
+        watches.spawn(Watch::new(watched, pods, boot, Box::new(move || files.look()), Journal::of_systemd()).run());
     }
     tokio::select! {
         () = shutdown => Ok(()),
@@ -143,14 +150,14 @@ impl Seen {
 }
 
 impl Watch {
-    fn new(watched: Watched, boot: BootId, files: FileCheck, journal: Journal) -> Self {
+    fn new(watched: Watched, pods: PodSettings, boot: BootId, files: FileCheck, journal: Journal) -> Self {
         let schedule = Schedule::default();
         let seen = Seen::default();
         let complaints = Sparing::default();
         let data_dir = watched.settings.agent_folder.parent().map(PathBuf::from).unwrap_or_default();
         let etcd = EtcdWatch::new(data_dir.clone());
         let stale_mount = StaleMount::new(data_dir.clone());
-        let details = DetailsWatch::new("/".into(), &watched.unit, data_dir, &watched.place);
+        let details = DetailsWatch::new("/".into(), &watched.unit, data_dir, &watched.place, pods);
         Self {
             watched,
             boot,

@@ -15,12 +15,15 @@ mod minor;
 mod multiline;
 mod panic;
 pub(crate) mod record;
+pub mod sandboxes;
 pub mod signature;
 
+use crate::settings::pods::PodSettings;
 use fatal::{AFTERWORDS, ends_in_order, publishable};
 use minor::MinorLines;
 use multiline::OpenRecord;
 use record::{Record, Severity};
+use sandboxes::{SandboxFailures, SandboxLog};
 use serde::{Deserialize, Serialize};
 use signature::signature;
 use std::cmp::Reverse;
@@ -92,6 +95,8 @@ pub struct RunLog {
     pub compaction: Option<ErrorLine>,
     /// A failure that a healthy k3s may also log. It is set only if no error is current, and no rule reads it.
     pub minor: Option<ErrorLine>,
+    /// These may have begun in an earlier run. No rule reads them.
+    pub sandboxes: Option<SandboxFailures>,
 }
 
 impl RunLog {
@@ -138,6 +143,7 @@ pub struct Tally {
     /// A record of several lines that is still being read, with its time and process.
     open: Option<(OpenRecord, Duration, Option<u32>)>,
     minor: MinorLines,
+    sandboxes: SandboxLog,
     fatal: Option<Candidate>,
     /// The first lines after `fatal`.
     stack: Vec<String>,
@@ -153,6 +159,15 @@ pub struct Tally {
 }
 
 impl Tally {
+    pub(crate) fn new(pods: PodSettings) -> Self {
+        Self { sandboxes: SandboxLog::new(pods), ..Self::default() }
+    }
+
+    /// Forgets the last run, except for its failed sandboxes: a restart is no sign that pods start again.
+    pub(crate) fn begin_run(&mut self) {
+        *self = Self { sandboxes: std::mem::take(&mut self.sandboxes), ..Self::default() };
+    }
+
     /// Adds the next line, which must have no control characters. `at` may come from any monotonic clock.
     pub fn push(&mut self, line: &str, at: Duration, pid: Option<u32>) {
         let line = record::without_query(zeta_bft_untrusted::cut(line, MAX_LINE).trim_end());
@@ -186,7 +201,9 @@ impl Tally {
         if record.starts_run() {
             // k3s reads its configuration before it logs its start.
             let skipped_keys = std::mem::take(&mut self.skipped_keys);
-            *self = Self { version: record.version().map(str::to_owned), skipped_keys, ..Self::default() };
+            self.begin_run();
+            self.version = record.version().map(str::to_owned);
+            self.skipped_keys = skipped_keys;
         } else if record.is_progress() {
             self.errors.clear();
             self.minor = MinorLines::default();
@@ -198,6 +215,7 @@ impl Tally {
         }
 
         self.lines += 1;
+        self.sandboxes.push(line, record.body, at);
         if let Some(succeeded) = record.compacted() {
             let failed = Seen {
                 line: line.to_owned(),
@@ -296,6 +314,7 @@ impl Tally {
         RunLog {
             minor: if errors.iter().any(ErrorLine::is_current) { None } else { self.minor.best(now) },
             errors,
+            sandboxes: self.sandboxes.summary(now),
             version: self.version.clone(),
             compaction: self.compaction.as_ref().map(shown),
             last_error: self.fatal().or_else(|| last.map(|last| publishable(&last.line))),

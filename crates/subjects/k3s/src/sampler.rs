@@ -14,7 +14,7 @@ use crate::advice::changes::record::Record;
 use crate::advice::credential::{self, Monitor};
 use crate::advice::datastore::weigh_changes;
 use crate::advice::observation::Observation;
-use crate::advice::pods::Watcher;
+use crate::advice::pods::{Sandboxes, Watcher};
 use crate::advice::renamed::{self, Renames};
 use crate::advice::unreadable::Unreadable;
 use crate::advice::{conditions, eviction};
@@ -23,9 +23,10 @@ use crate::decision::classify::{Finding, Unit};
 use crate::decision::{Decider, Decision, Input, causes, restart_trial};
 use crate::probes::sample::Sample;
 use crate::probes::service::{self, Round};
-use crate::probes::{Experience, Observer, Target, UnitRun};
+use crate::probes::{Experience, Observer, Source, Target, UnitRun};
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::lint::Mistake;
+use crate::settings::pods::PodSettings;
 use crate::settings::{Credential, Role, SettingsError};
 use std::mem::{Discriminant, discriminant};
 use std::path::PathBuf;
@@ -86,6 +87,7 @@ pub struct Sampler {
     data_dir: PathBuf,
     /// Tells the pod watcher and the Service's prober where and how to connect.
     target: watch::Sender<Option<Target>>,
+    sandboxes: watch::Sender<Sandboxes>,
     every: Duration,
     grace: Duration,
     has_credential: bool,
@@ -120,6 +122,8 @@ impl Sampler {
             grace: config.grace,
             role: config.role,
             has_credential: config.credential != Credential::Nobody,
+            // Only the collector reads the log.
+            sandboxes: watch::Sender::new(if collector.is_some() { Sandboxes::Unknown } else { Sandboxes::Quiet }),
             observer: Observer::start(settings, collector, Some(config.clone()))?,
             decider: Decider::new(config, restart),
             credential: Monitor::new(config),
@@ -141,9 +145,9 @@ impl Sampler {
         })
     }
 
-    /// A watcher for this node's pods in `namespaces`. It uses the same API server and credential as the samples.
-    pub fn pod_watcher(&self, namespaces: &[String]) -> Watcher {
-        Watcher::new(namespaces, self.role, self.target.subscribe())
+    /// A watcher for this node's pods. It uses the same API server and credential as the samples.
+    pub fn pod_watcher(&self, settings: PodSettings) -> Watcher {
+        Watcher::new(settings, self.role, self.target.subscribe(), self.sandboxes.subscribe())
     }
 
     /// Samples until `challenges` is closed. Each challenge triggers a sample at once.
@@ -273,6 +277,9 @@ impl Sampler {
         board.set(PageCause::Credential, self.credential.credential_warnings(self.observer.target().node.as_deref()));
         self.publish_failing_checks(board, sample);
         self.publish_mistakes(board, sample);
+        if let Some((_, log)) = sample.log.as_ref().filter(|_| !self.observer.unreadable.contains_key(&Source::Log)) {
+            self.sandboxes.send_replace(Sandboxes::of(log, sample.age));
+        }
 
         if let Some(write) = board.pending_write(sample.at) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));

@@ -6,6 +6,7 @@
 pub mod config;
 pub mod discovery;
 pub mod keys;
+pub mod pods;
 pub mod renewal;
 pub mod rules;
 pub mod schedule;

@@ -13,11 +13,16 @@ super::tests! {
     each_k3s_outage_is_paged_with_its_own_cause_and_pods_survive_every_repair,
 }
 
-const LIMIT: Duration = Duration::from_mins(30);
+const LIMIT: Duration = Duration::from_mins(45);
 
 fn each_k3s_outage_is_paged_with_its_own_cause_and_pods_survive_every_repair(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
+    play(stage, "scenario.sh")
+}
+
+/// Runs a script of `k3s_outages` on a node that can run pods.
+pub(super) fn play(stage: &'static Stage, script: &str) -> Result<(), Unavailable> {
     let mut machine = stage.with_committee_under(&[&kube::layer(&stage.lab)?])?;
     machine.allow_containers();
     machine.boot()?;
@@ -27,7 +32,7 @@ fn each_k3s_outage_is_paged_with_its_own_cause_and_pods_survive_every_repair(
         run(PATIENCE, &["cp", "-r", "--preserve=mode", &source, &machine.file("/opt").to_string_lossy()]).expect_ok();
     }
 
-    println!("{}", machine.exec_within(LIMIT, &["bash", "/opt/k3s_outages/scenario.sh"]).expect_ok());
+    println!("{}", machine.exec_within(LIMIT, &["bash", &format!("/opt/k3s_outages/{script}")]).expect_ok());
     Node::on(machine).verify();
     Ok(())
 }

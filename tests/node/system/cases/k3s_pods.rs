@@ -9,6 +9,7 @@ use testkit::system::stage::Stage;
 
 super::tests! {
     failing_workloads_and_a_missing_right_page_once_each_and_restart_nothing,
+    real_pods_that_fail_on_a_ready_node_page_with_the_reason,
 }
 
 /// A config fragment that enables guard posts, and makes otto's tick copy its brief (`$ZETA_BFT_BRIEF`) to a file for
@@ -107,6 +108,10 @@ fn failing_workloads_and_a_missing_right_page_once_each_and_restart_nothing(
     kube.await_state("k3s", "healthy");
     assert_eq!((kube.unit("k3s.service").run(), kube.intents("k3s")), (run.as_str(), 0));
     Ok(())
+}
+
+fn real_pods_that_fail_on_a_ready_node_page_with_the_reason(stage: &'static Stage) -> Result<(), Unavailable> {
+    super::k3s_outages::play(stage, "workloads.sh")
 }
 
 /// A recorded pod, edited to look as if the scheduler could not place it on any node.

@@ -184,3 +184,21 @@ fn frequent_crashes_are_no_second_page_for_an_outage() {
     bench.fails("db", EXIT_1, RETRYING).list([listed("crashes_often", Some("db"), None)]).run(100).recovers("db");
     assert_eq!(bench.run(HOUR).sent, ["0 ladder_spent", "110 end of ladder_spent"]);
 }
+
+#[test]
+fn failed_sandboxes_page_only_if_they_outlast_the_page_that_explains_them() {
+    let sandboxes = || listed("workload", Some("k3s"), Some("sandboxes"));
+    let pages = |bench: &Bench| bench.sent.iter().filter(|it| it.ends_with("workload")).count();
+
+    let mut outage = Bench::new();
+    outage.is_blocked("k3s", Reason::Datastore).run(300).list([sandboxes()]).run(300).recovers("k3s");
+
+    let condition = || listed("node_condition", Some("k3s"), Some("NetworkUnavailable"));
+    let mut no_network = Bench::new();
+    no_network.list([condition()]).run(300).list([condition(), sandboxes()]).run(300).list([sandboxes()]);
+
+    for mut bench in [outage, no_network] {
+        assert_eq!(pages(bench.run(660)), 0, "{:?}", bench.sent);
+        assert_eq!(pages(bench.run(120)), 1, "{:?}", bench.sent);
+    }
+}

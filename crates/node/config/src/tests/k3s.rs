@@ -121,6 +121,9 @@ fn k3s_only_keys_are_rejected_on_other_subjects() {
         "grace = \"1m\"",
         "failed_looks = 3",
         "pod_namespaces = []",
+        "pod_logs = false",
+        "ignored_workloads = []",
+        "sandbox_warning = false",
         "window = \"01:00-02:00\"",
         "ignored_faults = [\"ping-fails\"]",
     ] {
@@ -136,7 +139,14 @@ fn k3s_only_keys_are_rejected_on_other_subjects() {
 #[test]
 fn pods_are_watched_only_on_request_and_then_also_in_kube_system() {
     let text = |list: &str| k3s(&format!("credential = {{ token = '/x' }}\npod_namespaces = [{list}]"));
-    let watched = |text: String| parse(&text, "node.toml", &paths()).unwrap().pod_namespaces.into_values().next();
+    let watched = |text: String| {
+        parse(&text, "node.toml", &paths())
+            .unwrap()
+            .pods
+            .into_values()
+            .map(|pods| pods.namespaces)
+            .find(|names| !names.is_empty())
+    };
     assert_eq!((watched(k3s("")), watched(text(""))), (None, None));
     assert_eq!(watched(text("'web', 'db', 'web'")).unwrap(), ["kube-system", "db", "web"]);
     assert_eq!(watched(text("'kube-system'")).unwrap(), ["kube-system"]);
@@ -163,6 +173,10 @@ fn invalid_k3s_settings_are_rejected_with_line_and_column() {
         ("ignored_faults = [\"disk-full\"]", "`disk-full` cannot be ignored"),
         ("pod_namespaces = [\"../secrets\"]", "15:18: invalid namespace `../secrets`"),
         ("pod_namespaces = [\"apps\"]", "15:18: `pod_namespaces` needs a `credential`"),
+        ("pod_logs = true", "15:12: `pod_logs` covers only watched pods"),
+        ("ignored_workloads = ['shop/web']", "15:21: invalid workload `shop/web`"),
+        ("ignored_workloads = ['shop/deploy/web']", "such as shop/Deployment/web"),
+        ("ignored_workloads = ['*']", "invalid workload `*`"),
         ("role = \"master\"", "15:8: unknown value `master`"),
     ] {
         let found = complaint(&k3s(lines));

@@ -7,22 +7,27 @@
 //!   page.
 //! * A pod's specification can hold secrets. It is skipped while parsing, and only one pod is in memory as JSON at a time.
 //! * A namespace that cannot be read is reported as such, and its last known failures stay listed.
+//! * Failed [`sandboxes`] are known from the kubelet's log, so they are reported even if no namespace is watched.
 
 mod client;
+pub mod container_log;
 mod namespace;
+mod sandboxes;
 mod splitter;
 mod status;
 mod warnings;
 
 pub(crate) use client::describe_failing;
+pub(crate) use sandboxes::Sandboxes;
 pub(crate) use status::describe::PodDescription;
+pub use warnings::BURST_KEY;
 
 use crate::probes::Target;
 use crate::settings::Role;
+use crate::settings::pods::{PodSettings, Workload};
 use futures_util::future::join_all;
 use namespace::Namespace;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 use tokio::sync::watch;
 use warnings::Pages;
@@ -30,11 +35,11 @@ use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_published::sentence::Sentence;
-use zeta_bft_published::warnings::Board;
+use zeta_bft_published::warnings::{Board, ContainerRun};
 
 /// What goes unseen without the watch.
 pub const UNWATCHED: &str =
-    "pods are not watched, so a Ready node on which pods crash or cannot start counts as healthy";
+    "pods are not watched, so a Ready node on which pods crash or stay Pending counts as healthy";
 /// How often the report of failing pods is rebuilt and published.
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -47,32 +52,20 @@ closed_set!(
         /// For too long, the pod has been unscheduled or one of its containers has been waiting to start. Waiting for
         /// an image pull does not count.
         Pending = "pending",
+        /// A pod of a Deployment, DaemonSet or StatefulSet has run for too long without being ready.
+        NotReady = "not_ready",
         /// The kubelet recently evicted the pod, or refused it for lack of a resource.
         Evicted = "evicted",
     }
 );
 
-/// The controller that owns a pod, or the pod itself. Each part is a valid Kubernetes name, and so is safe in a command.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Workload {
-    pub namespace: String,
-    /// Such as `Deployment`, `DaemonSet` or `Pod`.
-    pub kind: String,
-    pub name: String,
-}
-
-impl fmt::Display for Workload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}", self.namespace, self.kind, self.name)
-    }
-}
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailingPod {
     pub name: String,
-    pub uid: String,
     pub fault: Fault,
     pub container: Option<String>,
+    /// The run whose log may give the reason.
+    pub run: Option<ContainerRun>,
     /// A description of the fault. Unlike `message`, it contains no untrusted text: only numbers and validated names
     /// are taken from the pod.
     pub detail: Sentence,
@@ -124,6 +117,8 @@ pub struct Report {
     pub unreadable: Vec<Unreadable>,
     /// Whether every Kubernetes API watch is running.
     pub is_complete: bool,
+    /// Whether a pod will count as failing if it stays as it is.
+    pub may_fail: bool,
     /// The number of this node's pods in the namespaces that are being watched right now.
     pub watched: usize,
 }
@@ -154,28 +149,44 @@ impl Report {
 /// Watches the pods of one k3s subject. [`crate::sampler::Sampler::pod_watcher`] creates it.
 pub struct Watcher {
     namespaces: Vec<Namespace>,
+    settings: PodSettings,
     target: watch::Receiver<Option<Target>>,
+    sandboxes: watch::Receiver<Sandboxes>,
 }
 
 impl Watcher {
-    pub(crate) fn new(namespaces: &[String], role: Role, target: watch::Receiver<Option<Target>>) -> Self {
-        let unscheduled = namespaces.iter().filter(|_| role == Role::Server).cloned().map(Namespace::unscheduled);
-        Self { namespaces: namespaces.iter().cloned().map(Namespace::new).chain(unscheduled).collect(), target }
+    pub(crate) fn new(
+        settings: PodSettings,
+        role: Role,
+        target: watch::Receiver<Option<Target>>,
+        sandboxes: watch::Receiver<Sandboxes>,
+    ) -> Self {
+        let names = || settings.namespaces.iter().cloned();
+        let unscheduled = names().filter(|_| role == Role::Server).map(Namespace::unscheduled);
+        let namespaces = names().map(Namespace::new).chain(unscheduled).collect();
+        Self { namespaces, settings, target, sandboxes }
     }
 
-    /// Watches the pods until this future is dropped. Every two seconds it updates the pod warnings on `board` and
-    /// passes a new report to `publish`.
+    /// Watches the pods until this future is dropped. Every two seconds it updates the pod warnings on `board` and,
+    /// if any namespace is watched, passes a new report to `publish`.
     pub async fn run(self, board: Board, publish: impl Fn(Report)) {
         board.set(PageCause::Workload, None);
-        board.set(PageCause::PodsUnreadable, None);
+        board.set(PageCause::PodsUnreadable, (!self.settings.has_watch()).then(Vec::new));
         let reporting = async {
-            let mut pages = Pages::default();
+            let mut pages = Pages::new(clock::now());
             loop {
                 tokio::time::sleep(INTERVAL).await;
-                let report = Report::of(&self.namespaces, clock::unix().as_secs());
-                board.set(PageCause::Workload, pages.of_workloads(&report, clock::now()));
+                let mut report = Report::of(&self.namespaces, clock::unix().as_secs());
+                report.failing.retain(|failing| !self.settings.ignores(&failing.workload));
+                let sandboxes =
+                    if self.settings.warns_of_sandboxes { self.sandboxes.borrow().clone() } else { Sandboxes::Quiet };
+
+                board.set_unknown(PageCause::Workload, warnings::undecided(&sandboxes));
+                board.set(PageCause::Workload, pages.of_workloads(&report, &sandboxes, clock::now()));
                 board.set(PageCause::PodsUnreadable, warnings::of_unreadable(&report));
-                publish(report);
+                if self.settings.has_watch() {
+                    publish(report);
+                }
             }
         };
         let following = join_all(self.namespaces.iter().map(|namespace| client::follow(namespace, &self.target)));

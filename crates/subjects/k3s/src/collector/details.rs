@@ -17,6 +17,7 @@ use crate::settings::discovery::eviction::usage::Usage;
 use crate::settings::discovery::eviction::{self, KubeletArguments, Threshold};
 use crate::settings::discovery::lint::{self, Mistake};
 use crate::settings::discovery::{Setup, servers};
+use crate::settings::pods::PodSettings;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
@@ -44,6 +45,7 @@ struct Disk {
     run: Option<InvocationId>,
     setup: KeptSetup,
     log_file: Option<LogFile>,
+    pods: PodSettings,
     /// flannel's links, cached per invocation.
     flannel: Option<Created>,
     restart: RestartWatch,
@@ -143,7 +145,7 @@ impl Disk {
 
         if let Some(path) = facts.setup.as_ref().and_then(|setup| setup.log_file.as_ref()) {
             self.log_file.take_if(|file| file.path() != path);
-            match self.log_file.get_or_insert_with(|| LogFile::new(path.clone())).read(uptime()) {
+            match self.log_file.get_or_insert_with(|| LogFile::new(path.clone(), self.pods.clone())).read(uptime()) {
                 Ok(log) => facts.log = Some(log),
                 Err(error) => facts.log_error = Some(format!("k3s's log file {}: {error}", path.display())),
             }
@@ -198,7 +200,7 @@ pub(super) struct DetailsWatch {
 impl DetailsWatch {
     /// Watches the k3s in `unit`. `root` is the root of the file system: `/`, except in tests. `report` is the
     /// path of the collector's report.
-    pub(super) fn new(root: PathBuf, unit: &str, data_dir: PathBuf, report: &Path) -> Self {
+    pub(super) fn new(root: PathBuf, unit: &str, data_dir: PathBuf, report: &Path, pods: PodSettings) -> Self {
         let disk = Disk {
             root: root.clone(),
             unit: unit.to_owned(),
@@ -206,6 +208,7 @@ impl DetailsWatch {
             run: None,
             setup: KeptSetup::beside(report),
             log_file: None,
+            pods: pods.clone(),
             flannel: None,
             restart: RestartWatch::default(),
             password_was_empty: false,
@@ -224,7 +227,7 @@ impl DetailsWatch {
             containerd: None,
             pause_pull: PullWatch::default(),
             run: None,
-            tally: Tally::default(),
+            tally: Tally::new(pods),
             cursor: None,
             polled: None,
             journal_error: None,
@@ -241,7 +244,7 @@ impl DetailsWatch {
     pub(super) fn follow(&mut self, run: Option<InvocationId>) {
         if run.is_some() && run != self.run {
             self.run = run;
-            self.tally = Tally::default();
+            self.tally.begin_run();
             self.cursor = None;
             self.polled = None;
             self.containerd = None;
@@ -362,8 +365,13 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let file = root.path().join("run/log/journal/0123/system.journal");
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-        let mut watch =
-            DetailsWatch::new(root.path().into(), "k3s.service", "/data".into(), &root.path().join("k3s.json"));
+        let mut watch = DetailsWatch::new(
+            root.path().into(),
+            "k3s.service",
+            "/data".into(),
+            &root.path().join("k3s.json"),
+            PodSettings::default(),
+        );
         watch.polled = Some(Timestamp::ZERO);
         let mut is_due = async |second| {
             watch.is_poll_due(Timestamp::ZERO + Duration::from_secs(second), Duration::from_secs(30)).await

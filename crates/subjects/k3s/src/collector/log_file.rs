@@ -2,6 +2,7 @@
 
 use crate::log::fatal::next_line;
 use crate::log::{RunLog, Tally};
+use crate::settings::pods::PodSettings;
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -22,8 +23,8 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    pub(super) fn new(path: PathBuf) -> Self {
-        Self { path, position: None, tally: Tally::default() }
+    pub(super) fn new(path: PathBuf, pods: PodSettings) -> Self {
+        Self { path, position: None, tally: Tally::new(pods) }
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -31,7 +32,7 @@ impl LogFile {
     }
 
     pub(super) fn begin_run(&mut self) {
-        self.tally = Tally::default();
+        self.tally.begin_run();
     }
 
     /// Reads the new lines, and dates them by the file's modification time. Refuses a symbolic link, because error

@@ -34,7 +34,13 @@ impl Fixture {
     }
 
     fn watch(&self, files: FileCheck, journal: PathBuf, limit: Duration) -> Watch {
-        let watch = Watch::new(self.watched.clone(), clock::boot_id().unwrap(), files, Journal::of(journal));
+        let watch = Watch::new(
+            self.watched.clone(),
+            PodSettings::default(),
+            clock::boot_id().unwrap(),
+            files,
+            Journal::of(journal),
+        );
         Watch { limit, ..watch }
     }
 
@@ -233,7 +239,13 @@ fn node_with(fixture: &Fixture, arguments: &str) -> DetailsWatch {
     let units = fixture.dir.path().join("etc/systemd/system");
     std::fs::create_dir_all(&units).unwrap();
     std::fs::write(units.join("k3s.service"), format!("[Service]\nExecStart=/bin/k3s server {arguments}\n")).unwrap();
-    DetailsWatch::new(fixture.dir.path().to_owned(), "k3s.service", K3sSettings::DATA.into(), &fixture.watched.place)
+    DetailsWatch::new(
+        fixture.dir.path().to_owned(),
+        "k3s.service",
+        K3sSettings::DATA.into(),
+        &fixture.watched.place,
+        PodSettings::default(),
+    )
 }
 
 #[tokio::test]

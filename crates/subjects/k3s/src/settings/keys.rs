@@ -1,6 +1,7 @@
 //! Checks the k3s-only keys of `[subjects.NAME]` in `node.toml`, and turns them into a [`K3sConfig`].
 
 use super::config::{ALL_NAMESPACES, FAILED_LOOKS, GRACE, K3sConfig};
+use super::pods::{Ignored, PodSettings, is_namespace};
 use super::rules::Rule;
 use super::rules::parse::{self, FaultFragment, RoleWord};
 use super::schedule::{DAY, Turn, Window};
@@ -37,6 +38,9 @@ pub struct Keys<'a> {
     pub failed_looks: &'a Written<u32>,
     pub window: &'a Written<String>,
     pub pod_namespaces: &'a Written<Vec<String>>,
+    pub pod_logs: &'a Written<bool>,
+    pub ignored_workloads: &'a Written<Vec<String>>,
+    pub sandbox_warning: &'a Written<bool>,
     pub faults: &'a Option<Vec<FaultFragment>>,
     pub ignored_faults: &'a Option<Vec<Spanned<String>>>,
 }
@@ -113,16 +117,31 @@ pub fn read(
     Ok(config)
 }
 
-/// The namespaces whose pods are watched, starting with `kube-system`. Empty if pods are not watched.
-pub fn pod_namespaces(keys: &Merged<Keys<'_>>) -> Result<Vec<String>, ConfigError> {
+pub fn pods(keys: &Merged<Keys<'_>>) -> Result<PodSettings, ConfigError> {
+    let namespaces = pod_namespaces(keys)?;
+    let logs = keys.get(|keys| keys.pod_logs).filter(|at| *at.value);
+    if let Some(at) = logs.as_ref().filter(|_| namespaces.is_empty()) {
+        return at.place.refuse("`pod_logs` covers only watched pods: set `pod_namespaces` too");
+    }
+
+    Ok(PodSettings {
+        namespaces,
+        ignored: keys.get(|keys| keys.ignored_workloads).map_or(Ok(Vec::new()), |at| each(at, ignored_workload))?,
+        quotes_logs: logs.is_some(),
+        warns_of_sandboxes: keys.get(|keys| keys.sandbox_warning).is_none_or(|at| *at.value),
+    })
+}
+
+fn ignored_workload(text: &str, place: &Place) -> Result<Ignored, ConfigError> {
+    let forms = "write NAMESPACE, or NAMESPACE/KIND/NAME as in the page, such as shop/Deployment/web";
+    Ignored::parse(text).map_or_else(|| place.refuse(format!("invalid workload `{text}`: {forms}")), Ok)
+}
+
+fn pod_namespaces(keys: &Merged<Keys<'_>>) -> Result<Vec<String>, ConfigError> {
     let Some(At { value, place }) = keys.get(|keys| keys.pod_namespaces).filter(|at| !at.value.is_empty()) else {
         return Ok(Vec::new());
     };
-    let is_label = |name: &str| {
-        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        (1..=63).contains(&name.len()) && name.bytes().all(is_allowed) && name.trim_matches('-') == name
-    };
-    if let Some(name) = value.iter().find(|name| !is_label(name) && *name != ALL_NAMESPACES) {
+    if let Some(name) = value.iter().find(|name| !is_namespace(name) && *name != ALL_NAMESPACES) {
         return place.refuse(format!("invalid namespace `{name}`: use up to 63 of a-z, 0-9 and `-`, or \"*\" for all"));
     }
     if keys.get(|keys| keys.credential).is_none() {
@@ -165,7 +184,10 @@ pub fn first_key(keys: &Merged<Keys<'_>>) -> Option<(&'static str, Place)> {
         grace,
         failed_looks,
         window,
-        pod_namespaces
+        pod_namespaces,
+        pod_logs,
+        ignored_workloads,
+        sandbox_warning
     )
     .or_else(|| Some(("ignored_faults", ignored()?)))
     .or_else(|| Some(("faults", faults()?)))

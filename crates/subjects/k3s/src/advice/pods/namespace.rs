@@ -119,6 +119,7 @@ impl Namespace {
         let state = self.state();
         let now = if state.is_watched { now } else { state.current_at };
         for pod in state.pods.0.values().chain(&state.deleted) {
+            report.may_fail |= pod.may_fail(now);
             if let Some(found) = pod.failing(now) {
                 failing.entry(pod.workload.clone()).or_default().push(found.clone());
             }

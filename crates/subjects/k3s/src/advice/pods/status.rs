@@ -7,12 +7,13 @@
 pub(super) mod describe;
 
 use super::{FailingPod, Fault, Workload};
-use crate::settings::is_node_name;
+use crate::settings::pods::{is_name, is_word};
 use serde::{Deserialize, Deserializer};
 use std::ops::Range;
 use zeta_bft_host::dates::unix_ms;
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::{Figure, Sentence};
+use zeta_bft_published::warnings::{self, ContainerRun};
 use zeta_bft_untrusted as untrusted;
 
 /// A container that runs this long is not in a crash loop. The kubelet resets its back-off after the same time.
@@ -22,6 +23,11 @@ const STABLE_RUN: u64 = 10 * 60;
 const LOOP_RESTARTS: u32 = 5;
 const PULL_GRACE: u64 = 5 * 60;
 pub(super) const PENDING_GRACE: u64 = 15 * 60;
+const READY_GRACE: u64 = 15 * 60;
+/// The workloads whose pods are meant to be ready. A Job's pod need not be.
+const SERVING_KINDS: [&str; 3] = ["Deployment", "DaemonSet", "StatefulSet"];
+/// The exit statuses after SIGKILL and SIGTERM.
+const KILLED: [i32; 2] = [137, 143];
 /// How long an eviction is reported, in seconds. The evicted Pod object's lifetime is no guide: it may stay for months,
 /// or be deleted at once.
 pub(super) const EVICTION_SHOWN: u64 = 30 * 60;
@@ -64,6 +70,14 @@ pub(super) struct Metadata {
     deletion_timestamp: Option<Time>,
     owner_references: Vec<Owner>,
     labels: Labels,
+    annotations: Annotations,
+}
+
+#[derive(Default, Deserialize)]
+struct Annotations {
+    /// The UID that the kubelet has given a static pod.
+    #[serde(rename = "kubernetes.io/config.mirror")]
+    mirror: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -170,6 +184,8 @@ pub(super) struct Pod {
     pub(super) workload: Workload,
     /// One entry per container, in the order of the pod's status.
     restarts: Vec<Restarts>,
+    /// Since when its containers have run, apart from restarts.
+    runs_since: Option<u64>,
     /// The pod's faults in order of priority, each with the range of Unix time during which it is reported. Recomputed
     /// when the pod's status changes.
     faults: Vec<(Range<u64>, FailingPod)>,
@@ -187,17 +203,28 @@ impl Pod {
     /// Summarises a pod's API object. `before` is the previous state of the same pod, if it is known.
     pub(super) fn new(object: &Object, before: Option<&Self>, times: Times) -> Self {
         let restarts: Vec<_> = object.containers().map(|(container, _)| container.restarts(before, times)).collect();
+        let workload = object.metadata.workload();
+        let stuck = object.stuck(times);
+        let runs_since =
+            before.and_then(|pod| pod.runs_since).or_else(|| object.last_start()).filter(|_| stuck.is_none());
+        let must_serve = SERVING_KINDS.iter().any(|kind| workload.is_a(kind));
+        let unready = runs_since.filter(|_| must_serve).and_then(|since| object.unready(since.max(times.boot)));
+
         let faults = match object.status.phase.as_str() {
             "Failed" if object.status.reason == "Evicted" => vec![object.eviction()],
             "Failed" | "Succeeded" => Vec::new(),
             _ if object.metadata.deletion_timestamp.is_some() => Vec::new(),
-            _ => object.crash_loop(&restarts).into_iter().chain(object.stuck(times)).collect(),
+            _ => object.crash_loop(&restarts).into_iter().chain(stuck).chain(unready).collect(),
         };
-        Self { workload: object.metadata.workload(), restarts, faults }
+        Self { workload, restarts, runs_since, faults }
     }
 
     pub(super) fn failing(&self, now: u64) -> Option<&FailingPod> {
         self.faults.iter().find(|(period, _)| period.contains(&now)).map(|(_, pod)| pod)
+    }
+
+    pub(super) fn may_fail(&self, now: u64) -> bool {
+        self.faults.iter().any(|(period, _)| period.start > now)
     }
 
     pub(super) fn is_evicted(&self, now: u64) -> bool {
@@ -221,12 +248,53 @@ impl Object {
     ) -> FailingPod {
         FailingPod {
             name: name(&self.metadata.name),
-            uid: name(&self.metadata.uid),
             fault,
             container: container.map(|container| name(&container.name)),
+            run: container.and_then(|container| self.telling_run(fault, container)),
             detail: detail.into(),
             message: (!message.is_empty()).then(|| untrusted::line(message)),
         }
+    }
+
+    /// The run of `container` whose log may explain `fault`.
+    fn telling_run(&self, fault: Fault, container: &Container) -> Option<ContainerRun> {
+        let (number, has_failed) = match fault {
+            Fault::CrashLoop => {
+                // A container that ran out of memory had no chance to log that.
+                let exit = container.last_exit().filter(|exit| exit.reason != "OOMKilled")?;
+                let number = container.restart_count.saturating_sub(container.state.running.is_some().into());
+                (number, exit.exit_code != 0 && !KILLED.contains(&exit.exit_code))
+            }
+            Fault::NotReady => (container.restart_count, false),
+            Fault::ImagePull | Fault::Pending | Fault::Evicted => return None,
+        };
+
+        let container = warnings::Container {
+            namespace: name(&self.metadata.namespace),
+            pod: name(&self.metadata.name),
+            uid: name(self.metadata.annotations.mirror.as_ref().unwrap_or(&self.metadata.uid)),
+            name: name(&container.name),
+        };
+        Some(ContainerRun { container, number, has_failed })
+    }
+
+    fn last_start(&self) -> Option<u64> {
+        self.containers().filter_map(|(container, _)| Some(container.state.running.as_ref()?.started_at.0)).max()
+    }
+
+    /// Detects a pod that runs without being ready.
+    fn unready(&self, runs_since: u64) -> Option<(Range<u64>, FailingPod)> {
+        let ready = self.condition("Ready").filter(|ready| ready.status == "False")?;
+        let culprit =
+            self.containers().find(|(it, is_init)| !it.ready && !it.has_completed(*is_init)).map(|(it, _)| it);
+
+        let what = match culprit {
+            Some(container) => format!("container {}", name(&container.name)),
+            None => format!("the pod ({})", word(&ready.reason)),
+        };
+        let detail = format!("{what} has run for over {} min without being ready", READY_GRACE / 60);
+        let since = ready.last_transition_time.0.max(runs_since);
+        Some((since + READY_GRACE..u64::MAX, self.failing(Fault::NotReady, culprit, detail, "")))
     }
 
     fn condition(&self, kind: &str) -> Option<&Condition> {
@@ -364,16 +432,8 @@ impl Metadata {
     }
 }
 
-fn is_name(text: &str) -> bool {
-    is_node_name(text) && !text.starts_with(['-', '.'])
-}
-
 fn name(text: &str) -> String {
     if is_name(text) { text } else { "invalid-name" }.to_owned()
-}
-
-fn is_word(text: &str) -> bool {
-    (1..=63).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 fn word(text: &str) -> &str {

@@ -6,6 +6,8 @@ use super::namespace::{MAX_PODS, Pods};
 use super::splitter::Splitter;
 use super::status::Times;
 use super::*;
+use crate::log::RunLog;
+use crate::log::sandboxes::SandboxFailures;
 use crate::settings::config::ALL_NAMESPACES;
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -41,7 +43,9 @@ fn faults(node: &[Namespace], now: u64) -> Vec<String> {
 }
 
 fn warnings_at(pages: &mut Pages, node: &[Namespace], minute: u64) -> Vec<Warning> {
-    pages.of_workloads(&Report::of(node, NOW), Timestamp::ZERO + Duration::from_mins(minute)).unwrap()
+    pages
+        .of_workloads(&Report::of(node, NOW), &Sandboxes::Quiet, Timestamp::ZERO + Duration::from_mins(minute))
+        .unwrap()
 }
 
 fn paging(warnings: &[Warning]) -> Vec<&str> {
@@ -210,7 +214,9 @@ fn restarts_and_waiting_from_before_a_boot_do_not_count() {
     let later = NOW + 1000 * MINUTE;
     assert_eq!(faults(&listed(FAILING, Times { now: later, boot: later - MINUTE }), later), [""; 0]);
     let clear = Report::of(&listed("", TIMES), NOW);
-    let after = |minutes| Pages::default().of_workloads(&clear, Timestamp::ZERO + Duration::from_mins(minutes));
+    let after = |minutes| {
+        Pages::default().of_workloads(&clear, &Sandboxes::Quiet, Timestamp::ZERO + Duration::from_mins(minutes))
+    };
     assert_eq!([1, 16].map(after), [None, Some(Vec::new())], "a reboot alone must not resolve a page");
 }
 
@@ -255,7 +261,10 @@ fn unreadable_pods_are_unknown_and_keep_their_last_failures() {
     assert_eq!(warnings::of_unreadable(&Report::of(&node, NOW)), None);
     node[0].set_unreadable(ReadError::Forbidden, NOW);
     let mut report = Report::of(&node, NOW);
-    assert_eq!((report.count(Fault::CrashLoop), Pages::default().of_workloads(&report, Timestamp::ZERO)), (None, None));
+    assert_eq!(
+        (report.count(Fault::CrashLoop), Pages::default().of_workloads(&report, &Sandboxes::Quiet, Timestamp::ZERO)),
+        (None, None)
+    );
     for (error, seconds, page) in
         [(ReadError::Forbidden, 5, false), (ReadError::Forbidden, 20, true), (ReadError::Unreachable, 9999, false)]
     {
@@ -283,7 +292,8 @@ fn a_pods_text_reaches_no_command_and_its_message_is_one_masked_line() {
     let warning = warnings_at(&mut Pages::default(), &node, 0).remove(0);
     assert_eq!(warning.next_step, "Run `kubectl -n apps logs --previous a -c invalid-name`.");
     let all = format!("{warning:?}");
-    assert!(all.len() < 700 && ["reboot", "Zq7", "\\n", "\\u{1b}"].iter().all(|text| !all.contains(text)), "{all}");
+    assert_eq!(warning.error.unwrap().chars().count(), 300);
+    assert!(["reboot", "Zq7", "\\n", "\\u{1b}"].iter().all(|text| !all.contains(text)), "{all}");
 }
 
 #[test]
@@ -295,6 +305,110 @@ fn too_many_pods_and_an_endless_object_are_errors() {
     assert_eq!((0..).position(|n| add(n).is_err()), Some(MAX_PODS));
     let mut splitter = Splitter::of_events();
     assert!((0..5).any(|_| splitter.feed(&vec![b'{'; 1024 * 1024], |_| Ok(())).is_err()));
+}
+
+/// A pod that has not been ready for an hour.
+fn unready(kind: &str, restarts: u32, state: &Value) -> Value {
+    let mut pod = pod("dns-0", restarts, state, &json!({}));
+    pod["metadata"]["ownerReferences"] = json!([{ "controller": true, "kind": kind, "name": "dns" }]);
+    pod["status"]["containerStatuses"][0]["ready"] = json!(false);
+    pod["status"]["conditions"] =
+        json!([{ "type": "Ready", "status": "False", "lastTransitionTime": rfc3339_s(NOW - 60 * MINUTE) }]);
+    pod
+}
+
+fn creating() -> Value {
+    json!({ "waiting": { "reason": "ContainerCreating" } })
+}
+
+#[test]
+fn a_serving_pod_is_reported_once_it_has_run_for_15_minutes_without_being_ready() {
+    for (kind, expected) in [("StatefulSet", [0, 1]), ("DaemonSet", [0, 1]), ("Job", [0, 0])] {
+        let node = listed("", TIMES);
+        let counts =
+            || [14, 15].map(|minutes| Report::of(&node, NOW + minutes * MINUTE).count(Fault::NotReady).unwrap());
+
+        send(&node, "ADDED", &unready(kind, 0, &creating()));
+        send(&node, "MODIFIED", &unready(kind, 0, &running()));
+        assert_eq!(counts(), expected, "{kind}: the wait for its start does not count");
+
+        let mut restarted = unready(kind, 1, &json!({ "running": { "startedAt": rfc3339_s(NOW + 12 * MINUTE) } }));
+        send(&node, "MODIFIED", &restarted);
+        assert_eq!(counts(), expected, "{kind}: a restart gains no time");
+
+        restarted["status"]["conditions"][0]["status"] = json!("True");
+        send(&node, "MODIFIED", &restarted);
+        assert_eq!(counts(), [0, 0], "{kind}");
+    }
+}
+
+#[test]
+fn a_reboot_does_not_resolve_the_page_of_a_pod_that_is_still_not_ready() {
+    let node = listed("", TIMES);
+    send(&node, "ADDED", &unready("DaemonSet", 1, &running()));
+
+    let report = Report::of(&node, NOW + 14 * MINUTE);
+    let uptime = Timestamp::ZERO + Duration::from_mins(16);
+    assert_eq!(Pages::default().of_workloads(&report, &Sandboxes::Quiet, uptime), None);
+}
+
+#[test]
+fn a_crash_loop_names_the_run_that_crashed() {
+    let out_of_memory = json!({ "terminated": { "exitCode": 137, "reason": "OOMKilled" } });
+    for (state, expected) in [
+        (exited(1, 1), Some((9, true))),
+        (json!({ "waiting": { "reason": "CrashLoopBackOff" } }), Some((9, true))),
+        (running(), Some((8, true))),
+        (exited(143, 1), Some((9, false))),
+        (out_of_memory, None),
+    ] {
+        let node = listed("", TIMES);
+        send(&node, "ADDED", &pod("a", 9, &state, &exited(1, 1)));
+        let run = warnings_at(&mut Pages::default(), &node, 0).remove(0).run;
+        assert_eq!(run.map(|run| (run.number, run.has_failed)), expected, "{state}");
+    }
+}
+
+/// The sandbox of `apps/dns-0` has failed during these minutes after the boot.
+fn failing_sandboxes(count: u32, minutes: std::ops::Range<u64>) -> Sandboxes {
+    let first = Duration::from_mins(minutes.start);
+    let last = Duration::from_mins(minutes.end);
+    Sandboxes::Failing(SandboxFailures { count, first, last, error: None, pods: [("apps/dns-0".into(), last)].into() })
+}
+
+#[test]
+fn sandboxes_page_after_three_failures_over_five_minutes_and_only_a_quiet_run_ends_that() {
+    let quiet = |minutes: Option<u64>| Sandboxes::of(&RunLog::default(), minutes.map(Duration::from_mins));
+    for (case, sandboxes, expected) in [
+        ("lasting", failing_sandboxes(3, 20..25), "page"),
+        ("too few", failing_sandboxes(2, 20..25), "undecided"),
+        ("too brief", failing_sandboxes(99, 21..25), "undecided"),
+        ("only after the boot", failing_sandboxes(99, 1..14), "undecided"),
+        ("ever since the boot", failing_sandboxes(99, 1..15), "page"),
+        ("k3s is stopped", quiet(None), "undecided"),
+        ("k3s has just started", quiet(Some(9)), "undecided"),
+        ("quiet", quiet(Some(10)), "over"),
+    ] {
+        let now = Timestamp::ZERO + Duration::from_mins(25);
+        let found = Pages::default().of_workloads(&Report::of(&[], NOW), &sandboxes, now).unwrap();
+        assert_eq!(paging(&found) == ["sandboxes"], expected == "page", "{case}");
+        assert_eq!(warnings::undecided(&sandboxes) == ["sandboxes"], expected == "undecided", "{case}");
+    }
+}
+
+#[test]
+fn a_pod_without_a_sandbox_has_no_page_of_its_own_but_another_waiting_pod_has() {
+    let node = listed("", TIMES);
+    send(&node, "ADDED", &unready("StatefulSet", 0, &creating()));
+    send(&node, "ADDED", &pod("no-volume", 0, &creating(), &json!({})));
+    let at = |sandboxes: Sandboxes, minute| {
+        let now = Timestamp::ZERO + Duration::from_mins(minute);
+        Pages::default().of_workloads(&Report::of(&node, NOW), &sandboxes, now).unwrap()
+    };
+
+    let found = at(failing_sandboxes(70, 20..35), 35);
+    assert_eq!((paging(&found), found.len()), (vec!["sandboxes", "apps/Pod/no-volume"], 3));
+    assert_eq!([0, 1].map(|minute| paging(&at(Sandboxes::Unknown, minute)).len()), [0, 2], "the log is awaited");
 }
 
 proptest! {

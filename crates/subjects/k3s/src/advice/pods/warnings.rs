@@ -1,10 +1,11 @@
 //! Turns a report of failing pods into warnings, and decides which of them page.
 //!
 //! Each failing workload normally gets its own page. All evictions share one page, and workloads that begin to fail at
-//! about the same time share another.
+//! about the same time share another. Pods that wait for a sandbox share a third.
 
 use super::status::{EVICTION_SHOWN, PENDING_GRACE};
-use super::{Failing, FailingPod, Fault, ReadError, Report, Unreadable, Workload};
+use super::{Failing, FailingPod, Fault, ReadError, Report, Sandboxes, Unreadable, Workload};
+use crate::log::sandboxes::{QUIET, SandboxFailures};
 use crate::settings::config::ALL_NAMESPACES;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +15,9 @@ use zeta_bft_published::sentence::{Figure, Sentence};
 use zeta_bft_published::warnings::Warning;
 use zeta_bft_settings::platform::platform;
 
+/// The key of the warning about workloads that began to fail together.
+pub const BURST_KEY: &str = "several workloads";
+const SANDBOXES_KEY: &str = "sandboxes";
 /// Within [`BURST_TIME`], at most this many workloads get a page of their own.
 const BURST_SIZE: usize = 3;
 const BURST_TIME: Duration = Duration::from_mins(10);
@@ -26,7 +30,10 @@ const RESPONSE_GRACE: Duration = Duration::from_mins(5);
 
 /// Remembers when each workload began to fail.
 #[derive(Debug, Default)]
-pub(super) struct Pages(BTreeMap<Workload, Onset>);
+pub(super) struct Pages {
+    started: Timestamp,
+    onsets: BTreeMap<Workload, Onset>,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Onset {
@@ -35,27 +42,46 @@ struct Onset {
 }
 
 impl Pages {
+    pub(super) const fn new(started: Timestamp) -> Self {
+        Self { started, onsets: BTreeMap::new() }
+    }
+
     /// The warnings about workloads, most important first. `now` is the time since boot.
     ///
     /// Returns `None` (unknown) instead of an empty list if some pods cannot be read or the node has just booted.
     /// Otherwise a reboot would resolve the page for a workload that is about to fail again.
-    pub(super) fn of_workloads(&mut self, report: &Report, now: Timestamp) -> Option<Vec<Warning>> {
-        // Skip workloads that have only evictions. Checking the first pod is enough, because evicted pods sort last.
-        let broken = report.failing.iter().filter_map(|failing| Some((failing, failing.pods.first()?)));
-        let broken: Vec<_> = broken.filter(|(_, pod)| pod.fault != Fault::Evicted).collect();
+    pub(super) fn of_workloads(
+        &mut self,
+        report: &Report,
+        sandboxes: &Sandboxes,
+        now: Timestamp,
+    ) -> Option<Vec<Warning>> {
+        let agent_age = now.saturating_since(self.started);
+        let mut broken = Vec::new();
+        let mut explained = Vec::new();
+        for failing in &report.failing {
+            let pods = || failing.pods.iter().filter(|pod| pod.fault != Fault::Evicted);
+            match pods().find(|pod| !sandboxes.may_explain(&failing.workload.namespace, pod, agent_age)) {
+                Some(pod) => broken.push((failing, pod)),
+                None => explained.extend(pods().next().map(|pod| (failing, pod))),
+            }
+        }
+
         let is_recent = |onset: &Onset| now.saturating_since(onset.at) < BURST_TIME;
-        let recent = broken.iter().filter(|(failing, _)| self.0.get(&failing.workload).is_none_or(is_recent)).count();
+        let recent =
+            broken.iter().filter(|(failing, _)| self.onsets.get(&failing.workload).is_none_or(is_recent)).count();
         let new = Onset { at: now, in_burst: recent > BURST_SIZE };
-        let onset = |workload: &Workload| (workload.clone(), self.0.get(workload).copied().unwrap_or(new));
-        self.0 = broken.iter().map(|(failing, _)| onset(&failing.workload)).collect();
+        let onset = |workload: &Workload| (workload.clone(), self.onsets.get(workload).copied().unwrap_or(new));
+        self.onsets = broken.iter().map(|(failing, _)| onset(&failing.workload)).collect();
 
         let (burst, single): (Vec<_>, Vec<_>) =
-            broken.into_iter().partition(|(failing, _)| self.0[&failing.workload].in_burst);
-        let mut warnings = Vec::from_iter(evictions(report));
+            broken.into_iter().partition(|(failing, _)| self.onsets[&failing.workload].in_burst);
+        let mut warnings = Vec::from_iter(sandboxes.lasting().map(of_sandboxes));
+        warnings.extend(evictions(report));
         if !burst.is_empty() {
             let names = some_of(burst.iter().map(|(failing, _)| failing.workload.to_string()));
             warnings.push(Warning {
-                key: "several workloads".to_owned(),
+                key: BURST_KEY.to_owned(),
                 text: sentence![
                     count(burst.len(), "workload"),
                     " failing, after several began to fail together: ",
@@ -70,9 +96,37 @@ impl Pages {
             });
         }
         warnings.extend(single.iter().map(|(failing, pod)| of_workload(failing, pod, true)));
-        warnings.extend(burst.iter().map(|(failing, pod)| of_workload(failing, pod, false)));
-        let is_settled = now.saturating_since(Timestamp::ZERO) > Duration::from_secs(PENDING_GRACE);
+        warnings.extend(burst.iter().chain(&explained).map(|(failing, pod)| of_workload(failing, pod, false)));
+
+        // A pod counts as not ready from its own start, which is later than the boot.
+        let settling = if report.may_fail { 2 * PENDING_GRACE } else { PENDING_GRACE };
+        let is_settled = now.saturating_since(Timestamp::ZERO) > Duration::from_secs(settling);
         ((report.is_complete && is_settled) || !warnings.is_empty()).then_some(warnings)
+    }
+}
+
+/// The keys of the warnings that are neither raised nor ruled out.
+pub(super) fn undecided(sandboxes: &Sandboxes) -> Vec<String> {
+    let is_decided = *sandboxes == Sandboxes::Quiet || sandboxes.lasting().is_some();
+    if is_decided { Vec::new() } else { vec![SANDBOXES_KEY.to_owned()] }
+}
+
+fn of_sandboxes(failures: &SandboxFailures) -> Warning {
+    let attempts = Figure::Count(failures.count.into());
+    let including = if failures.pods.is_empty() { "" } else { ", including those for " };
+    let pods = some_of(failures.pods.keys().cloned());
+    let minutes = QUIET.as_secs() / 60;
+
+    Warning {
+        key: SANDBOXES_KEY.to_owned(),
+        text: sentence!["pods cannot start: ", attempts, " attempts to create a sandbox failed", including, pods],
+        next_step: format!(
+            "Fix what the error names. `kubectl get events -A --field-selector reason=FailedCreatePodSandBox` lists \
+             the pods. This warning ends {minutes} min after the last failure."
+        ),
+        error: failures.error.clone(),
+        page: true,
+        ..Warning::default()
     }
 }
 
@@ -90,13 +144,15 @@ fn of_workload(Failing { workload, pods }: &Failing, pod: &FailingPod, page: boo
     let key = workload.to_string();
     let alike = count(pods.iter().filter(|other| other.fault == pod.fault).count(), "pod");
     let text = sentence![headline(&key, pod.fault), " (", alike, "): ", pod.detail.clone()];
-    Warning { key, text, next_step, error: pod.message.clone(), page, is_crash_loop: pod.fault == Fault::CrashLoop }
+    let is_crash_loop = pod.fault == Fault::CrashLoop;
+    Warning { key, text, next_step, error: pod.message.clone(), page, is_crash_loop, run: pod.run.clone() }
 }
 
 fn headline(workload: &str, fault: Fault) -> String {
     match fault {
         Fault::CrashLoop => format!("{workload} is in a crash loop"),
         Fault::ImagePull => format!("{workload} cannot pull an image"),
+        Fault::NotReady => format!("{workload} is not ready"),
         Fault::Pending | Fault::Evicted => format!("{workload} does not start"),
     }
 }
@@ -203,7 +259,7 @@ mod tests {
         for &fault in Fault::ALL {
             let pod = FailingPod {
                 name: "web-1".into(),
-                uid: String::new(),
+                run: None,
                 fault,
                 container: None,
                 detail: misleading.clone().into(),

@@ -3,8 +3,9 @@
 use super::Place;
 use super::authority::Authority;
 use super::server::{Reply, Server, answer};
-use crate::advice::pods::{ReadError, Report, Watcher};
+use crate::advice::pods::{ReadError, Report, Sandboxes, Watcher};
 use crate::probes::Target;
+use crate::settings::pods::PodSettings;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
@@ -33,7 +34,8 @@ async fn until_with(
     let subject = SubjectName::new("k3s").unwrap();
     let board = Board::new(&Paths::below(place.dir.path()), &persona, &subject);
     let (publish, mut reports) = watch::channel(Report::default());
-    let watching = Watcher::new(&["apps".to_owned()], crate::settings::Role::Agent, target)
+    let settings = PodSettings { namespaces: vec!["apps".to_owned()], ..PodSettings::default() };
+    let watching = Watcher::new(settings, crate::settings::Role::Agent, target, watch::channel(Sandboxes::Quiet).1)
         .run(board, |report| drop(publish.send_replace(report)));
     tokio::select! {
         () = watching => unreachable!("the watcher never ends"),

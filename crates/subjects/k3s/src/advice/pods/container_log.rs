@@ -1,0 +1,96 @@
+//! Quotes a container's last error from the kubelet's log directory. Only root can, and no agent ever does.
+//!
+//! A pod that mounts the directory can put links and devices there. So each part of the path is opened by itself, without
+//! following a link. `openat2` would do that, but `RestrictSUIDSGID=` denies it.
+
+use crate::settings::pods::{PodSettings, is_name};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, openat, statat};
+use std::fs::File;
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use zeta_bft_published::warnings::{Container, ContainerRun};
+use zeta_bft_untrusted::MAX_LINE;
+use zeta_bft_untrusted::quote::{self, Always};
+
+/// The kubelet's default `podLogsDir`.
+pub const DIRECTORY: &str = "/var/log/pods";
+/// How much of a log's end is read, in bytes.
+const TAIL: u64 = 32 * 1024;
+/// How many of the last lines are searched, not counting stack frames.
+const LINES: usize = 40;
+
+/// One masked line. `None` unless the operator has allowed it for the container's namespace.
+pub fn last_error(directory: &Path, settings: &PodSettings, run: &ContainerRun) -> Option<String> {
+    if !settings.quotes_logs || !settings.watches(&run.container.namespace) {
+        return None;
+    }
+
+    // The kubelet deletes a run's log once the next run has ended.
+    let mut numbers = run.number..=run.number.saturating_add(1);
+    let file = numbers.find_map(|number| open(directory, &run.container, number))?;
+    error_in(&tail(file)?, run.has_failed)
+}
+
+fn open(directory: &Path, Container { namespace, pod, uid, name }: &Container, number: u32) -> Option<File> {
+    if ![namespace, pod, uid, name].into_iter().all(|part| is_name(part)) {
+        return None;
+    }
+
+    let reading = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
+    // The operator may have linked the directory itself to another disk.
+    let mut parent = openat(CWD, directory, reading | OFlags::DIRECTORY, Mode::empty()).ok()?;
+    for part in [&format!("{namespace}_{pod}_{uid}"), name] {
+        parent = openat(&parent, part, reading | OFlags::DIRECTORY | OFlags::NOFOLLOW, Mode::empty()).ok()?;
+    }
+
+    // Merely opening a device can have an effect.
+    let log = format!("{number}.log");
+    let found = statat(&parent, &log, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+    if FileType::from_raw_mode(found.st_mode) != FileType::RegularFile {
+        return None;
+    }
+
+    let file = File::from(openat(&parent, &log, reading | OFlags::NOFOLLOW, Mode::empty()).ok()?);
+    file.metadata().is_ok_and(|opened| opened.is_file() && opened.nlink() == 1).then_some(file)
+}
+
+fn tail(mut file: File) -> Option<Vec<u8>> {
+    let start = file.metadata().ok()?.len().saturating_sub(TAIL);
+    file.seek(SeekFrom::Start(start)).ok()?;
+
+    let mut bytes = Vec::new();
+    file.take(TAIL).read_to_end(&mut bytes).ok()?;
+    Some(bytes)
+}
+
+/// The errors at the end of a log. Of a run that has failed, the last line is quoted in any case.
+pub fn error_in(log: &[u8], has_failed: bool) -> Option<String> {
+    let lines = quote::lines(&output(&String::from_utf8_lossy(log)));
+    let last = lines[lines.len().saturating_sub(LINES)..].join("\n");
+    quote::errors(&last, if has_failed { Always::LastLine } else { Always::Nothing }, MAX_LINE)
+}
+
+/// What the container printed. Each record is `TIME STREAM TAG TEXT`, and the tag `P` means that the line continues.
+fn output(log: &str) -> String {
+    let mut whole = String::new();
+    let mut stdout = String::new();
+    let mut stderr = String::new();
+
+    for record in log.lines() {
+        let (line, tag, text) = match *record.splitn(4, ' ').collect::<Vec<_>>() {
+            [_, "stdout", tag, text] => (&mut stdout, tag, text),
+            [_, "stderr", tag, text] => (&mut stderr, tag, text),
+            _ => continue,
+        };
+        line.push_str(text);
+        if !tag.starts_with('P') {
+            whole.push_str(&std::mem::take(line));
+            whole.push('\n');
+        }
+    }
+    format!("{whole}{stdout}\n{stderr}")
+}
+
+#[cfg(test)]
+mod tests;

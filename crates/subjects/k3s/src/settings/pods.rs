@@ -1,0 +1,143 @@
+//! Which pods are reported, and what may be said about them.
+
+use super::config::ALL_NAMESPACES;
+use super::is_node_name;
+use std::fmt;
+
+/// The characters of the suffixes that Kubernetes generates (apimachinery's `rand.String`), and the other digits.
+const GENERATED: &str = "bcdfghjklmnpqrstvwxz0123456789";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PodSettings {
+    /// The watched namespaces, starting with `kube-system`. Empty if pods are not watched.
+    pub namespaces: Vec<String>,
+    pub ignored: Vec<Ignored>,
+    /// Whether pages and root's `explain` may quote the logs of watched pods.
+    pub quotes_logs: bool,
+    pub warns_of_sandboxes: bool,
+}
+
+impl Default for PodSettings {
+    fn default() -> Self {
+        Self { namespaces: Vec::new(), ignored: Vec::new(), quotes_logs: false, warns_of_sandboxes: true }
+    }
+}
+
+impl PodSettings {
+    pub const fn has_watch(&self) -> bool {
+        !self.namespaces.is_empty()
+    }
+
+    pub(crate) fn watches(&self, namespace: &str) -> bool {
+        self.namespaces.iter().any(|watched| watched == namespace || watched == ALL_NAMESPACES)
+    }
+
+    pub(crate) fn ignores(&self, workload: &Workload) -> bool {
+        self.ignores_in(&workload.namespace, |it| it.name == workload.name && it.is_a(&workload.kind))
+    }
+
+    /// For the kubelet's log, which does not name a pod's owner.
+    pub(crate) fn ignores_pod(&self, namespace: &str, pod: &str) -> bool {
+        self.ignores_in(namespace, |workload| workload.would_name(pod))
+    }
+
+    fn ignores_in(&self, namespace: &str, matches: impl Fn(&Workload) -> bool) -> bool {
+        self.ignored.iter().any(|ignored| match ignored {
+            Ignored::Namespace(name) => name == namespace,
+            Ignored::Workload(workload) => workload.namespace == namespace && matches(workload),
+        })
+    }
+}
+
+/// An entry of `ignored_workloads`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ignored {
+    Namespace(String),
+    Workload(Workload),
+}
+
+impl Ignored {
+    /// Parses `NAMESPACE` or `NAMESPACE/KIND/NAME`.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        // kubectl's short forms, such as `deploy`, would never match.
+        let is_kind = |kind: &str| is_word(kind) && kind.starts_with(char::is_uppercase);
+
+        match *text.split('/').collect::<Vec<_>>() {
+            [namespace] if is_namespace(namespace) => Some(Self::Namespace(namespace.into())),
+            [namespace, kind, name] if is_namespace(namespace) && is_kind(kind) && is_name(name) => {
+                Some(Self::Workload(Workload { namespace: namespace.into(), kind: kind.into(), name: name.into() }))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The controller that owns a pod, or the pod itself. Each part is a valid Kubernetes name, and so is safe in a command.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Workload {
+    pub namespace: String,
+    /// Such as `Deployment`, `DaemonSet` or `Pod`.
+    pub kind: String,
+    pub name: String,
+}
+
+impl Workload {
+    pub(crate) fn is_a(&self, kind: &str) -> bool {
+        self.kind.eq_ignore_ascii_case(kind)
+    }
+
+    /// Whether this workload gives its pods names like `pod`.
+    fn would_name(&self, pod: &str) -> bool {
+        if self.is_a("Pod") {
+            return pod == self.name;
+        }
+
+        let Some(suffixes) = pod.strip_prefix(&format!("{}-", self.name)) else { return false };
+        let expected = if self.is_a("Deployment") || self.is_a("CronJob") { 2 } else { 1 };
+        suffixes.split('-').count() == expected && suffixes.chars().all(|it| it == '-' || GENERATED.contains(it))
+    }
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}/{}", self.namespace, self.kind, self.name)
+    }
+}
+
+pub(super) fn is_namespace(text: &str) -> bool {
+    is_name(text) && text.len() <= 63 && !text.contains('.') && !text.ends_with('-')
+}
+
+/// Whether `text` is an object's name. It is then safe as an argument, and as one component of a path.
+pub(crate) fn is_name(text: &str) -> bool {
+    is_node_name(text) && !text.starts_with(['-', '.'])
+}
+
+/// Whether `text` can be a kind or a reason.
+pub(crate) fn is_word(text: &str) -> bool {
+    (1..=63).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_in_the_log_is_ignored_only_if_its_name_fits_the_workload() {
+        for (entry, pod, is_ignored) in [
+            ("shop", "anything", true),
+            ("other", "anything", false),
+            ("shop/Deployment/web", "web-bcb864f48-2gp7s", true),
+            ("other/Deployment/web", "web-bcb864f48-2gp7s", false),
+            ("shop/Deployment/web", "web-db-bcb864f48-2gp7s", false),
+            ("shop/Deployment/web", "web-cache-0", false),
+            ("shop/Statefulset/db", "db-10", true),
+            ("shop/CronJob/backup", "backup-29971941-x7k2p", true),
+            ("shop/Pod/debug", "debug", true),
+            ("shop/Pod/debug", "debug-2", false),
+        ] {
+            let settings = PodSettings { ignored: vec![Ignored::parse(entry).unwrap()], ..PodSettings::default() };
+            assert_eq!(settings.ignores_pod("shop", pod), is_ignored, "{entry}: {pod}");
+        }
+    }
+}
