@@ -156,6 +156,9 @@ let
       failed_looks = nullable types.ints.positive "k3s: how many probes in a row must fail.";
       window = nullable types.str "k3s: the time of day for planned restarts, in UTC, such as `02:00-05:00`.";
       pod_namespaces = nullable strings "k3s: namespaces in which to watch this node's pods, besides `kube-system`. `*` means all.";
+      pod_logs = nullable types.bool "k3s: whether pages quote the last error in a watched pod's log. Everyone who reads a page sees it.";
+      ignored_workloads = nullable strings "k3s: failing pods not to report, as `NAMESPACE` or `NAMESPACE/KIND/NAME`.";
+      sandbox_warning = nullable types.bool "k3s: whether to page when the kubelet cannot create pod sandboxes.";
       faults = nullable (types.listOf toml.type) "k3s: your own fault rules, which are tried before the built-in ones.";
       ignored_faults = nullable strings "k3s: built-in fault rules to turn off.";
     };

@@ -71,6 +71,9 @@ pub const EVERYTHING: &str = r#"{
           { name = "ours"; when = { unit = "failed"; fatal = "etcd said no"; }; class = "ENVIRONMENT"; page = true; says = "Ask us."; }
         ];
         pod_namespaces = [ "longhorn-system" ];
+        pod_logs = true;
+        ignored_workloads = [ "dev" "shop/Job/import" ];
+        sandbox_warning = false;
         ignored_faults = [ "ping-fails" ];
         ladder = [ { action = "restart"; } { action = "page"; } ];
       };
