@@ -73,6 +73,12 @@ pub(super) fn option_words(argv: &[String]) -> Vec<&str> {
     options.flat_map(|option| option.splitn(2, '=')).collect()
 }
 
+/// The flags that a CLI's `help` lists. One that a description only mentions does not count.
+pub(super) fn listed_flags(help: &str) -> Vec<&str> {
+    let names_in = |line| str::split(line, [' ', ',', '=', '[']).filter(|word| !word.is_empty());
+    help.lines().flat_map(|line| names_in(line).take_while(|it| it.starts_with('-'))).collect()
+}
+
 /// The schema of the JSON events that a CLI prints on stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {

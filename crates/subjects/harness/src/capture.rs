@@ -2,6 +2,7 @@
 
 use super::activity::{self, Activity, Summary};
 use super::adapter::{Adapter, Format};
+use super::budget::Spent;
 use super::error_text::CliError;
 use super::events::{Event, result_fields};
 use super::json_stream::{Item, JsonStream};
@@ -10,7 +11,7 @@ use super::retries::{Retries, RetryWatch};
 use super::rule_errors::{self, RuleErrors};
 use super::tail::Tail;
 use super::tool_use::{FailedCall, ToolUse};
-use super::usage::Usage;
+use super::usage::Meter;
 use super::wordings::CANCELLED;
 use super::work::Work;
 use super::{locks, sessions};
@@ -19,6 +20,8 @@ use std::time::Duration;
 
 /// How many bytes are kept from the start of each stream.
 const HEAD: usize = 4096;
+/// A model that has been silent for longer, or for over half of its tick, is not taken to be working.
+const MAX_PAUSE: Duration = Duration::from_mins(5);
 
 /// The last bytes of stdout and stderr, and a summary of the JSON events seen on stdout. `Capture::default()` keeps the
 /// bytes but parses no events.
@@ -43,7 +46,7 @@ pub struct Capture {
     /// The latest event that affects the outcome. `None` if the output is not structured.
     pub(super) last_event: Option<Event>,
     pub(super) quota_reset: Option<u64>,
-    pub(super) usage: Option<Usage>,
+    pub(super) meter: Meter,
     pub(super) work: Work,
     /// The model's answer as JSON. Set only if the CLI was given a JSON schema and reports this answer separately from
     /// its text.
@@ -53,6 +56,10 @@ pub struct Capture {
     retries: Retries,
     /// The CLI has reported a result after real work, and has not begun another turn.
     worked: bool,
+    /// How far into the tick the model or one of its tools was last seen to work.
+    active_at: Option<Duration>,
+    /// The number of the model's events at that time.
+    events_seen: u64,
 }
 
 impl Capture {
@@ -176,6 +183,23 @@ impl Capture {
         watch.has_expired(&self.retries, elapsed)
     }
 
+    /// Dates the output so far, `elapsed` into the tick. Call this about once a second.
+    pub fn note_time(&mut self, elapsed: Duration) {
+        if self.work.model_events() > self.events_seen || self.work.runs_tool() {
+            self.events_seen = self.work.model_events();
+            self.active_at = Some(elapsed);
+        }
+    }
+
+    /// Whether the model or one of its tools still worked at the end of a tick that took `duration`.
+    pub(super) fn was_working(&self, duration: Duration) -> bool {
+        self.active_at.is_some_and(|at| duration.saturating_sub(at) <= MAX_PAUSE.min(duration / 2))
+    }
+
+    pub fn spent(&self) -> Spent {
+        self.meter.spent()
+    }
+
     /// Stops parsing JSON events. Call this before killing the CLI, because a result that it prints in response to the
     /// signal says nothing about the tick.
     pub fn ignore_further_events(&mut self) {
@@ -210,6 +234,7 @@ impl Capture {
                 self.last_event = Some(event);
             }
             Event::Started | Event::Progress => {
+                self.meter.record_message(&object["message"]);
                 let before = self.work.model_events();
                 self.work.record(format, Activity::parse(format, object));
                 if self.work.model_events() > before {
@@ -230,11 +255,14 @@ impl Capture {
             return;
         }
         self.structured_answer = fields.get("structured_output").filter(|it| it.is_object()).map(Value::to_string);
-        self.usage = Usage::of(fields).or(self.usage);
+        self.meter.record_result(fields);
         match (&mut event, &self.last_event) {
             (Event::Failed(result), Some(Event::Error(detail))) => result.complete_from(detail),
             // A success event straight after a failure does not cancel the failure.
             (Event::Succeeded, Some(Event::Failed(_))) => return,
+            (Event::Succeeded, Some(Event::Error(stop))) if format == Format::Gemini && stop.kind.is_some() => {
+                event = Event::Failed(stop.clone());
+            }
             (Event::Succeeded, _) => self.work.record_success(format, &summary),
             _ => {}
         }

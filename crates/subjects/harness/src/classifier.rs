@@ -114,7 +114,7 @@ impl<'a> Classifier<'a> {
         if report.reading.reason == Reason::Auth {
             report.error_line = report.error_line.map(remedy::explain);
         }
-        Report { usage: capture.usage, ..report }
+        Report { usage: capture.meter.usage(), ..report }
     }
 
     fn any_command(&self, tick: Outcome<'_>, now: &Zoned) -> Report {
@@ -205,6 +205,10 @@ impl<'a> Classifier<'a> {
                 return self.claimed_success(adapter, capture, tick, now);
             }
             (Ended::Exited(0), _) if error.is_none() => return clean_exit(adapter, event, tick),
+            (Ended::TimedOut, Some(Event::Progress)) if capture.was_working(tick.duration) => {
+                let line = "the tick was still working when it was killed".to_owned();
+                return Report::new(reading::environment(Reason::TickTimeout), Some(line));
+            }
             (Ended::TimedOut, Some(Event::Failed(_))) => reading::broken(Reason::TickFailed),
             (ended, _) => unexplained(ended),
         };

@@ -11,6 +11,11 @@ pub fn today() -> u64 {
     clock::unix_ms() / DAY_MS
 }
 
+/// Converts US dollars to millionths of one.
+pub fn micros(usd: f64) -> u64 {
+    (usd * 1e6).round() as u64
+}
+
 /// A count that starts again each day.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct DayCount {
@@ -47,7 +52,11 @@ impl Used {
 
     /// Whether the tick count or the cost has reached 1/`parts` of its daily limit.
     pub fn exhausts(self, limits: Limits, parts: u32) -> bool {
-        limits.ticks.is_some_and(|limit| self.ticks >= limit / parts)
-            || limits.cost_usd.is_some_and(|limit| self.cost_micros as f64 >= limit * 1e6 / f64::from(parts))
+        limits.ticks.is_some_and(|limit| self.ticks >= limit / parts) || self.cost_left(limits, parts) == Some(0)
+    }
+
+    /// The millionths of a dollar that are left of 1/`parts` of the cost limit. `None` without such a limit.
+    pub fn cost_left(self, limits: Limits, parts: u32) -> Option<u64> {
+        limits.cost_usd.map(|limit| micros(limit / f64::from(parts)).max(1).saturating_sub(self.cost_micros))
     }
 }

@@ -120,13 +120,35 @@ fn gemini(event: &Value) -> Option<Event> {
     Some(match text(&event["type"]) {
         "init" => Event::Started,
         "message" | "tool_use" | "tool_result" if event["role"] != "user" => Event::Progress,
-        "error" if event["severity"] == "error" => Event::Error(CliError::from_api(text(&event["message"]))),
+        "error" => {
+            let message = text(&event["message"]);
+            let other = || (event["severity"] == "error").then(|| CliError::from_api(message));
+            Event::Error(gemini_stop(message).or_else(other)?)
+        }
         "result" if event["status"] == "success" => Event::Succeeded,
         "result" if event["status"] == "error" => failed(),
         "" if error["type"].is_string() && error["message"].is_string() => failed(),
-        "" if event["response"].is_string() && event.get("stats").is_some() => Event::Succeeded,
+        "" if event["response"].is_string() && event.get("stats").is_some() => {
+            let warnings = event["warnings"].as_array().filter(|_| text(&event["response"]).trim().is_empty());
+            warnings.and_then(|all| gemini_stop(text(all.last()?))).map_or(Event::Succeeded, Event::Failed)
+        }
         _ => return None,
     })
+}
+
+/// The error, if gemini ends the model's turn with this message. It then exits with 0, and may report success.
+fn gemini_stop(message: &str) -> Option<CliError> {
+    const STOPS: [(&str, Reason); 6] = [
+        // These depend on what the model happened to write, so they say nothing about the CLI or its settings.
+        ("Loop detected", Reason::TickHollow),
+        ("The model response was blocked", Reason::TickHollow),
+        ("The model returned ", Reason::TickHollow),
+        ("Model response was truncated", Reason::TickHollow),
+        ("Maximum session turns exceeded", Reason::Setup),
+        ("Agent execution blocked", Reason::Setup),
+    ];
+    let (_, reason) = STOPS.iter().find(|(start, _)| message.starts_with(start))?;
+    Some(CliError { kind: Some(*reason), ..CliError::new(message) })
 }
 
 fn grok(event: &Value) -> Option<Event> {

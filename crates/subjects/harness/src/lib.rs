@@ -10,6 +10,7 @@
 mod activity;
 mod adapter;
 pub mod brief;
+pub mod budget;
 mod capture;
 mod cause;
 pub mod checks;

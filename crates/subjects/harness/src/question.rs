@@ -33,7 +33,7 @@ pub struct CliCommand {
 }
 
 /// Whether [`command`] keeps the model from running commands and from using file or network tools. kiro and agy keep
-/// their read tools and MCP servers.
+/// their read tools and MCP servers, and agy its shell.
 pub fn runs_without_tools(cli: Harness) -> bool {
     match cli {
         Harness::Claude | Harness::Codex | Harness::Gemini | Harness::Qwen | Harness::Grok => true,

@@ -10,13 +10,15 @@ use std::collections::BTreeMap;
 const HOOK_FLAG: &str = "--include-hook-events";
 /// The most hooks whose result is kept from one run.
 const MAX_HOOKS: usize = 32;
-const NOTICES: [&str; 6] = [
+const NOTICES: [&str; 8] = [
     "These settings did not load",
     "These settings entries were skipped",
     "Managed settings failed to load",
     "Managed settings contain invalid entries",
     "Policy file error in",
     "Skipping system policies",
+    "Skipping system settings file",
+    "Skipping system defaults file",
 ];
 
 /// What one run showed about the CLI's rules. The texts are untrusted, and are not masked.
@@ -73,12 +75,16 @@ mod tests {
         let unreadable = "/etc/claude-code/managed-settings.json: Settings file could not be read: EACCES";
         let heading = "Managed settings failed to load; policies from the failed source are NOT in effect:";
         let skipped = "Security Warning: Skipping system policies from /etc/gemini-cli/policies: Directory";
+        let settings = "Security Warning: Skipping system settings file '/etc/gemini-cli/settings.json': File is";
+        let defaults = "Security Warning: Skipping system defaults file '/etc/gemini-cli/system-defaults.json': File";
         let policy = "[USER] Policy file error in a.toml:";
 
         for (stderr, expected) in [
             (format!("{heading}\n  {unreadable}\n"), Some(unreadable.to_owned())),
             (format!("YOLO mode is enabled.\n{skipped}\n{policy}"), Some(skipped.to_owned())),
             (format!("{policy}\n  TOML parsing failed\n"), Some(format!("{policy} TOML parsing failed"))),
+            (settings.to_owned(), Some(settings.to_owned())),
+            (defaults.to_owned(), Some(defaults.to_owned())),
             ("Ripgrep is not available. Falling back to GrepTool.".to_owned(), None),
         ] {
             assert_eq!(unloaded(&stderr), expected);

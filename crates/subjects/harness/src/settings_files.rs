@@ -57,8 +57,16 @@ impl RuleDir {
 pub fn managed_rules(cli: Harness) -> Option<(&'static [&'static str], RuleDir)> {
     let (files, dir, extension): (&[&str], _, _) = match cli {
         Harness::Claude => (&["/etc/claude-code/managed-settings.json"], "/etc/claude-code/managed-settings.d", "json"),
-        Harness::Codex => (&[], "/etc/codex/rules", "rules"),
-        Harness::Gemini => (&["/etc/gemini-cli/settings.json"], "/etc/gemini-cli/policies", "toml"),
+        Harness::Codex => (
+            &["/etc/codex/requirements.toml", "/etc/codex/managed_config.toml", "/etc/codex/config.toml"],
+            "/etc/codex/rules",
+            "rules",
+        ),
+        Harness::Gemini => (
+            &["/etc/gemini-cli/settings.json", "/etc/gemini-cli/system-defaults.json"],
+            "/etc/gemini-cli/policies",
+            "toml",
+        ),
         Harness::Qwen | Harness::Grok | Harness::Kiro | Harness::Agy => return None,
     };
     Some((files, RuleDir { path: dir.into(), extension, is_shared: true }))

@@ -1,9 +1,14 @@
 //! Tokens and cost, converted from each CLI's fields to one form.
 
+use crate::budget::Spent;
+use crate::daily::micros;
 use serde_json::Value;
+use std::collections::VecDeque;
 
 /// Larger token counts and costs are ignored, so that one bad report cannot overflow a counter.
 const MAX_REPORTED: u32 = u32::MAX;
+/// How many messages are remembered. Those of subagents can come between the parts of another.
+const RECENT_MESSAGES: usize = 32;
 
 /// A tick's tokens and cost, as reported by its CLI. The token counts do not overlap.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -21,7 +26,21 @@ pub struct Usage {
 }
 
 impl Usage {
-    pub(super) fn of(event: &Value) -> Option<Self> {
+    fn tokens(self) -> u64 {
+        [self.output, self.cache_read, self.cache_write].into_iter().fold(self.input, u64::saturating_add)
+    }
+
+    fn plus_tokens(self, more: Self) -> Self {
+        Self {
+            input: self.input.saturating_add(more.input),
+            output: self.output.saturating_add(more.output),
+            cache_read: self.cache_read.saturating_add(more.cache_read),
+            cache_write: self.cache_write.saturating_add(more.cache_write),
+            cost_usd: self.cost_usd,
+        }
+    }
+
+    fn of(event: &Value) -> Option<Self> {
         let cost_usd = event["total_cost_usd"].as_f64().filter(|cost| (0.0..=f64::from(MAX_REPORTED)).contains(cost));
         let mut blocks: Vec<_> =
             [&event["usage"], &event["stats"]].into_iter().filter(|block| block["input_tokens"].is_number()).collect();
@@ -48,5 +67,64 @@ impl Usage {
             ["cache_creation_input_tokens", "cache_read_tokens"].iter().any(|name| event["usage"][name].is_number());
         let input = if disjoint { input } else { input.saturating_sub(cache_read + cache_write) };
         Some(Self { input, output: sum(&["output_tokens", "candidates"]), cache_read, cache_write, cost_usd })
+    }
+}
+
+/// Adds up a run's usage. A run that is killed has no result, so the tokens of its messages count too.
+#[derive(Debug, Default)]
+pub(super) struct Meter {
+    reported: Option<Usage>,
+    /// The tokens of the messages before the last result, and of those after it.
+    streamed_before: u64,
+    streamed_after: Option<Usage>,
+    /// The latest messages by their id. claude repeats a message's usage with each of its parts.
+    recent: VecDeque<(String, Usage)>,
+    has_reached_budget: bool,
+}
+
+impl Meter {
+    pub fn record_message(&mut self, message: &Value) {
+        let Some(usage) = Usage::of(message) else { return };
+        let id = message["id"].as_str();
+        let earlier = self.recent.iter().rfind(|(known, _)| Some(known.as_str()) == id);
+
+        // A gateway may give all messages one id, but each request has more input than the last.
+        let more = match earlier.filter(|(_, known)| Usage { output: known.output, ..usage } == *known) {
+            Some((_, known)) => Usage { output: usage.output.saturating_sub(known.output), ..Usage::default() },
+            None => usage,
+        };
+        self.streamed_after = Some(self.streamed_after.unwrap_or_default().plus_tokens(more));
+
+        self.recent.extend(id.map(|id| (id.to_owned(), usage)));
+        if self.recent.len() > RECENT_MESSAGES {
+            self.recent.pop_front();
+        }
+    }
+
+    pub fn record_result(&mut self, result: &Value) {
+        self.has_reached_budget = result["subtype"] == "error_max_budget_usd";
+        // After an internal error, a result can have only zeros.
+        let is_complete =
+            |usage: &Usage| self.streamed_after.is_none() || usage.tokens() > 0 || usage.cost_usd > Some(0.0);
+        let Some(usage) = Usage::of(result).filter(is_complete) else { return };
+
+        self.reported = Some(usage);
+        self.streamed_before = self.streamed_before.saturating_add(self.streamed_after.take().map_or(0, Usage::tokens));
+    }
+
+    /// The cost is only what the CLI reported.
+    pub fn usage(&self) -> Option<Usage> {
+        self.reported.into_iter().chain(self.streamed_after).reduce(Usage::plus_tokens)
+    }
+
+    pub fn spent(&self) -> Spent {
+        let reported = self.reported.unwrap_or_default();
+        Spent {
+            cost_micros: reported.cost_usd.map_or(0, micros),
+            // A result that ends at the budget leaves out the tokens of the last request, but not their cost.
+            priced_tokens: reported.tokens().max(self.streamed_before),
+            unpriced_tokens: self.streamed_after.map_or(0, Usage::tokens),
+            has_reached_budget: self.has_reached_budget,
+        }
     }
 }

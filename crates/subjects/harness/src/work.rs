@@ -279,6 +279,10 @@ impl Work {
         self.tools.counter.failure.as_ref().map(|(_, call)| call).or_else(|| self.unrouted_call())
     }
 
+    pub(super) const fn runs_tool(&self) -> bool {
+        self.awaits_result
+    }
+
     /// Whether the model's last act was a message.
     pub(super) fn has_final_answer(&self) -> bool {
         self.answer_is_final

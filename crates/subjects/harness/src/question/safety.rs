@@ -1,6 +1,7 @@
 //! The flags that keep a model from acting while it answers a question, and the check that a CLI still has them.
 
 use crate::Harness;
+use crate::adapter::listed_flags;
 
 const CODEX_FEATURES: &str = "--config=features={shell_tool=false,memories=false,hooks=false,apps=false,plugins=false,\
     multi_agent=false,view_image=false,image_generation=false,goals=false,sleep_tool=false}";
@@ -46,6 +47,7 @@ pub(super) fn flags(cli: Harness) -> &'static [&'static str] {
             "--permission-mode=dontAsk",
         ],
         Harness::Kiro => &["--trust-tools="],
+        // This is reported to stop its edits, but not its shell.
         Harness::Agy => &["--mode", "plan"],
     }
 }
@@ -60,8 +62,7 @@ pub fn help_command(cli: Harness, program: &str) -> Vec<String> {
 ///
 /// `None` also if `help` is not a list of options. Such a CLI is still given every flag, and fails if it rejects one.
 pub fn unlisted_flag(cli: Harness, help: &str) -> Option<&'static str> {
-    let names_in = |line| str::split(line, [' ', ',', '=', '[']).filter(|word| !word.is_empty());
-    let listed: Vec<_> = help.lines().flat_map(|line| names_in(line).take_while(|it| it.starts_with('-'))).collect();
+    let listed = listed_flags(help);
     if !listed.contains(&"--help") {
         return None;
     }
