@@ -7,7 +7,9 @@ use zeta_bft_paging::courier::Courier;
 use zeta_bft_warden::settings::{FleetGate, Settings, Sources};
 
 pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Settings {
-    let problems = config::problems::sources(&node);
+    let mut problems = config::problems::sources(&node);
+    problems.push(zeta_bft_report::login::problems);
+
     let config::Settings {
         paths,
         policy,

@@ -109,7 +109,7 @@ impl Case<'_> {
 
     const fn calm(self) -> Duration {
         match self.cause {
-            PageCause::TooSlow => Duration::from_mins(3),
+            PageCause::TooSlow | PageCause::CostLimit => Duration::from_mins(3),
             PageCause::PostsUnstaffed => Duration::from_mins(1),
             // A new warden needs this long to count them again.
             PageCause::CrashesOften => Runs::WINDOW,
@@ -127,7 +127,7 @@ impl Case<'_> {
         use Severity::{Critical, Warning};
 
         const AT_ONCE: Duration = Duration::ZERO;
-        const OUTAGES: &[Reason] = &[Reason::VendorDown, Reason::VendorSilent];
+        const PASSING: &[Reason] = &[Reason::VendorDown, Reason::VendorSilent, Reason::TickHollow, Reason::TickTimeout];
         let seconds = Duration::from_secs;
         let minutes = Duration::from_mins;
         let of_subject = |severity, wait| Row(severity, wait, Hourly, SubjectWorks);
@@ -161,12 +161,12 @@ impl Case<'_> {
             PageCause::TicksFail => Row(Critical, ERROR_WAIT, Hourly, Unlisted),
             // If the damage blocks the persona, that page comes first and says all of this.
             PageCause::Settings if self.detail == Some(DAMAGED) => Row(Warning, seconds(10), Daily, Unlisted),
-            PageCause::Stalled | PageCause::Settings => Row(Warning, AT_ONCE, Daily, Unlisted),
+            PageCause::Stalled | PageCause::Settings | PageCause::CostLimit => Row(Warning, AT_ONCE, Daily, Unlisted),
             PageCause::PostsUnstaffed if self.is_error => Row(Critical, seconds(10), Hourly, Staffed),
             PageCause::PostsUnstaffed => Row(Warning, VENDOR_WAIT, Hourly, Staffed),
             // After even a brief outage, a persona stays with the other vendor for `min_stay`.
             PageCause::FewVendors => Row(Warning, minutes(15), Daily, Staffed),
-            PageCause::Environment if self.is_persona_blocked_by(OUTAGES) => of_subject(Warning, VENDOR_WAIT),
+            PageCause::Environment if self.is_persona_blocked_by(PASSING) => of_subject(Warning, VENDOR_WAIT),
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::Quota]) => of_subject(Warning, AT_ONCE),
             // It has never worked, and an installer may be about to bring its CLI.
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::TickNotStarted]) => {

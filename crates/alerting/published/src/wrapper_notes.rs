@@ -42,6 +42,9 @@ pub struct Notes {
     pub names_changes: bool,
     /// Why ticks are being skipped.
     pub idle: Option<Idle>,
+    /// Always false with guard posts, which enforce the limits.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_at_cost_limit: bool,
     /// The persona's `quiet_interval`, while it skips ticks. That is normal, so it is not on the problem list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quiet_interval: Option<Duration>,

@@ -146,7 +146,7 @@ pub const fn cause(reason: Reason) -> &'static str {
         Reason::PingSilent => "the process does not answer",
         Reason::Grace => "no result yet since its last start or repair",
         Reason::TickFailed => "ticks fail",
-        Reason::TickHollow => "ticks exit 0 without output",
+        Reason::TickHollow => "ticks end without an answer",
         Reason::TickTimeout => "ticks exceed tick_limit",
         Reason::TickNotStarted => "the tick command cannot be started",
         Reason::CliBroken => "the CLI does not start",

@@ -31,7 +31,18 @@ pub struct Board {
     /// Today's ticks and questions, if there is a daily limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<DailyUsage>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_cost_limit: Option<AtCostLimit>,
     pub warning: Option<String>,
+}
+
+/// The personas and vendors that have spent today's `cost_usd_per_day`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct AtCostLimit {
+    pub personas: Vec<String>,
+    pub model_lines: Vec<String>,
+    /// The number of posts that are unstaffed because of that.
+    pub idle_posts: u32,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -1,15 +1,16 @@
 //! Reports the guard posts' problems: a post without a persona, a failover, frequent failures, memory files that were
 //! not saved, or a persona's prompt that cannot run on one of that persona's vendors.
 
-use crate::board::{FailingRow, PostRow, UnsavedRow};
+use crate::board::{AtCostLimit, FailingRow, PostRow, UnsavedRow};
 use crate::layout::{self, MAX_POSTS};
 use crate::plan::RefusedPlacement;
-use crate::status;
-use zeta_bft_core::protocol::types::PersonaId;
+use crate::status::{self, Summary};
+use zeta_bft_core::protocol::types::{PersonaId, VendorId};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::dates::unix_ms;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_status::problems::disk::FullDisk;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity, posts, ticks};
+use zeta_bft_status::problems::{Kind, Node, Problem, Severity, posts, ticks, wrappers};
 use zeta_bft_untrusted as untrusted;
 
 const SEE_POSTS: &str = "Run `zeta-bft posts`.";
@@ -37,7 +38,12 @@ pub fn problems(node: &Node) -> Vec<Problem> {
         ];
     }
 
-    let mut problems = Vec::from_iter(posts::shortage(summary));
+    // Like a hold, a cost limit is the operator's order, so its daily warning is the only page.
+    let at_cost_limit = board.at_cost_limit.unwrap_or_default();
+    let held = summary.held.saturating_add(at_cost_limit.idle_posts);
+    let mut problems = Vec::from_iter(posts::shortage(Summary { held, ..summary }));
+    problems.extend(of_cost_limits(&at_cost_limit));
+
     let rows = board.posts.iter().take(MAX_POSTS as usize).filter(|row| !row.staffed || row.failed_over);
     problems.extend(rows.map(|row| problem(Severity::Notice, &describe(row)).normal_at_start(!row.staffed)));
     problems.extend(board.failing_ticks.iter().take(MAX_ROWS).filter_map(|row| of_failing(node, row)));
@@ -45,6 +51,17 @@ pub fn problems(node: &Node) -> Vec<Problem> {
     problems.extend(board.refused_placements.iter().take(MAX_ROWS).filter_map(of_refused));
     problems.extend(board.warning.map(|warning| problem(Severity::Notice, &warning)));
     problems
+}
+
+fn of_cost_limits(reached: &AtCostLimit) -> impl Iterator<Item = Problem> {
+    let personas = reached.personas.iter().take(MAX_ROWS).filter(|name| PersonaId::new(name).is_ok());
+    let personas = personas.map(|name| wrappers::at_cost_limit(name, &platform().persona(name)).about(name));
+
+    let lines = reached.model_lines.iter().take(MAX_ROWS).filter(|line| VendorId::new(line).is_ok());
+    personas.chain(lines.map(|line| {
+        let table = if platform().is_nixos() { "zeta.guardPosts.modelLines" } else { "model_lines" };
+        Problem { key: Some(line.clone()), ..wrappers::at_cost_limit(line, &format!("{table}.{line}")) }
+    }))
 }
 
 fn of_failing(node: &Node, row: &FailingRow) -> Option<Problem> {

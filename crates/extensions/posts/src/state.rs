@@ -5,7 +5,11 @@ use super::plan::{PersonaPlan, Placement, Plan, millis};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_harness::daily::{DayCount, Used};
+use zeta_bft_harness::settings::Limits;
 use zeta_bft_published::recent_ticks::RecentTicks;
+
+/// Together, the guests of a vendor may use its daily limits divided by this number.
+const GUEST_PARTS: u32 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct State {
@@ -193,6 +197,13 @@ pub struct DailyUsage {
     pub questions: BTreeMap<String, Used>,
 }
 
+/// A count that may reach 1/`parts` of `limits`.
+pub(crate) struct Share {
+    pub used: Used,
+    pub limits: Limits,
+    pub parts: u32,
+}
+
 impl DailyUsage {
     /// Takes over the members' counts for `day`. A count never falls, even if its wrapper has lost it.
     pub fn count_questions(&mut self, day: u64, counts: &BTreeMap<String, DayCount>) {
@@ -209,6 +220,23 @@ impl DailyUsage {
         let line = persona.vendor.as_ref().and_then(|vendor| plan.line_limits.get_key_value(vendor));
         self.of_persona(member).exhausts(persona.limits, 1)
             || line.is_some_and(|(line, limits)| self.of_line(plan, line).exhausts(*limits, 1))
+    }
+
+    /// The vendor's limits on a tick of `persona` at `placement`.
+    pub(crate) fn line_shares(&self, plan: &Plan, persona: &str, placement: &Placement) -> impl Iterator<Item = Share> {
+        let line = &placement.model_line;
+        let limits = plan.line_limits.get(line).copied().unwrap_or_default();
+        let of_all = Share { used: self.of_line(plan, line), limits, parts: 1 };
+        let of_guests = Share { used: self.guests.get(line).copied().unwrap_or_default(), limits, parts: GUEST_PARTS };
+
+        [of_all].into_iter().chain((placement.member != persona).then_some(of_guests))
+    }
+
+    /// The most that such a tick may cost, in millionths of a dollar. `None` if no cost limit applies.
+    pub(crate) fn cost_left(&self, plan: &Plan, persona: &str, placement: &Placement) -> Option<u64> {
+        let own = Share { used: self.of_persona(persona), limits: plan.persona(persona)?.limits, parts: 1 };
+        let shares = self.line_shares(plan, persona, placement).chain([own]);
+        shares.filter_map(|share| share.used.cost_left(share.limits, share.parts)).min()
     }
 
     /// A persona's ticks and questions.

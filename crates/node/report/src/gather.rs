@@ -1,7 +1,7 @@
 //! Asks the sources that could say something about a subject's state, and changes none of their answers.
 
 use crate::crash::Crash;
-use crate::{Listed, Reader, findings, sources};
+use crate::{Listed, Reader, findings, login, sources};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason};
 use zeta_bft_core::protocol::policy::{KindName, Policy};
@@ -93,6 +93,7 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
 
     let details = Details {
         login_advice: tick_error.and_then(zeta_bft_harness::login_remedy),
+        login_command: persona.as_ref().and_then(|id| login::command(settings.as_ref()?, &site, id)),
         settings_advice: persona.and_then(|id| settings_advice(&id, &notes, policy.filter(|_| site.on_systemd))),
         ticks,
         notes,

@@ -10,6 +10,7 @@ mod findings;
 mod gather;
 mod json;
 pub mod listeners;
+pub mod login;
 pub mod page;
 mod sources;
 

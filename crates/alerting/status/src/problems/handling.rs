@@ -50,7 +50,7 @@ impl Problem {
             Kind::TicksFail => degrades.then_some(PageCause::TicksFail),
             // These kinds have several causes, so the problem's source names one.
             Kind::Pressure | Kind::Workload => self.cause.filter(|_| degrades),
-            Kind::Post | Kind::Fleet => self.cause,
+            Kind::Post | Kind::Fleet | Kind::Idle => self.cause,
             // Only the rollback of a configuration pages, because it takes back the operator's own edit.
             Kind::RolledBack => self.cause,
             // The operator's own doing.
@@ -62,7 +62,7 @@ impl Problem {
             Kind::Budget | Kind::Repair | Kind::BadUpdate => None,
             // Only a command sees these.
             Kind::NotSetUp | Kind::NoAccess => None,
-            Kind::Starting | Kind::CliChanged | Kind::Idle | Kind::Other => None,
+            Kind::Starting | Kind::CliChanged | Kind::Other => None,
         };
         cause.or((self.severity == Severity::Error).then_some(PageCause::Other))
     }

@@ -6,6 +6,7 @@ use crate::attention::Attention;
 use zeta_bft_alerter::rules::DAMAGED;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_published::settings_note::{Damage, Exposure, REJECTED_SLOTS, SettingsNote, SettingsStage};
 use zeta_bft_published::wrapper_notes::{CallsNote, CliChange, Idle, Notes, Stage};
@@ -13,7 +14,6 @@ use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
 const NOTHING: &str = "No action is needed.";
-const DAY_MS: u64 = 24 * 3600 * 1000;
 
 pub(super) fn problems(node: &Node) -> Vec<Problem> {
     let mut problems = Vec::new();
@@ -41,18 +41,19 @@ fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<
         let text = format!("{name} reports: {}", untrusted::quoted(error));
         Problem::new(Kind::CheckFails, Severity::Warning, text, next_step)
     });
+    let table = platform().persona(name);
     let idle = notes.idle.map(|idle| {
         let next_step = match idle {
             Idle::NoWork => NOTHING.to_owned(),
-            Idle::DailyLimit => format!("To go on now, raise [personas.{name}.limits], then run `zeta-bft apply`."),
+            Idle::DailyLimit => raise_limits(&table),
         };
         Problem::new(Kind::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
     });
+    let cost = notes.is_at_cost_limit.then(|| at_cost_limit(name.as_str(), &table));
     let calls = notes.calls.as_ref().map(|calls| of_calls(name, calls));
     let cli = notes.cli.as_ref().map(|change| of_cli(name, change, uid));
     let rules = notes.unloaded_rules.as_deref().map(|error| of_unloaded_rules(name, error));
-    let login = notes.login_ends_ms.and_then(|ends_ms| of_login(name, ends_ms, zeta_bft_host::clock::unix_ms()));
-    [cli, stall, calls, check, idle, rules, login].into_iter().flatten()
+    [cli, stall, calls, check, cost.or(idle), rules].into_iter().flatten()
 }
 
 fn of_unloaded_rules(name: &PersonaId, error: &str) -> Problem {
@@ -64,21 +65,15 @@ fn of_unloaded_rules(name: &PersonaId, error: &str) -> Problem {
     }
 }
 
-/// Warns three days ahead. The last access token can outlast the login by hours, but a persona that still works a day
-/// later has another credential.
-fn of_login(name: &PersonaId, ends_ms: u64, now_ms: u64) -> Option<Problem> {
-    if !(ends_ms.saturating_sub(3 * DAY_MS)..ends_ms.saturating_add(DAY_MS)).contains(&now_ms) {
-        return None;
-    }
+/// Reports that `name` has spent what the configuration's `table` allows. The node stays healthy.
+pub fn at_cost_limit(name: &str, table: &str) -> Problem {
+    let text = format!("{name} has spent its cost_usd_per_day: {}", Idle::DailyLimit);
+    let problem = Problem::new(Kind::Idle, Severity::Notice, text, raise_limits(table));
+    Problem { attention: Some(Attention::IfUnintended), ..problem.paged_as(PageCause::CostLimit) }
+}
 
-    let date = zeta_bft_host::dates::rfc3339_s(ends_ms / 1000);
-    let text = format!("{name}'s claude login is valid only until {date}");
-    let next_step = "As the persona's user, run `claude auth login`. For a long-lived token, run `claude setup-token`, \
-                     and set CLAUDE_CODE_OAUTH_TOKEN in the persona's environment.";
-    Some(Problem {
-        key: Some("login".to_owned()),
-        ..Problem::new(Kind::Credential, Severity::Warning, text, next_step)
-    })
+fn raise_limits(table: &str) -> String {
+    format!("To go on now, raise `limits` in {table}, then {}.", platform().apply())
 }
 
 fn of_calls(name: &PersonaId, calls: &CallsNote) -> Problem {

@@ -12,6 +12,8 @@ pub struct Details {
     pub notes: Notes,
     /// The advice for a tick's error that logging in again does not fix.
     pub login_advice: Option<&'static str>,
+    /// The shell command that logs the persona's CLI in. It comes from the configuration.
+    pub login_command: Option<String>,
     /// The advice for the damaged settings in `notes`.
     pub settings_advice: Option<String>,
     /// How the unit ended, according to its service manager.

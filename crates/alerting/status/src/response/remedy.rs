@@ -83,7 +83,7 @@ fn for_blocked_persona(case: Case<'_>, reason: Reason) -> String {
         }
     }
 
-    let step = details.login_advice.map_or_else(|| unblock(reason, &subject.name, site), str::to_owned);
+    let step = details.login_advice.map_or_else(|| unblock(case, reason), str::to_owned);
     if details.notes.names_changes && matches!(reason, Reason::Auth | Reason::NetworkDown | Reason::Setup) {
         return format!("First check the changes that the error names. If they are harmless: {step}");
     }
@@ -108,15 +108,29 @@ fn for_obstacle(obstacle: Obstacle, persona: &str, site: &Site) -> String {
 }
 
 /// The wrapper reads the environment only when it starts, so a fix that changes a variable needs a restart.
-fn unblock(reason: Reason, persona: &str, site: &Site) -> String {
+fn unblock(case: Case<'_>, reason: Reason) -> String {
     const NO_RESTART: &str = "A restart will not help.";
+    let Case { facts: Situation { subject, site, .. }, details, .. } = case;
+    let persona = subject.name.as_str();
     let as_user = as_user(persona, site);
     let restart = systemctl("restart", persona, site);
     let for_variable = format!("If you change an environment variable, {restart}.");
     let place = if site.on_systemd { format!(" (by default in /etc/zeta-bft/env/{persona})") } else { String::new() };
 
     match reason {
-        Reason::Auth => format!("Log in to the CLI{as_user}. Or replace its API key{place}, then {restart}."),
+        Reason::Auth => {
+            let how = details.login_command.as_ref().map_or(as_user, |command| format!(" with `{command}`"));
+            format!("Log in to the CLI{how}. Or replace its API key{place}, then {restart}.")
+        }
+        Reason::TickTimeout => format!(
+            "See in {} whether the model goes in circles. If not, give it smaller tasks, or raise {}.",
+            log(persona, site),
+            platform().setting("`tick_limit`", &format!("personas.{persona}.tickLimit"))
+        ),
+        Reason::TickHollow => format!(
+            "See in {} what the model did last, and change its task or prompt. Ticks are retried. {NO_RESTART}",
+            log(persona, site)
+        ),
         Reason::Quota => format!("Wait for the quota to reset, or raise the limit with the vendor. {NO_RESTART}"),
         Reason::VendorDown | Reason::VendorSilent => {
             format!("Check the vendor's status page; ticks are retried. {NO_RESTART}")

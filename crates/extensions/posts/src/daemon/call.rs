@@ -43,6 +43,7 @@ pub(super) struct Call {
     config: Arc<PostConfig>,
     claim: Claim,
     need: Need,
+    cost_left_micros: Option<u64>,
     view: Option<Arc<QuorumView>>,
     keep: Vec<String>,
     memory_notes: Vec<String>,
@@ -61,7 +62,8 @@ impl Call {
         let keep = stranded.map(|other| other.instance.clone()).collect();
         let memory_notes =
             state.personas.get(&claim.persona).map(|entry| entry.memory_notes.clone()).unwrap_or_default();
-        Self { config, need: need_of(&claim, state), claim, view, keep, memory_notes }
+        let cost_left_micros = state.usage.cost_left(&config.posts.plan, &claim.persona, &claim.placement);
+        Self { config, need: need_of(&claim, state), cost_left_micros, claim, view, keep, memory_notes }
     }
 
     pub async fn run(self) -> CallEnd {
@@ -126,6 +128,7 @@ impl Call {
             token: self.token(),
             keep: self.keep.clone(),
             needs_result: self.need == Need::Result,
+            cost_left_micros: self.cost_left_micros,
         };
 
         let mut client = client(paths, &PersonaId::new(&claim.placement.member)?).await?;

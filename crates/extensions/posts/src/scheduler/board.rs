@@ -2,7 +2,7 @@
 
 use super::placing::{Blocker, Choice, Step, ranked};
 use super::{Scheduler, Seat, of};
-use crate::board::{Board, CooldownRow, FailingRow, IncidentRow, PostRow, UnsavedRow, time};
+use crate::board::{AtCostLimit, Board, CooldownRow, FailingRow, IncidentRow, PostRow, UnsavedRow, time};
 use crate::facts::Pause;
 use crate::layout;
 use crate::plan::{PersonaPlan, Placement};
@@ -40,6 +40,7 @@ impl Scheduler<'_> {
             summary,
             reserves: reserves.cloned().collect(),
             on_hold: self.on_hold(state),
+            at_cost_limit: self.at_cost_limit(state, &posts),
             posts,
             next_rotation: self.next_rotation(state).map(time),
             cooldowns: cooldowns(state),
@@ -50,6 +51,26 @@ impl Scheduler<'_> {
             usage: self.plan.has_limits().then(|| state.usage.clone()),
             warning: state.rebuild.as_ref().map(|_| "the shared state was lost; using home assignments".to_owned()),
         }
+    }
+
+    fn at_cost_limit(&self, state: &State, posts: &[PostRow]) -> Option<AtCostLimit> {
+        let usage = &state.usage;
+        let plan = self.plan;
+        let personas = plan.personas.iter().filter(|it| usage.of_persona(&it.name).cost_left(it.limits, 1) == Some(0));
+        let lines = plan.line_limits.iter();
+        let lines = lines.filter(|(line, limits)| usage.of_line(plan, line).cost_left(**limits, 1) == Some(0));
+
+        let unstaffed = posts.iter().filter(|row| row.state == "unstaffed");
+        let has_nothing_left =
+            |it: &&PersonaPlan| it.placements.iter().all(|place| usage.cost_left(plan, &it.name, place) == Some(0));
+        let idle = unstaffed.filter_map(|row| plan.persona(row.persona.as_ref()?)).filter(has_nothing_left);
+
+        let found = AtCostLimit {
+            personas: personas.map(|persona| persona.name.clone()).collect(),
+            model_lines: lines.map(|(line, _)| line.clone()).collect(),
+            idle_posts: u32::try_from(idle.count()).unwrap_or(u32::MAX),
+        };
+        (!found.personas.is_empty() || !found.model_lines.is_empty()).then_some(found)
     }
 
     /// Leaves out personas that get no ticks for now, because they could not show that they work again.

@@ -10,10 +10,6 @@ use crate::facts::Pause;
 use crate::plan::{PersonaPlan, Placement, millis};
 use crate::state::{Cause, PersonaState, State};
 
-/// Caps the usage of guests, which are personas that run in another persona's wrapper. Together they may use the daily
-/// limits of that wrapper's vendor divided by this number.
-const GUEST_PARTS: u32 = 2;
-
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Choice<'a> {
     pub placement: &'a Placement,
@@ -111,16 +107,12 @@ impl<'a> Scheduler<'a> {
     /// Why `persona` cannot use this wrapper, model tier and CLI now. `None` if it can.
     pub(super) fn obstacle(&self, state: &State, persona: &PersonaPlan, placement: &Placement) -> Option<Cause> {
         let member = &placement.member;
-        let line = &placement.model_line;
         if matches!(self.pause(state, member), Some(Pause::Held | Pause::Stopped)) {
             return Some(Cause::MemberPaused);
         }
-        if let Some(&limits) = self.plan.line_limits.get(line) {
-            let used = state.usage.of_line(self.plan, line);
-            let by_guests = state.usage.guests.get(line).copied().unwrap_or_default();
-            if used.exhausts(limits, 1) || (*member != persona.name && by_guests.exhausts(limits, GUEST_PARTS)) {
-                return Some(Cause::DailyLimit);
-            }
+        let mut shares = state.usage.line_shares(self.plan, &persona.name, placement);
+        if shares.any(|share| share.used.exhausts(share.limits, share.parts)) {
+            return Some(Cause::DailyLimit);
         }
         let of_owner = state.personas.get(member).into_iter().flat_map(|owner| &owner.cooldowns);
         let cooldowns = of(state, persona).cooldowns.iter().chain(of_owner.filter(|c| c.cause != Cause::TickFailed));

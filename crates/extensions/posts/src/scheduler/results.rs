@@ -163,8 +163,10 @@ impl Scheduler<'_> {
             Reason::Auth => (Cause::Login, 0),
             Reason::VendorDown | Reason::VendorSilent | Reason::NetworkDown => (Cause::Outage, 0),
             Reason::Setup => (Cause::TickFailed, 0),
-            // The persona's tools keep failing here.
-            Reason::TickFailed if class == FaultClass::Environment => (Cause::TickFailed, interval),
+            // The persona's tools keep failing here, or this model does not finish its task.
+            Reason::TickFailed | Reason::TickHollow | Reason::TickTimeout if class == FaultClass::Environment => {
+                (Cause::TickFailed, interval)
+            }
             _ if !placement.own => (Cause::TickFailed, interval),
             _ if class == FaultClass::Broken && known_broken => (Cause::Broken, interval),
             // Do not fail over after one failed tick. Wait until a quorum of agents reports the wrapper as broken,

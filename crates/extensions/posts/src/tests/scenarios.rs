@@ -433,3 +433,22 @@ fn a_question_counts_once_for_its_own_vendor_and_day() {
         assert_eq!(usage.bars_questions(&plan, "vera"), is_barred, "{member} reports {ticks} on day {day}");
     }
 }
+
+#[test]
+fn a_tick_may_cost_the_least_that_its_persona_its_vendor_and_the_guests_have_left() {
+    let mut plan = plan(&catalogue(), &[("otto", lines(&["openai"]))]);
+    plan.personas[1].limits.cost_usd = Some(8.0);
+    plan.line_limits.insert("openai".into(), Limits { ticks: None, cost_usd: Some(10.0) });
+    let as_guest = plan.personas[1].placements.iter().find(|it| it.model_line == "openai").unwrap();
+    let spent = |name: &str, usd: u64| [(name.to_owned(), Used { ticks: 1, cost_micros: usd * 1_000_000 })].into();
+
+    for (usage, usd) in [
+        (DailyUsage { personas: spent("otto", 7), ..DailyUsage::default() }, 1),
+        (DailyUsage { lines: spent("openai", 6), questions: spent("vera", 2), ..DailyUsage::default() }, 2),
+        (DailyUsage { guests: spent("openai", 2), ..DailyUsage::default() }, 3),
+        (DailyUsage { personas: spent("otto", 9), ..DailyUsage::default() }, 0),
+    ] {
+        assert_eq!(usage.cost_left(&plan, "otto", as_guest), Some(usd * 1_000_000), "{usage:?}");
+        assert_eq!(usage.cost_left(&plan, "lior", &plan.personas[0].placements[0]), None);
+    }
+}

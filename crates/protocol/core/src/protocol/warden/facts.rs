@@ -307,10 +307,8 @@ impl Obstacle {
     pub fn may_pass(&self) -> bool {
         match self {
             Self::Environment { reason, .. } => {
-                matches!(
-                    reason,
-                    Some(Reason::Quota | Reason::VendorDown | Reason::VendorSilent | Reason::TickNotStarted)
-                )
+                use Reason::{Quota, TickHollow, TickNotStarted, TickTimeout, VendorDown, VendorSilent};
+                matches!(reason, Some(Quota | VendorDown | VendorSilent | TickNotStarted | TickHollow | TickTimeout))
             }
             Self::Restrained { restraint, .. } => restraint.until().is_some(),
             Self::Freeze | Self::StepHangs { .. } => true,

@@ -23,6 +23,7 @@ closed_set!(
         CheckFails = "check_fails",
         TicksFail = "ticks_fail",
         Stalled = "stalled",
+        CostLimit = "cost_limit",
         Settings = "settings",
         PostsUnstaffed = "posts_unstaffed",
         FewVendors = "few_vendors",
