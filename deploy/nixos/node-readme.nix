@@ -21,7 +21,7 @@ in
   ${concatMapStringsSep "\n" (name: "  ${personas.${name}.unit}  ${personas.${name}.vendor}, user ${personas.${name}.user}, home ${personas.${name}.home}") names}
 
   Set-up
-    Log each CLI in as its user:              su - ${builtins.head users}
+    Log each CLI in as its user:              runuser --pty -l ${builtins.head users}
     Move the operator key off this node:      /etc/zeta-bft/keys/operator.pem
     Check the node:                           zeta-bft doctor${k3sHint}
     Review past or proposed repairs:          zeta-bft history${modeHint}

@@ -82,7 +82,7 @@ in
           description = "Zeta persona ${name}";
           inherit (p) home;
           createHome = true;
-          # With a shell, so that its command line can be logged in: `su - zeta-${name}`.
+          # With a shell, so that its command line can be logged in: `runuser --pty -l zeta-${name}`.
           useDefaultShell = true;
           packages = p.path;
         })

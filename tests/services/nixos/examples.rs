@@ -64,6 +64,15 @@ fn the_example_lets_the_agents_probe_services_on_a_server_without_a_node_ip() {
 }
 
 #[test]
+fn the_example_limits_the_ticks_unless_the_operator_sets_another_limit() {
+    let own = "{ zeta.bft.personas = { otto.limits.cost_usd_per_day = 20; vera.limits.ticks_per_day = 900; }; }";
+    let node = with_example("server", own);
+
+    let limits = PERSONAS.map(|persona| node.0["settings"]["personas"][persona]["limits"]["ticks_per_day"].clone());
+    assert_eq!(limits, [500, 500, 900]);
+}
+
+#[test]
 fn the_example_runs_no_persona_on_a_worker() {
     let node = with_example("agent", "");
 
