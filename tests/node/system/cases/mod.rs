@@ -30,6 +30,7 @@ mod nixos;
 mod operator;
 mod outages;
 mod outcomes;
+mod persona_guide;
 mod posts;
 mod probes;
 mod real_services;
@@ -96,6 +97,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         vendor_clis::TESTS,
         self_damage::TESTS,
         root_rules::TESTS,
+        persona_guide::TESTS,
         k3s_worker::TESTS,
         k3s_pods::TESTS,
         k3s::TESTS,

@@ -60,7 +60,8 @@ fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
     }
 
     // The mock's command is `sh work.sh`.
-    let example = GUIDE.split("```").find_map(|block| block.strip_prefix("sh\n")).expect("the guide's example");
+    let (_, section) = GUIDE.split_once("### Restrict a persona").expect("the guide's section");
+    let example = section.split("```").find_map(|block| block.strip_prefix("sh\n")).expect("the guide's example");
     node.sh(&format!("set -e\n{}", example.replace("terraform", "sh"))).expect_ok();
     node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);
     Ok(node)
