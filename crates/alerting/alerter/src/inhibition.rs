@@ -92,11 +92,10 @@ fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condi
     let is_node_warning = target.rule.end == End::Checked && target.topic.subject.is_none();
     let is_about_damage =
         source.reason.as_deref() == Some(Reason::Setup.as_str()) && target.topic.reason.as_deref() == Some(DAMAGED);
-    let is_about_sandboxes = effect == PageCause::Workload && target.topic.reason.as_deref() == Some("sandboxes");
     let stops_pods = is_outage || matches!(cause, PageCause::NodeCondition | PageCause::DiskFull);
 
     match (cause, effect) {
-        _ if is_about_sandboxes && stops_pods => return Some(SANDBOXES_AFTERMATH),
+        _ if target.topic.is_about_sandboxes() && stops_pods => return Some(SANDBOXES_AFTERMATH),
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoQuorum) if target.topic.subject.is_none() => {}
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoVote) => {}
         (PageCause::NoQuorum, PageCause::NoVote) if source.subject.is_none() => {}

@@ -15,6 +15,11 @@ pub struct Topic {
 }
 
 impl Topic {
+    /// Whether the alert says that the kubelet cannot create pods' sandboxes.
+    pub fn is_about_sandboxes(&self) -> bool {
+        self.known_cause() == Some(PageCause::Workload) && self.reason.as_deref() == Some("sandboxes")
+    }
+
     pub fn of_node(cause: &str) -> Self {
         Self { cause: cause.to_owned(), subject: None, reason: None }
     }

@@ -34,7 +34,8 @@ pub(crate) fn subject<'a>(node: &'a Overview, name: &str) -> Option<&'a SubjectV
 /// The failing subject or workload that a page is about. `None` if the page needs no diagnosis.
 pub(crate) fn target_of(page: &Topic, node: &Overview) -> Option<Target> {
     let cause = page.known_cause()?;
-    if cause == PageCause::Workload {
+    // The evidence for failed sandboxes would be containerd's log, which also names pods that are not watched.
+    if cause == PageCause::Workload && !page.is_about_sandboxes() {
         let problem = node.problems.iter().find(|it| it.kind == Kind::Workload && it.key == page.reason)?;
         return Some(Target { subject: problem.subject.clone()?, workload: page.reason.clone() });
     }

@@ -162,9 +162,9 @@ fn a_quota_a_login_and_a_subject_that_works_cause_no_question() {
 }
 
 #[test]
-fn failing_workloads_take_turns() {
+fn failing_workloads_take_turns_and_failed_sandboxes_get_none() {
     let mut world = World::new();
-    for key in ["web", "db"] {
+    for key in ["sandboxes", "web", "db"] {
         let key = Some(key.to_owned());
         let problem = Problem::new(Kind::Workload, Severity::Warning, "", "").about("k3s");
         world.node.problems.push(Problem { key: key.clone(), ..problem });

@@ -60,7 +60,9 @@ set_up() {
     start_committee
     await is_healthy
     sed -i '/page_interval/d; s/"act"/"observe"/; $a [posts]' $settings/50-test.toml
+    systemctl stop zeta-bft.target
     zeta-bft apply >/dev/null
+    systemctl start zeta-bft.target
 }
 
 # The node shares the host's uptime.
