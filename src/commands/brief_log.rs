@@ -14,7 +14,12 @@ use zeta_bft_up::events;
 
 /// Modules whose warnings the brief log hides. They warn at every start or failed tick, which `zeta-bft up` already
 /// reports in its own event lines.
-const ERRORS_ONLY: [&str; 3] = ["zeta_bft_agent::event_loop", "zeta_bft_agent::warden", "zeta_bft_wrapper::tick"];
+const ERRORS_ONLY: [&str; 4] = [
+    "zeta_bft_agent::event_loop",
+    "zeta_bft_agent::warden",
+    "zeta_bft_wrapper::publish::progress",
+    "zeta_bft_wrapper::publish::tick_log",
+];
 
 /// This process's name, as shown in warnings and errors. Set only if this log format is in use.
 static PROCESS: OnceLock<String> = OnceLock::new();

@@ -23,12 +23,28 @@ const MOVED: &[(&str, &[&str])] = &[
     ("_paging::pager", &["::warden::pager", "::daemon::warden::pager", "_warden::pager"]),
     ("_posts", &["::posts"]),
     ("_posts::daemon", &["::daemon::post"]),
+    ("_rollback", &["_wrapper::rollback"]),
+    ("_rollback::cli::keeper", &["_wrapper::rollback::keeper"]),
+    ("_rollback::cli::worker", &["_wrapper::rollback::worker"]),
     ("_root::executor", &["::hand", "::privileged::executor"]),
     ("_up", &["::up", "::admin::up"]),
     ("_warden", &["::warden", "::daemon::warden"]),
     ("_warden::subscribers", &["::warden::audience"]),
     ("_wrapper", &["::wrapper", "::daemon::wrapper"]),
     ("_wrapper::process", &["::wrapper::tick"]),
+    ("_wrapper::judge", &["_wrapper::histories"]),
+    ("_wrapper::process::probe", &["_wrapper::probe"]),
+    ("_wrapper::publish::disk_growth", &["_wrapper::disk_growth"]),
+    ("_wrapper::publish::notes", &["_wrapper::own_tick"]),
+    ("_wrapper::publish::progress", &["_wrapper::tick"]),
+    ("_wrapper::publish::tick_log", &["_wrapper::tick_log"]),
+    ("_wrapper::run::session", &["_wrapper::session"]),
+    ("_wrapper::schedule::allowance", &["_wrapper::allowance"]),
+    ("_wrapper::schedule::login", &["_wrapper::login"]),
+    ("_wrapper::schedule::work", &["_wrapper::work"]),
+    ("_wrapper::serve::challenge", &["_wrapper::challenge"]),
+    ("_wrapper::serve::host", &["_wrapper::host"]),
+    ("_wrapper::serve::question", &["_wrapper::question"]),
 ];
 
 /// The filter in `RUST_LOG`, or `default` if that is unset, empty or invalid.
@@ -38,7 +54,12 @@ pub(super) fn from_env(default: &str) -> EnvFilter {
     given.unwrap_or_else(|| EnvFilter::new(default))
 }
 
+/// The wrapper's modules have moved twice: into their crate, and then within it.
 fn with_present_paths(filter: &str) -> String {
+    follow_moves(&follow_moves(filter))
+}
+
+fn follow_moves(filter: &str) -> String {
     let own = filter.split(',').filter_map(|directive| directive.strip_prefix("zeta_bft"));
     let mut own: Vec<_> = own.map(|rest| rest.split_at(rest.find(['=', '[']).unwrap_or(rest.len()))).collect();
     // A filter on plain `zeta_bft` already matches every crate.
@@ -51,7 +72,8 @@ fn with_present_paths(filter: &str) -> String {
         for (present, released) in MOVED.iter().flat_map(|(present, all)| all.iter().map(move |one| (present, one))) {
             // Log targets match by prefix, so `target` may name the old module `released`, one of its children or one
             // of its parents. `below` is the rest of a child's path, and is empty otherwise.
-            let below = target.strip_prefix(released).or_else(|| released.starts_with(target).then_some(""));
+            let has_left = released.starts_with(target) && !present.starts_with(target);
+            let below = target.strip_prefix(released).or(has_left.then_some(""));
             directives.extend(below.map(|below| format!("zeta_bft{present}{below}{level}")));
         }
     }
@@ -75,7 +97,12 @@ mod tests {
             ("zeta_bft::lookout", "_k3s::collector", true),
             ("debug,zeta_bft::hand=warn", "_root::executor", false),
             ("zeta_bft::daemon=debug", "_warden::engine", true),
-            ("zeta_bft::daemon::wrapper::tick=debug", "_wrapper::tick", true),
+            ("zeta_bft::daemon::wrapper::tick=debug", "_wrapper::publish::progress", true),
+            ("zeta_bft_wrapper::tick=debug", "_wrapper::tick_loop", true),
+            ("zeta_bft_wrapper::host=debug", "_wrapper::serve::host::unattended", true),
+            ("zeta_bft::wrapper=debug", "_rollback::settings::keeper", true),
+            ("zeta_bft_wrapper=debug,zeta_bft_wrapper::rollback::worker=off", "_rollback::cli::worker", false),
+            ("zeta_bft_wrapper=debug,zeta_bft_wrapper::schedule=off", "_wrapper::schedule::work", false),
             ("zeta_bft::daemon::agent=debug", "_agent::peers", true),
             ("zeta_bft_warden=debug", "_paging::pager::queue", true),
             ("zeta_bft=debug,zeta_bft_host=warn", "_host::systemd", false),

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use zeta_bft_config as config;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_wrapper::rollback::{self, Requester, Target};
+use zeta_bft_rollback::{self as rollback, Requester, Target};
 
 /// Restore the last-known-good copy of a persona's CLI. A `rollback` step runs this as the persona's user.
 #[derive(Debug, clap::Args)]

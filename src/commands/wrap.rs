@@ -14,8 +14,8 @@ use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::{Reporting, default_probe};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_report::{Listed, Reader, Report, client};
+use zeta_bft_rollback::{Keeper, Members};
 use zeta_bft_up::parent::leave_terminal;
-use zeta_bft_wrapper::rollback::{Keeper, Members};
 use zeta_bft_wrapper::{self as wrapper, WrapperConfig, WrapperError};
 
 /// How long to wait at exit for the remaining output to be written.

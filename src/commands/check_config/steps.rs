@@ -8,9 +8,9 @@ use zeta_bft_core::protocol::policy::{Action, SubjectPolicy, steps_with_units};
 use zeta_bft_host::ownership::Node;
 use zeta_bft_host::trusted_command::trusted_part;
 use zeta_bft_policy::steps::PersonaStep;
+use zeta_bft_rollback::{self as rollback, Target};
 use zeta_bft_root::step::{check_argv, persona};
 use zeta_bft_runbooks::settings::RunbookSettings;
-use zeta_bft_wrapper::rollback::{self, Target};
 
 const PERSONA_HINT: &str = "; for a persona's own files, set user = \"persona\"";
 

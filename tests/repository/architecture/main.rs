@@ -6,6 +6,7 @@ mod k3s_stages;
 mod root_program;
 mod supply_chain;
 mod wings;
+mod wrapper_parts;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::stored::StoredFile;
+use zeta_bft_rollback::home::own_home;
 
 pub(super) fn path(paths: &Paths, persona: &PersonaId) -> PathBuf {
     if Manager::of(paths) == Manager::Up {
         return paths.state().join(format!("wrap-{persona}/work.json"));
     }
-    super::own_home().join(format!(".local/state/zeta-bft-work/{persona}.json"))
+    own_home().join(format!(".local/state/zeta-bft-work/{persona}.json"))
 }
 
 pub(super) fn write<T: Serialize + DeserializeOwned>(file: &Path, counts: &T) -> io::Result<()> {

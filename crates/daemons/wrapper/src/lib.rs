@@ -1,63 +1,39 @@
-//! The wrapper process: runs one command per tick, answers pings, and reports how its ticks ended.
+//! The wrapper process: runs a persona's ticks, in five parts. Each part uses only those before it.
 //!
-//! * [`service`] answers pings independently of ticks. Neither a tick's output nor a stalled log reader can delay an
-//!   answer.
-//! * The wrapper is the subreaper of each tick, so no process of a tick outlives it ([`process_tree`]).
-//! * After a failure with no known cause, a [`probe`] checks whether the CLI still starts.
-//! * For ticks of its own persona, the wrapper also checks that the model did some work and is making progress, and
-//!   whether an updated CLI still works ([`own_tick`]).
-//! * One pure function gives each tick its verdict ([`judge`]). In act mode, no model starts while damaged settings keep
-//!   its restrictions out of force. Rules that the CLI cannot load are reported, whoever owns them ([`rules_check`]).
-//! * A prompt can include the node's [`brief`], and the model can be skipped while nothing changes ([`quiet`]).
-//! * The warden's challenges are answered at once on a stream kept open for them ([`challenge`]).
-//! * If guard posts (the failover schedulers in docs/posts.md) are configured, they decide when and for which persona a
-//!   tick runs ([`host`]).
-//! * The persona's agent can ask the model for a runbook or a diagnosis, even while a tick runs ([`question`]).
-//! * The wrapper exits 0 only after SIGTERM, SIGINT or its parent's exit.
-//! * If a tick removes the wrapper's socket, the wrapper exits before the next tick so that it is restarted.
+//! Suppose that the persona's CLI has updated itself to a release that crashes:
+//!
+//! 1. [`schedule`] finds that the CLI has changed and that no daily limit is reached, so the model is due.
+//! 2. [`mod@run`] adds the node's brief to the prompt, runs the CLI, and reads the crash from its output.
+//! 3. [`inspect`] finds no other cause on the node, such as a broken interpreter or a stale lock.
+//! 4. [`judge`] learns from [`zeta_bft_rollback`] that the release is on trial. Its verdict asks for a rollback.
+//! 5. [`publish`] gives that to the agents, which vote after three such ticks.
+//!
+//! [`tick`] holds this sequence. Its [`job`] comes from [`tick_loop`], or from a guard post through [`serve`], which also
+//! answers the warden's challenges and the agent's questions. [`process`] runs every command, and leaves no process behind.
+//!
+//! The wrapper exits 0 only after SIGTERM, SIGINT or its parent's exit. If a tick removes the wrapper's socket, the wrapper
+//! exits before the next tick so that it is restarted.
 
-mod allowance;
-mod backoff;
-mod brief;
-mod challenge;
 mod counts_file;
-mod disk_growth;
-mod failed_call;
-mod histories;
-mod host;
+mod inspect;
+mod job;
 mod judge;
-mod login;
-mod memory;
-mod metrics;
-mod observation;
-mod obstacle;
-mod output;
-mod own_secrets;
-mod own_tick;
-mod probe;
 mod process;
-mod process_tree;
-mod program;
-mod pulse;
-mod question;
-mod quiet;
-mod quiet_check;
-mod repair;
-pub mod rollback;
-mod rules_check;
-mod service;
-mod session;
-mod shell_test;
-mod stale_lock;
+mod publish;
+mod repair_query;
+mod run;
+mod schedule;
+mod serve;
 mod tick;
-mod tick_log;
-mod work;
+mod tick_loop;
 
-pub use metrics::WrapperMetrics;
-pub use question::Model;
+pub use publish::metrics::WrapperMetrics;
+pub use serve::question::Model;
 
-use rollback::Keeper;
-use service::Progress;
+use publish::disk_growth;
+use publish::progress::Progress;
+use schedule::{Schedule, allowance, login, quiet, work};
+use serve::{challenge, host, pulse, question};
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -71,7 +47,6 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::service_manager::{feed_watchdog, notify, set_status};
-use zeta_bft_host::users::Login;
 use zeta_bft_net::grpc::error::ServeError;
 use zeta_bft_net::grpc::server;
 use zeta_bft_net::http::{self, Health, HttpError};
@@ -79,7 +54,7 @@ use zeta_bft_net::runbook_v1::question_service_server::{self, QuestionServiceSer
 use zeta_bft_net::v1::host_service_server::{self, HostServiceServer};
 use zeta_bft_net::v1::wrapper_service_server::{SERVICE_NAME, WrapperServiceServer};
 use zeta_bft_posts::settings::PostsConfig;
-use zeta_bft_published::recent_ticks::RecentTicks;
+use zeta_bft_rollback::Keeper;
 
 /// The socket is open to all users, because agents run as other users. The socket's directory controls access.
 const SOCKET_MODE: u32 = 0o666;
@@ -132,9 +107,10 @@ pub async fn run(
     relay: Relay,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), WrapperError> {
-    process_tree::adopt_orphans().map_err(WrapperError::Subreaper)?;
+    process::tree::adopt_orphans().map_err(WrapperError::Subreaper)?;
 
     let (stop, stopped) = watch::channel(false);
+    let job = job::Job::own(Arc::new(config.clone()), relay, stopped.clone());
     let metrics = WrapperMetrics::new(&config.persona);
     let exposition = metrics.exposition();
     let health = Health::starting();
@@ -159,9 +135,9 @@ pub async fn run(
     let mut routes = tonic::service::Routes::new(service).add_service(questions);
     let mut services = vec![SERVICE_NAME, question_service_server::SERVICE_NAME];
     let hosting = config.posts.clone().map(|posts| {
-        let host = Arc::new(host::Host::new(posts, &config.paths, &config.persona));
+        let host = Arc::new(host::Host::new(posts, job.clone()));
         let (accepted, ticks) = mpsc::channel(1);
-        let service = host::HostService { host: Arc::clone(&host), wrapper: config.clone(), accepted };
+        let service = host::HostService { host: Arc::clone(&host), accepted };
         let service = HostServiceServer::new(service).max_decoding_message_size(zeta_bft_net::grpc::MAX_MESSAGE);
         routes = std::mem::take(&mut routes).add_service(service);
         services.push(host_service_server::SERVICE_NAME);
@@ -184,27 +160,11 @@ pub async fn run(
 
     let answering = tokio::spawn(challenge::answer(config.paths.warden_socket()));
     let work = work::Work::open(config.settings.work.clone(), &config.paths, &config.persona, allowance);
-    let tick_loop = tick::TickLoop {
-        config: config.clone(),
-        keeper,
-        work,
-        recent: RecentTicks::default(),
-        quiet,
-        histories: histories::Histories::open(&config),
-        shell_test: shell_test::ShellTest::default(),
-        login: None,
-        rules: rules_check::RulesCheck::default(),
-        notes: None,
-        last_verdict: None,
-        stale_lock: None,
-        tick_log_fails: false,
-        progress: progress.clone(),
-        relay,
-        stopped,
-    };
+    let schedule = Schedule { work, quiet, login: login::LoginWatch::default() };
+    let parts = tick::Parts::new(schedule, keeper, judge::Judge::open(&config), progress.clone());
     let mut ticking = match hosting {
-        Some((host, ticks)) => tokio::spawn(tick_loop.host(host, ticks, server.file().clone())),
-        None => tokio::spawn(tick_loop.run(server.file().clone())),
+        Some((host, ticks)) => tokio::spawn(host::run(parts, host, ticks, server.file().clone())),
+        None => tokio::spawn(tick_loop::run(parts, job, server.file().clone())),
     };
     tracing::info!(persona = %config.persona, socket = %socket.display(), metrics = %scrape.addr, "wrapper ready");
     set_status(|| "no tick of its own persona has finished yet".to_owned());
@@ -243,20 +203,6 @@ pub async fn run(
     let _ = tokio::join!(ticks, server.stop(), tokio::time::timeout(DRAIN, scrape.task));
     answering.abort();
     end
-}
-
-/// The home directory of the user that this process runs as, or an empty path.
-fn own_home() -> PathBuf {
-    Login::of(rustix::process::geteuid().as_raw()).map(|login| login.home).unwrap_or_default()
-}
-
-fn path_variable(name: &str) -> Option<PathBuf> {
-    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
-}
-
-/// The home directory as a CLI sees it.
-fn cli_home() -> PathBuf {
-    std::env::var_os("HOME").map_or_else(own_home, PathBuf::from)
 }
 
 async fn until(mut stopped: watch::Receiver<bool>) {

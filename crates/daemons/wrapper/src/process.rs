@@ -1,8 +1,14 @@
 //! Runs one command with a time limit and leaves none of its processes behind.
 
-use super::output::read_all;
-use super::{memory, process_tree, until};
-use crate::own_secrets;
+mod cgroup;
+mod output;
+pub mod own_secrets;
+pub mod probe;
+pub mod program;
+pub mod tree;
+
+use crate::until;
+use output::read_all;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::Stdio;
@@ -73,12 +79,13 @@ pub(super) struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    /// Runs `argv` until it exits or reaches a limit. `None` if the wrapper is stopped first.
-    pub async fn run(&self, argv: &[String], limits: Limits, capture: Capture, relay: Option<&Relay>) -> Option<Run> {
-        self.run_in(Scope::Tick, self.command(argv), limits, None, capture, relay).await
+    /// Runs a check, whose output is not logged, for at most `total`. `None` if the wrapper is stopped first.
+    pub async fn run(&self, argv: &[String], total: Duration) -> Option<Run> {
+        let limits = Limits { total, after_success: None };
+        self.run_in(Scope::Tick, self.command(argv), limits, None, Capture::default(), None).await
     }
 
-    /// Like [`Self::run`], but also stops a CLI that only retries its request.
+    /// Like [`Self::run`], but logs the output, and stops a CLI that only retries its request.
     pub async fn run_tick(
         &self,
         argv: &[String],
@@ -115,7 +122,7 @@ impl Runner<'_> {
     ) -> Option<Run> {
         let began_at = zeta_bft_host::clock::now();
         let elapsed = || zeta_bft_host::clock::now().saturating_since(began_at);
-        let killed_before = memory::killed();
+        let killed_before = cgroup::killed();
 
         let mut child = match command.spawn() {
             Ok(child) => child,
@@ -128,7 +135,7 @@ impl Runner<'_> {
                 return Some(Run { began_at, duration: elapsed(), ended: Ended::NotStarted, capture, spawn_error });
             }
         };
-        let spared = (scope == Scope::BesideTick).then(|| process_tree::Spared::new(&child));
+        let spared = (scope == Scope::BesideTick).then(|| tree::Spared::new(&child));
 
         let capture = Arc::new(Mutex::new(capture));
         let mut readers = tokio::task::JoinSet::new();
@@ -159,15 +166,15 @@ impl Runner<'_> {
         }
 
         drop(spared);
-        let survivors = if scope == Scope::Tick { process_tree::end(Some(&mut child)).await } else { 0 };
+        let survivors = if scope == Scope::Tick { tree::end(Some(&mut child)).await } else { 0 };
         if survivors > 0 {
             tracing::error!(persona = %self.persona, processes = survivors, "processes of the tick survived SIGKILL");
         }
         // Unfinished readers are aborted when `readers` is dropped.
         let _ = tokio::time::timeout(OUTPUT_DRAIN, async { while readers.join_next().await.is_some() {} }).await;
 
-        let had_oom_kill = killed_before.is_some_and(|before| memory::killed().is_some_and(|now| now > before));
-        let ended = ended.map(|ended| if had_oom_kill { ended.without_memory(memory::is_taken()) } else { ended })?;
+        let had_oom_kill = killed_before.is_some_and(|before| cgroup::killed().is_some_and(|now| now > before));
+        let ended = ended.map(|ended| if had_oom_kill { ended.without_memory(cgroup::is_taken()) } else { ended })?;
         let capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));
         Some(Run { began_at, duration, ended, capture, spawn_error: None })
     }
@@ -241,7 +248,7 @@ async fn wait_for_exit(child: &mut Child, scope: Scope) -> Ended {
                 tracing::error!(%error, "cannot wait for the tick's process");
                 return Ended::Signalled(0);
             }
-            Err(_) if scope == Scope::Tick => process_tree::reap_orphans(Some(child)),
+            Err(_) if scope == Scope::Tick => tree::reap_orphans(Some(child)),
             Err(_) => {}
         }
     }

@@ -1,0 +1,67 @@
+//! Looks on the node for what a tick's output does not show. It decides nothing.
+
+pub mod obstacle;
+mod rules_check;
+mod shell_test;
+mod stale_lock;
+
+use crate::job::Job;
+use crate::process::Runner;
+use crate::repair_query;
+use crate::run::Finished;
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_judge::PersonaHistory;
+use zeta_bft_published::wrapper_notes::Obstacle;
+use zeta_bft_rollback::{CliKeeper, SettingsKeeper};
+
+#[derive(Default)]
+pub(crate) struct Findings {
+    pub obstacle: Option<Obstacle>,
+    /// How the test of the persona's shell failed.
+    pub shell_error: Option<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct Inspector {
+    pub rules: rules_check::RulesCheck,
+    shell_test: shell_test::ShellTest,
+    stale_lock: Option<stale_lock::StaleLock>,
+}
+
+impl Inspector {
+    /// Reads the settings with which the next run would begin. Returns whether only that run can show if they load.
+    pub async fn check_settings(&mut self, job: &Job, keeper: &mut SettingsKeeper) -> bool {
+        keeper.before_tick().await;
+        let runner = Runner { under_repair: repair_query::NONE, ..job.runner() };
+        let needs_tick = self.rules.check(&job.wrapper.settings, &runner, keeper).await;
+
+        if keeper.is_exposed() {
+            let mode = repair_query::mode(&job.wrapper.paths.inspect_socket()).await.unwrap_or(job.wrapper.mode);
+            keeper.halts = mode == Mode::Act;
+        }
+        needs_tick
+    }
+
+    /// If a file is in the tick's way, this names it in the tick's error line.
+    pub async fn after_run(
+        &mut self,
+        job: &Job,
+        finished: &mut Finished,
+        history: &PersonaHistory,
+        cli: &CliKeeper,
+    ) -> Findings {
+        let is_good = finished.report.reading.fault.is_none();
+        let tools = finished.run.capture.tool_use();
+        self.rules.record(&finished.run.capture.rule_errors(), is_good, &job.runner());
+
+        let mut findings = Findings::default();
+        if job.is_own_persona() {
+            findings.obstacle = obstacle::find(job, finished, cli, &mut self.stale_lock).await;
+        }
+        if is_good && (tools.shell.total > 0 || history.shell_has_worked()) {
+            let harness = job.harness.or(job.wrapper.settings.cli());
+            findings.shell_error = self.shell_test.after_tick(harness, tools, &job.runner()).await;
+        }
+        findings
+    }
+}

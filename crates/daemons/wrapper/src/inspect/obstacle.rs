@@ -1,0 +1,55 @@
+//! Looks, after a tick, for a cause on this node that no restart removes: a missing working directory, a broken
+//! interpreter or a stale lock.
+//!
+//! Such a tick is blocked, and its error line names the file. The file is never touched. A BROKEN tick stays BROKEN if
+//! some repair may help.
+
+mod interpreter;
+mod lock;
+
+use super::stale_lock::StaleLock;
+use crate::job::Job;
+use crate::run::Finished;
+use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_harness::settings::PersonaSettings;
+use zeta_bft_host::paths::Manager;
+use zeta_bft_published::wrapper_notes::Obstacle;
+use zeta_bft_rollback::CliKeeper;
+
+/// Directories that systemd can empty when it restarts a wrapper (`PrivateTmp=`, `RuntimeDirectory=`).
+const EMPTIED_BY_RESTART: [&str; 3] = ["/tmp", "/var/tmp", "/run"];
+
+/// Returns what blocks the tick, and makes its error line name the file.
+pub(super) async fn find(
+    job: &Job,
+    finished: &mut Finished,
+    cli: &CliKeeper,
+    known_lock: &mut Option<StaleLock>,
+) -> Option<Obstacle> {
+    let is_broken = finished.report.reading.fault == Some(FaultClass::Broken);
+    let repair_may_help = is_broken && job.wrapper.has_custom_repair;
+    let settings = &job.wrapper.settings;
+
+    if let Some(dir) = settings.working_dir.as_ref().filter(|_| is_broken && lacks_working_dir(settings)) {
+        finished.report.error_line = Some(format!("its working_dir {} is missing", dir.display()));
+        return (!repair_may_help).then_some(Obstacle::WorkingDir);
+    }
+    if is_broken && let Some(line) = interpreter::find_broken(job, &job.runner()).await {
+        finished.report.error_line = Some(line);
+        // An update may have brought its own interpreter, or may ask for another one.
+        return (!repair_may_help && !cli.is_on_trial()).then_some(Obstacle::Interpreter);
+    }
+
+    let lock = lock::find_stale(settings, finished, known_lock).await?;
+    let error = finished.report.error_line.take().map(|line| format!(": {line}")).unwrap_or_default();
+    finished.report.error_line = Some(format!("{lock}{error}"));
+
+    let restart_helps = is_broken
+        && Manager::of(&job.wrapper.paths) == Manager::Systemd
+        && EMPTIED_BY_RESTART.iter().any(|dir| lock.path.starts_with(dir));
+    (!repair_may_help && !restart_helps).then_some(Obstacle::StaleLock)
+}
+
+pub(crate) fn lacks_working_dir(settings: &PersonaSettings) -> bool {
+    settings.working_dir.as_ref().is_some_and(|dir| !dir.is_dir())
+}

@@ -1,0 +1,64 @@
+//! Decides whether a stale lock kept a tick from its work.
+//!
+//! The tick must have run into the lock, and the lock must have outlasted both the wait before the tick and the tick.
+
+use crate::inspect::stale_lock::{CLAUDE_LOCK, MIN_AGE, StaleLock, check};
+use crate::run::Finished;
+use std::env;
+use std::path::PathBuf;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_harness::Harness;
+use zeta_bft_harness::settings::PersonaSettings;
+use zeta_bft_rollback::home::cli_home;
+
+/// The stale lock that blocks this tick. `known` remembers a lock that an otherwise good tick ran into. That lock blocks
+/// until it is gone, or else a persona that commits only now and then would cause a new page each time.
+pub(super) async fn find_stale(
+    settings: &PersonaSettings,
+    finished: &Finished,
+    known: &mut Option<StaleLock>,
+) -> Option<StaleLock> {
+    let is_good = finished.report.reading.fault.is_none();
+    let suspects = suspects(settings, finished);
+    let earlier = known.take_if(|_| is_good);
+    if suspects.is_empty() && earlier.is_none() {
+        return None;
+    }
+
+    let working_dir = settings.working_dir.clone().or_else(|| env::current_dir().ok())?;
+    let min_age = MIN_AGE.min(settings.tick_interval) + finished.run.duration;
+    let search = tokio::task::spawn_blocking(move || {
+        let check = |path: &PathBuf| check(&working_dir.join(path), &working_dir, min_age);
+        let unchanged = earlier.filter(|lock| check(&lock.path).as_ref() == Some(lock));
+        unchanged.or_else(|| suspects.iter().find_map(check))
+    });
+
+    let found = search.await.ok()?;
+    if is_good {
+        known.clone_from(&found);
+    }
+    found
+}
+
+/// The locks that the tick may have run into.
+fn suspects(settings: &PersonaSettings, finished: &Finished) -> Vec<PathBuf> {
+    // claude's error does not name this lock (https://github.com/anthropics/claude-code/issues/95236).
+    let is_about_login = finished.report.error_line.as_ref().is_some_and(|line| line.contains("OAuth"));
+    if is_about_login && settings.likely_cli() == Some(Harness::Claude) {
+        let dir = env::var_os("CLAUDE_CONFIG_DIR").map_or_else(|| cli_home().join(".claude"), PathBuf::from);
+        return vec![dir.join(CLAUDE_LOCK)];
+    }
+    if finished.report.reading.fault == Some(FaultClass::Environment) && finished.report.reading.reason != Reason::Setup
+    {
+        return Vec::new();
+    }
+
+    let capture = &finished.run.capture;
+    let mut suspects: Vec<_> = capture.locks().iter().map(PathBuf::from).collect();
+    // git's error may have been discarded, or the output format may show only the model's answer.
+    let hints_at_git = capture.tool_use().shell.all_failed() || capture.shown_answer().contains("index.lock");
+    if finished.report.reading.fault.is_none() && hints_at_git {
+        suspects.push(".git/index.lock".into());
+    }
+    suspects
+}

@@ -1,0 +1,70 @@
+//! Tests the persona's shell as its CLI starts it. A shell that exits in a start-up file looks like a failing command.
+
+use crate::process::Runner;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::time::Duration;
+use zeta_bft_harness::settings_files::SHELL_FILES;
+use zeta_bft_harness::{Ended, Harness, ToolUse};
+use zeta_bft_host::files;
+use zeta_bft_judge::shorten;
+use zeta_bft_rollback::home::cli_home;
+
+const LIMIT: Duration = Duration::from_secs(20);
+const ANSWER: &str = "zeta-bft-shell-works";
+const ERROR_CHARS: usize = 110;
+
+/// The inode and change time of each start-up file that exists.
+type Stamps = Vec<Option<(u64, i64, i64)>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct ShellTest {
+    /// The start-up files with which the last test passed.
+    passed: Option<Stamps>,
+}
+
+impl ShellTest {
+    /// Tests the shell after a tick in which a command failed or its start-up files changed, unless a command has shown
+    /// that it works. Returns how the test failed.
+    pub async fn after_tick(&mut self, cli: Option<Harness>, tools: ToolUse, runner: &Runner<'_>) -> Option<String> {
+        if tools.shell_has_answered {
+            return None;
+        }
+        let stamps = tokio::task::spawn_blocking(stamps).await.ok()?;
+        if tools.shell.failed == 0 && self.passed.as_ref() == Some(&stamps) {
+            return None;
+        }
+
+        let shell = shell(cli);
+        let argv = [shell.clone(), flags(cli).to_owned(), format!("echo {ANSWER}")];
+        let run = runner.run(&argv, LIMIT).await?;
+        let has_passed = run.capture.stdout().lines().iter().any(|line| line.ends_with(ANSWER));
+        self.passed = has_passed.then_some(stamps);
+
+        // A time-out or a kill may be the host's load.
+        let Ended::Exited(status) = run.ended else { return None };
+        let error = run.error_line().map(|line| format!(": {}", shorten(&line, ERROR_CHARS))).unwrap_or_default();
+        (!has_passed).then(|| format!("`{shell} {}` exits with {status} before it runs a command{error}", flags(cli)))
+    }
+}
+
+fn stamps() -> Stamps {
+    let home = cli_home();
+    let paths = SHELL_FILES.iter().map(|name| home.join(name)).chain(std::env::var_os("BASH_ENV").map(PathBuf::from));
+    paths.map(|path| path.metadata().ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))).collect()
+}
+
+/// Whether the CLI runs its commands in the user's login shell. The others start a plain bash.
+fn uses_login_shell(cli: Option<Harness>) -> bool {
+    !matches!(cli, Some(Harness::Gemini | Harness::Qwen))
+}
+
+fn shell(cli: Option<Harness>) -> String {
+    let is_supported = |path: &String| path.ends_with("/bash") || path.ends_with("/zsh");
+    let own = std::env::var("SHELL").ok().filter(|path| uses_login_shell(cli) && is_supported(path));
+    own.unwrap_or_else(|| if files::is_installed("bash") { "bash" } else { "sh" }.to_owned())
+}
+
+fn flags(cli: Option<Harness>) -> &'static str {
+    if uses_login_shell(cli) { "-lc" } else { "-c" }
+}

@@ -1,0 +1,89 @@
+//! One tick that the wrapper is asked to run.
+
+use crate::process::Runner;
+use crate::{WrapperConfig, repair_query, until};
+use std::ffi::OsString;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::Harness;
+use zeta_bft_harness::pace::Need;
+use zeta_bft_harness::relay::Relay;
+use zeta_bft_harness::settings::Reporting;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Job {
+    pub wrapper: Arc<WrapperConfig>,
+    pub persona: PersonaId,
+    /// Whether a guard post asks for another persona or another CLI than the wrapper's own.
+    pub is_guest: bool,
+    pub argv: Vec<String>,
+    pub probe: Option<Vec<String>>,
+    pub harness: Option<Harness>,
+    pub limit: Duration,
+    pub env: Vec<(String, OsString)>,
+    /// The value of `ZETA_BFT_REPAIR`.
+    pub under_repair: String,
+    /// Forwards the output to the log, or to the guard post. It closes when that post disconnects.
+    pub relay: Relay,
+    pub reporting: Reporting,
+    pub need: Need,
+    /// The brief from the guard post that requested the tick.
+    pub posts_brief: Option<String>,
+    /// The tick is stopped when this value becomes true.
+    pub stopped: watch::Receiver<bool>,
+}
+
+impl Job {
+    /// A tick of the wrapper's own persona, as it is configured.
+    pub fn own(wrapper: Arc<WrapperConfig>, relay: Relay, stopped: watch::Receiver<bool>) -> Self {
+        Self {
+            persona: wrapper.persona.clone(),
+            is_guest: false,
+            argv: wrapper.settings.command.clone(),
+            probe: wrapper.settings.probe.clone(),
+            harness: wrapper.settings.harness,
+            limit: wrapper.settings.tick_limit,
+            env: Vec::new(),
+            under_repair: repair_query::NONE.to_owned(),
+            reporting: wrapper.settings.work.reporting,
+            need: Need::Routine,
+            posts_brief: None,
+            wrapper,
+            relay,
+            stopped,
+        }
+    }
+
+    /// True even if the persona is a guest on another of its wrapper's CLIs.
+    pub fn is_own_persona(&self) -> bool {
+        self.persona == self.wrapper.persona
+    }
+
+    pub fn working_dir(&self) -> Option<&Path> {
+        self.wrapper.settings.working_dir.as_deref()
+    }
+
+    pub fn runner(&self) -> Runner<'_> {
+        let Self { persona, under_repair, env, stopped, .. } = self;
+        Runner { persona, working_dir: self.working_dir(), under_repair, env, stopped }
+    }
+
+    /// Tells the model something in `variable`, and at the end of its prompt.
+    pub fn add_notice(&mut self, variable: &str, notice: Option<String>) {
+        let Some(notice) = notice else { return };
+        if let Some(prompt) = self.argv.last_mut().filter(|_| self.wrapper.settings.work.ends_with_prompt) {
+            *prompt = format!("{prompt}\n\n{notice}");
+        }
+        self.env.push((variable.to_owned(), notice.into()));
+    }
+
+    pub async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            done = work => Some(done),
+            () = until(self.stopped.clone()) => None,
+        }
+    }
+}

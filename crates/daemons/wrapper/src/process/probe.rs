@@ -1,0 +1,34 @@
+//! Runs the version probe, which checks that the CLI still starts. When a tick fails for no known reason and the probe
+//! runs after it, the tick is reported as still running until the probe ends.
+
+use super::Runner;
+use std::time::Duration;
+use zeta_bft_harness::Probe;
+
+/// The time limit for the CLI's version probe. The probe normally takes 0.1 to 4 s, but gemini's took 18 s on a machine
+/// overloaded eightfold.
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+
+pub(crate) struct Probed {
+    pub result: Probe,
+    pub output: String,
+    duration: Duration,
+    /// The probe's error line. Set only if the probe failed.
+    pub error_line: Option<String>,
+}
+
+/// Runs the probe for at most `limit` or [`LIMIT`], whichever is shorter. `None` if the wrapper is stopped first.
+pub(crate) async fn run(runner: &Runner<'_>, argv: &[String], limit: Duration) -> Option<Probed> {
+    let probed = run_unlogged(runner, argv, limit).await?;
+    let error = probed.error_line.as_deref().map(zeta_bft_untrusted::line);
+    let millis = u64::try_from(probed.duration.as_millis()).unwrap_or(u64::MAX);
+    tracing::info!(persona = %runner.persona, probe = probed.result.as_str(), millis, error, "ran the version probe");
+    Some(probed)
+}
+
+pub(crate) async fn run_unlogged(runner: &Runner<'_>, argv: &[String], limit: Duration) -> Option<Probed> {
+    let run = runner.run(argv, limit.min(LIMIT)).await?;
+    let result = Probe::read(run.outcome());
+    let error_line = run.error_line().filter(|_| result == Probe::Fails);
+    Some(Probed { result, output: run.capture.stdout().lines().join("\n"), duration: run.duration, error_line })
+}

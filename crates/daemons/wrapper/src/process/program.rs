@@ -1,0 +1,60 @@
+//! Finds the file that a tick's command starts, and reads it if it is a script.
+
+use std::io::Read as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use zeta_bft_harness::script_interpreter;
+use zeta_bft_host::files;
+
+const MAX_READ: u64 = 16 * 1024;
+const SHELLS: &[&str] = &["sh", "bash", "dash", "zsh"];
+
+pub(crate) struct Program {
+    pub path: PathBuf,
+    /// The start of the file. Empty if it is unreadable.
+    start: String,
+}
+
+impl Program {
+    /// Looks `name` up in `PATH`, unless it contains a slash.
+    pub(crate) async fn find(name: &str, working_dir: Option<&Path>) -> Option<Self> {
+        let search_path = std::env::var_os("PATH").filter(|_| !name.contains('/')).unwrap_or_default();
+        let base = working_dir.unwrap_or(Path::new("."));
+        let candidates: Vec<_> = std::env::split_paths(&search_path).map(|dir| base.join(dir).join(name)).collect();
+
+        let search = tokio::task::spawn_blocking(move || {
+            let found = candidates.into_iter().filter(|path| path.is_file());
+            let path = found.min_by_key(|path| rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_err())?;
+
+            let mut bytes = Vec::new();
+            let file = path.canonicalize().and_then(|real| files::open_plain(&real));
+            let _ = file.and_then(|file| file.take(MAX_READ).read_to_end(&mut bytes));
+            Some(Self { path, start: String::from_utf8_lossy(&bytes).into_owned() })
+        });
+        search.await.ok()?
+    }
+
+    /// The program in the script's `#!` line. `None` if the script is cut off within that line.
+    pub(crate) fn interpreter(&self) -> Option<&str> {
+        script_interpreter(self.start.split_once('\n')?.0)
+    }
+
+    /// The words of each line, without their quotes, if the program is a shell script.
+    pub(crate) fn shell_commands(&self) -> impl Iterator<Item = Vec<String>> {
+        let is_shell = self.interpreter().is_some_and(|path| SHELLS.iter().any(|name| Path::new(path).ends_with(name)));
+        let lines = self.start.lines().filter(move |line| is_shell && !line.trim_start().starts_with('#'));
+
+        lines.map(|line| line.split_whitespace().map(|word| word.trim_matches(['"', '\'']).to_owned()).collect())
+    }
+}
+
+/// A value that changes when the program of `argv` is replaced or edited. `None` if there is no such program.
+pub(crate) async fn identify(argv: &[String], working_dir: Option<&Path>) -> Option<String> {
+    let file = metadata(argv, working_dir).await?;
+    Some(format!("{} {} {}.{}", file.ino(), file.len(), file.mtime(), file.mtime_nsec()))
+}
+
+pub(crate) async fn metadata(argv: &[String], working_dir: Option<&Path>) -> Option<std::fs::Metadata> {
+    let found = Program::find(argv.first()?, working_dir).await?;
+    tokio::task::spawn_blocking(move || found.path.metadata()).await.ok()?.ok()
+}

@@ -1,0 +1,7 @@
+//! Tells others about ticks: the agents through [`progress`], `status` through [`notes`], `explain` through [`tick_log`].
+
+pub mod disk_growth;
+pub mod metrics;
+pub mod notes;
+pub mod progress;
+pub mod tick_log;

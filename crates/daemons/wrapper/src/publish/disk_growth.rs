@@ -1,0 +1,237 @@
+//! Measures the persona's recently written files, so that a page about a full disk can say whose files grew.
+//!
+//! Listing the files is costly, so it happens only when a file system's free space has changed by a large share.
+
+use crate::WrapperConfig;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::Duration;
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Manager;
+use zeta_bft_rollback::home::own_home;
+use zeta_bft_status::problems::disk::growth::{self, Growth, RECENT};
+
+/// Short enough to have the result before a full disk pages.
+const POLL: Duration = Duration::from_secs(4);
+/// The files are listed again once the free amount has changed by one part in this many.
+const CHANGE: u64 = 20;
+/// After a listing, the next one waits this many times as long as it took.
+const REST: u32 = 10;
+/// How often the files are listed while a file system is nearly full, or a result is published.
+const REFRESH: Duration = Duration::from_mins(10);
+const MAX_ENTRIES: u32 = 1_000_000;
+const MAX_DEPTH: u32 = 64;
+/// An empty file weighs this many bytes, because it takes an inode.
+const FILE_WEIGHT: u64 = 4096;
+
+/// Works on a detached thread, so that a long listing or a hung mount does not delay the wrapper's exit.
+pub(crate) async fn keep_publishing(config: &WrapperConfig) -> Infallible {
+    let mut roots: Vec<_> = config.settings.working_dir.iter().cloned().collect();
+    // Under `up`, the home and `/tmp` are the operator's.
+    if Manager::of(&config.paths) == Manager::Systemd {
+        roots.extend([own_home(), "/tmp".into(), "/var/tmp".into(), "/dev/shm".into()]);
+    }
+
+    let (_running, dropped) = mpsc::channel();
+    if !roots.is_empty() {
+        let config = config.clone();
+        let started = std::thread::Builder::new().name("disk".into()).spawn(move || poll(&config, &roots, &dropped));
+        if let Err(error) = started {
+            tracing::warn!(%error, "cannot start the thread that measures the persona's files");
+        }
+    }
+    std::future::pending().await
+}
+
+/// Returns when the sender of `dropped` is gone.
+fn poll(config: &WrapperConfig, roots: &[PathBuf], dropped: &Receiver<Infallible>) {
+    let mut listed: Option<(BTreeMap<u64, FileSystem>, _)> = None;
+    let mut is_published = false;
+    loop {
+        let systems = file_systems(roots);
+        let began = clock::now();
+
+        let is_low = systems.values().any(FileSystem::is_low);
+        let is_due = listed.as_ref().map_or(is_low, |(before, at)| {
+            let has_changed = systems.iter().any(|(device, now)| before.get(device).is_none_or(|it| it.differs(now)));
+            has_changed || ((is_low || is_published) && began.saturating_since(*at) >= REFRESH)
+        });
+
+        if is_due {
+            is_published = publish(config, &systems);
+        }
+        if is_due || listed.is_none() {
+            listed = Some((systems, began));
+        }
+
+        let wait = POLL.max(clock::now().saturating_since(began) * REST);
+        if dropped.recv_timeout(wait) == Err(RecvTimeoutError::Disconnected) {
+            return;
+        }
+    }
+}
+
+/// Returns whether there was anything to publish.
+fn publish(config: &WrapperConfig, systems: &BTreeMap<u64, FileSystem>) -> bool {
+    let largest = systems.iter().filter_map(|(device, system)| system.growth(*device)).max();
+    let is_found = largest.is_some();
+    if let Err(error) = growth::publish(&config.paths, &config.persona, largest) {
+        tracing::warn!(persona = %config.persona, %error, "cannot publish the growth of the persona's files");
+    }
+    is_found
+}
+
+#[derive(Clone, Debug)]
+struct FileSystem {
+    /// The persona's directories on it. None is inside another.
+    roots: Vec<PathBuf>,
+    bytes: Capacity,
+    inodes: Capacity,
+}
+
+/// `total` is zero if the file system has no such limit.
+#[derive(Clone, Copy, Debug)]
+struct Capacity {
+    total: u64,
+    free: u64,
+}
+
+impl Capacity {
+    /// Whether `used` is at least a hundredth of the total, and a tenth of what is left.
+    const fn is_large(self, used: u64) -> bool {
+        self.total > 0 && used >= self.total / 100 && used >= self.free / 10
+    }
+
+    /// The floor keeps a full disk from being listed whenever a log file grows.
+    fn differs(self, now: Self) -> bool {
+        self.free.abs_diff(now.free) > (self.free / CHANGE).max(self.total / 1000)
+    }
+}
+
+/// The file systems of `roots`, by device.
+fn file_systems(roots: &[PathBuf]) -> BTreeMap<u64, FileSystem> {
+    let mut roots: Vec<_> = roots.iter().filter_map(|root| root.canonicalize().ok()).collect();
+    roots.sort();
+
+    let mut systems = BTreeMap::new();
+    for root in roots {
+        let Ok(dir) = root.metadata() else { continue };
+        let Ok(stats) = rustix::fs::statvfs(&root) else { continue };
+
+        let size = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+        let bytes = Capacity { total: size(stats.f_blocks), free: size(stats.f_bavail) };
+        let inodes = Capacity { total: stats.f_files, free: stats.f_favail };
+
+        let system = systems.entry(dir.dev()).or_insert(FileSystem { roots: Vec::new(), bytes, inodes });
+        if !system.roots.iter().any(|outer| root.starts_with(outer)) {
+            system.roots.push(root);
+        }
+    }
+    systems
+}
+
+impl FileSystem {
+    fn is_low(&self) -> bool {
+        [self.bytes, self.inodes].iter().any(|capacity| capacity.free < capacity.total / 10)
+    }
+
+    fn differs(&self, now: &Self) -> bool {
+        self.bytes.differs(now.bytes) || self.inodes.differs(now.inodes)
+    }
+
+    /// This user's recently written files, if they are large enough to matter.
+    fn growth(&self, device: u64) -> Option<Growth> {
+        let since = clock::unix().saturating_sub(RECENT).as_secs().cast_signed();
+        let mut walk = Walk { device, uid: rustix::process::geteuid().as_raw(), since, entries_left: MAX_ENTRIES };
+        let trees: Vec<_> = self.roots.iter().filter_map(|root| walk.measure(root, MAX_DEPTH)).collect();
+
+        let bytes = trees.iter().map(|tree| tree.bytes).sum();
+        let files = trees.iter().map(|tree| tree.files).sum();
+        let mostly_in = trees.iter().max_by_key(|tree| tree.weight())?.mostly_in.to_string_lossy().into_owned();
+        (self.bytes.is_large(bytes) || self.inodes.is_large(files)).then_some(Growth { bytes, files, mostly_in })
+    }
+}
+
+struct Walk {
+    device: u64,
+    uid: u32,
+    /// Files that were last written before this Unix time do not count.
+    since: i64,
+    entries_left: u32,
+}
+
+struct Tree {
+    bytes: u64,
+    files: u64,
+    mostly_in: PathBuf,
+}
+
+impl Tree {
+    const fn weight(&self) -> u64 {
+        self.bytes + self.files * FILE_WEIGHT
+    }
+}
+
+impl Walk {
+    /// Sums the files that count at or below `path`. It follows no link, and stays on one file system.
+    fn measure(&mut self, path: &Path, depth_left: u32) -> Option<Tree> {
+        self.entries_left = self.entries_left.checked_sub(1)?;
+        let file = path.symlink_metadata().ok().filter(|file| file.dev() == self.device)?;
+        if !file.is_dir() {
+            return self.counts(&file).then(|| Tree { bytes: file.blocks() * 512, files: 1, mostly_in: path.into() });
+        }
+
+        let depth_left = depth_left.checked_sub(1)?;
+        let mut tree = Tree { bytes: 0, files: 0, mostly_in: path.into() };
+        let mut heaviest = None::<Tree>;
+        for entry in path.read_dir().ok()?.flatten().take(self.entries_left as usize) {
+            let Some(child) = self.measure(&entry.path(), depth_left) else { continue };
+            tree.bytes += child.bytes;
+            tree.files += child.files;
+            heaviest = heaviest.into_iter().chain([child]).max_by_key(Tree::weight);
+        }
+
+        let heaviest = heaviest?;
+        if heaviest.weight() > tree.weight() / 2 {
+            tree.mostly_in = heaviest.mostly_in;
+        }
+        Some(tree)
+    }
+
+    /// Goes by the change time, because a copy or an archive can keep an old modification time.
+    fn counts(&self, file: &Metadata) -> bool {
+        file.uid() == self.uid && file.ctime() >= self.since
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn the_directory_with_most_of_the_new_data_is_named_only_if_the_data_matters() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        fs::create_dir_all(root.join("work/logs")).unwrap();
+        for name in ["notes", "work/logs/1", "work/logs/2", "work/logs/3"] {
+            fs::write(root.join(name), vec![1; 1 << 20]).unwrap();
+        }
+        std::os::unix::fs::symlink(&root, root.join("loop")).unwrap();
+
+        let (device, system) = file_systems(&[root.join("work"), root.clone()]).pop_first().unwrap();
+        let growth = |total: u64, free: u64| {
+            let bytes = Capacity { total: total << 20, free: free << 20 };
+            FileSystem { bytes, inodes: Capacity { total: 0, free: 0 }, ..system.clone() }.growth(device)
+        };
+
+        let found = growth(100, 0).unwrap();
+        assert_eq!((found.files, found.bytes >> 20), (5, 4));
+        assert_eq!(Path::new(&found.mostly_in), root.join("work/logs"));
+        assert_eq!([growth(100, 90), growth(1000, 0)], [None, None]);
+    }
+}

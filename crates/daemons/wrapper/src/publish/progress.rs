@@ -1,0 +1,232 @@
+//! The state of the wrapper's ticks, which the agents read through its gRPC service.
+
+use super::metrics::WrapperMetrics;
+use crate::job::Job;
+use crate::process::Run;
+use crate::run::Finished;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::{Request, Response, Status, Streaming};
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
+use zeta_bft_core::protocol::markers::{Cli, CliReport as _};
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_harness::{Ended, Reading};
+use zeta_bft_host::clock;
+use zeta_bft_judge::{Standing, Verdict};
+use zeta_bft_net::grpc::older_peers;
+use zeta_bft_net::v1::wrapper_service_server::WrapperService;
+use zeta_bft_net::v1::{PingRequest, PingResponse, TicksRequest, TicksResponse};
+use zeta_bft_untrusted as untrusted;
+
+/// The state of the ticks: written by the tick loop, read by the service.
+#[derive(Clone, Debug)]
+pub(crate) struct Progress {
+    reported: Arc<Mutex<Reported>>,
+    pub metrics: WrapperMetrics,
+}
+
+#[derive(Debug, Default)]
+struct Reported {
+    state: TickState,
+    /// The number of state changes so far.
+    changes: u64,
+    /// The error line of the last tick (`state.last`).
+    error_line: Option<String>,
+    /// When the first of the consecutive failed ticks ended, in Unix milliseconds.
+    failing_since_ms: Option<u64>,
+}
+
+impl Progress {
+    pub(crate) fn new(interval: Duration, metrics: WrapperMetrics) -> Self {
+        let state = TickState { interval, ..TickState::default() };
+        Self { reported: Arc::new(Mutex::new(Reported { state, ..Reported::default() })), metrics }
+    }
+
+    fn reported(&self) -> std::sync::MutexGuard<'_, Reported> {
+        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn changes(&self) -> u64 {
+        self.reported().changes
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut TickState) -> T) -> T {
+        let mut reported = self.reported();
+        reported.changes += 1;
+        change(&mut reported.state)
+    }
+
+    /// Records the start of a tick, unless one is running, and returns its number.
+    pub(crate) fn begin(&self, at: Timestamp) -> u64 {
+        let TickState { begun, running_since, .. } = self.reported().state;
+        if running_since.is_some() {
+            return begun;
+        }
+
+        self.metrics.tick_began();
+        self.change(|state| {
+            state.begun += 1;
+            state.running_since = Some(at);
+            state.begun
+        })
+    }
+
+    /// Ends the running tick without recording a result for this wrapper. Used for another persona's tick or an
+    /// interrupted tick.
+    pub(crate) fn end_without_result(&self) {
+        self.metrics.tick_ended_without_result();
+        self.change(|state| state.running_since = None);
+    }
+
+    /// Ends the running tick with its verdict. The agents do not see a guest's, or one that is unconfirmed.
+    pub(crate) fn publish(&self, job: &Job, Finished { run, report, .. }: &Finished, verdict: &Verdict) {
+        let number = self.begin(run.began_at);
+        self.metrics.add_usage(report.usage);
+        if job.is_guest {
+            return self.end_without_result();
+        }
+
+        let Reading { fault, reason, resume_at } = verdict.reading;
+        let Run { began_at, duration, .. } = *run;
+        let exit_code = if let Ended::Exited(code) = run.ended { Some(code) } else { None };
+        let signal = if let Ended::Signalled(signal) = run.ended { Some(signal) } else { None };
+        let mut end = TickEnd { number, began_at, duration, exit_code, signal, fault, reason, resume_at };
+        end.set_cli(if verdict.asks_for_rollback { Cli::OnTrial } else { Cli::NotSuspected });
+
+        let persona = &job.persona;
+        let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        if let Some(class) = fault.map(FaultClass::as_str) {
+            let reason = reason.as_str();
+            let error = verdict.error_line.as_deref().map(untrusted::line);
+            tracing::warn!(%persona, number, millis, class, reason, exit = exit_code, signal, resume_at, error, "tick failed");
+        } else {
+            tracing::info!(%persona, number, millis, "tick succeeded");
+        }
+
+        match verdict.standing {
+            Standing::Unconfirmed => {
+                self.metrics.tick_ended(&end);
+                return self.end_without_result();
+            }
+            Standing::Usual => {}
+            Standing::Conclusive => {
+                let all_but_this = job.wrapper.broken_ticks.saturating_sub(1);
+                self.change(|state| state.broken_in_a_row = state.broken_in_a_row.max(all_but_this));
+            }
+        }
+
+        zeta_bft_host::service_manager::set_status(|| match end.fault {
+            None => "the last tick succeeded".to_owned(),
+            Some(_) => format!("the last tick failed: {}", zeta_bft_status::wording::cause(end.reason)),
+        });
+        self.end(end, verdict.error_line.as_deref());
+    }
+
+    pub(crate) fn has_result(&self) -> bool {
+        self.reported().state.last.is_some()
+    }
+
+    /// Records a placeholder success, so that a wrapper whose ticks have all been skipped is reported as healthy.
+    /// Metrics and `explain` do not count it as a good tick.
+    pub(crate) fn end_idle(&self, at: Timestamp) {
+        self.end_without_result();
+        self.change(|state| {
+            state.last = Some(TickEnd {
+                number: state.begun,
+                began_at: at,
+                duration: Duration::ZERO,
+                exit_code: None,
+                signal: None,
+                fault: None,
+                reason: Reason::Running,
+                resume_at: None,
+            });
+        });
+    }
+
+    /// Records the result of the running tick. `error_line` is for display only.
+    fn end(&self, end: TickEnd, error_line: Option<&str>) {
+        self.metrics.tick_ended(&end);
+        let mut reported = self.reported();
+        reported.changes += 1;
+        reported.error_line = error_line.map(untrusted::line).filter(|line| !line.is_empty());
+        reported.failing_since_ms = end.fault.map(|_| reported.failing_since_ms.unwrap_or_else(clock::unix_ms));
+        let state = &mut reported.state;
+        state.running_since = None;
+        state.broken_in_a_row =
+            if end.fault == Some(FaultClass::Broken) { state.broken_in_a_row.saturating_add(1) } else { 0 };
+        if end.fault.is_none() {
+            state.last_good_at = Some(end.began_at + end.duration);
+        }
+        state.last = Some(end);
+    }
+}
+
+#[tonic::async_trait]
+impl WrapperService for Progress {
+    type PingStream = Pin<Box<dyn Stream<Item = Result<PingResponse, Status>> + Send>>;
+
+    async fn ping(&self, request: Request<Streaming<PingRequest>>) -> Result<Response<Self::PingStream>, Status> {
+        let progress = self.clone();
+        let answer = move |PingRequest { number }| PingResponse { number, changes: progress.changes() };
+        Ok(Response::new(Box::pin(request.into_inner().map(move |ping| ping.map(&answer)))))
+    }
+
+    async fn ticks(&self, _: Request<TicksRequest>) -> Result<Response<TicksResponse>, Status> {
+        let reported = self.reported();
+        Ok(older_peers::response(TicksResponse {
+            error_line: reported.error_line.clone(),
+            failing_since_ms: reported.failing_since_ms,
+            ..TicksResponse::from(&reported.state)
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zeta_bft_core::protocol::types::PersonaId;
+
+    fn ended(fault: Option<FaultClass>) -> TickEnd {
+        TickEnd {
+            number: 1,
+            began_at: Timestamp::from_nanos(1),
+            duration: Duration::from_nanos(4),
+            exit_code: Some(0),
+            signal: None,
+            fault,
+            reason: Reason::TickOk,
+            resume_at: None,
+        }
+    }
+
+    #[test]
+    fn the_wait_before_the_first_tick_is_part_of_that_tick() {
+        let progress = Progress::new(Duration::from_secs(1), WrapperMetrics::new(&PersonaId::new("otto").unwrap()));
+        assert_eq!([1, 2].map(|at| progress.begin(Timestamp::from_nanos(at))), [1, 1]);
+
+        progress.end_idle(Timestamp::from_nanos(3));
+        assert_eq!(progress.reported().state.running_since, None);
+    }
+
+    #[test]
+    fn only_consecutive_broken_ticks_are_counted() {
+        let progress = Progress::new(Duration::from_secs(1), WrapperMetrics::new(&PersonaId::new("otto").unwrap()));
+        let row: Vec<_> = [Some(FaultClass::Broken), Some(FaultClass::Broken), None, Some(FaultClass::Broken)]
+            .into_iter()
+            .chain([Some(FaultClass::Environment)])
+            .map(|fault| {
+                progress.begin(Timestamp::from_nanos(1));
+                progress.end(ended(fault), None);
+                progress.reported().state.broken_in_a_row
+            })
+            .collect();
+        assert_eq!(row, [1, 2, 0, 1, 0]);
+        let reported = progress.reported();
+        assert_eq!((reported.state.begun, reported.state.running_since), (5, None));
+        assert_eq!(reported.state.last_good_at, Some(Timestamp::from_nanos(5)));
+        assert_eq!(reported.changes, 10, "each start and each end is a change");
+    }
+}

@@ -1,0 +1,116 @@
+//! Asks the warden about repairs. Ticks get the name of the subject under repair in `ZETA_BFT_REPAIR`, so that a persona
+//! can check before making repairs of its own.
+
+use std::path::Path;
+use std::time::Duration;
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::wire::Known;
+use zeta_bft_harness::pace::untested_repair;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::client::connect;
+use zeta_bft_net::grpc::sizes::MAX_VIEW;
+use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
+use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
+use zeta_bft_status::problems::slowness;
+
+/// How long a tick waits for the warden to say which subject is under repair.
+const LIMIT: Duration = Duration::from_millis(200);
+/// Replaces [`LIMIT`] on a slow node, and for the question whether a repair is allowed.
+const LONG_LIMIT: Duration = Duration::from_secs(2);
+/// How often a broken persona asks whether it has been repaired.
+const POLL: Duration = Duration::from_secs(1);
+/// The value of `ZETA_BFT_REPAIR` when no other subject is under repair, or the warden does not answer.
+pub(super) const NONE: &str = "none";
+
+/// Asks the warden which subject is under repair. `own` is the caller's subject, which is never reported.
+pub(crate) async fn subject_under_repair(paths: &Paths, own: &str) -> String {
+    let limit = if slowness::is_reported(paths.run()) { LONG_LIMIT } else { LIMIT };
+    match tokio::time::timeout(limit, ask(&paths.inspect_socket(), None)).await {
+        Ok(Some(view)) => most_relevant(&view, own).map_or(NONE, |subject| &subject.name).to_owned(),
+        Ok(None) | Err(_) => NONE.to_owned(),
+    }
+}
+
+/// Whether the caller may repair its own subject, `own`: the warden must be in act mode, and no hold may cover that
+/// subject. False if the warden does not answer.
+pub(crate) async fn is_allowed(inspect: &Path, own: &str) -> bool {
+    let view = tokio::time::timeout(LONG_LIMIT, ask(inspect, None)).await.ok().flatten();
+    view.is_some_and(|view| {
+        view.mode == Mode::Act && view.holds.iter().all(|hold| hold.subject.as_ref().is_some_and(|held| held != own))
+    })
+}
+
+/// The mode that the warden runs in. `None` if it does not answer.
+pub(crate) async fn mode(inspect: &Path) -> Option<Mode> {
+    let view = tokio::time::timeout(LONG_LIMIT, ask(inspect, None)).await.ok()??;
+    Some(if view.mode == Mode::Observe { Mode::Observe } else { Mode::Act })
+}
+
+/// Waits until a repair of the caller's subject, other than `tested`, needs a tick to show whether it helped.
+pub(crate) async fn await_untested(paths: &Paths, own: &str, tested: Option<String>) -> String {
+    let inspect = paths.inspect_socket();
+    loop {
+        tokio::time::sleep(POLL).await;
+        let view = tokio::time::timeout(LONG_LIMIT, ask(&inspect, Some(own))).await.ok().flatten();
+        let repair = view.and_then(|view| untested_repair(view.subjects.iter().find(|subject| subject.name == own)?));
+        if let Some(repair) = repair.filter(|repair| tested.as_ref() != Some(repair)) {
+            return repair;
+        }
+    }
+}
+
+async fn ask(inspect: &Path, subject: Option<&str>) -> Option<QuorumView> {
+    let connection = connect(inspect).await.ok()?;
+    let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_VIEW);
+    let request = QuorumRequest { subject: subject.map(str::to_owned), ..QuorumRequest::default() };
+    Some(client.quorum(request).await.ok()?.into_inner())
+}
+
+/// Picks one of the subjects under repair to name to a tick, so that the persona does not repair it too. Prefers k3s
+/// and plain units, because a persona is more likely to work on those than on another persona.
+fn most_relevant<'a>(view: &'a QuorumView, own: &str) -> Option<&'a SubjectView> {
+    use StateName::{Acting, Reconciling, Settling};
+    let is_repaired = |subject: &SubjectView| matches!(subject.state, Known(Acting | Settling | Reconciling));
+    let mut subjects = view.subjects.iter().filter(|s| is_repaired(s) && s.name != own);
+    subjects.clone().find(|s| s.is_probed()).or_else(|| subjects.next())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_a_slow_node_a_tick_waits_longer_for_the_warden() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::below(dir.path());
+        slowness::simulate(&paths, Some(LIMIT)).unwrap();
+        std::fs::create_dir_all(paths.inspect_socket().parent().unwrap()).unwrap();
+        let _silent_warden = std::os::unix::net::UnixListener::bind(paths.inspect_socket()).unwrap();
+        let began = zeta_bft_host::clock::now();
+        assert_eq!(subject_under_repair(&paths, "otto").await, NONE);
+        assert!(zeta_bft_host::clock::now() >= began + LIMIT * 5);
+    }
+
+    #[test]
+    fn k3s_is_reported_before_personas_and_the_callers_own_repair_is_not_reported() {
+        let subject = |name: &str, kind: &str, state: &str| SubjectView {
+            name: name.into(),
+            kind: kind.into(),
+            state: state.into(),
+            ..SubjectView::default()
+        };
+        let view = |k3s| QuorumView {
+            subjects: vec![
+                subject("lior", "persona", "acting"),
+                subject("otto", "persona", "settling"),
+                subject("k3s", "k3s", k3s),
+            ],
+            ..QuorumView::default()
+        };
+        let name = |view: &QuorumView, own| most_relevant(view, own).map(|s| s.name.clone());
+        assert_eq!(name(&view("acting"), "otto").as_deref(), Some("k3s"));
+        assert_eq!(name(&view("healthy"), "otto").as_deref(), Some("lior"));
+        assert_eq!(name(&view("healthy"), "lior").as_deref(), Some("otto"));
+    }
+}

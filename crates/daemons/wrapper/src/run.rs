@@ -1,0 +1,104 @@
+//! Runs a tick's command, and reads its result from the output alone.
+
+pub mod brief;
+pub mod failed_call;
+pub mod session;
+
+use crate::job::Job;
+use crate::process::{Limits, Run, describe_silent_failure, own_secrets, probe, program};
+use jiff::tz::TimeZone;
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Probe, Report, RetryWatch, reading};
+
+/// How long a CLI may take to exit after reporting success, capped at a tenth of the tick limit.
+const EXIT_GRACE: Duration = Duration::from_secs(15);
+
+/// A tick that has ended, before it is judged.
+pub(crate) struct Finished {
+    pub run: Run,
+    pub report: Report,
+    /// Identifies the CLI with which a tick of the wrapper's own persona began.
+    pub program: Option<String>,
+    /// Whether this stands for several runs, each of which ended its wrapper.
+    pub ends_wrapper: bool,
+}
+
+impl Finished {
+    /// A tick that failed before its command could run.
+    pub fn without_run(report: Report) -> Self {
+        let began_at = zeta_bft_host::clock::now();
+        let ended = Ended::NotStarted;
+        let run = Run { began_at, duration: Duration::ZERO, ended, capture: Capture::default(), spawn_error: None };
+        Self { run, report, program: None, ends_wrapper: false }
+    }
+
+    /// Stands for the `runs` that earlier wrappers did not survive. Another run would end this wrapper too, before the
+    /// agents could vote for a rollback.
+    pub fn of_fatal_runs(runs: u32) -> Self {
+        let error_line = format!("the wrapper was ended during each of the last {runs} runs of the updated CLI");
+        let report = Report::new(reading::broken(Reason::TickFailed), Some(error_line));
+        Self { ends_wrapper: true, ..Self::without_run(report) }
+    }
+
+    pub fn cost_usd(&self) -> f64 {
+        self.report.usage.and_then(|usage| usage.cost_usd).unwrap_or(0.0)
+    }
+}
+
+pub(crate) enum Outcome {
+    Skipped,
+    /// The CLI's settings allow no run.
+    Refused,
+    Finished(Box<Finished>),
+}
+
+/// Runs the job's command, and the CLI's version probe if that could change the result. `None` if the job is stopped first.
+pub(crate) async fn command(job: &Job, retries: RetryWatch) -> Option<Finished> {
+    let settings = &job.wrapper.settings;
+    let runner = job.runner();
+    let classifier = Classifier::new(job.harness, &job.argv, settings.vendor.as_str(), &settings.patterns);
+    let total = job.limit;
+    let limits = Limits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
+    let mut run = session::run_tick(job, limits, retries, &classifier).await?;
+
+    let classify = |zone| classifier.classify(&run.capture, run.ended, run.duration, &wall_clock(zone));
+    // Look up the local time zone only after an ENVIRONMENT fault, whose output may state when a quota resets. The
+    // lookup is slow, because it lists the whole zone database.
+    let mut report = classify(TimeZone::UTC);
+    if report.reading.fault == Some(FaultClass::Environment) {
+        report = classify(TimeZone::system());
+    }
+    report.error_line = run.spawn_error.take().or(report.error_line).map(|line| own_secrets::mask(&line, runner.env));
+
+    if harness::wants_probe(run.outcome(), report.reading)
+        && let Some(argv) = &job.probe
+    {
+        let probed = probe::run(&runner, argv, probe::LIMIT).await?;
+        report.reading = harness::probed(report.reading, probed.result);
+        report.error_line = probed.error_line.or(report.error_line);
+    }
+
+    if report.reading.fault.is_some() {
+        report.error_line.get_or_insert_with(|| describe_silent_failure(run.ended, total));
+    }
+    Some(Finished { run, report, program: None, ends_wrapper: false })
+}
+
+/// Runs the version probe in place of a skipped tick. Its failure is a failed tick.
+pub(crate) async fn probe_only(job: &Job) -> Option<Outcome> {
+    let Some(argv) = &job.probe else { return Some(Outcome::Skipped) };
+    let probed = probe::run(&job.runner(), argv, probe::LIMIT).await?;
+    if probed.result != Probe::Fails {
+        return Some(Outcome::Skipped);
+    }
+
+    let is_missing = program::identify(&job.argv, job.working_dir()).await.is_none();
+    let reason = if is_missing { Reason::TickNotStarted } else { Reason::CliBroken };
+    Some(Outcome::Finished(Finished::without_run(Report::new(reading::broken(reason), probed.error_line)).into()))
+}
+
+fn wall_clock(zone: TimeZone) -> jiff::Zoned {
+    let seconds = i64::try_from(zeta_bft_host::clock::unix().as_secs()).unwrap_or(0);
+    jiff::Timestamp::from_second(seconds).unwrap_or_default().to_zoned(zone)
+}

@@ -1,0 +1,149 @@
+//! Keeps runs of a CLI from filling the disk with session logs.
+//!
+//! A file is removed only if its name holds the id of the session that the run started, or the random name of a
+//! question's directory, and if the file is not older than the run.
+
+use crate::job::Job;
+use crate::process::program::Program;
+use crate::process::{Limits, Run};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{env, fs, io};
+use zeta_bft_harness::settings::PersonaSettings;
+use zeta_bft_harness::{Classifier, Ended, Harness, RetryWatch, rule_errors, sessions};
+use zeta_bft_host::clock;
+use zeta_bft_rollback::home::cli_home;
+
+/// File times come from a coarse clock, so a new file can seem slightly older than the run that created it.
+const CLOCK_SLACK: Duration = Duration::from_millis(50);
+
+/// A CLI that a tick's command runs directly, so that flags can be added.
+#[derive(Clone, Copy)]
+struct DirectCli {
+    cli: Harness,
+    /// Whether its sessions may be needed again.
+    keeps_sessions: bool,
+}
+
+/// Runs a tick's command, and leaves no needless session behind. `None` if the tick is stopped first.
+pub(crate) async fn run_tick(
+    job: &Job,
+    limits: Limits,
+    retries: RetryWatch,
+    classifier: &Classifier<'_>,
+) -> Option<Run> {
+    let Job { argv: command, relay, .. } = job;
+    let runner = job.runner();
+    let cli = direct_cli(&job.wrapper.settings, job.harness, command).await;
+    let Some((DirectCli { cli, keeps_sessions }, new_id)) = cli.zip(random_id()) else {
+        return runner.run_tick(command, limits, retries, classifier.capture(), relay).await;
+    };
+
+    let session = Session::begin(cli);
+    let mut flags = if keeps_sessions { Vec::new() } else { sessions::flags(cli, command, &new_id) };
+    flags.extend(rule_errors::hook_flag(cli, command).map(str::to_owned));
+    let argv = sessions::with_flags(cli, command, &flags);
+    let mut run = runner.run_tick(&argv, limits, retries, classifier.capture(), relay).await?;
+
+    if matches!(run.ended, Ended::Exited(1..)) && sessions::rejects(cli, &run.capture, &flags) {
+        tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
+        run = runner.run_tick(command, limits, retries, classifier.capture(), relay).await?;
+    } else if cli == Harness::Codex {
+        // codex has stored nothing, and a search through its old sessions can be slow.
+        return Some(run);
+    }
+
+    if !keeps_sessions {
+        let given_id = Some(new_id.as_str()).filter(|id| flags.iter().any(|flag| flag.ends_with(id)));
+        session.remove(run.capture.session_id().or(given_id), None).await;
+    }
+    Some(run)
+}
+
+async fn direct_cli(settings: &PersonaSettings, harness: Option<Harness>, command: &[String]) -> Option<DirectCli> {
+    let preset = harness.filter(|_| settings.work.ends_with_prompt);
+    let cli = preset.or_else(|| Harness::of_command(command))?;
+    if settings.keep_sessions || sessions::are_used_by(cli, command) {
+        return Some(DirectCli { cli, keeps_sessions: true });
+    }
+
+    // The program may be a shell script that adds arguments of its own.
+    let program = Program::find(command.first()?, settings.working_dir.as_deref()).await?;
+    let mut commands = program.shell_commands().filter(|words| words.iter().any(|word| word == "$@"));
+    let resumes = commands.any(|mut words| {
+        // Here `--` can belong to `set` or `env`, and so does not end the CLI's options.
+        words.retain(|word| word != "--");
+        sessions::are_used_by(cli, &words)
+    });
+    Some(DirectCli { cli, keeps_sessions: resumes })
+}
+
+/// A version 4 UUID.
+fn random_id() -> Option<String> {
+    let mut bytes = [0; 15];
+    getrandom::fill(&mut bytes).ok()?;
+
+    let hex = data_encoding::HEXLOWER.encode(&bytes);
+    Some(format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[12..15], &hex[15..18], &hex[18..]))
+}
+
+pub(crate) struct Session {
+    cli: Harness,
+    began: SystemTime,
+}
+
+impl Session {
+    pub(crate) fn begin(cli: Harness) -> Self {
+        Self { cli, began: UNIX_EPOCH + clock::unix().saturating_sub(CLOCK_SLACK) }
+    }
+
+    /// Removes the files of the session `id`, and those that the CLI keeps for the temporary working directory `scratch`.
+    pub(crate) async fn remove(self, id: Option<&str>, scratch: Option<&Path>) {
+        let scratch = scratch.and_then(|dir| dir.file_name()?.to_str());
+        let mut searches = Vec::new();
+        for storage in sessions::storage(self.cli) {
+            if let Some(id) = id {
+                let short = id.split('-').next().unwrap_or(id);
+                let fill = |pattern: &str| pattern.replace("{id}", id).replace("{short}", short);
+                searches.extend(storage.sessions.iter().map(|pattern| (storage, fill(pattern))));
+            }
+            if let Some(dir) = scratch {
+                searches.extend(storage.projects.iter().map(|pattern| (storage, pattern.replace("{dir}", dir))));
+            }
+        }
+
+        let removal = tokio::task::spawn_blocking(move || {
+            for path in searches.iter().flat_map(|(storage, pattern)| expand(directory(storage), pattern)) {
+                if let Err(error) = self.remove_if_new(&path) {
+                    tracing::warn!(?path, %error, "cannot remove a session's file");
+                }
+            }
+        });
+        let _ = removal.await;
+    }
+
+    fn remove_if_new(&self, path: &Path) -> io::Result<()> {
+        let Ok(metadata) = path.symlink_metadata() else { return Ok(()) };
+        if metadata.created().or_else(|_| metadata.modified())? < self.began {
+            return Ok(());
+        }
+
+        if metadata.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
+    }
+}
+
+fn directory(storage: &sessions::Storage) -> PathBuf {
+    let moved = storage.variables.iter().filter_map(env::var_os).find(|dir| !dir.is_empty());
+    moved.map_or_else(|| cli_home().join(storage.default), PathBuf::from)
+}
+
+/// The paths below `root` that may match `pattern`, in which each name can have one `*`.
+fn expand(root: PathBuf, pattern: &str) -> Vec<PathBuf> {
+    pattern.split('/').fold(vec![root], |dirs, name| {
+        let Some((start, end)) = name.split_once('*') else { return dirs.iter().map(|dir| dir.join(name)).collect() };
+        let matches = |name: &str| name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end));
+
+        let entries = dirs.iter().flat_map(fs::read_dir).flatten().flatten();
+        entries.filter(|entry| entry.file_name().to_str().is_some_and(matches)).map(|entry| entry.path()).collect()
+    })
+}

@@ -1,0 +1,121 @@
+//! Counts questions against the persona's daily limits, which they share with its ticks. A question counts as one tick.
+//!
+//! Ticks are counted by the tick loop or, with `[posts]`, by the guard posts. The wrapper then publishes its questions'
+//! count for the posts, and reads the ticks' count from their board.
+
+use crate::{WrapperConfig, counts_file};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use zeta_bft_harness::daily::{DayCount, Used, today};
+use zeta_bft_posts::{questions, status};
+
+/// How long a question waits for its count to be saved. The fault in question may be a hung disk.
+const SAVE_WAIT: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(crate) struct Allowance {
+    wrapper: WrapperConfig,
+    /// Keeps the questions' count across restarts. `None` if no daily limit applies.
+    file: Option<PathBuf>,
+    counts: Mutex<Counts>,
+    /// Held while the files are written, so that an older count cannot replace a newer one.
+    saving: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    ticks: DayCount,
+    questions: DayCount,
+}
+
+impl Allowance {
+    pub(crate) fn open(wrapper: &WrapperConfig) -> Arc<Self> {
+        let WrapperConfig { persona, paths, settings, posts, .. } = wrapper;
+        let is_limited = match posts {
+            Some(posts) => posts.plan.has_limits(),
+            None => settings.work.limits.is_set(),
+        };
+        let file = is_limited.then(|| counts_file::path(paths, persona).with_extension("questions.json"));
+        let questions: DayCount = file.as_deref().map(counts_file::read).unwrap_or_default();
+
+        let counts = Mutex::new(Counts { questions, ..Counts::default() });
+        let allowance = Self { wrapper: wrapper.clone(), file, counts, saving: Mutex::default() };
+        if questions.day == today() {
+            allowance.publish(questions);
+        }
+        Arc::new(allowance)
+    }
+
+    pub(crate) fn set_ticks(&self, ticks: DayCount) {
+        self.counts().ticks = ticks;
+    }
+
+    pub(crate) fn questions_today(&self) -> Used {
+        self.counts().questions.on(today())
+    }
+
+    /// Returns whether the limits allow one more question, and if so counts it.
+    pub(crate) async fn admit_question(self: &Arc<Self>) -> bool {
+        let this = Arc::clone(self);
+        let admit = move || {
+            let mut counts = this.counts();
+            let is_admitted = !this.is_exhausted(&counts);
+            counts.questions.add(today(), Used { ticks: is_admitted.into(), cost_micros: 0 });
+            is_admitted
+        };
+        let is_admitted = tokio::task::spawn_blocking(admit).await.unwrap_or(false);
+
+        if is_admitted {
+            self.save().await;
+        }
+        is_admitted
+    }
+
+    pub(crate) async fn charge_question(self: &Arc<Self>, cost_usd: f64) {
+        self.counts().questions.add(today(), Used { ticks: 0, cost_micros: (cost_usd * 1e6) as u64 });
+        self.save().await;
+    }
+
+    fn is_exhausted(&self, counts: &Counts) -> bool {
+        let WrapperConfig { persona, paths, settings, posts, .. } = &self.wrapper;
+        let day = today();
+        let Some(plan) = posts.as_ref().map(|posts| &posts.plan) else {
+            return counts.ticks.on(day).plus(counts.questions.on(day)).exhausts(settings.work.limits, 1);
+        };
+
+        let published = status::board(paths, plan.count).and_then(|board| board.usage);
+        let mut usage = published.filter(|usage| usage.day == day).unwrap_or_default();
+        let mut asked = questions::read(paths, plan);
+        asked.insert(persona.to_string(), counts.questions);
+        usage.count_questions(day, &asked);
+        usage.bars_questions(plan, persona.as_str())
+    }
+
+    async fn save(self: &Arc<Self>) {
+        let Some(file) = self.file.clone() else { return };
+        let this = Arc::clone(self);
+        let saved = tokio::task::spawn_blocking(move || {
+            let _saving = this.saving.lock().unwrap_or_else(PoisonError::into_inner);
+            let questions = this.counts().questions;
+            this.publish(questions);
+            if let Err(error) = counts_file::write(&file, &questions) {
+                tracing::warn!(?file, %error, "cannot save the count of questions; a restart would reset it");
+            }
+        });
+        let _ = tokio::time::timeout(SAVE_WAIT, saved).await;
+    }
+
+    fn publish(&self, count: DayCount) {
+        let WrapperConfig { persona, paths, posts, .. } = &self.wrapper;
+        if posts.is_some()
+            && let Err(error) = questions::publish(paths, persona, count)
+        {
+            tracing::warn!(%error, "cannot publish the count of questions; the posts' daily limits will miss them");
+        }
+    }
+
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,208 @@
+//! With `[posts]` the wrapper has no tick loop of its own. It runs the ticks that the guard posts (the scheduler
+//! processes) request, one at a time.
+//!
+//! A tick can belong to this wrapper's persona or to a guest: another persona that borrows this wrapper's CLI. Agents
+//! see only the results of the wrapper's own persona. A guest's failure never makes the wrapper BROKEN, and a guest's
+//! success never hides a failure. An idle wrapper still answers pings, so it stays healthy.
+
+mod command;
+mod service;
+mod unattended;
+
+pub(crate) use service::HostService;
+
+use crate::job::Job;
+use crate::process::own_secrets;
+use crate::tick::{Parts, Tick};
+use crate::until;
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_harness::pace::Pace;
+use zeta_bft_harness::{Report, reading};
+use zeta_bft_host::paths::Manager;
+use zeta_bft_net::grpc::MAX_MESSAGE;
+use zeta_bft_net::grpc::server::SocketFile;
+use zeta_bft_net::grpc::sizes::MAX_LINE;
+use zeta_bft_net::v1::{HostedResult, RunRequest, TickName};
+use zeta_bft_posts::memory::workspace::{Workspace, read_text};
+use zeta_bft_posts::memory::{MAX_CHANGES_BYTES, MAX_NOTES};
+use zeta_bft_posts::settings::PostsConfig;
+use zeta_bft_rollback::home::own_home;
+
+/// How often an idle wrapper checks that its socket still exists.
+const SOCKET_CHECK: Duration = Duration::from_secs(1);
+const MAX_DIAGNOSIS_CHARS: usize = 4000;
+/// The most bytes of a tick's result: its diagnosis, the notes on its memory, its error line, and a line's worth of names.
+const MAX_RESULT_BYTES: usize = 4 * MAX_DIAGNOSIS_CHARS + (MAX_NOTES + 2) * MAX_LINE;
+const _: () =
+    assert!(MAX_CHANGES_BYTES + MAX_RESULT_BYTES <= MAX_MESSAGE, "a guard post must be able to collect a tick");
+
+/// State shared by the gRPC service and the tick loop.
+#[derive(Debug)]
+pub(crate) struct Host {
+    config: Arc<PostsConfig>,
+    /// The job of the wrapper's own persona, from which the others are built.
+    own: Job,
+    /// The directory that holds one [`Workspace`] per tick, named by the tick's instance id.
+    spool: PathBuf,
+    latest: Mutex<Option<Latest>>,
+}
+
+#[derive(Clone, Debug)]
+struct Latest {
+    tick: TickName,
+    running: bool,
+    result: Option<HostedResult>,
+    /// Whether the tick was skipped, and how much to delay the next one. Sent with `result` to the guard post, the
+    /// daemon that schedules ticks.
+    pace: Pace,
+}
+
+#[derive(Debug)]
+pub(crate) struct Accepted {
+    request: RunRequest,
+    instance: String,
+    job: Job,
+    /// Goes at the top of the brief.
+    introduction: String,
+}
+
+impl Host {
+    pub fn new(config: Arc<PostsConfig>, own: Job) -> Self {
+        let paths = &own.wrapper.paths;
+        let member = &own.persona;
+        let spool = if Manager::of(paths) == Manager::Up {
+            paths.state().join(format!("wrap-{member}/ticks"))
+        } else {
+            own_home().join(".local/state/zeta-bft-ticks").join(member.as_str())
+        };
+        // Make the path absolute, because ticks may run in another working directory.
+        Self { config, own, spool: std::path::absolute(&spool).unwrap_or(spool), latest: Mutex::new(None) }
+    }
+
+    fn latest(&self) -> MutexGuard<'_, Option<Latest>> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The working files of the tick with this instance id. `None` unless the id is 1 to 32 hex digits.
+    fn workspace(&self, instance: &str) -> Option<Workspace> {
+        let is_id = (1..=32).contains(&instance.len()) && instance.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_id.then(|| Workspace { dir: self.spool.join(instance) })
+    }
+}
+
+/// Runs the ticks that this wrapper has accepted from guard posts, until it is stopped or `socket` is removed.
+pub(crate) async fn run(mut parts: Parts, host: Arc<Host>, mut accepted: mpsc::Receiver<Accepted>, socket: SocketFile) {
+    parts.write_notes(&host.own.wrapper).await;
+    let mut reporter = tokio::task::JoinSet::new();
+    reporter.spawn(unattended::report(host.own.wrapper.paths.clone(), host.config.plan.count));
+
+    while socket.is_there() {
+        let tick = tokio::select! {
+            biased;
+            () = until(host.own.stopped.clone()) => return,
+            Some(tick) = accepted.recv() => tick,
+            () = tokio::time::sleep(SOCKET_CHECK) => continue,
+        };
+        let (result, pace) = run_one(&mut parts, &host, &tick).await.unzip();
+        if let Some(latest) = host.latest().as_mut() {
+            latest.running = false;
+            latest.result = result;
+            latest.pace = pace.unwrap_or_default();
+        }
+        // Dropping `tick` ends the output stream, which tells the guard post to fetch the result.
+    }
+}
+
+/// Returns the result for the guard post. `None` if the tick was interrupted.
+async fn run_one(parts: &mut Parts, host: &Host, tick: &Accepted) -> Option<(HostedResult, Pace)> {
+    let Accepted { job, instance, .. } = tick;
+    let workspace = host.workspace(instance)?;
+    let persona = &job.persona;
+
+    let (cancel, cancelled) = watch::channel(false);
+    let cancelling = async {
+        if job.unless_stopped(job.relay.closed()).await.is_some() {
+            tracing::warn!(%persona, instance, "the post closed the call; ending its tick");
+        }
+        cancel.send_replace(true);
+        std::future::pending().await
+    };
+    let running = async {
+        match prepare(host, tick, workspace.clone()).await {
+            Ok(()) => parts.tick(&mut Job { stopped: cancelled, ..job.clone() }).await,
+            Err(error) => Some(parts.fail(job, not_prepared(&workspace, &error)).await),
+        }
+    };
+
+    let outcome = tokio::select! {
+        outcome = running => outcome,
+        never = cancelling => never,
+    };
+    let (finished, verdict) = match outcome {
+        Some(Tick::Judged(finished, verdict)) => (finished, verdict),
+        Some(Tick::Skipped) => {
+            let result = HostedResult { reason: Reason::TickOk.to_string(), ..HostedResult::default() };
+            return Some((result, Pace { skipped: true, ..Pace::default() }));
+        }
+        None => {
+            parts.progress.end_without_result();
+            return None;
+        }
+    };
+    if job.is_guest {
+        let member = &job.wrapper.persona;
+        tracing::info!(%member, %persona, instance, result = verdict.reading.reason.as_str(), "guest tick ended");
+    }
+
+    let diagnosis = read_text(&workspace.diagnosis()).ok().filter(|text| !text.trim().is_empty());
+    let diagnosis = own_secrets::mask(diagnosis.as_deref().unwrap_or(finished.run.capture.answer()), &job.env);
+    let result = HostedResult {
+        fault_class: verdict.reading.fault.map(|class| class.to_string()).unwrap_or_default(),
+        reason: verdict.reading.reason.to_string(),
+        resume_at: verdict.reading.resume_at,
+        error_line: verdict.error_line,
+        cost_micros: (finished.cost_usd() * 1e6) as u64,
+        diagnosis: diagnosis.chars().take(MAX_DIAGNOSIS_CHARS).collect(),
+    };
+    let slow_down = if job.is_guest { 1 } else { parts.schedule.work.slow_down() };
+    Some((result, Pace { skipped: false, slow_down, confirm_in: verdict.next_tick_in }))
+}
+
+async fn prepare(host: &Host, tick: &Accepted, workspace: Workspace) -> io::Result<()> {
+    let spool = host.spool.clone();
+    let request = tick.request.clone();
+    let brief = format!("{}\n{}", tick.introduction, request.brief);
+
+    let prepared = tokio::task::spawn_blocking(move || {
+        clear_spool(&spool, &request.keep)?;
+        workspace.create(&request.memory.into_iter().collect(), &brief)
+    });
+    prepared.await?
+}
+
+/// Removes the directories of earlier ticks, except those in `keep`.
+fn clear_spool(spool: &Path, keep: &[String]) -> io::Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(spool)?;
+    for entry in std::fs::read_dir(spool)?.flatten() {
+        if !keep.iter().any(|instance| entry.file_name() == instance.as_str())
+            && let Err(error) = std::fs::remove_dir_all(entry.path()).or_else(|_| std::fs::remove_file(entry.path()))
+        {
+            tracing::warn!(path = %entry.path().display(), %error, "cannot remove the directory of an earlier tick");
+        }
+    }
+    Ok(())
+}
+
+/// Reports a failure to create the workspace as ENVIRONMENT, because a restart would not help.
+fn not_prepared(workspace: &Workspace, error: &io::Error) -> Report {
+    let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    let reading = reading::environment(if is_full { Reason::DiskFull } else { Reason::Setup });
+    let error_line = Some(format!("cannot create {}: {error}", workspace.dir.display()));
+    Report::new(reading, error_line)
+}

@@ -1,0 +1,113 @@
+//! Builds the command for a tick that a guard post requests. The post supplies only names, such as those of the persona
+//! and the CLI. The command line comes from the wrapper's configuration.
+
+use crate::job::Job;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::settings::Reporting;
+use zeta_bft_harness::{Harness, Invocation, Permissions, preset};
+use zeta_bft_net::v1::TickName;
+use zeta_bft_posts::memory::workspace::Workspace;
+use zeta_bft_posts::memory::{MAX_FILES, MAX_TOTAL_BYTES};
+use zeta_bft_posts::settings::{PostsConfig, Profile};
+
+/// Builds the tick's job from the wrapper's `own`, and its [`introduction`]. `None` if the configuration does not allow
+/// this tick in this wrapper.
+pub(super) fn build(
+    config: &PostsConfig,
+    own: &Job,
+    tick: &TickName,
+    token: Option<&str>,
+    workspace: &Workspace,
+) -> Option<(Job, String)> {
+    let name = own.persona.as_str();
+    let placement = config.plan.placement(name, tick)?;
+    let profile = config.profiles.get(&tick.persona)?;
+    let line = &placement.model_line;
+    let model = placement.tier.and_then(|tier| config.catalogue.models.get(line)?.get(&tier));
+    let variables = [
+        ("ZETA_BFT_POST", Some(tick.post.to_string().into())),
+        ("ZETA_BFT_INSTANCE", Some(tick.instance.clone().into())),
+        ("ZETA_BFT_MEMORY", Some(workspace.memory().into())),
+        ("ZETA_BFT_BRIEF", Some(workspace.brief().into())),
+        ("ZETA_BFT_DIAGNOSIS", Some(workspace.diagnosis().into())),
+        ("ZETA_BFT_MODEL_LINE", Some(line.into())),
+        ("ZETA_BFT_TIER", tick.tier.as_ref().map(Into::into)),
+        ("ZETA_BFT_MODEL", model.map(Into::into)),
+        ("ZETA_BFT_PROMPT", profile.prompt.as_ref().map(Into::into)),
+        ("GIT_AUTHOR_NAME", Some(profile.git_name.clone().into())),
+        ("GIT_AUTHOR_EMAIL", Some(profile.git_email.clone().into())),
+        ("GIT_COMMITTER_NAME", Some(profile.git_name.clone().into())),
+        ("GIT_COMMITTER_EMAIL", Some(profile.git_email.clone().into())),
+    ];
+    let token = profile.token_for(line).map(|allowed| (allowed.env.as_str(), token.map(Into::into)));
+    let reporting = if placement.own { own.reporting } else { profile.reporting };
+    let introduction = introduction(&tick.persona, profile, workspace);
+    let mut job = Job {
+        persona: PersonaId::new(&tick.persona).ok()?,
+        is_guest: !placement.own,
+        limit: profile.tick_limit.min(own.limit),
+        // A `command` has no prompt that could take the brief.
+        reporting: Reporting { brief: false, ..reporting },
+        env: variables.into_iter().chain(token).filter_map(|(key, value)| Some((key.to_owned(), value?))).collect(),
+        ..own.clone()
+    };
+
+    let is_members_harness = config.catalogue.members.iter().any(|m| m.name == name && m.harnesses[0] == tick.harness);
+    let preset = config.presets.get(name).filter(|_| is_members_harness);
+    let harness = match preset {
+        Some(preset) if preset.is_command && placement.own => return Some((job, introduction)),
+        Some(preset) => preset.harness,
+        None if is_members_harness => return Some((job, introduction)),
+        None => Harness::from_name(&tick.harness)?,
+    };
+    let permissions = lesser(profile.permissions, config.profiles.get(name)?.permissions);
+    let mut extra_args = preset.map(|preset| preset.extra_args.clone()).unwrap_or_default();
+    extra_args.extend(preset::extra_directory(harness, &workspace.dir, permissions));
+    // The default prompt depends on the permissions, because for some CLIs it must tell the model not to run shell
+    // commands.
+    let default = preset::default_prompt_for(
+        harness,
+        &Invocation { permissions, extra_args: &extra_args, ..Invocation::default() },
+    );
+    let pointer = if reporting.brief { "A copy of your brief" } else { "First read your brief" };
+    let prompt = format!(
+        "{}\n\n{pointer}: {}\n{introduction}",
+        profile.prompt.as_deref().filter(|prompt| *prompt != preset::default_prompt(harness,)).unwrap_or(default),
+        workspace.brief().display(),
+    );
+    let invocation = Invocation {
+        program: preset.and_then(|preset| preset.program.as_deref()),
+        model: model.or(preset.and_then(|preset| preset.model.as_ref())).map(String::as_str),
+        prompt: Some(&prompt),
+        permissions,
+        extra_args: &extra_args,
+    };
+    // If the CLI does not support the `edit` permission level, fall back to its default permissions. Never widen
+    // them to `full`.
+    let without_permissions = Invocation { permissions: Permissions::Default, ..invocation };
+    job.argv = harness.argv(&invocation).or_else(|_| harness.argv(&without_permissions)).ok()?;
+    job.harness = Some(harness);
+    job.reporting = reporting;
+    if !is_members_harness {
+        job.probe = Some(harness.probe(None));
+    }
+    Some((job, introduction))
+}
+
+/// The lower of two permission levels. When a persona's tick runs in another persona's wrapper, it gets the lower of
+/// the two personas' levels.
+fn lesser(a: Permissions, b: Permissions) -> Permissions {
+    [Permissions::Default, Permissions::Edit].into_iter().find(|level| [a, b].contains(level)).unwrap_or(a)
+}
+
+/// The persona's name, rules and memory directory, for the end of the prompt and the top of the brief.
+fn introduction(persona: &str, profile: &Profile, workspace: &Workspace) -> String {
+    let rules = profile.rules.as_ref().map(|rules| format!("\nYour rules:\n{}\n", rules.trim_end()));
+    format!(
+        "You are {persona}. Your memory is the directory {}. Text files there are kept for your next tick, which another \
+         vendor's model may run (at most {MAX_FILES} files and {} KiB; no secrets).\n{}",
+        workspace.memory().display(),
+        MAX_TOTAL_BYTES / 1024,
+        rules.unwrap_or_default()
+    )
+}

@@ -1,0 +1,124 @@
+//! The gRPC service through which guard posts run ticks in this wrapper.
+
+use super::{Accepted, Host, Latest, command};
+use crate::job::Job;
+use std::pin::Pin;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::{Request, Response, Status, Streaming};
+use zeta_bft_backend::Backend as _;
+use zeta_bft_backend::process::ProcessBackend;
+use zeta_bft_harness::pace::{Need, Pace};
+use zeta_bft_harness::relay::{Relay, Sink};
+use zeta_bft_host::clock;
+use zeta_bft_net::grpc::{Peer, older_peers, server};
+use zeta_bft_net::v1::{
+    CollectRequest, CollectResponse, LatestRequest, LatestResponse, MemoryChange, OutputLine, RunRequest,
+    host_service_server,
+};
+use zeta_bft_posts::layout;
+use zeta_bft_posts::memory::Change;
+
+#[derive(Debug)]
+pub(crate) struct HostService {
+    pub host: Arc<Host>,
+    pub accepted: mpsc::Sender<Accepted>,
+}
+
+impl HostService {
+    /// Checks that the caller runs as the posts' user. Under `zeta-bft up` all processes share one user, so the caller
+    /// must be a post's main process.
+    async fn check_caller(&self, caller: Peer) -> Result<(), Status> {
+        let is_post = match self.host.config.uid {
+            Some(uid) => caller.uid == uid,
+            None => {
+                let unit = ProcessBackend::new(self.host.own.wrapper.paths.pid1_socket(), []).unit_of(caller.pid).await;
+                let posts = || (1..=self.host.config.plan.count).map(layout::subject);
+                unit.ok()
+                    .flatten()
+                    .is_some_and(|unit| unit.main_pid == caller.pid && posts().any(|post| post == unit.subject))
+            }
+        };
+        if is_post { Ok(()) } else { Err(Status::permission_denied("only a guard post may call this service")) }
+    }
+
+    fn accept(&self, request: RunRequest, need: Need, output: Relay) -> Result<(), &'static str> {
+        let tick = request.tick.clone().ok_or("the request names no tick")?;
+        let workspace = self.host.workspace(&tick.instance).ok_or("the instance id is invalid")?;
+        let token = request.token.as_deref();
+        let (job, introduction) = command::build(&self.host.config, &self.host.own, &tick, token, &workspace)
+            .ok_or("this wrapper's configuration does not allow the tick; restart the wrapper and the posts")?;
+        // Hold the lock that `collect` takes from the deadline check until the tick is recorded. Otherwise `collect`
+        // could answer "unknown tick" in between. After the deadline, a guard post takes that answer to mean that the
+        // tick will never start.
+        let mut latest = self.host.latest();
+        if clock::now().as_nanos() > request.start_by_ns {
+            return Err("the request arrived after its deadline");
+        }
+        if latest.as_ref().is_some_and(|latest| latest.running || latest.tick.instance == tick.instance) {
+            return Err("this member is running another tick");
+        }
+        let job = Job { need, relay: output, posts_brief: Some(request.brief.clone()), ..job };
+        let accepted = Accepted { request, instance: tick.instance.clone(), job, introduction };
+        self.accepted.try_send(accepted).map_err(|_| "the wrapper is stopping")?;
+        *latest = Some(Latest { tick, running: true, result: None, pace: Pace::default() });
+        Ok(())
+    }
+}
+
+#[tonic::async_trait]
+impl host_service_server::HostService for HostService {
+    type RunStream = Pin<Box<dyn Stream<Item = Result<OutputLine, Status>> + Send>>;
+
+    async fn run(&self, request: Request<Streaming<RunRequest>>) -> Result<Response<Self::RunStream>, Status> {
+        let caller = server::peer(&request)?;
+        self.check_caller(caller).await?;
+        let request = older_peers::read_first(request).await?.unwrap_or_default();
+        let need = if request.needs_result { Need::Result } else { Need::Routine };
+        let (output, lines) = Relay::stream();
+        self.accept(request, need, output).map_err(Status::failed_precondition)?;
+        Ok(Response::new(Box::pin(lines.map(|(sink, text)| Ok(OutputLine { stderr: sink == Sink::Stderr, text })))))
+    }
+
+    async fn collect(&self, request: Request<CollectRequest>) -> Result<Response<CollectResponse>, Status> {
+        self.check_caller(server::peer(&request)?).await?;
+        let instance = request.into_inner().instance;
+        let workspace =
+            self.host.workspace(&instance).ok_or_else(|| Status::invalid_argument("invalid instance id"))?;
+
+        let latest = self.host.latest().clone().filter(|latest| latest.tick.instance == instance);
+        if latest.as_ref().is_some_and(|latest| latest.running) {
+            return Ok(Response::new(CollectResponse { known: true, running: true, ..CollectResponse::default() }));
+        }
+        if latest.is_none() && !workspace.dir.exists() {
+            return Ok(Response::new(CollectResponse::default()));
+        }
+
+        let found = tokio::task::spawn_blocking(move || workspace.changes()).await;
+        let found = found.map_err(|error| Status::internal(error.to_string()))?;
+
+        let pace = latest.as_ref().map(|latest| latest.pace).unwrap_or_default();
+        Ok(older_peers::response(CollectResponse {
+            known: true,
+            running: false,
+            result: latest.and_then(|latest| latest.result),
+            changes: found
+                .changes
+                .into_iter()
+                .map(|Change { path, text, base }| MemoryChange { path, text, base })
+                .collect(),
+            memory_notes: found.notes,
+            skipped: pace.skipped,
+            slow_down: Some(pace.slow_down),
+            confirm_in_ms: pace.confirm_in.and_then(|wait| u32::try_from(wait.as_millis()).ok()),
+        }))
+    }
+
+    async fn latest(&self, request: Request<LatestRequest>) -> Result<Response<LatestResponse>, Status> {
+        self.check_caller(server::peer(&request)?).await?;
+        let latest = self.host.latest().clone();
+        let running = latest.as_ref().is_some_and(|latest| latest.running);
+        Ok(Response::new(LatestResponse { tick: latest.map(|latest| latest.tick), running }))
+    }
+}

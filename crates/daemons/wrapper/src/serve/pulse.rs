@@ -1,0 +1,23 @@
+//! Writes the wrapper's heartbeat file, called its pulse, from the thread that answers pings.
+
+use crate::publish::progress::Progress;
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::Duration;
+use zeta_bft_backend::alarm::Alarm;
+use zeta_bft_host::clock;
+use zeta_bft_net::pulse::PulseWriter;
+
+/// Writes the wrapper's pulse once per `ping` interval. Each write comes just before the agents read the pulse to
+/// decide whether they need to send a ping.
+pub(crate) async fn keep_writing(socket: PathBuf, ping: Duration, progress: Progress) -> Infallible {
+    let lead = ping / 50;
+    // Wait first, so that creating the file does not slow the wrapper's start.
+    tokio::time::sleep(ping).await;
+    let Some(writer) = PulseWriter::create(&socket) else { return std::future::pending().await };
+    let mut alarm = Alarm::new();
+    loop {
+        alarm.until((clock::now() + lead).next_multiple_of(ping) - lead).await;
+        writer.write(clock::now(), progress.changes(), &[]);
+    }
+}

@@ -1,0 +1,207 @@
+//! The gRPC service through which the persona's agent asks its model to choose a runbook or to diagnose a fault.
+//!
+//! * The warden must have published the question, and it is asked once.
+//! * The model is asked immediately, even while a tick is running. The run counts in the token metrics and the daily limits,
+//!   but not for health or progress.
+//! * Only the agent gets the answer. It is not logged, because other personas may be able to read the log.
+
+mod isolation;
+mod model;
+mod preflight;
+mod prepared;
+
+pub use model::Model;
+
+use crate::schedule::allowance::Allowance;
+use crate::{WrapperConfig, WrapperMetrics};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tonic::{Request, Response, Status};
+use zeta_bft_backend::Backend as _;
+use zeta_bft_backend::process::ProcessBackend;
+use zeta_bft_core::protocol::runbook::question::{self as runbook, ANSWER_LIMIT};
+use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_diagnosis::request as diagnosis;
+use zeta_bft_harness::question::{Choice, Question};
+use zeta_bft_net::grpc::{Peer, server};
+use zeta_bft_net::runbook_v1::diagnose_response::Outcome;
+use zeta_bft_net::runbook_v1::question_service_server::QuestionService;
+use zeta_bft_net::runbook_v1::{Answer, AskRequest, AskResponse, DiagnoseRequest, DiagnoseResponse};
+use zeta_bft_published::opinion::MAX_EVIDENCE;
+use zeta_bft_untrusted as untrusted;
+
+/// How long the model may take to choose a runbook. This is less than the warden waits, so that the warden learns of a
+/// timeout before it gives up, and can mention it when it pages the operator.
+const RUNBOOK_LIMIT: Duration = ANSWER_LIMIT.saturating_sub(Duration::from_secs(20));
+
+pub(crate) struct Questions {
+    asker: Arc<Asker>,
+    asked: Mutex<BTreeMap<Key, Asked>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    Runbook { subject: String, digest: String },
+    Diagnosis { request: u64 },
+}
+
+/// A question that was put to the model, and its outcome once known. Dropping it kills the model's process.
+struct Asked {
+    outcome: watch::Receiver<Option<Outcome>>,
+    _task: JoinSet<()>,
+}
+
+/// Asks the persona's model, and counts what that uses.
+pub(crate) struct Asker {
+    pub(crate) wrapper: WrapperConfig,
+    pub(crate) allowance: Arc<Allowance>,
+    /// Set when the model gives no answer, so that a quiet persona's next tick finds the cause.
+    pub(crate) has_failed: Arc<AtomicBool>,
+    pub(crate) metrics: WrapperMetrics,
+    pub(crate) stopped: watch::Receiver<bool>,
+}
+
+impl Asker {
+    fn start(self: Arc<Self>, question: Question, limit: Duration) -> Asked {
+        let (sender, outcome) = watch::channel(None);
+        let task = async move {
+            let outcome = self.ask(&question, limit).await;
+            // Report no failure if the wrapper is shutting down. The agent will repeat the question to the restarted
+            // wrapper.
+            if matches!(outcome, Outcome::Answer(_)) || !*self.stopped.borrow() {
+                sender.send_replace(Some(outcome));
+            }
+        };
+        Asked { outcome, _task: JoinSet::from_iter([task]) }
+    }
+
+    async fn ask(&self, question: &Question, limit: Duration) -> Outcome {
+        let model = match Model::of_persona(&self.wrapper) {
+            Ok(model) => model,
+            Err(why) => return Outcome::Failure(why),
+        };
+
+        let persona = &self.wrapper.persona;
+        let subject = question.subject();
+        if !self.allowance.admit_question().await {
+            tracing::info!(%persona, subject, "skipping a question: the daily limit is reached");
+            return Outcome::OverLimit(true);
+        }
+
+        match question {
+            Question::Runbook { .. } => tracing::info!(%persona, subject, "asking the model to choose a runbook"),
+            Question::Diagnosis { .. } => tracing::info!(%persona, subject, "asking the model for a diagnosis"),
+        }
+        let attempt = model.ask(question, limit, &self.stopped).await;
+
+        self.has_failed.fetch_or(attempt.answer.is_err(), Ordering::Relaxed);
+        self.metrics.add_usage(attempt.usage);
+        if let Some(cost_usd) = attempt.usage.and_then(|usage| usage.cost_usd) {
+            self.allowance.charge_question(cost_usd).await;
+        }
+        attempt.answer.map_or_else(Outcome::Failure, Outcome::Answer)
+    }
+}
+
+impl Questions {
+    pub(crate) fn new(asker: Asker) -> Self {
+        Self { asker: Arc::new(asker), asked: Mutex::default() }
+    }
+
+    async fn check_call(&self, caller: Peer, evidence: &str) -> Result<(), Status> {
+        if !self.is_own_agent(caller).await {
+            return Err(Status::permission_denied("only this persona's agent may call this service"));
+        }
+        if evidence.len() > MAX_EVIDENCE {
+            return Err(Status::invalid_argument(format!("the evidence is larger than {MAX_EVIDENCE} bytes")));
+        }
+        Ok(())
+    }
+
+    /// Whether the caller is this persona's agent, judged by its uid. Under `zeta-bft up` all processes share one user,
+    /// so there the caller must be the agent's main process.
+    async fn is_own_agent(&self, caller: Peer) -> bool {
+        if let Some(uid) = self.asker.wrapper.agent_uid {
+            return caller.uid == uid;
+        }
+        let unit =
+            ProcessBackend::new(self.asker.wrapper.paths.pid1_socket(), []).unit_of(caller.pid).await.ok().flatten();
+        unit.is_some_and(|unit| {
+            unit.main_pid == caller.pid && unit.subject == SubjectName::agent(&self.asker.wrapper.persona)
+        })
+    }
+
+    async fn published(&self, digest: &str) -> Option<runbook::Question> {
+        let paths = self.asker.wrapper.paths.clone();
+        let persona = self.asker.wrapper.persona.to_string();
+        let status = tokio::task::spawn_blocking(move || zeta_bft_published::runbooks::read(&paths)).await.ok()??;
+        let calls = status.calls.into_iter().filter(|call| call.asked.contains(&persona));
+        calls.filter_map(|call| call.question).find(|question| question.digest() == digest)
+    }
+
+    /// Starts the question unless it was asked before, and returns its outcome once there is one.
+    fn poll(&self, key: Key, question: Question, limit: Duration) -> Option<Outcome> {
+        let mut all = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        let asked = all.entry(key).or_insert_with(|| Arc::clone(&self.asker).start(question, limit));
+        asked.outcome.borrow().clone()
+    }
+
+    /// Forgets obsolete questions. Any that is still running is killed.
+    fn forget(&self, is_obsolete: impl Fn(&Key) -> bool) {
+        let mut all = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|key, _| !is_obsolete(key));
+    }
+}
+
+#[tonic::async_trait]
+impl QuestionService for Questions {
+    async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskResponse>, Status> {
+        self.check_call(server::peer(&request)?, request.get_ref().evidence()).await?;
+        let AskRequest { question: digest, evidence } = request.into_inner();
+        let call = self.published(&digest).await.ok_or_else(not_asked)?;
+
+        let key = Key::Runbook { subject: call.subject.clone(), digest };
+        self.forget(|old| *old != key && matches!(old, Key::Runbook { subject, .. } if *subject == call.subject));
+
+        let outcome = self.poll(key, Question::Runbook { call: Box::new(call.clone()), evidence }, RUNBOOK_LIMIT);
+        Ok(Response::new(AskResponse { answer: outcome.map(|outcome| runbook_answer(outcome, &call)) }))
+    }
+
+    async fn diagnose(&self, request: Request<DiagnoseRequest>) -> Result<Response<DiagnoseResponse>, Status> {
+        self.check_call(server::peer(&request)?, &request.get_ref().evidence).await?;
+        let DiagnoseRequest { request: id, evidence } = request.into_inner();
+
+        let paths = self.asker.wrapper.paths.clone();
+        let persona = self.asker.wrapper.persona.to_string();
+        let open = tokio::task::spawn_blocking(move || diagnosis::read(&paths)).await.unwrap_or_default();
+        let open_ids: BTreeSet<_> = open.iter().map(|request| request.id).collect();
+        let request =
+            open.into_iter().find(|request| request.id == id && request.may_ask && request.asked.contains(&persona));
+        let diagnosis::Request { subject, time_limit, .. } = request.ok_or_else(not_asked)?;
+
+        self.forget(|old| matches!(old, Key::Diagnosis { request } if !open_ids.contains(request)));
+
+        let outcome = self.poll(Key::Diagnosis { request: id }, Question::Diagnosis { subject, evidence }, time_limit);
+        Ok(Response::new(DiagnoseResponse { outcome }))
+    }
+}
+
+fn not_asked() -> Status {
+    Status::not_found("the warden asks no such question")
+}
+
+fn runbook_answer(outcome: Outcome, call: &runbook::Question) -> Answer {
+    let choice = match outcome {
+        Outcome::Answer(text) => Choice::parse(&text, call),
+        Outcome::Failure(why) => Err(why),
+        Outcome::OverLimit(_) => Err("not asked: its daily limit is reached".to_owned()),
+    };
+    match choice {
+        Ok(Choice { runbook, why }) => Answer { runbook: Some(runbook), why: untrusted::line(&why) },
+        Err(why) => Answer { runbook: None, why: untrusted::line(&why) },
+    }
+}

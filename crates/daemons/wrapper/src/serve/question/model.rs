@@ -1,0 +1,173 @@
+//! Puts one question to a model, through a vendor's CLI or a custom command.
+
+use super::preflight;
+use super::prepared::{Launch, Prepared};
+use crate::WrapperConfig;
+use crate::process::{Limits, Run, Runner, own_secrets};
+use crate::run::session::Session;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::sync::watch;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::question::{self, Question};
+use zeta_bft_harness::{Classifier, Ended, Harness, Usage};
+use zeta_bft_host::{clock, files};
+use zeta_bft_published::opinion::{MAX_ANSWER, Opinion, Reply};
+use zeta_bft_untrusted as untrusted;
+
+/// How long a CLI may take to exit after its answer.
+const EXIT_GRACE: Duration = Duration::from_secs(3);
+/// Each command that prepares a question may take one part in this many of its time limit.
+const PREFLIGHT_SHARE: u32 = 4;
+/// An error line that has this many bytes in a row in common with the evidence is taken to quote it.
+const QUOTE_LENGTH: usize = 32;
+
+/// A way to reach one model.
+#[derive(Clone, Debug)]
+pub struct Model {
+    name: PersonaId,
+    vendor: String,
+    launch: Launch,
+}
+
+pub(super) struct Attempt {
+    /// The model's unchecked answer, or why there is none. Both are untrusted.
+    pub(super) answer: Result<String, String>,
+    pub(super) usage: Option<Usage>,
+}
+
+impl Model {
+    /// A model that this process's user asks without a committee. `command` is a vendor's CLI or a custom command.
+    pub fn local(command: Vec<String>) -> Self {
+        let cli = Harness::of_command(&command);
+        let name =
+            PersonaId::new(cli.map_or("command", Harness::name)).expect("a preset's name is a valid persona name");
+        let vendor = cli.map_or("custom", Harness::vendor).to_owned();
+        let launch = Launch { cli, command, working_dir: None, scratch: std::env::temp_dir(), search_path: None };
+        Self { name, vendor, launch }
+    }
+
+    pub(super) fn of_persona(wrapper: &WrapperConfig) -> Result<Self, String> {
+        let WrapperConfig { persona, paths, settings, .. } = wrapper;
+        let cli = settings.cli();
+
+        // Refuse a script that `zeta-bft adopt` generated, because it would ignore the question and run a second tick.
+        let is_adopted = |word: &String| Path::new(word).starts_with(paths.config().join("adopted"));
+        if cli.is_none() && settings.command.iter().any(is_adopted) {
+            return Err(format!("cannot ask the model: {persona} runs an adopted script; set its `harness`"));
+        }
+
+        // Drop any launcher or script before the vendor's CLI, because it would run the CLI with the tick's prompt and
+        // permissions instead of the question's.
+        let is_program = |word: &str| {
+            settings.work.ends_with_prompt
+                || cli.is_none_or(|cli| Path::new(word).ends_with(cli.program()) && !word.contains([' ', '=']))
+        };
+        let launch = Launch {
+            cli,
+            command: settings.command.iter().skip_while(|word| !is_program(word)).cloned().collect(),
+            working_dir: settings.working_dir.clone(),
+            scratch: paths.wrapper_socket(persona).with_file_name(""),
+            search_path: None,
+        };
+        Ok(Self { name: persona.clone(), vendor: settings.vendor.to_string(), launch })
+    }
+
+    pub fn name(&self) -> &PersonaId {
+        &self.name
+    }
+
+    /// Asks which cause `evidence` shows, and checks the answer. Dropping the future kills the model's processes.
+    pub async fn diagnose(&self, subject: &str, evidence: &str, limit: Duration) -> Opinion {
+        let question = Question::Diagnosis { subject: subject.to_owned(), evidence: evidence.to_owned() };
+        let (_running, stopped) = watch::channel(false);
+
+        let reply = match self.ask(&question, limit, &stopped).await.answer {
+            Ok(answer) => Reply::check(&answer, evidence),
+            Err(why) => Reply::Failed { why: untrusted::line(&why) },
+        };
+        Opinion { persona: self.name.to_string(), vendor: self.vendor.clone(), reply }
+    }
+
+    pub(super) async fn ask(&self, question: &Question, limit: Duration, stopped: &watch::Receiver<bool>) -> Attempt {
+        let (prepared, run) = match self.run(question, limit, stopped).await {
+            Ok(ran) => ran,
+            Err(why) => return Attempt { answer: Err(why), usage: None },
+        };
+
+        // Pass a dummy date. The classifier needs it only for a quota's reset time, which is not used here.
+        let report =
+            self.classifier(&prepared).classify(&run.capture, run.ended, run.duration, &jiff::Zoned::default());
+        let has_succeeded = run.ended == Ended::Exited(0) || (self.launch.cli.is_some() && run.capture.is_finished());
+        let answer = has_succeeded.then(|| written_answer(&prepared).or_else(|| question::final_output(&run.capture)));
+
+        // Users who may not read the evidence see why a model gave no answer.
+        let is_public = |line: &String| question.evidence().is_none_or(|evidence| !quotes(line, evidence));
+        let withheld =
+            || format!("{}; its error is withheld, because it quotes the evidence", describe_end(run.ended, limit));
+        let error = run.spawn_error.or(report.error_line.map(|line| if is_public(&line) { line } else { withheld() }));
+        let error = error.map(|line| own_secrets::mask(&line, &[]));
+        Attempt {
+            answer: answer.flatten().ok_or_else(|| describe_failure(run.ended, error, limit)),
+            usage: report.usage,
+        }
+    }
+
+    async fn run(
+        &self,
+        question: &Question,
+        limit: Duration,
+        stopped: &watch::Receiver<bool>,
+    ) -> Result<(Prepared, Run), String> {
+        let deadline = clock::now() + limit;
+        let launch = preflight::check(self.launch.clone(), limit / PREFLIGHT_SHARE).await?;
+        let asked = question.clone();
+        let prepared = tokio::task::spawn_blocking(move || Prepared::new(&launch, &asked)).await;
+        let prepared = prepared.unwrap_or_else(|error| Err(error.into()));
+        let mut prepared = prepared.map_err(|error| format!("cannot write the question's temporary files: {error}"))?;
+
+        let stdin = prepared.stdin.take().map_or_else(Stdio::null, Stdio::from);
+        let working_dir = prepared.working_dir.as_deref();
+        let runner =
+            Runner { persona: &self.name, working_dir, under_repair: question.subject(), env: &prepared.env, stopped };
+        let total = deadline.saturating_since(clock::now());
+        let limits = Limits { total, after_success: self.launch.cli.map(|_| EXIT_GRACE) };
+        let capture = self.classifier(&prepared).capture();
+
+        let session = self.launch.cli.map(Session::begin);
+        let run = runner.run_beside_tick(&prepared.argv, stdin, limits, capture).await;
+        if let Some(session) = session {
+            session.remove(run.as_ref().and_then(|run| run.capture.session_id()), Some(prepared.directory())).await;
+        }
+        Ok((prepared, run.ok_or("the wrapper is stopping")?))
+    }
+
+    fn classifier(&self, prepared: &Prepared) -> Classifier<'static> {
+        Classifier::new(self.launch.cli, &prepared.argv, &self.vendor, &[])
+    }
+}
+
+/// The answer that a custom command wrote to `ZETA_BFT_DIAGNOSIS`.
+fn written_answer(prepared: &Prepared) -> Option<String> {
+    let text = files::read_text(prepared.answer_file.as_ref()?, MAX_ANSWER as u64).ok()?;
+    Some(question::unfenced(&text).to_owned()).filter(|answer| !answer.is_empty())
+}
+
+fn quotes(line: &str, evidence: &str) -> bool {
+    (0..line.len()).filter_map(|start| line.get(start..start + QUOTE_LENGTH)).any(|part| evidence.contains(part))
+}
+
+fn describe_failure(ended: Ended, error: Option<String>, limit: Duration) -> String {
+    let end = describe_end(ended, limit);
+    if ended == Ended::TimedOut { end } else { format!("the command failed: {}", error.unwrap_or(end)) }
+}
+
+fn describe_end(ended: Ended, limit: Duration) -> String {
+    match ended {
+        Ended::TimedOut => format!("no answer within {} s", limit.as_secs()),
+        Ended::Exited(0) | Ended::NotStarted => "it did not finish its answer".to_owned(),
+        Ended::Exited(status) => format!("exit status {status}"),
+        Ended::Signalled(_) | Ended::OutOfMemory { .. } => crate::process::describe_silent_failure(ended, limit),
+    }
+}

@@ -1,0 +1,91 @@
+//! Checks, before a question, that the CLI will start outside the persona's checkout and has the safety flags.
+
+use super::isolation;
+use super::prepared::Launch;
+use crate::process::program::Program;
+use crate::process::tree::Spared;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use tokio::process::Command;
+use zeta_bft_harness::{Harness, question};
+use zeta_bft_host::files;
+
+/// Returns `launch` with the program and the search path that its ticks use, or why the CLI must not be asked. `limit`
+/// applies to each of the two commands that this may run.
+pub(super) async fn check(mut launch: Launch, limit: Duration) -> Result<Launch, String> {
+    let Some(cli) = launch.cli else { return Ok(launch) };
+    if cli == Harness::Grok && isolation::grok_has_hooks() {
+        return Err("not asked: grok would pass the question to the hooks in its settings".to_owned());
+    }
+
+    let checkout = launch.checkout();
+    let mut program = PathBuf::from(launch.command.first().map_or(cli.program(), String::as_str));
+    if let Some(dir) = checkout.as_ref().filter(|_| program.components().count() > 1) {
+        program = dir.join(program);
+    }
+
+    let help = question::help_command(cli, &program.to_string_lossy());
+    let help = output(&help, checkout.as_deref(), limit).await.unwrap_or_default();
+    if let Some(flag) = question::unlisted_flag(cli, &help) {
+        return Err(refusal(cli, flag));
+    }
+
+    if !question::changes_directory(cli) {
+        launch.search_path = bypass_shims(&mut program, checkout.as_deref(), limit).await;
+    }
+    launch.command.splice(..launch.command.len().min(1), [program.to_string_lossy().into_owned()]);
+    Ok(launch)
+}
+
+fn refusal(cli: Harness, flag: &str) -> String {
+    format!("not asked: this version of {} has no `{flag}`, which keeps a question from using tools", cli.name())
+}
+
+/// Asks mise for the checkout's tools, if `program` or its interpreter is one of mise's shims. A shim selects its tool
+/// by the working directory. Returns a `PATH` with those tools first, and replaces `program` if it is the shim.
+async fn bypass_shims(program: &mut PathBuf, checkout: Option<&Path>, limit: Duration) -> Option<OsString> {
+    let found = Program::find(program.to_str()?, checkout).await?;
+    let own_shim = mise_behind(&found);
+    let mise = match &own_shim {
+        Some(mise) => mise.clone(),
+        None => mise_behind(&Program::find(found.interpreter()?, checkout).await?)?,
+    };
+
+    let listed = output(&[mise.to_str()?.to_owned(), "bin-paths".to_owned()], checkout, limit).await?;
+    let tools: Vec<_> = listed.lines().map(PathBuf::from).filter(|dir| dir.is_absolute()).collect();
+    if own_shim.is_some() {
+        let name = found.path.file_name()?;
+        *program = tools.iter().map(|dir| dir.join(name)).find(|path| path.is_file())?;
+    }
+
+    let usual = std::env::var_os("PATH").unwrap_or_default();
+    std::env::join_paths(tools.into_iter().chain(std::env::split_paths(&usual))).ok()
+}
+
+/// A shim is a symbolic link to mise itself.
+fn mise_behind(program: &Program) -> Option<PathBuf> {
+    program.path.canonicalize().ok().filter(|real| real.ends_with("mise"))
+}
+
+/// What a command prints. The runner of ticks keeps only the end of that, which is less than claude's help.
+async fn output(argv: &[String], dir: Option<&Path>, limit: Duration) -> Option<String> {
+    let (program, arguments) = argv.split_first()?;
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).process_group(0);
+    command.env_remove("NOTIFY_SOCKET");
+    if let Some(dir) = dir {
+        command.current_dir(dir);
+    }
+
+    let mut child = command.spawn().ok()?;
+    // This kills the command's processes when it is dropped.
+    let _spared = Spared::new(&child);
+    let mut bytes = Vec::new();
+    let mut stdout = child.stdout.take()?.take(files::SMALL_FILE);
+
+    tokio::time::timeout(limit, stdout.read_to_end(&mut bytes)).await.ok()?.ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}

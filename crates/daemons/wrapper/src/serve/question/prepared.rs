@@ -1,0 +1,150 @@
+//! A question's command line, environment and private files.
+
+use super::isolation;
+use rustix::fs::{Access, MemfdFlags, access, memfd_create};
+use std::ffi::OsString;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+use zeta_bft_harness::question::{self, Question};
+use zeta_bft_harness::{Harness, preset};
+use zeta_bft_host::files;
+use zeta_bft_rollback::home::cli_home;
+
+const QUESTION_FILE: &str = "question.json";
+
+/// How a model is started, whatever the question.
+#[derive(Clone, Debug)]
+pub(super) struct Launch {
+    pub(super) cli: Option<Harness>,
+    /// A custom command, or the command line of `cli` from which the program and the choice of model are taken.
+    pub(super) command: Vec<String>,
+    pub(super) working_dir: Option<PathBuf>,
+    /// The parent of each question's private directory.
+    pub(super) scratch: PathBuf,
+    /// Replaces `PATH`.
+    pub(super) search_path: Option<OsString>,
+}
+
+impl Launch {
+    /// The directory in which ticks start the CLI, if it can be entered. A version manager's shim may work only there.
+    pub(super) fn checkout(&self) -> Option<PathBuf> {
+        let dir = self.working_dir.clone().or_else(|| env::current_dir().ok());
+        dir.filter(|dir| access(dir, Access::READ_OK | Access::EXEC_OK).is_ok())
+    }
+}
+
+/// The command that asks the model. Dropping it removes its files.
+pub(super) struct Prepared {
+    pub(super) argv: Vec<String>,
+    pub(super) working_dir: Option<PathBuf>,
+    pub(super) env: Vec<(String, OsString)>,
+    pub(super) stdin: Option<fs::File>,
+    /// Where a custom command may write a diagnosis instead of printing it.
+    pub(super) answer_file: Option<PathBuf>,
+    directories: Vec<Scratch>,
+}
+
+impl Prepared {
+    pub(super) fn new(launch: &Launch, question: &Question) -> io::Result<Self> {
+        // The runtime directory works even if the disk is full, but has space for only a few documents.
+        let scratch =
+            Scratch::holding(&launch.scratch, question).or_else(|_| Scratch::holding(&env::temp_dir(), question))?;
+        let directory = scratch.0.clone();
+
+        let mut prepared = Self {
+            argv: launch.command.clone(),
+            working_dir: launch.working_dir.clone(),
+            env: vec![
+                ("ZETA_BFT_QUESTION".to_owned(), directory.join(QUESTION_FILE).into()),
+                ("ZETA_BFT_QUESTION_KIND".to_owned(), question.kind().into()),
+            ],
+            stdin: None,
+            answer_file: None,
+            directories: vec![scratch],
+        };
+
+        if let Some(cli) = launch.cli {
+            prepared.use_cli(cli, launch, question, directory)?;
+            match cli {
+                Harness::Gemini => prepared.use_empty_gemini_home(launch, question)?,
+                Harness::Grok => {
+                    prepared.env.extend(isolation::GROK_FOREIGN_HOOKS.map(|name| (name.to_owned(), "false".into())));
+                }
+                _ => {}
+            }
+        } else if matches!(question, Question::Diagnosis { .. }) {
+            let file = directory.join("answer.json");
+            prepared.env.push(("ZETA_BFT_DIAGNOSIS".to_owned(), file.clone().into()));
+            prepared.answer_file = Some(file);
+        }
+        Ok(prepared)
+    }
+
+    /// The question's own directory, even if the CLI is started elsewhere.
+    pub(super) fn directory(&self) -> &Path {
+        &self.directories[0].0
+    }
+
+    fn use_cli(&mut self, cli: Harness, launch: &Launch, question: &Question, directory: PathBuf) -> io::Result<()> {
+        let codex_home = env::var_os("CODEX_HOME").map_or_else(|| cli_home().join(".codex"), PathBuf::from);
+        let read_config = |name: &str| files::read_text(&codex_home.join(name), files::SMALL_FILE).unwrap_or_default();
+        let command = question::command(cli, &self.argv, question, &directory, read_config);
+        if let Some((name, text)) = command.file {
+            fs::write(directory.join(name), text)?;
+        }
+
+        self.argv = command.argv;
+        self.stdin = command.stdin.as_deref().map(in_memory).transpose()?;
+        self.working_dir = launch.checkout().filter(|_| question::changes_directory(cli)).or(Some(directory));
+        self.env.extend(launch.search_path.clone().map(|dirs| ("PATH".to_owned(), dirs)));
+        // Disable the CLI's self-update, because an update during this run would bypass the wrapper's testing of new
+        // versions.
+        self.env.extend(preset::update_switch(cli).map(|(name, value)| (name.to_owned(), value.into())));
+        Ok(())
+    }
+
+    /// Gives Gemini CLI a temporary home directory, because it always loads the memory and the hooks in its home.
+    fn use_empty_gemini_home(&mut self, launch: &Launch, question: &Question) -> io::Result<()> {
+        // It stores the conversation there. Writing the question first shows whether the disk has space for that.
+        let empty = Scratch::holding(&env::temp_dir(), question).or_else(|_| Scratch::new(&launch.scratch))?;
+
+        isolation::furnish_gemini_home(&empty.0)?;
+        self.env.push(("GEMINI_CLI_HOME".to_owned(), empty.0.clone().into()));
+        // After an API error, it writes the whole prompt to a report in the temporary directory.
+        self.env.push(("TMPDIR".to_owned(), empty.0.clone().into()));
+        self.directories.push(empty);
+        Ok(())
+    }
+}
+
+/// A file without a name, which takes no space on any file system.
+fn in_memory(text: &str) -> io::Result<fs::File> {
+    let file = fs::File::from(memfd_create("prompt", MemfdFlags::CLOEXEC)?);
+    file.write_all_at(text.as_bytes(), 0)?;
+    Ok(file)
+}
+
+/// A private directory that is removed on drop.
+struct Scratch(PathBuf);
+
+impl Scratch {
+    fn new(parent: &Path) -> io::Result<Self> {
+        let number = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
+        let path = std::path::absolute(parent)?.join(format!("question-{number:x}"));
+        fs::DirBuilder::new().mode(0o700).create(&path)?;
+        Ok(Self(path))
+    }
+
+    fn holding(parent: &Path, question: &Question) -> io::Result<Self> {
+        let scratch = Self::new(parent)?;
+        files::make_anew(&scratch.0.join(QUESTION_FILE), 0o600)?.write_all_at(question.to_json().as_bytes(), 0)?;
+        Ok(scratch)
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}

@@ -1,0 +1,196 @@
+//! Decides which paths make up a CLI's installation, and whether this persona may replace them.
+
+use super::packages::Package;
+use super::program::{self, Resolved};
+use super::release::{UNREADABLE, id_of, version_at};
+use crate::error::{AtPath as _, RollbackError};
+use crate::target::Target;
+use crate::tree::{self, Tree};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use zeta_bft_core::protocol::types::PersonaId;
+
+/// Interpreters and launchers, which start a CLI installed elsewhere. Listed without version suffix.
+const LAUNCHERS: &[&str] = &[
+    "asdf",
+    "bash",
+    "bun",
+    "busybox",
+    "dash",
+    "deno",
+    "env",
+    "mise",
+    "node",
+    "npm-cli.js",
+    "npx-cli.js",
+    "python",
+    "sh",
+    "timeout",
+    "uv",
+    "uvx",
+    "volta-shim",
+    "zsh",
+];
+/// CLIs whose npm package launches a binary stored elsewhere. Each pair is the end of the launcher script's path, and
+/// the binary's path relative to the user's home.
+const HOME_BINARIES: &[(&str, &str)] = &[("@xai-official/grok/bin/grok", ".grok/bin/grok")];
+/// Each CLI that runs helper programs from its own directory, with their names.
+const COMPANIONS: &[(&str, &[&str])] = &[("kiro-cli", &["kiro-cli-chat", "kiro-cli-term"])];
+/// Directories that hold logins and settings. A rollback may replace a directory inside one of these, but never the
+/// whole directory, because that would also roll back the logins and settings.
+const SETTINGS_DIRS: &[&str] =
+    &[".claude", ".codex", ".config", ".gemini", ".grok", ".kiro", ".local", ".local/share", ".qwen"];
+
+struct Layout {
+    executable: PathBuf,
+    /// The installation's paths in restore order: each link comes after its destination.
+    roots: Vec<PathBuf>,
+    package: Option<Package>,
+}
+
+/// A vendor CLI's installed files, as they are on disk now.
+pub(super) struct Installation {
+    /// The file that the program resolves to.
+    pub executable: PathBuf,
+    /// Each path that a restore replaces, in order, with its content.
+    pub parts: Vec<(PathBuf, Tree)>,
+}
+
+impl Installation {
+    pub fn scan(target: &Target) -> Result<Self, RollbackError> {
+        let Layout { executable, roots, package } = layout(target)?;
+        let mut parts = Vec::new();
+        for root in roots {
+            let mut tree = Tree::of_installed(&root)?;
+            if let Some(package) = package.as_ref().filter(|package| package.dir == root) {
+                package.add_hoisted(&mut tree)?;
+            }
+            parts.push((root, tree));
+        }
+        Ok(Self { executable, parts })
+    }
+
+    /// A fingerprint that changes whenever a file or link of the installation changes.
+    pub fn fingerprint(&self) -> Vec<(PathBuf, String)> {
+        self.parts.iter().map(|(root, tree)| (root.clone(), tree.fingerprint())).collect()
+    }
+
+    /// A digest of the installation's paths and metadata. Reads no file.
+    pub fn metadata_id(&self) -> String {
+        let identities: Vec<_> = self.parts.iter().map(|(root, tree)| (root.clone(), tree.identity())).collect();
+        id_of(&identities)
+    }
+
+    /// A digest of the installation's paths and contents. Reads every file.
+    pub fn content_id(&self) -> String {
+        let checksums = self.parts.iter().map(|(root, tree)| Ok((root.clone(), tree.checksum()?)));
+        checksums.collect::<Result<Vec<_>, RollbackError>>().map_or(UNREADABLE.to_owned(), |parts| id_of(&parts))
+    }
+
+    /// The version from `package.json`, or from the executable's name.
+    pub fn version(&self) -> Option<String> {
+        version_at(&self.parts.first()?.0, &self.executable)
+    }
+}
+
+/// Checks that the persona's user could roll back its CLI installation. This is safe to call as root, because it opens
+/// none of that user's files.
+pub fn check(target: &Target) -> Result<(), RollbackError> {
+    layout(target).map(drop)
+}
+
+fn layout(target: &Target) -> Result<Layout, RollbackError> {
+    let Resolved { real: executable, mut links } = program::find(&target.cli.program, &target.search_path)?;
+
+    let mut roots = Vec::new();
+    let mut package = None;
+    if target.cli.install_paths.is_empty() {
+        let name = executable.file_name().unwrap_or_default().to_string_lossy();
+        if LAUNCHERS.contains(&name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.')) {
+            return Err(RollbackError::Launcher(executable));
+        }
+
+        package = Package::containing(&executable);
+        roots.push(package.as_ref().map_or(&executable, |package| &package.dir).clone());
+        let companions = companions(&executable, &links);
+        for binary in home_binary(target, &executable).into_iter().chain(companions) {
+            if !roots.iter().any(|root| binary.real.starts_with(root)) {
+                roots.push(binary.real);
+            }
+            links.extend(binary.links);
+        }
+    } else {
+        let listed = target.cli.install_paths.iter().map(|path| program::resolve(path));
+        let listed = listed.collect::<Result<Vec<_>, _>>()?;
+        if !listed.iter().any(|path| executable.starts_with(&path.real)) {
+            links.clear();
+        }
+        for path in listed {
+            roots.push(path.real);
+            links.extend(path.links);
+        }
+        roots.sort();
+        roots.dedup_by(|inner, outer| inner.starts_with(outer));
+    }
+
+    for root in &roots {
+        check_owner(target, root)?;
+        check_scope(target, root)?;
+    }
+
+    for link in links.into_iter().rev() {
+        let is_covered = roots.iter().any(|root| link.starts_with(root));
+        if !is_covered && check_owner(target, &link).is_ok() && check_scope(target, &link).is_ok() {
+            roots.push(link);
+        }
+    }
+    Ok(Layout { executable, roots, package })
+}
+
+fn home_binary(target: &Target, executable: &Path) -> Option<Resolved> {
+    let (_, binary) = HOME_BINARIES.iter().find(|(script, _)| executable.ends_with(script))?;
+    program::resolve(&target.home.as_ref()?.join(binary)).ok()
+}
+
+/// Finds the CLI's helper programs beside the executable and beside each link to it.
+fn companions(executable: &Path, links: &[PathBuf]) -> Vec<Resolved> {
+    let places = || links.iter().map(PathBuf::as_path).chain([executable]);
+    let known = COMPANIONS.iter().filter(|(front_end, _)| places().any(|place| place.ends_with(front_end)));
+    let names = known.flat_map(|(_, names)| *names);
+    names.flat_map(|name| places().flat_map(move |place| program::resolve(&place.with_file_name(name)))).collect()
+}
+
+/// Checks that the persona owns `root` and its parent directory. The parent matters because a restore replaces `root`
+/// by renaming.
+fn check_owner(target: &Target, root: &Path) -> Result<(), RollbackError> {
+    let parent = root.parent().unwrap_or(root);
+    if root.symlink_metadata().at(root)?.uid() != target.uid {
+        return Err(RollbackError::NotOwned(root.to_owned()));
+    }
+    if parent.metadata().at(parent)?.uid() != target.uid {
+        return Err(RollbackError::NotOwned(parent.to_owned()));
+    }
+    Ok(())
+}
+
+/// Checks that replacing `root` affects only this persona's CLI.
+pub(super) fn check_scope(target: &Target, root: &Path) -> Result<(), RollbackError> {
+    let contains = |dir: &PathBuf| dir.starts_with(root) || dir.canonicalize().is_ok_and(|dir| dir.starts_with(root));
+    let is_settings = SETTINGS_DIRS.iter().any(|name| root.ends_with(name));
+    if is_settings || tree::is_credential(root) || target.protected.iter().any(contains) {
+        return Err(RollbackError::TooBroad(root.to_owned()));
+    }
+    match peer_using(target, root) {
+        Some(persona) => Err(RollbackError::Shared { path: root.to_owned(), persona: persona.clone() }),
+        None => Ok(()),
+    }
+}
+
+fn peer_using<'a>(target: &'a Target, root: &Path) -> Option<&'a PersonaId> {
+    target.peers.iter().find_map(|(persona, cli)| {
+        let listed = cli.install_paths.iter().map(|path| program::resolve(path));
+        let found = listed.chain([program::find(&cli.program, &target.search_path)]).flatten();
+        let mut used = found.flat_map(|path| path.links.into_iter().chain([path.real]));
+        used.any(|path| path.starts_with(root) || root.starts_with(path)).then_some(persona)
+    })
+}

@@ -1,0 +1,43 @@
+//! Derives the ID and version number of an installed CLI release.
+
+use super::packages;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use zeta_bft_core::protocol::types::Digest;
+
+/// The id of an installation with missing or unreadable files.
+pub(super) const UNREADABLE: &str = "unreadable";
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Release {
+    /// A digest of the installation's paths and metadata. The saved copy, and an installation that equals it, have a
+    /// digest of their contents instead.
+    pub id: String,
+    pub version: Option<String>,
+    /// False if running the CLI to ask for its version failed.
+    pub starts: bool,
+}
+
+/// Computes [`Release::id`]. `parts` lists each top-level path of the installed CLI with its fingerprint or checksum.
+pub(super) fn id_of(parts: &[(PathBuf, String)]) -> String {
+    let bytes = parts.iter().flat_map(|(root, checksum)| [root.as_os_str().as_encoded_bytes(), checksum.as_bytes()]);
+    Digest::of(&bytes.collect::<Vec<_>>().join(&0)).to_string()
+}
+
+/// The version in the `package.json` of `root`, or else in the name of the executable.
+pub(super) fn version_at(root: &Path, executable: &Path) -> Option<String> {
+    let package = packages::manifest(root).ok().flatten();
+    let declared = package.and_then(|package| version_in(package["version"].as_str()?));
+    declared.or_else(|| version_in(executable.file_name()?.to_str()?))
+}
+
+/// The first word of `text` that looks like a version number, such as `2.1.330` in `2.1.330 (Claude Code)`.
+pub fn version_in(text: &str) -> Option<String> {
+    let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || ".+-".contains(c)));
+    let mut numbers = words.map(|word| word.trim_start_matches(|c: char| !c.is_ascii_digit()).trim_end_matches('.'));
+    let is_version = |word: &&str| {
+        let rest = word.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix('.');
+        word.len() <= 40 && rest.is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
+    };
+    numbers.find(is_version).map(str::to_owned)
+}

@@ -1,0 +1,210 @@
+//! Restores a CLI from its last-known-good copy. The copy is never modified, so an interrupted restore can be run
+//! again.
+
+use super::installation::{Installation, check_scope};
+use super::program;
+use super::record::{Record, Rollback};
+use super::release::{Release, UNREADABLE};
+use super::settling::Sample;
+use super::store::{self, Manifest, Store, check_space};
+use crate::error::{AtPath as _, RollbackError};
+use crate::target::{Requester, Target};
+use crate::tree::{self, Tree};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
+use std::fs;
+use std::path::{Path, PathBuf};
+use zeta_bft_core::protocol::markers::ROLLBACK_OUTPUT;
+use zeta_bft_host::{clock, files};
+
+/// Restores the CLI's last-known-good copy, and returns a line for the receipt. Changes nothing if the CLI already
+/// matches the copy. An automatic rollback also changes nothing if the CLI was updated again after the tick that
+/// failed, because that update may work.
+pub fn restore(target: &Target, requester: Requester) -> Result<String, RollbackError> {
+    match roll_back(target, requester) {
+        // A failed step would make the ladder move on, although the new installation may work.
+        Err(error @ RollbackError::Installing) if requester == Requester::Step => Ok(error.to_string()),
+        result => result,
+    }
+}
+
+fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackError> {
+    let store = Store::lock(&target.store)?;
+    let (ref target, mut manifest) = open(target)?;
+    let saved = manifest.release(store.dir);
+    let installation = Installation::scan(target).ok();
+    let sample = Sample::of(target, installation.as_ref());
+    let record = Record::read(store.dir, clock::unix_ms());
+    let is_unjudged = requester == Requester::Step && record.failing.is_none();
+    let replaced = match &installation {
+        Some(found) if manifest.equals(store.dir, found) => saved.id.clone(),
+        Some(found) => record.id_of(found),
+        None => UNREADABLE.to_owned(),
+    };
+    if requester == Requester::Operator {
+        tree::remove(&target.for_replaced().store)?;
+    }
+    let failing = record.failing.filter(|_| requester == Requester::Step);
+    if replaced != saved.id && failing.is_some_and(|failing| failing != replaced) {
+        return Ok("the CLI has changed again since its last tick, and gets its own trial; nothing was changed".into());
+    }
+    if replaced == saved.id {
+        return Ok("the installation already matches the last-known-good copy; nothing was changed".into());
+    }
+    if sample.has_installer || (sample.is_unfinished && is_unjudged) {
+        return Err(RollbackError::Installing);
+    }
+
+    let mut releases = vec![saved.clone()];
+    // In an automatic rollback, first save the installation that is being replaced, so that the rollback can be undone.
+    // Ignore errors, such as a full disk, because they must not stop the restore.
+    let _ = tree::remove(&target.for_replaced().store);
+    if let Some(installation) = installation {
+        releases.push(Release { id: replaced.clone(), version: installation.version(), starts: true });
+        if requester == Requester::Step {
+            let kept = target.for_replaced();
+            let _ = store::set_aside(&kept, &installation).or_else(|_| tree::remove(&kept.store));
+        }
+    }
+    let mut warning = install(target, &store, &manifest, &sample)?;
+    // Spare the wrapper a comparison of the restored files with the copy.
+    if let Ok(restored) = Installation::scan(target)
+        && restored.parts.iter().map(|(root, _)| root).eq(manifest.parts.iter().map(|(root, _)| root))
+    {
+        manifest.fingerprint = restored.fingerprint();
+        let _ = manifest.write(store.dir);
+    }
+
+    let mut names = None;
+    let recorded = Record::update(&store, |record| {
+        for release in releases {
+            if record.release(&release.id).is_none() {
+                record.remember(release, Some(&saved.id));
+            }
+        }
+        names = Some(record.names(&replaced, &saved.id));
+        let earlier = record.rollback.as_ref().filter(|earlier| record.is_same_release(&earlier.replaced, &replaced));
+        let helped = earlier.is_some_and(|earlier| earlier.helped);
+        record.rollback = Some(Rollback { at_ms: clock::unix_ms(), replaced, failures: 0, helped });
+        record.failing = None;
+    });
+    warning += &recorded.err().map(|error| format!("; self-update stays on: {error}")).unwrap_or_default();
+    let (new, old) = names.unwrap_or_default();
+    let root = manifest.parts.first().map(|(root, _)| root);
+    Ok(format!("{ROLLBACK_OUTPUT} of {:?}: {old} replaces {new}{warning}", root.unwrap_or(&manifest.executable)))
+}
+
+/// Reinstalls the CLI version that the last `rollback` step replaced. Its saved copy is then deleted, even if
+/// reinstalling failed. Returns false if there is no such copy.
+pub(super) fn undo_rollback(target: &Target) -> Result<bool, RollbackError> {
+    let store = Store::lock(&target.store)?;
+    let kept = target.for_replaced();
+    let sample = Sample::take(target);
+    let installed = match open(&kept) {
+        Err(RollbackError::NoCopy(_)) => return Ok(false),
+        opened => opened.and_then(|(kept, manifest)| install(&kept, &Store::lock(&kept.store)?, &manifest, &sample)),
+    };
+    tree::remove(&kept.store)?;
+    installed?;
+
+    // The update has new files now, and so a new id.
+    let update = Installation::scan(target)?;
+    Record::update(&store, |record| record.rename_replaced(record.id_of(&update)))?;
+    Ok(true)
+}
+
+/// Reads the saved copy's manifest. Also returns `target` with the `PATH` that was in use when the copy was saved.
+fn open(target: &Target) -> Result<(Target, Manifest), RollbackError> {
+    let manifest = Manifest::read(&target.store)?;
+    if manifest.cli != target.cli {
+        return Err(RollbackError::Reconfigured);
+    }
+    Ok((Target { search_path: manifest.search_path.clone(), ..target.clone() }, manifest))
+}
+
+/// Installs the saved copy, unless the installation has changed since `judged`. Returns a warning to append to the
+/// receipt, or an empty string.
+pub(super) fn install(
+    target: &Target,
+    store: &Store<'_>,
+    manifest: &Manifest,
+    judged: &Sample,
+) -> Result<String, RollbackError> {
+    let roots: Vec<_> = manifest.parts.iter().map(|(root, _)| root).collect();
+    roots.iter().try_for_each(|root| check_scope(target, root))?;
+    let trees = store.verified(manifest)?;
+
+    let staged = roots.iter().zip(&trees).try_for_each(|(root, tree)| stage(root, tree));
+    // Verifying and staging take seconds, in which an installer may have started.
+    let swapped = if Sample::take(target) == *judged {
+        staged.and_then(|()| roots.iter().try_for_each(|root| swap(root)))
+    } else {
+        Err(RollbackError::Installing)
+    };
+    let leftovers: Vec<_> = roots.iter().filter_map(|root| tree::remove(&staging(root)).err()).collect();
+    swapped?;
+
+    if roots.iter().any(|root| manifest.executable.starts_with(root)) {
+        let found = program::find(&target.cli.program, &target.search_path)?.real;
+        if found != manifest.executable {
+            return Err(RollbackError::Shadowed(found));
+        }
+    }
+    Ok(leftovers.first().map(|error| format!("; cannot remove {error}")).unwrap_or_default())
+}
+
+/// The staging path for `root`. It is in the same directory, so that the rename stays on one file system.
+fn staging(root: &Path) -> PathBuf {
+    root.with_file_name(format!(".{}.zeta-bft-restore", root.file_name().unwrap_or_default().display()))
+}
+
+fn stage(root: &Path, tree: &Tree) -> Result<(), RollbackError> {
+    let staged = staging(root);
+    let parent = root.parent().unwrap_or(root);
+    fs::create_dir_all(parent).at(parent)?;
+    tree::remove(&staged)?;
+    check_space(parent, tree::check_size([tree])?)?;
+    tree.copy_to(&staged)?;
+    let is_dir = |path: &Path| path.symlink_metadata().is_ok_and(|meta| meta.is_dir());
+    if is_dir(root) && is_dir(&staged) {
+        // Keep the installed directory's mode, so that a private directory stays private.
+        let mode = std::os::unix::fs::MetadataExt::mode(&root.metadata().at(root)?) | 0o700;
+        rustix::fs::chmod(&staged, rustix::fs::Mode::from_raw_mode(mode)).at(&staged)?;
+        keep_credentials(root, &staged)?;
+    }
+    Ok(())
+}
+
+/// Carries credentials over from the installed directory, because the saved copy contains no credentials.
+fn keep_credentials(installed: &Path, staged: &Path) -> Result<(), RollbackError> {
+    // If the installed directory cannot be read, carry on without its credentials. The restore is meant to replace a
+    // damaged installation.
+    for entry in installed.read_dir().into_iter().flatten().flatten() {
+        let from = entry.path();
+        let to = staged.join(entry.file_name());
+        if tree::is_credential(&from) {
+            fs::create_dir_all(staged).at(staged)?;
+            Tree::of_copy(&from)?.copy_to(&to)?;
+            if !to.is_symlink() && to.is_dir() {
+                fs::set_permissions(&to, entry.metadata().at(&from)?.permissions()).at(&to)?;
+            }
+        } else if entry.file_type().is_ok_and(|kind| kind.is_dir()) && !to.is_symlink() {
+            keep_credentials(&from, &to)?;
+        }
+    }
+    Ok(())
+}
+
+fn swap(root: &Path) -> Result<(), RollbackError> {
+    let staged = staging(root);
+    match renameat_with(CWD, &staged, CWD, root, RenameFlags::EXCHANGE) {
+        // Fall back to removing and renaming if `root` is missing, or if the file system cannot swap two paths
+        // atomically (NFS, a lower layer of overlayfs).
+        Err(Errno::NOENT | Errno::INVAL | Errno::NOSYS | Errno::XDEV) if staged.symlink_metadata().is_ok() => {
+            tree::remove(root)?;
+            fs::rename(&staged, root).at(root)?;
+        }
+        exchanged => exchanged.at(root)?,
+    }
+    files::sync_folder(root).at(root)
+}

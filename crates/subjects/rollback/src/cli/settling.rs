@@ -1,0 +1,88 @@
+//! Tells whether an installation is still being written.
+//!
+//! npm moves the old package and its links aside, unpacks the new one in place, and removes the old one last. While it
+//! downloads, no file changes, so an unfinished installation gets more time than a complete one.
+
+use super::installation::Installation;
+use super::store::Manifest;
+use crate::target::Target;
+use crate::tree::Tree;
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// How long the files of a complete update must stay the same.
+const SETTLES_IN: Duration = Duration::from_secs(10);
+/// The same for an unfinished one. With the default `tick_interval`, it is still rolled back within 3 minutes.
+const ABANDONED_AFTER: Duration = Duration::from_secs(80);
+/// The length of the suffix that npm gives a path which it moves aside.
+const NPM_SUFFIX: usize = 8;
+/// How npm's process title begins while it installs.
+const NPM_TITLES: [&str; 3] = ["npm i", "npm up", "npm add"];
+
+/// An installation's files at one moment, even if its program is missing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Sample {
+    /// The stamp of each path that can be read.
+    stamps: BTreeMap<PathBuf, String>,
+    /// Whether the program is missing or unreadable, or npm has not yet removed the previous version.
+    pub is_unfinished: bool,
+    /// Whether it is unfinished, and npm is still running.
+    pub has_installer: bool,
+}
+
+impl Sample {
+    pub fn take(target: &Target) -> Self {
+        Self::of(target, Installation::scan(target).ok().as_ref())
+    }
+
+    /// `found` is `None` if the installation cannot be scanned. The paths of its saved copy are then read.
+    pub fn of(target: &Target, found: Option<&Installation>) -> Self {
+        let stamps: BTreeMap<_, _> = match found {
+            Some(found) => found.parts.iter().map(|(root, tree)| (root.clone(), tree.stamp())).collect(),
+            None => {
+                let saved = Manifest::read(&target.store).into_iter().flat_map(|manifest| manifest.parts);
+                saved.filter_map(|(root, _)| Tree::of_installed(&root).ok().map(|tree| (root, tree.stamp()))).collect()
+            }
+        };
+
+        // What a killed npm has left behind says nothing once the CLI has been restored or saved since.
+        let settled_at = Manifest::path(&target.store).metadata().ok().as_ref().map(changed_at);
+        let is_fresh = |moved_at| Some(moved_at) >= settled_at;
+        let is_unfinished = found.is_none() || stamps.keys().filter_map(|root| moved_aside_at(root)).any(is_fresh);
+        Self { stamps, is_unfinished, has_installer: is_unfinished && is_npm_running(target.uid) }
+    }
+
+    pub fn has_same_files(&self, other: &Self) -> bool {
+        self.stamps == other.stamps
+    }
+
+    /// Whether an installation whose files have stayed the same for `age` may be judged.
+    pub fn is_settled(&self, age: Duration) -> bool {
+        !self.has_installer && age >= if self.is_unfinished { ABANDONED_AFTER } else { SETTLES_IN }
+    }
+}
+
+/// In seconds and nanoseconds. A rename counts as a change.
+fn changed_at(meta: &fs::Metadata) -> (i64, i64) {
+    (meta.ctime(), meta.ctime_nsec())
+}
+
+/// When npm last put a `.NAME-SUFFIX` beside `root`, if there is one.
+fn moved_aside_at(root: &Path) -> Option<(i64, i64)> {
+    let prefix = format!(".{}-", root.file_name().unwrap_or_default().display());
+    let is_old_version = |name: &str| name.strip_prefix(&prefix).is_some_and(|suffix| suffix.len() == NPM_SUFFIX);
+
+    let siblings = root.parent().into_iter().flat_map(fs::read_dir).flatten().flatten();
+    let old_versions = siblings.filter(|entry| entry.file_name().to_str().is_some_and(is_old_version));
+    old_versions.filter_map(|entry| Some(changed_at(&entry.metadata().ok()?))).max()
+}
+
+fn is_npm_running(uid: u32) -> bool {
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let own = processes.filter(|process| process.metadata().is_ok_and(|meta| meta.uid() == uid));
+    let mut titles = own.filter_map(|process| fs::read_to_string(process.path().join("comm")).ok());
+    titles.any(|title| NPM_TITLES.iter().any(|start| title.starts_with(start)))
+}

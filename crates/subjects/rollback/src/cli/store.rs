@@ -1,0 +1,198 @@
+//! The CLI's last-known-good copy on disk: `manifest.json` and two directories (slots), `copy-0` and `copy-1`.
+//!
+//! A new copy goes into the unused slot and is synced before the manifest is replaced. A crash at any point leaves one
+//! complete copy, and the next save removes the other slot.
+
+use super::installation::Installation;
+use super::release::{Release, id_of, version_at};
+use crate::error::{AtPath as _, RollbackError};
+use crate::target::{Cli, Target};
+use crate::tree::{self, Tree};
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use zeta_bft_host::files;
+
+const VERSION: u32 = 1;
+const MANIFEST: &str = "manifest.json";
+/// The disk space, in bytes, that must remain free after saving a copy of the CLI and later restoring it.
+const RESERVE: u64 = 64 << 20;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    version: u32,
+    second_slot: bool,
+    pub cli: Cli,
+    /// The wrapper's `PATH` when the copy was saved. It is stored because the process that restores the copy has its
+    /// own `PATH`.
+    pub search_path: Vec<PathBuf>,
+    pub executable: PathBuf,
+    pub fingerprint: Vec<(PathBuf, String)>,
+    /// The path and checksum of each file or directory that a restore replaces, in restore order.
+    pub parts: Vec<(PathBuf, String)>,
+    /// Whether `parts` has outlines in place of checksums. Only an update that was rolled back is kept in this way.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_outlines: bool,
+}
+
+impl Manifest {
+    pub fn path(store: &Path) -> PathBuf {
+        store.join(MANIFEST)
+    }
+
+    /// Reads the manifest. This needs no lock, because the file is replaced atomically.
+    pub fn read(store: &Path) -> Result<Self, RollbackError> {
+        let path = Self::path(store);
+        let file = match files::open_plain(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Err(RollbackError::NoCopy(store.into())),
+            opened => opened.at(&path)?,
+        };
+        let manifest = files::read_limited(file, files::SMALL_FILE).ok();
+        let manifest = manifest.and_then(|bytes| serde_json::from_slice::<Self>(&bytes).ok());
+        manifest.filter(|manifest| manifest.version == VERSION).ok_or_else(|| RollbackError::Damaged(store.into()))
+    }
+
+    pub fn write(&self, store: &Path) -> Result<(), RollbackError> {
+        let path = Self::path(store);
+        files::replace(&path, &serde_json::to_vec_pretty(self).at(&path)?, 0o600).at(&path)
+    }
+
+    /// Whether `installation` has the copy's files. Their metadata nearly always decides.
+    pub fn equals(&self, store: &Path, installation: &Installation) -> bool {
+        let is_same = |index: usize| {
+            let (root, tree) = &installation.parts[index];
+            *root == self.parts[index].0 && self.part(store, index).is_ok_and(|copy| copy.equals(tree))
+        };
+        installation.fingerprint() == self.fingerprint
+            || (installation.parts.len() == self.parts.len() && (0..self.parts.len()).all(is_same))
+    }
+
+    fn part(&self, store: &Path, index: usize) -> Result<Tree, RollbackError> {
+        Tree::of_copy(&slot(store, self.second_slot).join(index.to_string()))
+    }
+
+    /// The id and version of the saved copy. The version comes from its `package.json` or the executable's name.
+    pub fn release(&self, store: &Path) -> Release {
+        let version = version_at(&slot(store, self.second_slot).join("0"), &self.executable);
+        Release { id: id_of(&self.parts), version, starts: true }
+    }
+}
+
+fn slot(store: &Path, second: bool) -> PathBuf {
+    store.join(if second { "copy-1" } else { "copy-0" })
+}
+
+/// The directory that holds a persona's saved CLI copy, locked against a concurrent save or restore.
+pub(super) struct Store<'a> {
+    pub dir: &'a Path,
+    _lock: File,
+}
+
+impl<'a> Store<'a> {
+    /// Creates the store if needed, and waits for its lock.
+    pub fn lock(dir: &'a Path) -> Result<Self, RollbackError> {
+        Ok(Self { dir, _lock: tree::lock(dir)? })
+    }
+
+    /// Returns the saved `Tree` for each of `manifest.parts`. Fails if a tree is unreadable or does not match its
+    /// checksum.
+    pub fn verified(&self, manifest: &Manifest) -> Result<Vec<Tree>, RollbackError> {
+        let part = |(index, (_, checksum)): (usize, &(PathBuf, String))| {
+            let tree = manifest.part(self.dir, index).ok()?;
+            let found = if manifest.has_outlines { tree.outline() } else { tree.checksum() };
+            (found.ok()? == *checksum).then_some(tree)
+        };
+        let trees = manifest.parts.iter().enumerate().map(part).collect::<Option<_>>();
+        trees.ok_or_else(|| RollbackError::Damaged(self.dir.into()))
+    }
+}
+
+/// Saves the installed CLI as the last-known-good copy. `ticked` is the CLI's fingerprint from the start of a
+/// successful tick; saving fails if the CLI has changed since. Returns the bytes used, or `None` if an intact copy
+/// already exists.
+pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Option<u64>, RollbackError> {
+    let store = Store::lock(&target.store)?;
+    let previous = match Manifest::read(store.dir) {
+        Err(RollbackError::NoCopy(_) | RollbackError::Damaged(_)) => None,
+        manifest => Some(manifest?),
+    };
+    let second_slot = previous.as_ref().is_some_and(|manifest| !manifest.second_slot);
+    let other_slot = slot(store.dir, !second_slot);
+    let slot = slot(store.dir, second_slot);
+    tree::remove(&slot)?;
+    let is_current =
+        |old: &Manifest| old.fingerprint == ticked && old.cli == target.cli && old.search_path == target.search_path;
+    let intact = previous.filter(is_current).and_then(|old| store.verified(&old).ok());
+    if intact.is_some_and(|trees| !can_shrink(target, &trees)) {
+        return Ok(None);
+    }
+
+    let scan_unchanged = || {
+        let now = Installation::scan(target)?;
+        if now.fingerprint() == ticked { Ok(now) } else { Err(RollbackError::Changed) }
+    };
+    let installation = scan_unchanged()?;
+    let bytes = tree::check_size(installation.parts.iter().map(|(_, tree)| tree))?;
+    check_space(store.dir, 2 * bytes + RESERVE)?;
+    let copied = copy(&installation, &slot).and_then(|parts| scan_unchanged().map(|_| parts));
+    let manifest = Manifest {
+        version: VERSION,
+        second_slot,
+        cli: target.cli.clone(),
+        search_path: target.search_path.clone(),
+        executable: installation.executable,
+        fingerprint: ticked.to_vec(),
+        parts: copied.inspect_err(|_| _ = tree::remove(&slot))?,
+        has_outlines: false,
+    };
+    manifest.write(store.dir)?;
+    tree::remove(&other_slot)?;
+    Ok(Some(bytes))
+}
+
+/// Keeps an installation that is about to be replaced in `target`'s empty store. On one file system, it reads no file.
+pub(super) fn set_aside(target: &Target, installation: &Installation) -> Result<(), RollbackError> {
+    let store = Store::lock(&target.store)?;
+    let slot = slot(store.dir, false);
+    fs::create_dir(&slot).at(&slot)?;
+
+    let mut parts = Vec::new();
+    for (index, (root, tree)) in installation.parts.iter().enumerate() {
+        tree.link_to(&slot.join(index.to_string()))?;
+        parts.push((root.clone(), tree.outline()?));
+    }
+    let manifest = Manifest {
+        version: VERSION,
+        second_slot: false,
+        cli: target.cli.clone(),
+        search_path: target.search_path.clone(),
+        executable: installation.executable.clone(),
+        fingerprint: Vec::new(),
+        parts,
+        has_outlines: true,
+    };
+    manifest.write(store.dir)
+}
+
+/// Whether the copy holds a hard-linked file more than once, as copies from earlier releases of zeta-bft do.
+fn can_shrink(target: &Target, copy: &[Tree]) -> bool {
+    let Ok(installation) = Installation::scan(target) else { return false };
+    installation.parts.iter().zip(copy).any(|((_, installed), saved)| saved.shared_bytes < installed.shared_bytes)
+}
+
+fn copy(installation: &Installation, slot: &Path) -> Result<Vec<(PathBuf, String)>, RollbackError> {
+    fs::create_dir(slot).at(slot)?;
+    let mut parts = Vec::new();
+    for (index, (root, tree)) in installation.parts.iter().enumerate() {
+        tree.copy_to(&slot.join(index.to_string()))?;
+        parts.push((root.clone(), tree.checksum()?));
+    }
+    Ok(parts)
+}
+
+pub(super) fn check_space(dir: &Path, needed: u64) -> Result<(), RollbackError> {
+    let stats = rustix::fs::statvfs(dir).at(dir)?;
+    let free = stats.f_bavail.saturating_mul(stats.f_frsize);
+    if free < needed { Err(RollbackError::NoSpace { path: dir.to_owned(), free, needed }) } else { Ok(()) }
+}

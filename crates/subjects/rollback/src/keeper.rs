@@ -1,0 +1,50 @@
+//! Keeps the copies of one persona's CLI and of its settings.
+
+use crate::cli::{self, CliKeeper};
+use crate::settings::{Fingerprint, SettingsKeeper};
+use crate::target::{Members, Target};
+use zeta_bft_core::protocol::policy::Consent;
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_harness::preset;
+
+/// Identifies an installation of the CLI together with its settings.
+#[derive(Debug, PartialEq)]
+pub struct Setup {
+    installed: Option<cli::Fingerprint>,
+    settings: Option<Vec<Fingerprint>>,
+}
+
+/// `Keeper::default()` does nothing.
+#[derive(Debug, Default)]
+pub struct Keeper {
+    pub cli: CliKeeper,
+    pub settings: SettingsKeeper,
+}
+
+impl Keeper {
+    /// The keeper does nothing unless the persona's ladder has a `rollback` step.
+    pub fn new(members: Members<'_>, persona: &PersonaId) -> Self {
+        let ladder = members.policy.subject(&SubjectName::wrapper(persona)).map_or(&[][..], |own| &own.ladder);
+        let Some(step) = ladder.iter().find(|step| step.action.is_rollback()) else { return Self::default() };
+        let needs_approval = step.consent == Consent::QuorumAndOperator;
+        let switch = members.personas[persona].likely_cli().and_then(preset::update_switch);
+        match Target::new(members, persona, &std::env::var_os("PATH").unwrap_or_default()) {
+            Ok(target) if target.uid == rustix::process::geteuid().as_raw() => {
+                let settings = SettingsKeeper::new(&target, members, persona, needs_approval);
+                let mut cli = CliKeeper::of(target, switch);
+                cli.needs_approval = needs_approval;
+                return Self { cli, settings };
+            }
+            Ok(target) => {
+                tracing::warn!(%persona, uid = target.uid, "rollback is off: not running as the persona's user")
+            }
+            Err(error) => tracing::warn!(%persona, %error, "rollback is off"),
+        }
+        Self::default()
+    }
+
+    /// The installation as last scanned, and the current settings.
+    pub async fn setup(&mut self) -> Setup {
+        Setup { installed: self.cli.scanned.clone(), settings: self.settings.fingerprints().await }
+    }
+}

@@ -1,0 +1,19 @@
+//! Keeps good copies of a persona's CLI and of its settings, and restores them (docs/vendor-clis.md).
+//!
+//! The two parts, `cli` and `settings`, do not use each other. Before a tick, a wrapper's [`Keeper`] reads the files of
+//! both. After it, the keeper stores what the judge has found. A `rollback` step calls [`restore_settings`] first, and
+//! then [`restore`].
+
+mod cli;
+mod error;
+pub mod home;
+mod keeper;
+mod settings;
+mod target;
+mod tree;
+
+pub use cli::{CliKeeper, check, restore, version_in};
+pub use error::RollbackError;
+pub use keeper::{Keeper, Setup};
+pub use settings::{Format, Rules, SettingsKeeper, restore_settings};
+pub use target::{Members, Requester, Target};

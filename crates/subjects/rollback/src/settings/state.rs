@@ -1,0 +1,290 @@
+//! The settings store on disk: `state.json`, the versions of each file, and the rejected files.
+
+use super::changes::Stamps;
+use super::content::{checksum, read_stored};
+use super::git;
+use super::hooks::Script;
+use crate::error::{AtPath as _, RollbackError};
+use crate::tree;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use zeta_bft_host::stored::StoredFile;
+use zeta_bft_host::{clock, files};
+use zeta_bft_judge::{Attempt, Blame};
+use zeta_bft_published::settings_note::Damage;
+
+/// The store's name in the persona's rollback directory.
+pub(super) const DIRECTORY: &str = "settings";
+pub(super) const PRIVATE: u32 = 0o600;
+const STATE: &str = "state.json";
+/// How long a restore stays in the problem list, and so how long its page is open.
+const LISTED_MS: u64 = 3600 * 1000;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct State {
+    pub files: BTreeMap<PathBuf, Tracked>,
+    pub restore: Option<Restore>,
+    /// The files without a copy, as they were when the last working tick began.
+    pub others: Option<Stamps>,
+    /// When the next change that is found was made, unless a tick ends first.
+    pub period: Period,
+    /// The files from which a tick has removed a restriction.
+    pub loosened: BTreeMap<PathBuf, Loosened>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Period {
+    #[default]
+    BetweenTicks,
+    Tick,
+    /// During or after a tick whose end the wrapper did not see.
+    Interrupted,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Loosened {
+    /// Unix milliseconds.
+    pub at_ms: u64,
+    pub keys: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Tracked {
+    /// The checksum of the file when it was last read.
+    pub seen: String,
+    /// Whether the file has changed outside the persona's own ticks since its copy was saved.
+    pub was_edited_outside: bool,
+    pub was_put_back: bool,
+    /// Whether a tick has deleted the file.
+    pub is_lost: bool,
+    /// Whether a tick has emptied a file of rules, or cut a deny rule off its end.
+    pub is_cut: bool,
+    pub run_bit: RunBit,
+    /// Whether git tracked the file when a model last started with it.
+    pub was_in_git: bool,
+    /// Whether the CLI was asked if it loads the version `seen`.
+    pub is_validated: bool,
+    /// Its error, if it does not.
+    pub ignored_for: Option<String>,
+    /// Whether a tick has succeeded with the version `seen`, even if it called no tool.
+    pub has_answered: bool,
+    /// The damage in the version `seen`.
+    pub finding: Option<Finding>,
+}
+
+impl Tracked {
+    /// Whether the file at `path` came from git, and is as HEAD has it now. Such a file never halts the persona.
+    pub fn is_committed(&self, path: &Path) -> bool {
+        self.was_in_git && git::is_as_head(path)
+    }
+}
+
+/// Whether the script of a hook that runs before a tool is executable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum RunBit {
+    /// The file needs none, or has never had one.
+    #[default]
+    Unseen,
+    Set,
+    Lost,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Finding {
+    pub damage: Damage,
+    pub remedy: Remedy,
+    pub caution: Option<Caution>,
+    /// `None` if the damage is certain.
+    pub suspicion: Option<Suspicion>,
+    /// Whether the damage explains a failed tick.
+    pub fails_ticks: bool,
+    pub may_drop_denial: bool,
+    /// Whether putting the damaged file back might drop a restriction.
+    #[serde(default)]
+    pub lacks_restriction: bool,
+    /// Whether the file only lacks a restriction, which the restore of a damaged file must bring back.
+    #[serde(default)]
+    pub is_only_loosened: bool,
+    /// Whether a restriction of the good copy is out of force while the file stays as it is.
+    #[serde(default)]
+    pub exposes: bool,
+    pub missing: Vec<Script>,
+    /// The repaired file, until [`State::update`] has stored it.
+    #[serde(skip)]
+    pub repaired: Option<Vec<u8>>,
+}
+
+impl Finding {
+    /// Whether the files alone show the damage.
+    pub const fn needs_no_tick(&self) -> bool {
+        self.suspicion.is_none()
+            && !self.is_only_loosened
+            && !matches!(self.damage, Damage::Rejected | Damage::McpServer)
+    }
+}
+
+pub(super) fn blame_of<'a>(mut findings: impl Iterator<Item = &'a Finding> + Clone) -> Option<Blame> {
+    if findings.clone().any(|finding| finding.remedy == Remedy::Votes) {
+        return Some(Blame::Restorable);
+    }
+    findings.any(|finding| finding.fails_ticks).then_some(Blame::NeedsOperator)
+}
+
+/// Why a restore needs approval even if the persona itself made the change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Caution {
+    MayLoosen,
+    Shared,
+    OtherFileLoosened,
+}
+
+/// What began after a change that shows no damage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Suspicion {
+    FailedTicks,
+    FailedTools,
+}
+
+/// What it takes to repair a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Remedy {
+    Votes,
+    Approval,
+    Edit,
+}
+
+/// The latest restore.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Restore {
+    /// The number of the directory with the rejected files.
+    pub slot: u8,
+    pub files: Vec<Restored>,
+    pub was_approved: bool,
+    /// Whether a restriction was out of force before this restore, or before a listed one that it has replaced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_exposed: bool,
+    /// When the wrapper learned of the restore, in Unix milliseconds.
+    pub noticed_ms: Option<u64>,
+    /// Failed ticks since then that have no other explanation.
+    pub failures: u32,
+    pub has_helped: bool,
+}
+
+impl Restore {
+    pub fn is_listed(&self) -> bool {
+        !self.was_approved && self.noticed_ms.is_some_and(|at| clock::unix_ms().abs_diff(at) < LISTED_MS)
+    }
+
+    pub const fn attempt(&self) -> Attempt {
+        Attempt { failures: self.failures, helped: self.has_helped }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Restored {
+    pub path: PathBuf,
+    pub rejected: PathBuf,
+    pub damage: Damage,
+    /// The checksum of the restored file, while the rejected one may still be put back over it.
+    pub replaceable: Option<String>,
+    /// Unlike [`Tracked::was_put_back`], this outlasts an edit of the file and a working tick.
+    #[serde(default)]
+    pub was_undone: bool,
+}
+
+impl State {
+    /// The files that have a finding. Those that are only loosened come last, because the first one names the damage.
+    pub fn damaged_files(&self) -> Vec<(&PathBuf, &Tracked, &Finding)> {
+        let mut files: Vec<_> =
+            self.files.iter().filter_map(|(path, it)| Some((path, it, it.finding.as_ref()?))).collect();
+        files.sort_by_key(|(.., finding)| finding.is_only_loosened);
+        files
+    }
+
+    /// Runs `change` under the store's lock. The state is saved even if `change` fails, since it may have changed files.
+    pub fn update<T>(
+        dir: &Path,
+        change: impl FnOnce(&mut Self) -> Result<T, RollbackError>,
+    ) -> Result<T, RollbackError> {
+        let _lock = tree::lock(dir)?;
+        let file = StoredFile::new(dir.join(STATE)).pretty();
+        let before: Self = file.read().unwrap_or_default();
+
+        let mut state = before.clone();
+        let result = change(&mut state);
+        for (path, tracked) in &mut state.files {
+            if let Some(repaired) = tracked.finding.as_mut().and_then(|finding| finding.repaired.take()) {
+                Version::Repaired.write(dir, path, &repaired)?;
+            }
+        }
+        if state != before {
+            file.write(&state).at(file.path())?;
+        }
+        result
+    }
+
+    /// Whether damage keeps a restriction of a good copy out of force. An edit of the files can always end that.
+    pub fn is_exposed(&self) -> bool {
+        self.findings().any(Finding::needs_no_tick) && self.findings().any(|finding| finding.exposes)
+    }
+
+    pub fn findings(&self) -> impl Iterator<Item = &Finding> + Clone {
+        self.files.values().filter_map(|tracked| tracked.finding.as_ref())
+    }
+}
+
+/// A stored version of a settings file.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Version {
+    /// The last working tick began with it.
+    Good,
+    /// The latest that could be parsed.
+    Latest,
+    /// A restore would install it.
+    Repaired,
+    /// It had a restriction that a tick removed.
+    Stricter,
+}
+
+impl Version {
+    pub fn path(self, dir: &Path, file: &Path) -> PathBuf {
+        let version = match self {
+            Self::Good => "good",
+            Self::Latest => "latest",
+            Self::Repaired => "repaired",
+            Self::Stricter => "stricter",
+        };
+        dir.join(format!("{version}-{}", stored_name(file)))
+    }
+
+    pub fn read(self, dir: &Path, file: &Path) -> Result<Vec<u8>, RollbackError> {
+        read_stored(&self.path(dir, file))
+    }
+
+    pub fn write(self, dir: &Path, file: &Path, content: &[u8]) -> Result<(), RollbackError> {
+        if self.read(dir, file).is_ok_and(|stored| stored == content) {
+            return Ok(());
+        }
+
+        let path = self.path(dir, file);
+        files::replace(&path, content, PRIVATE).at(&path)
+    }
+
+    pub fn remove_all(dir: &Path, file: &Path) -> Result<(), RollbackError> {
+        let paths = [Self::Good, Self::Latest, Self::Repaired, Self::Stricter].map(|version| version.path(dir, file));
+        paths.iter().try_for_each(|path| files::remove(path).at(path))
+    }
+}
+
+/// A file name that differs for settings files of the same name.
+pub(super) fn stored_name(file: &Path) -> String {
+    let id = checksum(file.as_os_str().as_encoded_bytes());
+    format!("{}-{}", &id[..6], file.file_name().unwrap_or_default().display())
+}
+
+pub(super) fn rejected_dir(dir: &Path, slot: u8) -> PathBuf {
+    dir.join(format!("rejected-{slot}"))
+}

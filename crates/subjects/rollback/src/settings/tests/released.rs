@@ -1,0 +1,85 @@
+//! Reads `state.json` as releases 0.4.0 to 0.6.0 wrote it; see `tests/fixtures/released/README.md`.
+
+use crate::cli::tests::released::{store_with, without};
+use crate::settings::hooks::Script;
+use crate::settings::notes;
+use crate::settings::state::{Period, Remedy, RunBit, State, Suspicion};
+use std::path::Path;
+use testkit::whole::assert_whole;
+use zeta_bft_published::settings_note::{Damage, SettingsStage};
+
+fn read(case: &str) -> State {
+    let name = format!("settings-{case}");
+    let state = State::update(store_with(&name, "state.json").path(), |state| Ok(state.clone())).unwrap();
+    assert_whole(&state, &without(&name, &["command", "tools"]));
+    state
+}
+
+#[test]
+fn each_recorded_damage_keeps_its_kind_and_its_remedy() {
+    for (case, damage, stage) in [
+        ("shared", Damage::Changed, SettingsStage::IsShared),
+        ("may-loosen", Damage::Changed, SettingsStage::MayLoosen),
+        ("other-file-loosened", Damage::Syntax, SettingsStage::OtherFileLoosened),
+        ("only-loosened", Damage::Syntax, SettingsStage::AwaitsVotes),
+        ("invalid-hook", Damage::Hook, SettingsStage::AwaitsVotes),
+        ("lost-script", Damage::Script, SettingsStage::AwaitsVotes),
+    ] {
+        let note = notes::of_damage(&read(case), Path::new("")).unwrap();
+        assert_eq!((note.damage, note.stage), (damage, stage), "{case}");
+    }
+}
+
+#[test]
+fn a_hook_with_a_syntax_error_is_still_suspected_of_failing_the_tools() {
+    let state = read("invalid-hook");
+    let finding = state.findings().next().unwrap();
+
+    assert_eq!(finding.suspicion, Some(Suspicion::FailedTools));
+    assert!(matches!(&finding.missing[..], [Script::Invalid { path, .. }] if path.ends_with("invalid.sh")));
+}
+
+#[test]
+fn a_restore_that_was_undone_is_not_reported_as_a_restore() {
+    let restore = read("undone").restore.unwrap();
+
+    assert_eq!(restore.files.len(), 1);
+    assert!(notes::of_restore(Path::new(""), &restore).is_none());
+}
+
+#[test]
+fn damage_that_keeps_a_restriction_out_of_force_still_does() {
+    for (case, damage, remedy) in [
+        ("ignored", Damage::Ignored, Remedy::Votes),
+        ("deleted", Damage::Deleted, Remedy::Votes),
+        ("unreadable", Damage::Unreadable, Remedy::Edit),
+        ("run-bit", Damage::Script, Remedy::Votes),
+        ("cut", Damage::Deleted, Remedy::Votes),
+    ] {
+        let state = read(case);
+        let found: Vec<_> = state.findings().map(|finding| (finding.damage, finding.remedy)).collect();
+
+        assert_eq!(found, [(damage, remedy)], "{case}");
+        assert!(state.is_exposed(), "{case}");
+    }
+}
+
+#[test]
+fn a_restriction_that_a_tick_removed_is_still_named() {
+    let note = notes::of_loosening(&read("loosened")).unwrap();
+    assert_eq!(note.stage, SettingsStage::Loosened { keys: "permissions.deny".into() });
+}
+
+#[test]
+fn a_tick_that_had_not_ended_is_still_open() {
+    assert_eq!(read("during-tick").period, Period::Interrupted);
+}
+
+#[test]
+fn a_guards_run_bit_a_file_from_git_and_an_exposure_before_a_restore_are_remembered() {
+    let files = read("guarded").files;
+    assert!(files.values().any(|file| file.run_bit == RunBit::Set));
+    assert!(files.values().any(|file| file.was_in_git));
+
+    assert!(read("exposed").restore.unwrap().was_exposed);
+}

@@ -1,0 +1,100 @@
+//! The configuration of one persona's CLI, as rollback needs it.
+
+use super::error::RollbackError;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::path::PathBuf;
+use zeta_bft_core::protocol::policy::Policy;
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_harness::settings::PersonaSettings;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_host::users::Login;
+
+/// All personas of the node. A rollback must know the other personas, so that it does not touch their files.
+#[derive(Clone, Copy, Debug)]
+pub struct Members<'a> {
+    pub paths: &'a Paths,
+    pub policy: &'a Policy,
+    pub personas: &'a BTreeMap<PersonaId, PersonaSettings>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Cli {
+    /// A path, or a name in `PATH`.
+    pub program: PathBuf,
+    pub install_paths: Vec<PathBuf>,
+}
+
+/// The CLI to copy or restore, and the paths that must not be touched.
+#[derive(Clone, Debug)]
+pub struct Target {
+    pub(super) cli: Cli,
+    /// The user who owns the installed CLI and its last-known-good copy.
+    pub uid: u32,
+    pub(super) home: Option<PathBuf>,
+    /// The directory that holds the CLI's last-known-good copy.
+    pub(super) store: PathBuf,
+    pub(super) search_path: Vec<PathBuf>,
+    /// Directories that a restore must never replace, such as the home and working directories.
+    pub(super) protected: Vec<PathBuf>,
+    /// The other personas' CLIs.
+    pub(super) peers: Vec<(PersonaId, Cli)>,
+}
+
+impl Target {
+    /// Works out where a persona's CLI is installed and where its copy for rollback is kept. The CLI is looked up in
+    /// `search_path`.
+    pub fn new(members: Members<'_>, persona: &PersonaId, search_path: &OsStr) -> Result<Self, RollbackError> {
+        let uid_of = |id| members.policy.subject(&SubjectName::wrapper(id)).and_then(|subject| subject.uid);
+        let cli_of = |id: &PersonaId| {
+            let configured = &members.personas[id];
+            let program = match (&configured.command[0], &configured.working_dir) {
+                (program, Some(dir)) if program.contains('/') => dir.join(program),
+                (program, _) => program.into(),
+            };
+            Cli { program, install_paths: configured.install_paths.clone() }
+        };
+
+        let uid = uid_of(persona).unwrap_or_else(|| rustix::process::geteuid().as_raw());
+        let home = match members.paths.dir() {
+            Some(_) => std::env::home_dir(),
+            None => Login::of(uid).map(|login| login.home),
+        };
+        let stores = match (members.paths.dir(), &home) {
+            (Some(_), _) => members.paths.state().join("rollback"),
+            (None, Some(home)) => home.join(".local/state/zeta-bft-rollback"),
+            (None, None) => return Err(RollbackError::NoHome(uid)),
+        };
+
+        let others = members.personas.keys().filter(|id| *id != persona);
+        // Skip another user's CLI unless its path is absolute, because that user's PATH may resolve the same name to a
+        // different file.
+        let peers = others.filter(|id| uid_of(id) == uid_of(persona) || cli_of(id).program.is_absolute());
+        let working_dirs = members.personas.values().filter_map(|persona| persona.working_dir.clone());
+        Ok(Self {
+            cli: cli_of(persona),
+            uid,
+            home: home.clone(),
+            store: stores.join(persona.as_str()),
+            search_path: std::env::split_paths(search_path).filter(|dir| dir.is_absolute()).collect(),
+            protected: working_dirs.chain(home).chain([stores, members.paths.keys()]).collect(),
+            peers: peers.map(|id| (id.clone(), cli_of(id))).collect(),
+        })
+    }
+
+    /// A copy of this target whose `store` is the `replaced` subdirectory. That subdirectory keeps the update that the
+    /// last rollback removed.
+    pub(super) fn for_replaced(&self) -> Self {
+        Self { store: self.store.join("replaced"), ..self.clone() }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Requester {
+    /// A ladder's `rollback` step requested the restore. The newer CLI version is saved, so that it can be put back if
+    /// the old one fails too.
+    Step,
+    /// The operator. A version that the operator restored is never replaced automatically.
+    Operator,
+}

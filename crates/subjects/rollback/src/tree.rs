@@ -1,0 +1,333 @@
+//! A bounded listing of files, directories and symbolic links that can be hashed and copied. Links are never followed.
+
+use super::error::{AtPath as _, RollbackError};
+use sha2::{Digest as _, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+use zeta_bft_host::files;
+
+pub(super) const BYTES_MAX: u64 = 2 << 30;
+const ENTRIES_MAX: u64 = 200_000;
+/// Disk use is estimated in blocks of this size.
+const BLOCK: u64 = 4096;
+
+/// Names of credential files and directories, which are never copied.
+const CREDENTIALS: &[&str] = &[
+    ".aws",
+    ".claude.json",
+    ".credentials.json",
+    ".env",
+    ".git-credentials",
+    ".netrc",
+    ".npmrc",
+    ".ssh",
+    "oauth_creds.json",
+];
+/// File names that probably hold credentials, and so are left out of the CLI's saved copy. The exception is below
+/// `node_modules`, where packages ship ordinary data under such names.
+const LIKELY_CREDENTIALS: &[&str] = &["auth.json", "credentials", "credentials.json"];
+
+#[derive(Debug)]
+enum Entry {
+    Directory,
+    Link(PathBuf),
+    File {
+        source: PathBuf,
+        mode: u32,
+        size: u64,
+        device: u64,
+        inode: u64,
+        /// The change time. The modification time alone would not do, because installers set it to a fixed date.
+        ctime: (i64, i64),
+        /// `None` if the file system keeps no birth time.
+        origin: Option<Origin>,
+    },
+}
+
+impl Entry {
+    fn fingerprint(&self) -> String {
+        match self {
+            Self::Directory => "\0d".to_owned(),
+            Self::Link(to) => format!("\0l{}\0", to.display()),
+            Self::File { mode, size, inode, ctime, .. } => format!("\0f{mode} {size} {inode} {ctime:?}\0"),
+        }
+    }
+
+    fn identity(&self) -> String {
+        match self {
+            Self::File { mode, size, inode, origin: Some(Origin { created, modified, uid, gid }), .. } => {
+                format!("\0f{mode} {size} {inode} {created} {modified} {uid} {gid}\0")
+            }
+            _ => self.fingerprint(),
+        }
+    }
+
+    fn stamp(&self) -> String {
+        match self {
+            Self::File { mode, size, inode, origin: None, .. } => format!("\0f{mode} {size} {inode}\0"),
+            _ => self.identity(),
+        }
+    }
+}
+
+/// When a file was made and last written, in nanoseconds since 1970, and who owns it.
+#[derive(Debug)]
+struct Origin {
+    created: u128,
+    modified: u128,
+    uid: u32,
+    gid: u32,
+}
+
+impl Origin {
+    fn of(meta: &fs::Metadata) -> Option<Self> {
+        let created = meta.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos();
+        let modified = meta.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos();
+        (created != 0).then(|| Self { created, modified, uid: meta.uid(), gid: meta.gid() })
+    }
+}
+
+/// A listing of a file tree, keyed by relative path, parents first. The root has the empty path, and may be a single
+/// file or link.
+#[derive(Debug, Default)]
+pub(super) struct Tree {
+    entries: BTreeMap<PathBuf, Entry>,
+    bytes: u64,
+    /// The device and inode of each file that has several names.
+    linked: BTreeSet<(u64, u64)>,
+    /// The bytes that hard links within the tree save. npm installs claude's binary under two names.
+    pub shared_bytes: u64,
+    skips_credentials: bool,
+}
+
+impl Tree {
+    /// Lists the files at `root`, one of the paths that make up an installed CLI. Credential files are skipped.
+    pub fn of_installed(root: &Path) -> Result<Self, RollbackError> {
+        let mut tree = Self { skips_credentials: true, ..Self::default() };
+        tree.add(root, Path::new("")).map(|()| tree)
+    }
+
+    /// Lists every file of a saved copy. Unlike `of_installed`, this does not skip credential files.
+    pub fn of_copy(root: &Path) -> Result<Self, RollbackError> {
+        let mut tree = Self::default();
+        tree.add(root, Path::new("")).map(|()| tree)
+    }
+
+    /// Adds `source` and everything below it as `name`. Sockets, pipes and devices are left out.
+    pub fn add(&mut self, source: &Path, name: &Path) -> Result<(), RollbackError> {
+        self.add_parents(name);
+        let mut pending = vec![(source.to_owned(), name.to_owned())];
+        while let Some((source, name)) = pending.pop() {
+            let meta = source.symlink_metadata().at(&source)?;
+            let entry = if meta.is_dir() {
+                for child in source.read_dir().at(&source)? {
+                    let child = child.at(&source)?;
+                    if !(self.skips_credentials && is_credential(&child.path())) {
+                        pending.push((child.path(), name.join(child.file_name())));
+                    }
+                }
+                Entry::Directory
+            } else if meta.is_symlink() {
+                Entry::Link(source.read_link().at(&source)?)
+            } else if meta.is_file() {
+                let ctime = (meta.ctime(), meta.ctime_nsec());
+                Entry::File {
+                    source,
+                    mode: meta.mode() & 0o777,
+                    size: meta.len(),
+                    device: meta.dev(),
+                    inode: meta.ino(),
+                    ctime,
+                    origin: Origin::of(&meta),
+                }
+            } else {
+                continue;
+            };
+
+            self.entries.insert(name, entry);
+
+            if meta.is_file() && meta.nlink() > 1 && !self.linked.insert((meta.dev(), meta.ino())) {
+                self.shared_bytes += meta.len();
+            } else {
+                self.bytes += meta.len().next_multiple_of(BLOCK);
+            }
+            check_size([&*self])?;
+        }
+        Ok(())
+    }
+
+    pub fn add_link_if_absent(&mut self, name: &Path, destination: PathBuf) {
+        self.add_parents(name);
+        self.entries.entry(name.to_owned()).or_insert(Entry::Link(destination));
+    }
+
+    fn add_parents(&mut self, name: &Path) {
+        for parent in name.ancestors().skip(1) {
+            self.entries.insert(parent.to_owned(), Entry::Directory);
+        }
+    }
+
+    /// A hash of the metadata, which changes with every write. Reads no file contents.
+    pub fn fingerprint(&self) -> String {
+        self.hash_metadata(Entry::fingerprint)
+    }
+
+    /// Like [`Self::fingerprint`], but it outlasts a new hard link, and a `chmod` or `chown` that changes nothing.
+    pub fn identity(&self) -> String {
+        self.hash_metadata(Entry::identity)
+    }
+
+    /// Like [`Self::identity`], but it outlasts a new hard link on any file system.
+    pub fn stamp(&self) -> String {
+        self.hash_metadata(Entry::stamp)
+    }
+
+    fn hash_metadata(&self, describe: fn(&Entry) -> String) -> String {
+        let mut hash = Sha256::new();
+        for (name, entry) in &self.entries {
+            hash.update(name.as_os_str().as_encoded_bytes());
+            hash.update(describe(entry));
+        }
+        data_encoding::HEXLOWER.encode(&hash.finalize())
+    }
+
+    /// A hash of names, file modes and contents. A tree and its copy have the same checksum.
+    pub fn checksum(&self) -> Result<String, RollbackError> {
+        self.hash(true)
+    }
+
+    /// A hash of names, file modes and sizes.
+    pub fn outline(&self) -> Result<String, RollbackError> {
+        self.hash(false)
+    }
+
+    /// Whether both trees would have the same checksum. Files are read only if the outlines agree, and only up to the
+    /// first difference.
+    pub fn equals(&self, other: &Self) -> bool {
+        let mut compared = BTreeSet::new();
+        let mut is_same = |pair| match pair {
+            (&Entry::File { ref source, inode, .. }, &Entry::File { source: ref twin, inode: twin_inode, .. }) => {
+                !compared.insert((inode, twin_inode)) || have_same_bytes(source, twin).unwrap_or(false)
+            }
+            _ => true,
+        };
+        self.outline().ok() == other.outline().ok()
+            && self.entries.values().zip(other.entries.values()).all(&mut is_same)
+    }
+
+    fn hash(&self, reads_files: bool) -> Result<String, RollbackError> {
+        let mut hash = Sha256::new();
+        let mut buffer = vec![0; 1 << 16];
+        for (name, entry) in &self.entries {
+            hash.update(name.as_os_str().as_encoded_bytes());
+            match entry {
+                Entry::Directory => hash.update(b"\0d"),
+                Entry::Link(to) => hash.update([b"\0l", to.as_os_str().as_encoded_bytes(), b"\0"].concat()),
+                Entry::File { source, mode, size, .. } => {
+                    hash.update(format!("\0f{mode} {size}\0"));
+                    if !reads_files {
+                        continue;
+                    }
+                    let mut file = files::open_plain(source).at(source)?.take(*size);
+                    while let read @ 1.. = file.read(&mut buffer).at(source)? {
+                        hash.update(&buffer[..read]);
+                    }
+                }
+            }
+        }
+        Ok(data_encoding::HEXLOWER.encode(&hash.finalize()))
+    }
+
+    /// Writes a durable copy at `root`, which must not exist. Hard links within the tree stay hard links. None leads to
+    /// the original, because an in-place update would change the copy too.
+    pub(super) fn copy_to(&self, root: &Path) -> Result<(), RollbackError> {
+        self.write(root, false)
+    }
+
+    /// Like [`Self::copy_to`], but links to the original files where it can. Use it for files that are about to go.
+    pub(super) fn link_to(&self, root: &Path) -> Result<(), RollbackError> {
+        self.write(root, true)
+    }
+
+    fn write(&self, root: &Path, may_link: bool) -> Result<(), RollbackError> {
+        let mut copies = BTreeMap::new();
+        for (name, entry) in &self.entries {
+            // The tree's root entry has an empty `name`, for which `root.join(name)` would add a trailing slash.
+            let path: PathBuf = root.iter().chain(name).collect();
+            match entry {
+                Entry::Directory => fs::DirBuilder::new().mode(0o755).create(&path).at(&path)?,
+                Entry::Link(to) => std::os::unix::fs::symlink(to, &path).at(&path)?,
+                Entry::File { source, .. } if may_link && fs::hard_link(source, &path).is_ok() => {}
+                Entry::File { source, mode, size, device, inode, .. } => {
+                    if self.linked.contains(&(*device, *inode))
+                        && let Some(twin) = copies.insert((device, inode), path.clone())
+                        && fs::hard_link(twin, &path).is_ok()
+                    {
+                        continue;
+                    }
+
+                    let mut from = files::open_plain(source).at(source)?.take(*size);
+                    let mut to = File::create_new(&path).at(&path)?;
+                    to.set_permissions(Permissions::from_mode(*mode)).at(&path)?;
+                    io::copy(&mut from, &mut to).at(&path)?;
+                }
+            }
+        }
+        // Sync the file system once, instead of each of tens of thousands of files.
+        let parent = root.parent().unwrap_or(root);
+        rustix::fs::syncfs(File::open(parent).at(parent)?).at(parent)
+    }
+}
+
+fn have_same_bytes(one: &Path, other: &Path) -> io::Result<bool> {
+    let mut one = files::open_plain(one)?;
+    let mut other = files::open_plain(other)?;
+    let mut ours = vec![0; 1 << 16];
+    let mut theirs = ours.clone();
+
+    while let read @ 1.. = one.read(&mut ours)? {
+        other.read_exact(&mut theirs[..read])?;
+        if ours[..read] != theirs[..read] {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// The disk space that copies of these trees would take. Fails if the trees exceed the size limits.
+pub(super) fn check_size<'a>(trees: impl IntoIterator<Item = &'a Tree>) -> Result<u64, RollbackError> {
+    let (bytes, entries) = trees
+        .into_iter()
+        .fold((0, 0), |(bytes, entries), tree| (bytes + tree.bytes, entries + tree.entries.len() as u64));
+    for (used, limit, unit) in [(bytes, BYTES_MAX, "bytes"), (entries, ENTRIES_MAX, "files")] {
+        if used > limit {
+            return Err(RollbackError::TooLarge { limit, unit });
+        }
+    }
+    Ok(bytes)
+}
+
+pub(super) fn is_credential(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    CREDENTIALS.contains(&name)
+        || name.starts_with(".env.")
+        || (LIKELY_CREDENTIALS.contains(&name) && !path.iter().any(|part| part == "node_modules"))
+}
+
+pub(super) fn remove(path: &Path) -> Result<(), RollbackError> {
+    let is_dir = path.symlink_metadata().is_ok_and(|meta| meta.is_dir());
+    if is_dir { fs::remove_dir_all(path) } else { files::remove(path) }.at(path)
+}
+
+/// Creates the private directory `dir` if needed, and waits for its lock.
+pub(super) fn lock(dir: &Path) -> Result<File, RollbackError> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)?;
+    let path = dir.join("lock");
+    let lock = files::open_plain_for(File::options().create(true).append(true), &path).at(&path)?;
+    lock.lock().at(&path)?;
+    Ok(lock)
+}
