@@ -28,6 +28,7 @@ mod runbooks;
 mod settings;
 mod shutdown;
 mod snapshots;
+mod spending;
 mod terminal;
 mod ticks;
 mod tools;

@@ -8,7 +8,7 @@ use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in};
 
 /// A fake CLI that logs the time and whether its prompt mentions a stall. Each tick costs $0.25.
 const CLI: &str = r#"#!/bin/sh
-if [ "$1" = --version ]; then echo 1.0.0; exit; fi
+case $1 in --version | --help) echo 1.0.0; exit ;; esac
 case "$*" in *"You are stalled"*) told=told ;; *) told=untold ;; esac
 echo "$(date +%s%3N) $told" >>ticks
 echo '{"type":"assistant","session_id":"s","message":{"content":[{"type":"text","text":"Standing by."}]}}'

@@ -197,6 +197,12 @@ fn a_login_that_ends_within_three_days_is_paged_with_only_its_date() {
         ![node.log(), read(&node, "pages"), stdout(&node, &["explain", "otto", "--json"])].concat().contains("planted")
     );
 
+    let settings = node.file(".claude/settings.local.json");
+    fs::write(&settings, r#"{"apiKeyHelper": "/bin/key"}"#).unwrap();
+    await_gone(&node, "login is valid only until");
+    fs::write(&settings, "{}").unwrap();
+    node.wait_until(PATIENCE, "the warning is back", || stdout(&node, &["status"]).contains("claude auth login`"));
+
     log_in(4);
     await_gone(&node, "login is valid only until");
     node.wait_until(PATIENCE * 3, "the page resolves", || {

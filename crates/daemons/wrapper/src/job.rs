@@ -22,7 +22,11 @@ pub(crate) struct Job {
     pub argv: Vec<String>,
     pub probe: Option<Vec<String>>,
     pub harness: Option<Harness>,
+    /// Whether a preset has built `argv`.
+    pub is_preset: bool,
     pub limit: Duration,
+    /// What is left of today's cost limits, in millionths of a dollar. `None` if none applies.
+    pub cost_left_micros: Option<u64>,
     pub env: Vec<(String, OsString)>,
     /// The value of `ZETA_BFT_REPAIR`.
     pub under_repair: String,
@@ -46,6 +50,8 @@ impl Job {
             probe: wrapper.settings.probe.clone(),
             harness: wrapper.settings.harness,
             limit: wrapper.settings.tick_limit,
+            is_preset: wrapper.settings.work.ends_with_prompt,
+            cost_left_micros: None,
             env: Vec::new(),
             under_repair: repair_query::NONE.to_owned(),
             reporting: wrapper.settings.work.reporting,

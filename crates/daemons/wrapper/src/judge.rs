@@ -69,6 +69,7 @@ impl Judge {
             has_known_cause: matches_pattern(job, &finished.report),
             is_vendor_cli: job.wrapper.settings.cli().is_some(),
             ends_wrapper: finished.ends_wrapper,
+            ends_at_cost_limit: finished.ends_at_cost_limit,
             tools: capture.tool_use(),
             failed_call: failed_call.as_deref(),
             shell_error: findings.shell_error.as_deref(),

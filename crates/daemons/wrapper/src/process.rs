@@ -6,6 +6,7 @@ pub mod own_secrets;
 pub mod probe;
 pub mod program;
 pub mod tree;
+pub mod whole_output;
 
 use crate::until;
 use output::read_all;
@@ -230,7 +231,9 @@ async fn only_retries(capture: &Mutex<Capture>, watch: Option<RetryWatch>, elaps
     let Some(mut watch) = watch else { return std::future::pending().await };
     loop {
         tokio::time::sleep(RETRY_CHECK).await;
-        if capture.lock().unwrap_or_else(PoisonError::into_inner).has_retried_too_long(&mut watch, elapsed()) {
+        let mut capture = capture.lock().unwrap_or_else(PoisonError::into_inner);
+        capture.note_time(elapsed());
+        if capture.has_retried_too_long(&mut watch, elapsed()) {
             return;
         }
     }

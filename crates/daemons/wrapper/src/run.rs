@@ -3,6 +3,7 @@
 pub mod brief;
 pub mod failed_call;
 pub mod session;
+pub mod spending;
 
 use crate::job::Job;
 use crate::process::{Limits, Run, describe_silent_failure, own_secrets, probe, program};
@@ -22,15 +23,22 @@ pub(crate) struct Finished {
     pub program: Option<String>,
     /// Whether this stands for several runs, each of which ended its wrapper.
     pub ends_wrapper: bool,
+    /// What the tick counts towards the daily cost limit, in millionths of a dollar.
+    pub charge_micros: u64,
+    pub ends_at_cost_limit: bool,
 }
 
 impl Finished {
+    fn new(run: Run, report: Report) -> Self {
+        Self { run, report, program: None, ends_wrapper: false, charge_micros: 0, ends_at_cost_limit: false }
+    }
+
     /// A tick that failed before its command could run.
     pub fn without_run(report: Report) -> Self {
         let began_at = zeta_bft_host::clock::now();
         let ended = Ended::NotStarted;
         let run = Run { began_at, duration: Duration::ZERO, ended, capture: Capture::default(), spawn_error: None };
-        Self { run, report, program: None, ends_wrapper: false }
+        Self::new(run, report)
     }
 
     /// Stands for the `runs` that earlier wrappers did not survive. Another run would end this wrapper too, before the
@@ -39,10 +47,6 @@ impl Finished {
         let error_line = format!("the wrapper was ended during each of the last {runs} runs of the updated CLI");
         let report = Report::new(reading::broken(Reason::TickFailed), Some(error_line));
         Self { ends_wrapper: true, ..Self::without_run(report) }
-    }
-
-    pub fn cost_usd(&self) -> f64 {
-        self.report.usage.and_then(|usage| usage.cost_usd).unwrap_or(0.0)
     }
 }
 
@@ -82,7 +86,7 @@ pub(crate) async fn command(job: &Job, retries: RetryWatch) -> Option<Finished> 
     if report.reading.fault.is_some() {
         report.error_line.get_or_insert_with(|| describe_silent_failure(run.ended, total));
     }
-    Some(Finished { run, report, program: None, ends_wrapper: false })
+    Some(Finished::new(run, report))
 }
 
 /// Runs the version probe in place of a skipped tick. Its failure is a failed tick.

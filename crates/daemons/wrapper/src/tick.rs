@@ -8,6 +8,7 @@ use crate::process::{probe, program};
 use crate::publish::notes::NotesFile;
 use crate::publish::progress::Progress;
 use crate::publish::tick_log::TickLogger;
+use crate::run::spending::Spending;
 use crate::run::{self, Finished, Outcome, brief};
 use crate::schedule::{Due, Schedule, login};
 use crate::{WrapperConfig, repair_query};
@@ -28,6 +29,7 @@ pub(crate) enum Tick {
 pub(crate) struct Parts {
     pub schedule: Schedule,
     pub keeper: Keeper,
+    spending: Spending,
     inspector: Inspector,
     judge: Judge,
     log: TickLogger,
@@ -38,7 +40,16 @@ pub(crate) struct Parts {
 impl Parts {
     pub fn new(schedule: Schedule, keeper: Keeper, judge: Judge, progress: Progress) -> Self {
         let inspector = Inspector::default();
-        Self { schedule, keeper, inspector, judge, log: TickLogger::default(), notes: NotesFile::default(), progress }
+        Self {
+            schedule,
+            keeper,
+            spending: Spending::default(),
+            inspector,
+            judge,
+            log: TickLogger::default(),
+            notes: NotesFile::default(),
+            progress,
+        }
     }
 
     pub async fn tick(&mut self, job: &mut Job) -> Option<Tick> {
@@ -154,11 +165,14 @@ impl Parts {
         }
         let program = program::identify(&job.argv, job.working_dir()).await;
         self.inspector.rules.set_program(program.clone());
+        job.cost_left_micros = job.cost_left_micros.or_else(|| self.schedule.work.cost_left());
+        let budget = self.spending.add_budget(job).await;
 
         // Read the settings last, because an edit during the checks above is not the persona's.
         let mut outcome = Outcome::Refused;
         if self.settings_allow_run(job).await {
-            let finished = self.run_model(job).await?;
+            let mut finished = self.run_model(job).await?;
+            self.spending.settle(job, budget, &mut finished).await;
             outcome = Outcome::Finished(Finished { program: program.filter(|_| !job.is_guest), ..finished }.into());
         }
         if !job.is_guest {
@@ -216,7 +230,7 @@ impl Parts {
             // A report on the brief needs no tool, and rightly stays the same on a healthy node.
             let plain_answer = (capture.tool_calls() == Some(0) && !job.reporting.brief).then(|| capture.answer());
             self.schedule.quiet.postpone_recheck(clock::now());
-            self.schedule.work.end(&job.runner(), is_good, finished.cost_usd(), plain_answer).await;
+            self.schedule.work.end(&job.runner(), is_good, finished.charge_micros, plain_answer).await;
             self.write_notes(&job.wrapper).await;
         }
     }

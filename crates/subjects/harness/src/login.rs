@@ -5,7 +5,7 @@ use super::{Ended, Harness, Outcome};
 use serde_json::Value;
 
 /// The variables with which claude does not use its stored login. Other `CLAUDE_CODE_USE_` variables select no provider.
-pub const CLAUDE_OVERRIDES: [&str; 9] = [
+const CLAUDE_OVERRIDES: [&str; 9] = [
     "ANTHROPIC_API_KEY",
     "ANTHROPIC_AUTH_TOKEN",
     "CLAUDE_CODE_OAUTH_TOKEN",

@@ -50,7 +50,7 @@ const MIN_ERROR_CHARS: usize = 130;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Symptom {
     Works,
-    /// The model made no call, so the tick does not show whether its calls can run again.
+    /// The model made no call or was cut short, so the tick does not show whether its calls can run again.
     Untested,
     CallsCannotRun,
     /// A failure that a release or settings can cause, with its reason if it is reported as BROKEN.
@@ -132,6 +132,7 @@ impl Case<'_> {
         match (self.run.evidence(), tools) {
             (Evidence::Suspect(reason), _) => Symptom::Fails(reason),
             (Evidence::Unrelated, _) => Symptom::IsBlocked,
+            _ if self.run.ends_at_cost_limit => Symptom::Untested,
             _ if !persona.has_worked || persona.failed_ticks == 0 => Symptom::Works,
             (_, Tools::CannotRun) => Symptom::CallsCannotRun,
             // Only a failed call can show that a repair did not help.
@@ -287,7 +288,9 @@ impl Case<'_> {
         let may_be_logging_in = self.run.is_vendor_cli
             && self.run.reading.reason == Reason::Auth
             && self.unconfirmed_for().is_some_and(|time| time < LOGIN_GRACE);
-        is_refusal && persona.has_answered && (!persona.last_tick_failed || may_be_logging_in)
+        // A CLI's loop detector also fires on honest work.
+        let is_stopped_turn = self.run.reading == reading::environment(Reason::TickHollow);
+        (is_stopped_turn || (is_refusal && persona.has_answered)) && (!persona.last_tick_failed || may_be_logging_in)
     }
 
     /// Gives a failure its error line, which names what has changed.

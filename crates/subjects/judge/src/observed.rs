@@ -45,6 +45,8 @@ pub struct Run<'a> {
     pub is_vendor_cli: bool,
     /// Whether this stands for several runs, each of which ended its wrapper.
     pub ends_wrapper: bool,
+    /// Whether the CLI cut the run short at the budget that the wrapper gave it.
+    pub ends_at_cost_limit: bool,
     pub tools: ToolUse,
     /// A failed call and its error.
     pub failed_call: Option<&'a str>,
@@ -124,6 +126,7 @@ impl Run<'_> {
             has_known_cause: false,
             is_vendor_cli: false,
             ends_wrapper: false,
+            ends_at_cost_limit: false,
             tools: ToolUse::default(),
             failed_call: None,
             shell_error: None,
@@ -139,7 +142,7 @@ impl Run<'_> {
             (_, _, Ended::OutOfMemory { .. }) => Evidence::Unrelated,
             (Some(FaultClass::Broken), reason, _) => Evidence::Suspect(reason),
             (_, Reason::Setup, _) => Evidence::Suspect(Reason::TickFailed),
-            (_, Reason::VendorSilent, Ended::TimedOut) => Evidence::Suspect(Reason::TickTimeout),
+            (_, Reason::VendorSilent | Reason::TickTimeout, Ended::TimedOut) => Evidence::Suspect(Reason::TickTimeout),
             (_, Reason::VendorSilent, Ended::Exited(0)) => Evidence::Suspect(Reason::TickHollow),
             _ => Evidence::Unrelated,
         }

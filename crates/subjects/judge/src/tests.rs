@@ -23,6 +23,9 @@ enum Event {
     Quota,
     NoNetwork,
     Crash,
+    /// The CLI stops a model that repeats a working call.
+    Loop,
+    CostLimit,
 
     Restart,
     Update,
@@ -169,7 +172,7 @@ impl Wrapper {
 fn run(event: Event) -> Run<'static> {
     let one = Calls { total: 1, ..Calls::default() };
     let shell = match event {
-        CallWorks => one,
+        CallWorks | Loop | CostLimit => one,
         CommandFails | ShellExits => Calls { failed: 1, ..one },
         NotFound => Calls { failed: 1, not_started: 1, ..one },
         Denied | OnlyReads => Calls { failed: 1, denied: 1, ..one },
@@ -181,6 +184,7 @@ fn run(event: Event) -> Run<'static> {
         LoggedOut => reading::environment(Reason::Auth),
         Quota => reading::environment(Reason::Quota),
         NoNetwork => reading::environment(Reason::NetworkDown),
+        Loop => reading::environment(Reason::TickHollow),
         Crash => reading::broken(Reason::CliBroken),
         _ => reading::GOOD,
     };
@@ -194,6 +198,7 @@ fn run(event: Event) -> Run<'static> {
         has_known_cause: false,
         is_vendor_cli: true,
         ends_wrapper: false,
+        ends_at_cost_limit: event == CostLimit,
         tools: ToolUse { all: Calls { total: shell.total + reads, ..shell }, shell, ..ToolUse::default() },
         failed_call: (shell.failed > 0).then_some("Bash `git pull`"),
         shell_error: (event == ShellExits).then_some("it exits"),
@@ -449,4 +454,19 @@ fn damage_that_a_good_tick_leaves_is_reported_at_once() {
         let left = SettingsFacts { damage, ..SettingsFacts::default() };
         assert_eq!(conclude(verdict, &wrapper.history.persona, &left).next_tick_in, wait);
     }
+}
+
+#[test]
+fn a_loop_blocks_only_if_it_repeats_and_blames_no_change() {
+    check(&[
+        (&[Loop, CallWorks, Loop], &[Unconfirmed, Good, Unconfirmed]),
+        (&[Update, Loop, Loop, Loop], &[Unconfirmed, Blocked, Blocked]),
+        (&[OwnEdit, Loop, Loop, Loop], &[Unconfirmed, Blocked, Blocked]),
+    ]);
+    assert_eq!(Wrapper::new().play(&[Loop]), [Unconfirmed]);
+}
+
+#[test]
+fn a_tick_that_ends_at_the_cost_limit_neither_fails_nor_passes_a_trial() {
+    check(&[(&[Update, CostLimit, CostLimit, CostLimit, Crash], &[Good, Good, Good, Rollback])]);
 }

@@ -39,6 +39,15 @@ impl Program {
         script_interpreter(self.start.split_once('\n')?.0)
     }
 
+    /// The commands to which a shell script passes its arguments.
+    pub(crate) fn passing_commands(&self) -> impl Iterator<Item = Vec<String>> {
+        self.shell_commands().filter(|words| words.iter().any(|word| word == "$@")).map(|mut words| {
+            // Here `--` can belong to `set` or `env`, and so does not end the CLI's options.
+            words.retain(|word| word != "--");
+            words
+        })
+    }
+
     /// The words of each line, without their quotes, if the program is a shell script.
     pub(crate) fn shell_commands(&self) -> impl Iterator<Item = Vec<String>> {
         let is_shell = self.interpreter().is_some_and(|path| SHELLS.iter().any(|name| Path::new(path).ends_with(name)));

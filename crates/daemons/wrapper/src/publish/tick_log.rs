@@ -38,12 +38,13 @@ fn summarise(finished: &Finished, verdict: &Verdict) -> LoggedTick {
     let capture = &finished.run.capture;
     let calls = capture.tool_use().all;
     let shows_results = calls.total > 0 || capture.tool_calls() == Some(0);
+    let cut_short = finished.ends_at_cost_limit.then(|| "cut short at the daily cost limit".to_owned());
 
     LoggedTick {
         ended_ms: clock::unix_ms(),
         duration_ms: u64::try_from(finished.run.duration.as_millis()).unwrap_or(u64::MAX),
         reason: verdict.reading.reason.to_string(),
-        error_line: verdict.error_line.clone(),
+        error_line: verdict.error_line.clone().or(cut_short),
         answer: capture.shown_answer(),
         tool_calls: capture.tool_calls(),
         failed_tool_calls: shows_results.then_some(calls.failed),

@@ -69,12 +69,7 @@ async fn direct_cli(settings: &PersonaSettings, harness: Option<Harness>, comman
 
     // The program may be a shell script that adds arguments of its own.
     let program = Program::find(command.first()?, settings.working_dir.as_deref()).await?;
-    let mut commands = program.shell_commands().filter(|words| words.iter().any(|word| word == "$@"));
-    let resumes = commands.any(|mut words| {
-        // Here `--` can belong to `set` or `env`, and so does not end the CLI's options.
-        words.retain(|word| word != "--");
-        sessions::are_used_by(cli, &words)
-    });
+    let resumes = program.passing_commands().any(|words| sessions::are_used_by(cli, &words));
     Some(DirectCli { cli, keeps_sessions: resumes })
 }
 

@@ -7,7 +7,7 @@ use crate::{WrapperConfig, counts_file};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_harness::daily::{DayCount, Used, today};
+use zeta_bft_harness::daily::{DayCount, Used, micros, today};
 use zeta_bft_posts::{questions, status};
 
 /// How long a question waits for its count to be saved. The fault in question may be a hung disk.
@@ -73,7 +73,7 @@ impl Allowance {
     }
 
     pub(crate) async fn charge_question(self: &Arc<Self>, cost_usd: f64) {
-        self.counts().questions.add(today(), Used { ticks: 0, cost_micros: (cost_usd * 1e6) as u64 });
+        self.counts().questions.add(today(), Used { ticks: 0, cost_micros: micros(cost_usd) });
         self.save().await;
     }
 

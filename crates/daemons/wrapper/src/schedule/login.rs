@@ -3,12 +3,12 @@
 
 use crate::job::Job;
 use crate::process::probe;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::login::{self, Login};
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::settings_files::Places;
+use zeta_bft_harness::settings_files::{Places, managed_rules};
 use zeta_bft_harness::{Harness, Reading};
 use zeta_bft_host::files;
 use zeta_bft_rollback::home::{cli_home, path_variable};
@@ -95,16 +95,18 @@ impl LoginWatch {
 /// When the login of a claude subscription ends, in Unix milliseconds. Nothing else in its file leaves this function.
 pub(crate) async fn ends_at_ms(settings: &PersonaSettings) -> Option<u64> {
     let cli = settings.likely_cli().filter(|cli| *cli == Harness::Claude)?;
-    if login::CLAUDE_OVERRIDES.iter().any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty())) {
-        return None;
-    }
-
     let working_dir = settings.working_dir.clone().unwrap_or_default();
     let read = move || {
         let places = Places { home: &cli_home(), working_dir: &working_dir, variable: path_variable };
-        let mut contents =
-            places.logins(cli).into_iter().flat_map(|path| files::read_regular(&path, files::SMALL_FILE));
-        contents.find_map(|content| login::claude_ends_at_ms(&content))
+        let content = |path: PathBuf| files::read_regular(&path, files::SMALL_FILE);
+        let ends_ms = places.logins(cli).into_iter().flat_map(content).find_map(|it| login::claude_ends_at_ms(&it))?;
+
+        let (managed, dir) = managed_rules(cli)?;
+        let drop_ins = dir.path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+        let own = places.settings(cli).into_iter().filter(|file| !file.is_state).map(|file| file.path);
+        let paths = own.chain(managed.iter().map(PathBuf::from)).chain(drop_ins.filter(|path| dir.covers(path)));
+        let settings: Vec<_> = paths.flat_map(content).collect();
+        (!login::claude_has_other_credential(&settings, |name| std::env::var(name).ok())).then_some(ends_ms)
     };
     tokio::task::spawn_blocking(read).await.ok()?
 }

@@ -100,7 +100,7 @@ impl Work {
             self.state.used = Used::default();
         }
 
-        let used = self.state.used.plus(self.allowance.questions_today());
+        let used = self.used_today();
         let idle = if !std::mem::take(&mut self.must_retry) && used.exhausts(self.settings.limits, 1) {
             Some(Idle::DailyLimit)
         } else {
@@ -117,6 +117,15 @@ impl Work {
         self.state.used.ticks = self.state.used.ticks.saturating_add(idle.is_none().into());
         self.save().await;
         Some(idle.is_none())
+    }
+
+    fn used_today(&self) -> Used {
+        DayCount { day: self.state.day, used: self.state.used }.on(today()).plus(self.allowance.questions_today())
+    }
+
+    /// What is left of today's cost limit, in millionths of a dollar. `None` without one, as with guard posts.
+    pub fn cost_left(&self) -> Option<u64> {
+        self.used_today().cost_left(self.settings.limits, 1)
     }
 
     /// Records a tick that `quiet_interval` skips. A stall, or a failure of the `progress` command, can end meanwhile.
@@ -146,10 +155,10 @@ impl Work {
     }
 
     /// Records a tick that ran the model. `plain_answer` is its answer, if it called no tool.
-    pub async fn end(&mut self, runner: &Runner<'_>, good: bool, cost_usd: f64, plain_answer: Option<&str>) {
+    pub async fn end(&mut self, runner: &Runner<'_>, good: bool, cost_micros: u64, plain_answer: Option<&str>) {
         self.last_run_ms = Some(clock::unix_ms());
         self.state.last_tick_failed = !good;
-        self.state.used.cost_micros = self.state.used.cost_micros.saturating_add((cost_usd * 1e6) as u64);
+        self.state.used.cost_micros = self.state.used.cost_micros.saturating_add(cost_micros);
         self.save().await;
         if good {
             self.answer = match plain_answer.map(str::trim).filter(|answer| !answer.is_empty()) {
@@ -227,6 +236,7 @@ impl Work {
         Notes {
             stall: self.stall(),
             idle: self.idle,
+            is_at_cost_limit: self.cost_left() == Some(0),
             quiet_interval: self.settings.reporting.quiet_interval.filter(|_| self.is_quiet),
             quiet_since_ms: self.last_run_ms.filter(|_| self.is_quiet),
             failed_check: self.when_error.clone().or_else(|| self.progress_error.clone()),

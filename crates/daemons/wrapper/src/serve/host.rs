@@ -167,7 +167,7 @@ async fn run_one(parts: &mut Parts, host: &Host, tick: &Accepted) -> Option<(Hos
         reason: verdict.reading.reason.to_string(),
         resume_at: verdict.reading.resume_at,
         error_line: verdict.error_line,
-        cost_micros: (finished.cost_usd() * 1e6) as u64,
+        cost_micros: finished.charge_micros,
         diagnosis: diagnosis.chars().take(MAX_DIAGNOSIS_CHARS).collect(),
     };
     let slow_down = if job.is_guest { 1 } else { parts.schedule.work.slow_down() };

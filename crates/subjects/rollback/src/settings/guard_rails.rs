@@ -35,6 +35,7 @@ const SETTINGS: &[(Kind, &[&str])] = &[
     (Kind::Denies, &["sandbox.filesystem.denyRead"]),
     (Kind::Denies, &["sandbox.filesystem.denyWrite"]),
     (Kind::Denies, &["sandbox.network.deniedDomains"]),
+    (Kind::Denies, &["rules.prefix_rules"]),
     (Kind::Policy, &["rule"]),
     (Kind::AllowsOnly, &["tools.core", "coreTools"]),
     (Kind::AllowsOnly, &["mcp.allowed", "allowedMcpServers"]),
@@ -197,4 +198,17 @@ fn items(value: &Value) -> &[Value] {
 
 fn includes(list: &Value, part: &Value) -> bool {
     items(part).iter().all(|item| items(list).contains(item))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_prefix_rules_in_codexs_requirements_are_deny_rules() {
+        let denies = |text: &str| has_deny_rule(Path::new("requirements.toml"), text.as_bytes());
+
+        assert!(denies("[rules]\nprefix_rules = [{ pattern = [{ token = 'sh' }], decision = 'forbidden' }]"));
+        assert!(!denies("[rules]\nprefix_rules = []"));
+    }
 }

@@ -87,6 +87,7 @@ pub(super) fn build(
     let without_permissions = Invocation { permissions: Permissions::Default, ..invocation };
     job.argv = harness.argv(&invocation).or_else(|_| harness.argv(&without_permissions)).ok()?;
     job.harness = Some(harness);
+    job.is_preset = true;
     job.reporting = reporting;
     if !is_members_harness {
         job.probe = Some(harness.probe(None));

@@ -59,7 +59,13 @@ impl HostService {
         if latest.as_ref().is_some_and(|latest| latest.running || latest.tick.instance == tick.instance) {
             return Err("this member is running another tick");
         }
-        let job = Job { need, relay: output, posts_brief: Some(request.brief.clone()), ..job };
+        let job = Job {
+            need,
+            cost_left_micros: request.cost_left_micros,
+            relay: output,
+            posts_brief: Some(request.brief.clone()),
+            ..job
+        };
         let accepted = Accepted { request, instance: tick.instance.clone(), job, introduction };
         self.accepted.try_send(accepted).map_err(|_| "the wrapper is stopping")?;
         *latest = Some(Latest { tick, running: true, result: None, pace: Pace::default() });

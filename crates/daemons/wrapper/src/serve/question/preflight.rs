@@ -3,15 +3,11 @@
 use super::isolation;
 use super::prepared::Launch;
 use crate::process::program::Program;
-use crate::process::tree::Spared;
+use crate::process::whole_output;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
-use tokio::io::AsyncReadExt as _;
-use tokio::process::Command;
 use zeta_bft_harness::{Harness, question};
-use zeta_bft_host::files;
 
 /// Returns `launch` with the program and the search path that its ticks use, or why the CLI must not be asked. `limit`
 /// applies to each of the two commands that this may run.
@@ -28,7 +24,7 @@ pub(super) async fn check(mut launch: Launch, limit: Duration) -> Result<Launch,
     }
 
     let help = question::help_command(cli, &program.to_string_lossy());
-    let help = output(&help, checkout.as_deref(), limit).await.unwrap_or_default();
+    let help = whole_output::of(&help, checkout.as_deref(), limit).await.unwrap_or_default();
     if let Some(flag) = question::unlisted_flag(cli, &help) {
         return Err(refusal(cli, flag));
     }
@@ -54,7 +50,7 @@ async fn bypass_shims(program: &mut PathBuf, checkout: Option<&Path>, limit: Dur
         None => mise_behind(&Program::find(found.interpreter()?, checkout).await?)?,
     };
 
-    let listed = output(&[mise.to_str()?.to_owned(), "bin-paths".to_owned()], checkout, limit).await?;
+    let listed = whole_output::of(&[mise.to_str()?.to_owned(), "bin-paths".to_owned()], checkout, limit).await?;
     let tools: Vec<_> = listed.lines().map(PathBuf::from).filter(|dir| dir.is_absolute()).collect();
     if own_shim.is_some() {
         let name = found.path.file_name()?;
@@ -68,24 +64,4 @@ async fn bypass_shims(program: &mut PathBuf, checkout: Option<&Path>, limit: Dur
 /// A shim is a symbolic link to mise itself.
 fn mise_behind(program: &Program) -> Option<PathBuf> {
     program.path.canonicalize().ok().filter(|real| real.ends_with("mise"))
-}
-
-/// What a command prints. The runner of ticks keeps only the end of that, which is less than claude's help.
-async fn output(argv: &[String], dir: Option<&Path>, limit: Duration) -> Option<String> {
-    let (program, arguments) = argv.split_first()?;
-    let mut command = Command::new(program);
-    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).process_group(0);
-    command.env_remove("NOTIFY_SOCKET");
-    if let Some(dir) = dir {
-        command.current_dir(dir);
-    }
-
-    let mut child = command.spawn().ok()?;
-    // This kills the command's processes when it is dropped.
-    let _spared = Spared::new(&child);
-    let mut bytes = Vec::new();
-    let mut stdout = child.stdout.take()?.take(files::SMALL_FILE);
-
-    tokio::time::timeout(limit, stdout.read_to_end(&mut bytes)).await.ok()?.ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -1,0 +1,88 @@
+//! Gives a tick's CLI what is left of the daily cost limit, and finds what the tick counts towards that limit.
+
+use super::Finished;
+use crate::counts_file;
+use crate::job::Job;
+use crate::process::program::{self, Program};
+use crate::process::whole_output;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_harness::budget::{self, Price};
+use zeta_bft_harness::daily::today;
+use zeta_bft_harness::{Harness, question, reading, sessions};
+
+const HELP_LIMIT: Duration = Duration::from_secs(15);
+
+#[derive(Default)]
+pub(crate) struct Spending {
+    /// The program whose help was last read, and the day. A launcher stays the same when its CLI is updated.
+    asked: Option<(String, u64)>,
+    lists_flag: bool,
+    /// The last price of each persona on each CLI. `None` until their file is read.
+    prices: Option<BTreeMap<String, Price>>,
+}
+
+impl Spending {
+    /// Adds a budget to the job's command if its CLI takes one, and returns it.
+    pub async fn add_budget(&mut self, job: &mut Job) -> Option<u64> {
+        let left = job.cost_left_micros?;
+        let cli = job.harness.filter(|cli| job.is_preset && budget::may_be_added(*cli, &job.argv))?;
+        if !job.unless_stopped(self.takes_budget(job, cli)).await?? {
+            return None;
+        }
+
+        job.argv = sessions::with_flags(cli, &job.argv, &budget::arguments(left));
+        Some(left)
+    }
+
+    /// `None` if the program is missing.
+    async fn takes_budget(&mut self, job: &Job, cli: Harness) -> Option<bool> {
+        let name = job.argv.first()?;
+        // The operator's own flag may be in a shell script.
+        if Program::find(name, job.working_dir()).await?.passing_commands().any(|it| !budget::may_be_added(cli, &it)) {
+            return Some(false);
+        }
+
+        let current = Some((program::identify(&job.argv, job.working_dir()).await?, today()));
+        if current != self.asked
+            && let Some(help) =
+                whole_output::of(&question::help_command(cli, name), job.working_dir(), HELP_LIMIT).await
+        {
+            self.asked = current;
+            self.lists_flag = budget::is_listed(&help);
+        }
+        Some(self.lists_flag)
+    }
+
+    /// Sets the tick's charge. A tick that ended at its `budget` has not failed.
+    pub async fn settle(&mut self, job: &Job, budget: Option<u64>, finished: &mut Finished) {
+        let spent = finished.run.capture.spent();
+        let price = if job.cost_left_micros.is_some() { self.latest_price(job, spent.price()).await } else { None };
+        finished.charge_micros = spent.charge(price, budget);
+
+        if budget.is_some_and(|budget| spent.ends_at(budget)) {
+            tracing::warn!(persona = %job.persona, "the tick was cut short at the daily cost limit");
+            finished.ends_at_cost_limit = true;
+            finished.report.reading = reading::GOOD;
+            finished.report.error_line = None;
+        }
+        // The help of a broken CLI says nothing.
+        self.asked.take_if(|_| finished.report.reading.fault == Some(FaultClass::Broken));
+    }
+
+    /// Stores a `reported` price, and returns the last one.
+    async fn latest_price(&mut self, job: &Job, reported: Option<Price>) -> Option<Price> {
+        let file = counts_file::path(&job.wrapper.paths, &job.wrapper.persona).with_extension("prices.json");
+        let key = format!("{}/{}", job.persona, job.harness.map_or("command", Harness::name));
+        let prices = self.prices.get_or_insert_with(|| counts_file::read(&file));
+        let Some(price) = reported else { return prices.get(&key).copied() };
+
+        prices.insert(key, price);
+        let stored = prices.clone();
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || counts_file::write(&file, &stored)).await {
+            tracing::warn!(%error, "cannot save the cost per token; a restart would forget it");
+        }
+        reported
+    }
+}

@@ -1,0 +1,114 @@
+//! Tests that ticks stay within the daily cost limit, under `zeta-bft up` with a fake claude.
+
+use rustix::process::Signal;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::time::Duration;
+use testkit::committee::{Config, Node, PATIENCE, TestDir};
+
+/// Logs each tick's budget. The first tick costs $0.25 for 1,000 tokens, and later ones run the file `later`.
+const CLI: &str = r#"#!/bin/sh
+case $1 in --version) echo 1.0.0; exit ;; --help) cat help; exit ;; esac
+budget=none
+for word; do [ "$last" != --max-budget-usd ] || budget=$word; last=$word; done
+echo "$budget" >>budgets
+echo '{"type":"assistant","message":{"content":[{"type":"tool_use","id":"a","name":"Read"}],"usage":{"input_tokens":1000}}}'
+[ "$(wc -l <budgets)" = 1 ] || . ./later
+echo '{"type":"result","subtype":"success","result":"Done.","total_cost_usd":0.25,"usage":{"input_tokens":1000}}'
+"#;
+const HELP: &str = "  --max-budget-usd <amount>  The most to spend\n";
+const SPENDS_ALL: &str =
+    r#"echo '{"type":"result","subtype":"error_max_budget_usd","total_cost_usd":'$budget'}'; exit 1"#;
+const LIMIT: &str = "limits.cost_usd_per_day = 1\n";
+const POSTS: &str = "[posts]\n";
+
+fn prepare(later: &str, options: &str) -> (TestDir, Config) {
+    testkit::day::avoid_midnight();
+    let dir = TestDir::new();
+    let cli = dir.file("claude");
+    for (name, text) in [("claude", CLI), ("help", HELP), ("later", later)] {
+        fs::write(dir.file(name), text).unwrap();
+    }
+    fs::set_permissions(&cli, fs::Permissions::from_mode(0o755)).unwrap();
+
+    let path = dir.path().display();
+    let otto = format!("harness = 'claude'\nprogram = '{cli}'\nworking_dir = '{path}'\ntick_interval = '200ms'\n");
+    let config = Config::default().persona("otto", otto + options).paging(&dir.file("pages"));
+    (dir, config)
+}
+
+fn lines(node: &Node, file: &str) -> Vec<String> {
+    fs::read_to_string(node.file(file)).unwrap_or_default().lines().map(str::to_owned).collect()
+}
+
+fn await_page(node: &Node, text: &str) {
+    node.wait_until(PATIENCE * 2, text, || lines(node, "pages").concat().contains(text));
+}
+
+fn await_output(node: &Node, args: &[&str], text: &str) {
+    node.wait_until(PATIENCE, text, || String::from_utf8_lossy(&node.run(args).stdout).contains(text));
+}
+
+#[test]
+fn a_tick_ends_at_the_lowest_remainder_with_one_warning_and_no_fault() {
+    let of_vendor = "[posts]\n[model_lines.anthropic]\nlimits.cost_usd_per_day = 0.75\n";
+    for (tables, name, budgets) in
+        [("", "otto", ["1", "0.75"]), (POSTS, "otto", ["1", "0.75"]), (of_vendor, "anthropic", ["0.75", "0.5"])]
+    {
+        let (mut dir, config) = prepare(SPENDS_ALL, LIMIT);
+        let config = config.with(tables);
+        let warning = format!("{name} has spent its cost_usd_per_day");
+
+        for _start in 0..2 {
+            let node = dir.up_unchecked(&config, &["--verbose"]);
+            await_output(&node, &["status"], &warning);
+            await_page(&node, &warning);
+            await_output(&node, &["explain", "otto"], "cut short at the daily cost limit");
+            node.holds_for(Duration::from_secs(2), "one page", || lines(&node, "pages").len() == 1);
+
+            assert_eq!(lines(&node, "budgets"), budgets, "{tables}");
+            assert!(!node.log().contains("tick failed"), "{}", node.log());
+            if !tables.is_empty() {
+                await_output(&node, &["posts", "--json"], r#""idle_posts": 1"#);
+            }
+            dir = node.stop(Signal::TERM).1;
+        }
+    }
+}
+
+#[test]
+fn a_killed_tick_is_charged_for_its_tokens_and_said_to_be_working() {
+    for tables in ["", POSTS] {
+        let (dir, config) = prepare("sleep 600", &format!("{LIMIT}tick_limit = '3s'\nblocked_retry_max = '1s'\n"));
+        let node = dir.up_unchecked(&config.with(tables), &["--verbose"]);
+        await_page(&node, "otto has spent its cost_usd_per_day");
+
+        assert_eq!(lines(&node, "budgets"), ["1", "0.75", "0.5", "0.25"]);
+        await_output(&node, &["status"], "otto: blocked: ticks exceed tick_limit");
+        await_output(&node, &["status"], "the tick was still working");
+        // The estimate is not shown as the tick's cost.
+        await_output(&node, &["explain", "otto"], "1000 tokens\n");
+        assert!(node.receipts().is_empty());
+    }
+}
+
+#[test]
+fn the_operators_own_budget_stays_and_blocks_the_persona() {
+    let (dir, config) = prepare(SPENDS_ALL, &format!("{LIMIT}extra_args = ['--max-budget-usd', '0.01']\n"));
+    let node = dir.up_unchecked(&config, &["--verbose"]);
+
+    await_output(&node, &["status"], "otto: blocked: its configuration or account needs a change");
+    assert_eq!(lines(&node, "budgets")[..2], ["0.01", "0.01"]);
+}
+
+#[test]
+fn no_budget_is_added_without_a_cost_limit_or_if_the_help_lacks_the_flag() {
+    for (limit, help) in [("limits.ticks_per_day = 4\n", HELP), (LIMIT, "  --help\n")] {
+        let (dir, config) = prepare("", limit);
+        fs::write(dir.file("help"), help).unwrap();
+        let node = dir.up_unchecked(&config, &["--verbose"]);
+
+        await_output(&node, &["status"], "its daily limit is reached");
+        assert_eq!(lines(&node, "budgets"), ["none"; 4]);
+    }
+}
