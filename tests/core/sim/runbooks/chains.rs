@@ -7,7 +7,7 @@ use testkit::protocol::runbook_node::Effect::*;
 use testkit::protocol::runbook_node::Move::*;
 use testkit::protocol::runbook_node::{Effect, Node, Setup};
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitState};
-use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
+use zeta_bft_core::protocol::policy::{Action, Policy, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::subject;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::warden::WardenInput;
@@ -37,6 +37,22 @@ fn two_faults_are_fixed_by_two_runbooks_twice_in_a_row_without_a_page() {
         assert_eq!((node.truth.is_broken, node.open_runbooks()), (false, 0));
     }
     assert!(node.pages.is_empty(), "{:?}", node.pages);
+}
+
+#[test]
+fn a_step_without_an_undo_gives_way_to_the_ladder_if_it_uncovers_an_empty_key() {
+    for (has_undo, has_empty_key, open) in [(false, true, 0), (true, true, 1), (false, false, 1)] {
+        let mut setup = with_default_verify(&[Half]);
+        setup.runbooks[0].0.undo.retain(|_| has_undo);
+        let k3s = setup.policy.subjects.get_mut(&subject("tunnel")).unwrap();
+        k3s.kind = SubjectKind::K3s;
+        k3s.ladder[1].action = Action::MoveAside { path: "/agent".into() };
+
+        let mut node = Node::new(setup);
+        node.expect(&[Break, Run(20)], &["run r0"]);
+        node.truth.has_empty_key = has_empty_key;
+        assert_eq!(node.play(&[Run(10)]).open_runbooks(), open, "undo: {has_undo}, empty key: {has_empty_key}");
+    }
 }
 
 #[test]

@@ -159,6 +159,8 @@ pub struct Truth {
     /// The indexes of the runbooks whose step has run and is not undone.
     pub in_place: Vec<usize>,
     pub is_web_broken: bool,
+    /// Whether the fault is an empty key, to which no runbook applies.
+    pub has_empty_key: bool,
     is_held: bool,
     is_stopped: bool,
     lies: bool,
@@ -428,7 +430,7 @@ impl Node {
     }
 
     fn precondition(&self, index: usize) -> bool {
-        self.truth.is_broken && self.setup.runbooks[index].1 != Effect::Inapplicable
+        self.truth.is_broken && !self.truth.has_empty_key && self.setup.runbooks[index].1 != Effect::Inapplicable
     }
 
     fn restart(&mut self) {

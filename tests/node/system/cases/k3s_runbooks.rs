@@ -3,9 +3,11 @@
 
 mod edits;
 mod overlap;
+mod power_cut;
 
 use edits::a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_needs_approval;
 use overlap::k3s_runbooks_run_only_for_their_own_faults_and_repair_two_at_once;
+use power_cut::a_power_cut_that_empties_the_keys_and_the_node_password_is_repaired;
 use testkit::system::kube::{Kube, recorded_pod, subject};
 use testkit::system::lab::{Unavailable, run};
 use testkit::system::node::{Config, PATIENCE};
@@ -17,6 +19,7 @@ super::tests! {
     a_k3s_runbook_rolls_back_a_bad_patch_release_but_leaves_an_unknown_one_to_the_operator,
     k3s_runbooks_run_only_for_their_own_faults_and_repair_two_at_once,
     a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_needs_approval,
+    a_power_cut_that_empties_the_keys_and_the_node_password_is_repaired,
 }
 
 fn each_k3s_runbook_fixes_its_fault_and_leaves_a_healthy_node_alone(stage: &'static Stage) -> Result<(), Unavailable> {

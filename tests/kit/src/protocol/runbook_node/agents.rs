@@ -4,7 +4,7 @@
 use super::{CODEC, Node};
 use std::sync::Arc;
 use zeta_bft_core::fixture::said;
-use zeta_bft_core::protocol::evidence::{Activity, Attestation, FaultClass, Verdict};
+use zeta_bft_core::protocol::evidence::{Activity, Attestation, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::roster::fixture::{PERSONAS, cluster, key, node, persona, subject};
 use zeta_bft_core::protocol::runbook::ballot::{Ballot, Call, Report};
 use zeta_bft_core::protocol::runbook::question::ModelAnswer;
@@ -109,11 +109,13 @@ impl Node {
             (_, true) => None,
             (fault, false) => fault,
         };
+        let plain = said(name.as_str(), if class.is_some() { Verdict::Down } else { Verdict::Up }, class);
         Attestation {
+            reason: if class.is_some() && self.truth.has_empty_key { Reason::EmptyFile } else { plain.reason },
             incarnation: self.units[name].incarnation,
             evidence: class.unwrap_or(FaultClass::Unknown).evidence(),
             observed_at: self.now,
-            ..said(name.as_str(), if class.is_some() { Verdict::Down } else { Verdict::Up }, class)
+            ..plain
         }
     }
 

@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | Verifying | the subject recovered | ended: kept, or left in place if the step had already failed to help |
 //! | Verifying | the subject worked, then failed although the precondition is false | ended: left in place |
+//! | Verifying | the precondition is false, there is no undo, and k3s fails on an empty key | ended: left in place |
 //! | Verifying | the subject did not recover, and no other runbook will start | UndoDue |
 //! | Verifying | another subject got worse | UndoDue |
 //! | UndoDue | the limit on concurrent repairs allows it | Undoing; if there is no undo, ended: left in place |
@@ -20,12 +21,13 @@ use super::super::facts::Undo;
 use super::super::{State, Subject, Warden};
 use super::blame::BLAME_WINDOW;
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Activity, FaultClass};
+use crate::protocol::evidence::{Activity, FaultClass, Reason, Remedy};
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::runbook::entry::{Event, Phase, Transaction};
 use crate::protocol::runbook::verification::{Decision, Health, MAX_PAUSE, Sample};
 use crate::protocol::runbook::{ChosenBy, Runbook};
 use crate::protocol::statement::Outcome;
+use crate::protocol::types::Rung;
 use crate::protocol::why::Why;
 use std::time::Duration;
 
@@ -73,8 +75,9 @@ impl<C: StatementCodec> Warden<C> {
             self.clear_healthy_subjects(&open);
         }
         let has_worked = verification.has_worked || self.subject(name).plan.incidents.repairs.has_moved_on();
-        if has_worked && sample.is_failing() && self.is_new_fault(&open) {
-            let why = format!("{name} worked after it, and its next failure is handled as a new fault");
+        if sample.is_failing() && self.is_new_fault(&open) && (has_worked || self.has_uncovered_empty_key(&open)) {
+            let sign = if has_worked { "worked after it" } else { "also has an empty key" };
+            let why = format!("{name} {sign}, and its next failure is handled as a new fault");
             return self.end_chain(&open, Event::Left, Outcome::Unconfirmed, &why);
         }
 
@@ -174,6 +177,17 @@ impl<C: StatementCodec> Warden<C> {
         let subject = self.subject(&open.runbook.subject);
         let index = self.kernel.runbooks().index_of(&open.runbook.name);
         open.had_fault() && index.is_some_and(|index| self.precondition(subject, index) == Some(false))
+    }
+
+    /// Whether k3s now waits for the ladder to move a key aside, and no undo is lost by letting it. One power cut can empty
+    /// several files.
+    fn has_uncovered_empty_key(&self, open: &Transaction) -> bool {
+        let subject = self.subject(&open.runbook.subject);
+        let mut steps = (0..).map(Rung).zip(&subject.policy.ladder);
+
+        !self.kernel.runbooks().may_act_on(&subject.name)
+            && self.kernel.quorum_reports(subject, |verdict| verdict.reason == Reason::EmptyFile)
+            && steps.any(|(number, step)| step.action.serves(Remedy::MoveAside) && !subject.ledger.has_tried(number))
     }
 
     fn undo_when_possible(&mut self, open: &Transaction) {
