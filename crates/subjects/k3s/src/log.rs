@@ -11,8 +11,8 @@
 
 pub mod fatal;
 pub(crate) mod journal;
+mod klog;
 mod minor;
-mod multiline;
 mod panic;
 pub(crate) mod record;
 pub mod sandboxes;
@@ -20,8 +20,8 @@ pub mod signature;
 
 use crate::settings::pods::PodSettings;
 use fatal::{AFTERWORDS, ends_in_order, publishable};
+use klog::OpenRecord;
 use minor::MinorLines;
-use multiline::OpenRecord;
 use record::{Record, Severity};
 use sandboxes::{SandboxFailures, SandboxLog};
 use serde::{Deserialize, Serialize};
@@ -172,7 +172,7 @@ impl Tally {
     pub fn push(&mut self, line: &str, at: Duration, pid: Option<u32>) {
         let line = record::without_query(zeta_bft_untrusted::cut(line, MAX_LINE).trim_end());
         if let Some((open, ..)) = self.open.as_mut().filter(|(.., writer)| *writer == pid) {
-            if !multiline::is_continuation(line) {
+            if !klog::is_continuation(line) {
                 self.flush();
             } else if let Some(record) = open.push(line) {
                 self.open = None;

@@ -13,7 +13,8 @@
 //! follows. That error line also counts as fatal ([`ENDS_IN_ORDER`]). If one process logs it twice, it is treated as a
 //! quotation and ignored.
 
-use super::{multiline, panic};
+use super::klog::{self, is_klog};
+use super::panic;
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -135,12 +136,12 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
             }
         } else if !went_on && is_fatal(line) {
             let announced = announcement(&mut journal, line, process)?;
-            let whole = announced.or_else(|| multiline::join(line, continuations.make_contiguous()));
+            let whole = announced.or_else(|| klog::join(line, continuations.make_contiguous()));
             let line = whole.unwrap_or_else(|| panic::located(line, stack.make_contiguous()));
             return Ok(Some(Fatal { line: publishable(&line), run }));
         }
 
-        if multiline::is_continuation(line) {
+        if klog::is_continuation(line) {
             continuations.truncate(MAX_CONTINUATIONS - 1);
             continuations.push_front(line.to_owned());
         } else {
@@ -279,12 +280,6 @@ pub(crate) fn ends_in_order(line: &str) -> bool {
 /// Whether a line starts like an ordinary logrus, klog or zap record.
 fn is_record(line: &str) -> bool {
     line.starts_with("time=") || is_klog(line, b"IWE") || line.starts_with(r#"{"level":"#)
-}
-
-/// Whether a line has a klog header with one of these level letters.
-pub(crate) fn is_klog(line: &str, levels: &[u8]) -> bool {
-    let line = line.as_bytes();
-    line.len() > 5 && levels.contains(&line[0]) && line[1..5].iter().all(u8::is_ascii_digit) && line[5] == b' '
 }
 
 #[cfg(test)]

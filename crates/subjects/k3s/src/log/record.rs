@@ -1,7 +1,7 @@
 //! Recognises one log line of k3s: logrus (k3s, kine), klog (Kubernetes), zap and capnslog (etcd), and Go's panics.
 
-use super::fatal::{ends_in_order, is_fatal, is_klog, reports_child_exit};
-use super::multiline::is_continuation;
+use super::fatal::{ends_in_order, is_fatal, reports_child_exit};
+use super::klog::{is_continuation, is_klog};
 use regex::{Regex, RegexBuilder};
 use std::sync::LazyLock;
 

@@ -1,11 +1,10 @@
-//! Joins a klog record that spans several lines.
+//! Recognises a klog record, and joins one that spans several lines.
 //!
 //! klog writes a value with line breaks as `KEY=<`, indented lines, and ` >` before the record's other fields. Those
 //! fields may show that the record is about a pod, so a record that lacks its end keeps only its first line. Values
 //! other than `err` are left out, because they hold a program's output or whole objects.
 
 use super::MAX_LINE;
-use super::fatal::is_klog;
 use zeta_bft_untrusted::mask::mask_lines;
 
 /// A record whose end has not been read yet.
@@ -44,6 +43,12 @@ impl OpenRecord {
             None => Some(record),
         }
     }
+}
+
+/// Whether a line has a klog header with one of these level letters.
+pub(crate) fn is_klog(line: &str, levels: &[u8]) -> bool {
+    let line = line.as_bytes();
+    line.len() > 5 && levels.contains(&line[0]) && line[1..5].iter().all(u8::is_ascii_digit) && line[5] == b' '
 }
 
 pub(super) fn is_continuation(line: &str) -> bool {
