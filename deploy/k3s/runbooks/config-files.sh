@@ -1,17 +1,28 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # The variables are shared with roll-back-config.sh.
 # Functions for roll-back-config.sh: finds k3s's configuration files, and keeps a copy of them.
 #
-# A missing file counts as an empty one, as it does for k3s. Where a function takes ROOT, '' selects the node's files and
+# A missing file counts as one without settings. Where a function takes ROOT, '' selects the node's files and
 # $copies the kept ones.
 
 kept=$state/config
 copies=$kept/files
 unit_file=/etc/systemd/system/$unit
+kubelet_drop_ins=$data/agent/etc/kubelet.conf.d
 nixos_profile=/nix/var/nix/profiles/system
 
 content() { [[ ! -f $1 ]] || cat -- "$1"; }
 is_unit_file() { [[ $1 == "$unit_file" || $1 == "$unit_file".d/* ]]; }
 is_from_nix() { [[ $(readlink -m -- "$1") == /nix/store/* ]]; }
+is_kubelet_file() { [[ $1 == "$kubelet_drop_ins"/* ]]; }
+
+# settings_in ROOT FILE. The kubelet refuses an empty drop-in.
+settings_in() {
+    if [[ ! -f $1$2 ]] && is_kubelet_file "$2"; then
+        printf '%s\n' 'apiVersion: kubelet.config.k8s.io/v1beta1' 'kind: KubeletConfiguration'
+    else
+        content "$1$2"
+    fi
+}
 
 # Drops comments, and joins continuation lines.
 logical_lines() { tr -d '\0\r' | sed -E '/^\s*[#;]/d; s/^\s+//' | sed -e ':a' -e '/\\$/{N;s/\\\n/ /;ba}'; }
@@ -52,6 +63,17 @@ find_registries() {
 
 drop_ins() { printf '%s\n' "$config".d/*.[yY]{[aA],}[mM][lL] "$unit_file".d/*.conf; }
 
+# k3s writes the excluded ones at each start.
+component_drop_ins() {
+    printf '%s\n' "$data"/agent/etc/containerd/config{,-v3}.toml.d/*.toml
+    [[ ! -d $kubelet_drop_ins ]] || find -H "$kubelet_drop_ins" \
+        \( -name 00-k3s-defaults.conf -o -name 10-cli-config.conf -o -name 20-cli-config-dir \) -prune \
+        -o -name '*.conf' ! -type d -print
+}
+
+# An earlier release kept none of them, so against its copy they would all look added.
+covers_components() { [[ -f $kept/covers-components ]]; }
+
 # Sets `files` to the paths on standard input. A path in the Nix store cannot be edited.
 set_files() { mapfile -t files < <(grep '^/' | grep -v '^/nix/store/' | sort -u); }
 
@@ -64,12 +86,17 @@ select_current_files() {
         [[ ! -f $unit_file ]] || echo "$unit_file"
         environment_files
         drop_ins
+        component_drop_ins
     )
 }
 select_kept_files() {
     config=$(<"$kept/config-path")
     registries=$(<"$kept/registries-path")
-    set_files < <(find "$copies" -type f -printf '/%P\n' && drop_ins)
+    set_files < <(
+        find "$copies" -type f -printf '/%P\n'
+        drop_ins
+        ! covers_components || component_drop_ins
+    )
 }
 
 # Sets `changed` to those of `files` that differ from their copy, and `is_unit_changed`.
@@ -79,7 +106,7 @@ find_changes() {
     is_unit_changed=false
 
     for file in "${files[@]}"; do
-        if [[ -s $file || -s $copies$file ]] && ! cmp -s -- "$file" "$copies$file"; then
+        if ! cmp -s <(settings_in '' "$file") <(settings_in "$copies" "$file"); then
             changed+=("$file")
             ! is_unit_file "$file" || is_unit_changed=true
         fi
@@ -132,11 +159,12 @@ copy_files() {
     for file in "${files[@]}"; do
         copy=$kept.new/files$file
         mkdir -p "${copy%/*}"
-        content "$file" | write "$copy"
+        settings_in '' "$file" | write "$copy"
         chmod "$(safe_mode "$file")" "$copy"
     done
     write "$kept.new/config-path" <<<"$config"
     write "$kept.new/registries-path" <<<"$registries"
+    write "$kept.new/covers-components" </dev/null
 }
 
 # The kept files may name others in the Nix store, which the garbage collector must leave.

@@ -15,7 +15,7 @@ flag_families+='|private|protect|resolv|rootless|secrets|selinux|server|service|
 flag_families+='|token|vpn|with|write|[a-z]'
 sensitive_words='audit|auth|cert|cidr|encrypt|passw|secret|tls|token'
 
-yaml_lines() { content "$1" | tr '\r\0' '\n?' | sed -E -e '1s/^\xef\xbb\xbf//' -e '/^\s*(#|$)/d' -e '/^---\s*$/d' -e "\$a\\"; }
+yaml_lines() { settings_in "$@" | tr '\r\0' '\n?' | sed -E -e '1s/^\xef\xbb\xbf//' -e '/^\s*(#|$)/d' -e '/^---\s*$/d' -e "\$a\\"; }
 
 # print_key KEY VALUE TEXT
 print_key() {
@@ -46,6 +46,23 @@ config_keys() {
             key=:other
         fi
         print_key "$key" "${value%% #*}" "$line"
+    done
+}
+
+# A field of a kubelet's drop-in counts as its flag: maxPods as max-pods. A resource or a signal belongs to the field above it.
+kubelet_keys() {
+    local line key=:other resource='(cpu|memory|pid|ephemeral-storage|[a-z]+fs)(\.[[:alpha:]]+)?'
+    while IFS= read -r line; do
+        if [[ $line =~ ^(apiVersion|kind): ]]; then
+            key=kubelet-arg
+        elif [[ $line =~ ^[[:space:]]*[\"\']?${resource}[\"\']?: ]]; then
+            :
+        elif [[ $line =~ ^[[:space:]]*([[:alnum:]]+) ]]; then
+            key=kubelet-arg/$(sed -E 's/GC/Gc/; s/[A-Z]+/-\L&/g' <<<"${BASH_REMATCH[1]}")
+        else
+            key=:other
+        fi
+        echo "$key $line"
     done
 }
 
@@ -100,9 +117,13 @@ all_keys() {
     for file in "${changed[@]}"; do
         echo ":file $file"
         if is_config_file "$file"; then
-            yaml_lines "$1$file" | config_keys
+            yaml_lines "$1" "$file" | config_keys
         elif [[ $file == "$registries" ]]; then
-            yaml_lines "$1$file" | registry_keys
+            yaml_lines "$1" "$file" | registry_keys
+        elif is_kubelet_file "$file"; then
+            yaml_lines "$1" "$file" | kubelet_keys
+        elif [[ $file == *.toml ]]; then
+            content "$1$file" | sed -e 's/^/:containerd /' -e "\$a\\"
         elif ! is_unit_file "$file"; then
             content "$1$file" | logical_lines | assignment_keys
         fi
@@ -149,7 +170,7 @@ names_key() {
 # names_file ERROR FILE. k3s passes a YAML error on without the path. It parses config.yaml before anything else, and
 # registries.yaml in the loop that fetches the agent's configuration; older releases exit for that too.
 names_file() {
-    [[ $1 == *"$2"* ]] ||
+    [[ $1 == *"${2#"$data"/}"* ]] ||
         [[ $2 == "$registries" && $1 =~ (msg=\"|not\ ready:\ )yaml:\  ]] ||
         { is_config_file "$2" && [[ $1 == *'msg="yaml: '* ]]; }
 }

@@ -34,12 +34,13 @@ remember() {
     run=$(property InvocationID)
     [[ $(property ActiveState) == active ]] || return 0
 
-    if [[ $(content "$kept/run") != "$run" ]] && ! has_override roll-back-config; then
+    if { [[ $(content "$kept/run") != "$run" ]] || ! covers_components; } && ! has_override roll-back-config; then
         select_current_files
         copy_files
 
         # Compare after copying, so that an edit during the copy is noticed.
-        [[ ! -d $copies ]] || set_files < <(find "$copies" "$kept.new/files" -type f -printf '/%P\n')
+        # A removal in agent/etc cannot be dated, because k3s writes to those directories at each start.
+        [[ ! -d $copies ]] || set_files < <(find "$copies" "$kept.new/files" -type f ! -path "$copies$data/agent/etc/*" -printf '/%P\n')
         find_changes
         if ! has_started_with_changes || [[ $(property InvocationID) != "$run" ]]; then
             rm -r "$kept.new"
@@ -167,7 +168,7 @@ restore_file() {
     mode=$((8#$(safe_mode "$copies$1") & 8#$(safe_mode "$1")))
 
     mkdir -p "${1%/*}"
-    content "$copies$1" | write "$new"
+    settings_in "$copies" "$1" | write "$new"
     chmod "$(printf %o "$mode")" "$new"
     { cat "$undo_list" && echo "$(identity "$new") $existed $1"; } | write "$undo_list"
     announce_replacement "$(record_name "$1")" "$1"

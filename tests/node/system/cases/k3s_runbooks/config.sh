@@ -57,9 +57,51 @@ roll_back_config() {
     is_healthy
     fails grep -rq "$config" /var/lib/zeta-bft-replaced
 
+    roll_back_component_drop_ins
     roll_back_each_kind_of_file
     fails runuser -u nobody -- grep -rqs s3cret /etc/rancher /var/lib/zeta-bft-* /run/zeta-bft-overrides /run/systemd/generator
     rm -r /etc/rancher/k3s
+}
+
+kubelet_config() { printf '%s\n' 'apiVersion: kubelet.config.k8s.io/v1beta1' 'kind: KubeletConfiguration' "$@"; }
+
+roll_back_component_drop_ins() {
+    local kubelet=agent/etc/kubelet.conf.d runtime=agent/etc/containerd/config-v3.toml.d kept=/var/lib/zeta-bft-runbooks/$unit/config
+    mkdir -p $kubelet $runtime
+    printf 'version = 2\nimports = ["%s/*.toml"]\n' "$data/$runtime" >agent/etc/containerd/config.toml
+    echo "cd $data && . /opt/k3s_runbooks/components.sh" >>behaviour
+
+    # An earlier release's copy says nothing about a drop-in.
+    kubelet_config 'maxPods: 200' >$kubelet/40-site.conf
+    rm "$kept/covers-components"
+    left_alone "is the last healthy"
+    is_healthy
+    [[ $(ls "$kept/files$data/$kubelet") == 40-site.conf ]]
+
+    kubelet_config 'maxPods: many' >$kubelet/40-site.conf
+    is_refused
+    [[ $(runbook run | grep -c ^restored) == 1 && $(<$kubelet/40-site.conf) == *200 ]]
+    is_healthy
+
+    kubelet_config 'evictionHard:' '  memory.available: [' >$kubelet/50-added.conf
+    is_refused
+    runbook run
+    left_alone "is the last healthy"
+    is_healthy
+
+    echo '[plugins' >$runtime/gpu.toml
+    is_refused
+    left_alone "does not apply"
+    entry=roll-back-config-any runbook run
+    is_healthy
+
+    # A removal is kept too, although the directory changes after the start.
+    rm $kubelet/40-site.conf
+    starts_as v1.34.1
+    touch $kubelet/10-cli-config.conf
+    runbook remember
+    left_alone "is the last healthy"
+    cp /opt/kube/refusals.sh behaviour
 }
 
 roll_back_each_kind_of_file() {
@@ -140,6 +182,10 @@ no config_keys --cluster-cidr=10.0.0.0/8
 no config_keys datastore_endpoint: a
 no config_keys tls-san:\n- a
 no config_keys debug: true\n{"token": "a"}
+yes kubelet_keys kind: Kubelet\nimageGCHighThresholdPercent: 1\nkubeReserved:\n  cpu: a
+no kubelet_keys maxPods: 1\n  readOnlyPort: 0
+no kubelet_keys authentication:\n  anonymous:\n    enabled: false
+no kubelet_keys maxPods: 1\n"clusterDNS": [
 yes registry_keys mirrors:\n  docker.io:\n    endpoint: https://a
 no registry_keys mirrors:\n  a:\n    tls:
 no registry_keys config:\n  a:\n    password: b
