@@ -13,8 +13,8 @@ source /opt/k3s_outages/support.sh
 source /opt/k3s_outages/node.sh
 trap 'report_failure "$BASH_COMMAND"' ERR
 
-# Pages about workloads have no subject.
-notices() { journalctl --quiet --identifier paged --output cat | sed -En 's/^ (\w+ workload )/\1/p'; }
+# Pages about workloads have the node as their subject.
+notices() { journalctl --quiet --identifier paged --output cat | sed -En 's/^node (\w+ workload )/\1/p'; }
 has_page() { pages | grep "$1" >/dev/null; }
 pages_are() { (($(pages | wc -l) == $1)); }
 await_second() { until has_passed "$1"; do sleep 1; done; }
@@ -134,6 +134,7 @@ ten_quiet_minutes_resolve_the_page() {
     echo "the page was resolved $((SECONDS - fixed_at)) s after the fix"
 
     pages_are 4
+    fails has_text notices 'update: pods cannot start'
     [[ -z $(repairs) ]]
 }
 
