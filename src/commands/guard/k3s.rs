@@ -71,6 +71,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         has_changed |= *watch_pods && add_pod_watch(paths, found.as_ref(), *dry_run)?;
         has_changed |= *safe_runbooks && add_safe_runbooks(paths, &settings, *dry_run)?;
         if has_changed {
+            // The collector names only watched pods. This may fail if the operator has masked it.
+            let _ = systemctl(&["try-restart", "--job-mode=ignore-requirements", "zeta-bft-lookout.service"]);
             restart_daemons()?;
         }
         return list_options(paths);

@@ -5,9 +5,11 @@
 //! ([`Waiting::safe_message`]). All times are Unix time in seconds.
 
 pub(super) mod describe;
+mod readiness;
 
 use super::{FailingPod, Fault, Workload};
 use crate::settings::pods::{is_name, is_word};
+use readiness::Unready;
 use serde::{Deserialize, Deserializer};
 use std::ops::Range;
 use zeta_bft_host::dates::unix_ms;
@@ -23,7 +25,6 @@ const STABLE_RUN: u64 = 10 * 60;
 const LOOP_RESTARTS: u32 = 5;
 const PULL_GRACE: u64 = 5 * 60;
 pub(super) const PENDING_GRACE: u64 = 15 * 60;
-const READY_GRACE: u64 = 15 * 60;
 /// The workloads whose pods are meant to be ready. A Job's pod need not be.
 const SERVING_KINDS: [&str; 3] = ["Deployment", "DaemonSet", "StatefulSet"];
 /// The exit statuses after SIGKILL and SIGTERM.
@@ -184,8 +185,7 @@ pub(super) struct Pod {
     pub(super) workload: Workload,
     /// One entry per container, in the order of the pod's status.
     restarts: Vec<Restarts>,
-    /// Since when its containers have run, apart from restarts.
-    runs_since: Option<u64>,
+    unready: Option<Unready>,
     /// The pod's faults in order of priority, each with the range of Unix time during which it is reported. Recomputed
     /// when the pod's status changes.
     faults: Vec<(Range<u64>, FailingPod)>,
@@ -205,18 +205,17 @@ impl Pod {
         let restarts: Vec<_> = object.containers().map(|(container, _)| container.restarts(before, times)).collect();
         let workload = object.metadata.workload();
         let stuck = object.stuck(times);
-        let runs_since =
-            before.and_then(|pod| pod.runs_since).or_else(|| object.last_start()).filter(|_| stuck.is_none());
-        let must_serve = SERVING_KINDS.iter().any(|kind| workload.is_a(kind));
-        let unready = runs_since.filter(|_| must_serve).and_then(|since| object.unready(since.max(times.boot)));
+        let must_serve = stuck.is_none() && SERVING_KINDS.iter().any(|kind| workload.is_a(kind));
+        let unready = Unready::of(object, before.and_then(|pod| pod.unready), times).filter(|_| must_serve);
+        let not_ready = unready.and_then(|unready| unready.fault(object));
 
         let faults = match object.status.phase.as_str() {
             "Failed" if object.status.reason == "Evicted" => vec![object.eviction()],
             "Failed" | "Succeeded" => Vec::new(),
             _ if object.metadata.deletion_timestamp.is_some() => Vec::new(),
-            _ => object.crash_loop(&restarts).into_iter().chain(stuck).chain(unready).collect(),
+            _ => object.crash_loop(&restarts).into_iter().chain(stuck).chain(not_ready).collect(),
         };
-        Self { workload, restarts, runs_since, faults }
+        Self { workload, restarts, unready, faults }
     }
 
     pub(super) fn failing(&self, now: u64) -> Option<&FailingPod> {
@@ -276,25 +275,6 @@ impl Object {
             name: name(&container.name),
         };
         Some(ContainerRun { container, number, has_failed })
-    }
-
-    fn last_start(&self) -> Option<u64> {
-        self.containers().filter_map(|(container, _)| Some(container.state.running.as_ref()?.started_at.0)).max()
-    }
-
-    /// Detects a pod that runs without being ready.
-    fn unready(&self, runs_since: u64) -> Option<(Range<u64>, FailingPod)> {
-        let ready = self.condition("Ready").filter(|ready| ready.status == "False")?;
-        let culprit =
-            self.containers().find(|(it, is_init)| !it.ready && !it.has_completed(*is_init)).map(|(it, _)| it);
-
-        let what = match culprit {
-            Some(container) => format!("container {}", name(&container.name)),
-            None => format!("the pod ({})", word(&ready.reason)),
-        };
-        let detail = format!("{what} has run for over {} min without being ready", READY_GRACE / 60);
-        let since = ready.last_transition_time.0.max(runs_since);
-        Some((since + READY_GRACE..u64::MAX, self.failing(Fault::NotReady, culprit, detail, "")))
     }
 
     fn condition(&self, kind: &str) -> Option<&Condition> {

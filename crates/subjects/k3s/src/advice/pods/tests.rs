@@ -343,6 +343,26 @@ fn a_serving_pod_is_reported_once_it_has_run_for_15_minutes_without_being_ready(
 }
 
 #[test]
+fn only_a_minute_of_readiness_ends_the_report_of_an_unready_pod() {
+    let node = listed("", TIMES);
+    let mut pod = unready("DaemonSet", 0, &running());
+    send(&node, "ADDED", &pod);
+
+    for (case, ready, second, expected) in [
+        ("the kubelet restarts", "False", 1000, [1, 1]),
+        ("it is ready", "True", 1100, [1, 0]),
+        ("only briefly", "False", 1130, [1, 1]),
+        ("it recovers", "True", 1200, [1, 0]),
+        ("a new fault", "False", 1260, [0, 0]),
+    ] {
+        pod["status"]["conditions"] =
+            json!([{ "type": "Ready", "status": ready, "lastTransitionTime": rfc3339_s(NOW + second) }]);
+        send(&node, "MODIFIED", &pod);
+        assert_eq!([0, MINUTE].map(|later| faults(&node, NOW + second + later).len()), expected, "{case}");
+    }
+}
+
+#[test]
 fn a_reboot_does_not_resolve_the_page_of_a_pod_that_is_still_not_ready() {
     let node = listed("", TIMES);
     send(&node, "ADDED", &unready("DaemonSet", 1, &running()));
