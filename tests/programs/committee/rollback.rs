@@ -150,6 +150,36 @@ fn an_installation_that_pauses_halfway_is_neither_repaired_nor_paged() {
 }
 
 #[test]
+fn a_release_that_rewrites_its_program_is_saved_if_it_works_and_rolled_back_if_not() {
+    let node = start_with("quiet_interval = '1h'\n", |config| config);
+    publish(node.path(), "claude", "1.1.0", &format!("touch 1.1.0; {GOOD}"));
+    node.wait_until(PATIENCE, "a second copy", || node.log().matches("saved a last-known-good copy").count() == 2);
+    node.wait_until(PATIENCE, "a skipped tick", || {
+        fs::read_to_string(node.file("run/wrap-otto/notes.json")).unwrap().contains("quiet_interval")
+    });
+
+    publish(node.path(), "claude", "1.2.0", "touch 1.2.0; kill -SEGV $$");
+    await_explained(&node, "a rollback replaced 1.2.0 with 1.1.0");
+}
+
+#[test]
+#[ignore = "takes five minutes"]
+fn with_guard_posts_a_silent_release_is_rolled_back_within_eight_minutes() {
+    let dir = TestDir::new();
+    publish(dir.path(), "claude", "1.0.0", GOOD);
+    let otto = format!(
+        "harness = 'claude'\nprogram = '{}'\nworking_dir = '{}'\nladder = {LADDER}\n",
+        dir.file("claude"),
+        dir.path().display()
+    );
+    let node = dir.up(&Config::default().persona("otto", otto).with("[posts]\n"), &[]);
+    node.wait_until(PATIENCE, "a copy", || node.log().contains("saved a last-known-good copy"));
+
+    publish(node.path(), "claude", "1.0.1", "sleep 3600");
+    node.wait_until(std::time::Duration::from_mins(8), "the rollback", || installed(&node) == "1.0.0");
+}
+
+#[test]
 fn a_release_that_ends_its_wrapper_is_rolled_back() {
     let node = start(|config| config);
     publish(node.path(), "claude", "1.0.1", "kill -KILL $PPID");

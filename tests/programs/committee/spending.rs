@@ -84,7 +84,7 @@ fn a_killed_tick_is_charged_for_its_tokens_and_said_to_be_working() {
         await_page(&node, "otto has spent its cost_usd_per_day");
 
         assert_eq!(lines(&node, "budgets"), ["1", "0.75", "0.5", "0.25"]);
-        await_output(&node, &["status"], "otto: blocked: ticks exceed tick_limit");
+        await_output(&node, &["status"], "otto: blocked: ticks time out");
         await_output(&node, &["status"], "the tick was still working");
         // The estimate is not shown as the tick's cost.
         await_output(&node, &["explain", "otto"], "1000 tokens\n");

@@ -34,6 +34,9 @@ pub struct Notes {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login_ends_ms: Option<u64>,
     pub stall: Option<Stall>,
+    /// Whether the CLI has run for five minutes without a first event.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_silent: bool,
     pub obstacle: Option<Obstacle>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub calls: Option<CallsNote>,

@@ -78,7 +78,7 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
 }
 
 impl Assessment {
-    /// Whether the subject is a persona that has never worked, and whose CLI is not installed yet.
+    /// Whether the subject is a persona whose CLI is not installed yet: it has never worked, or npm is still running.
     pub fn awaits_cli(self) -> bool {
         self.health == Health::Blocked && self.reason == Some(Reason::TickNotStarted)
     }

@@ -35,7 +35,7 @@ pub fn headline(subject: &SubjectView, found: Assessment) -> String {
             format!("{name}: misconfigured: {NO_WRAPPER}, so it is not checked or restarted{advice}")
         }
         _ if found.is_declared_stopped(subject) => format!("{name}: stopped by the configuration"),
-        _ if found.awaits_cli() => format!("{name}: waits for its CLI, and has had no good tick yet"),
+        _ if found.awaits_cli() => format!("{name}: waits for its CLI to be installed"),
         _ if found.first_tick == Some(FirstTick::Running) => format!("{name}: starting: its first tick is running"),
         (_, reason) if found.first_tick.is_some() => {
             format!("{name}: no good tick yet: {}", cause(reason.unwrap_or(Reason::TickFailed)))
@@ -147,7 +147,7 @@ pub const fn cause(reason: Reason) -> &'static str {
         Reason::Grace => "no result yet since its last start or repair",
         Reason::TickFailed => "ticks fail",
         Reason::TickHollow => "ticks end without an answer",
-        Reason::TickTimeout => "ticks exceed tick_limit",
+        Reason::TickTimeout => "ticks time out",
         Reason::TickNotStarted => "the tick command cannot be started",
         Reason::CliBroken => "the CLI does not start",
         Reason::Quota => "quota or rate limit reached",

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::Harness;
 use zeta_bft_harness::pace::Need;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::Reporting;
+use zeta_bft_harness::{Harness, preset};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Job {
@@ -66,6 +66,11 @@ impl Job {
     /// True even if the persona is a guest on another of its wrapper's CLIs.
     pub fn is_own_persona(&self) -> bool {
         self.persona == self.wrapper.persona
+    }
+
+    /// Whether the command is a preset that prints events while it runs.
+    pub fn streams_events(&self) -> bool {
+        self.is_preset && self.harness.is_some_and(|cli| preset::streams_events(cli, &self.argv))
     }
 
     pub fn working_dir(&self) -> Option<&Path> {

@@ -2,6 +2,7 @@
 
 use crate::inspect::{Findings, obstacle};
 use crate::job::Job;
+use crate::process::silence::Start;
 use crate::run::{Finished, failed_call};
 use crate::{WrapperConfig, counts_file};
 use serde_json::Value;
@@ -69,6 +70,7 @@ impl Judge {
             has_known_cause: matches_pattern(job, &finished.report),
             is_vendor_cli: job.wrapper.settings.cli().is_some(),
             ends_wrapper: finished.ends_wrapper,
+            is_silent: finished.start == Start::Failed,
             ends_at_cost_limit: finished.ends_at_cost_limit,
             tools: capture.tool_use(),
             failed_call: failed_call.as_deref(),
@@ -87,6 +89,7 @@ impl Judge {
 
         let result = result_for_settings(&run, capture);
         observed.has_custom_repair = job.wrapper.has_custom_repair;
+        observed.has_installer = cli.has_installer();
         observed.is_scan_late = cli.is_scan_late();
         observed.is_installing =
             cli.is_installing() || (result != TickResult::Good && cli.has_changed_since_scan().await);

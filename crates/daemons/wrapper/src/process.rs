@@ -5,6 +5,7 @@ mod output;
 pub mod own_secrets;
 pub mod probe;
 pub mod program;
+pub mod silence;
 pub mod tree;
 pub mod whole_output;
 
@@ -59,6 +60,13 @@ pub(super) struct Limits {
     pub after_success: Option<Duration>,
 }
 
+/// What stops a tick before its time limit.
+pub(super) struct Watches {
+    pub retries: RetryWatch,
+    /// `None` unless the command is a preset that streams events.
+    pub silence: Option<silence::SilenceWatch>,
+}
+
 /// Which processes are killed when a command ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
@@ -86,16 +94,16 @@ impl Runner<'_> {
         self.run_in(Scope::Tick, self.command(argv), limits, None, Capture::default(), None).await
     }
 
-    /// Like [`Self::run`], but logs the output, and stops a CLI that only retries its request.
+    /// Like [`Self::run`], but logs the output, and stops a CLI that stays silent or only retries.
     pub async fn run_tick(
         &self,
         argv: &[String],
         limits: Limits,
-        retries: RetryWatch,
+        watches: &Watches,
         capture: Capture,
         relay: &Relay,
     ) -> Option<Run> {
-        self.run_in(Scope::Tick, self.command(argv), limits, Some(retries), capture, Some(relay)).await
+        self.run_in(Scope::Tick, self.command(argv), limits, Some(watches), capture, Some(relay)).await
     }
 
     /// Like [`Self::run`], but safe during a tick, because it kills only the command's own processes afterwards. The
@@ -117,7 +125,7 @@ impl Runner<'_> {
         scope: Scope,
         mut command: Command,
         limits: Limits,
-        retries: Option<RetryWatch>,
+        watches: Option<&Watches>,
         capture: Capture,
         relay: Option<&Relay>,
     ) -> Option<Run> {
@@ -147,12 +155,19 @@ impl Runner<'_> {
             readers.spawn(read_all(pipe, Sink::Stderr, Arc::clone(&capture), relay.cloned()));
         }
 
+        let pid = child.id();
+        let has_event = || capture.lock().unwrap_or_else(PoisonError::into_inner).has_event();
+        let stays_silent = async {
+            watches?.silence.as_ref()?.expire(pid?, has_event).await;
+            Some(Ended::TimedOut)
+        };
         let ended = tokio::select! {
             biased;
             () = until(self.stopped.clone()) => None,
             ended = wait_for_exit(&mut child, scope) => Some(ended),
             () = tokio::time::sleep(limits.total) => Some(Ended::TimedOut),
-            () = only_retries(&capture, retries, elapsed) => {
+            Some(ended) = stays_silent => Some(ended),
+            () = only_retries(&capture, watches.map(|it| it.retries), elapsed) => {
                 tracing::warn!(persona = %self.persona, "the CLI only retries its request; stopping it");
                 Some(Ended::TimedOut)
             }

@@ -6,11 +6,12 @@ pub mod session;
 pub mod spending;
 
 use crate::job::Job;
-use crate::process::{Limits, Run, describe_silent_failure, own_secrets, probe, program};
+use crate::process::silence::{FAIL_AFTER, Start};
+use crate::process::{Limits, Run, Watches, describe_silent_failure, own_secrets, probe, program};
 use jiff::tz::TimeZone;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Probe, Report, RetryWatch, reading};
+use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Probe, Report, reading};
 
 /// How long a CLI may take to exit after reporting success, capped at a tenth of the tick limit.
 const EXIT_GRACE: Duration = Duration::from_secs(15);
@@ -19,6 +20,7 @@ const EXIT_GRACE: Duration = Duration::from_secs(15);
 pub(crate) struct Finished {
     pub run: Run,
     pub report: Report,
+    pub start: Start,
     /// Identifies the CLI with which a tick of the wrapper's own persona began.
     pub program: Option<String>,
     /// Whether this stands for several runs, each of which ended its wrapper.
@@ -30,7 +32,15 @@ pub(crate) struct Finished {
 
 impl Finished {
     fn new(run: Run, report: Report) -> Self {
-        Self { run, report, program: None, ends_wrapper: false, charge_micros: 0, ends_at_cost_limit: false }
+        Self {
+            run,
+            report,
+            start: Start::Pending,
+            program: None,
+            ends_wrapper: false,
+            charge_micros: 0,
+            ends_at_cost_limit: false,
+        }
     }
 
     /// A tick that failed before its command could run.
@@ -58,13 +68,17 @@ pub(crate) enum Outcome {
 }
 
 /// Runs the job's command, and the CLI's version probe if that could change the result. `None` if the job is stopped first.
-pub(crate) async fn command(job: &Job, retries: RetryWatch) -> Option<Finished> {
+pub(crate) async fn command(job: &Job, watches: Watches) -> Option<Finished> {
     let settings = &job.wrapper.settings;
     let runner = job.runner();
     let classifier = Classifier::new(job.harness, &job.argv, settings.vendor.as_str(), &settings.patterns);
     let total = job.limit;
     let limits = Limits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
-    let mut run = session::run_tick(job, limits, retries, &classifier).await?;
+    let mut run = session::run_tick(job, limits, &watches, &classifier).await?;
+    if let Some(silence) = watches.silence.as_ref().filter(|_| run.capture.has_event()) {
+        silence.record_event();
+    }
+    let start = watches.silence.map(|silence| *silence.start.borrow()).unwrap_or_default();
 
     let classify = |zone| classifier.classify(&run.capture, run.ended, run.duration, &wall_clock(zone));
     // Look up the local time zone only after an ENVIRONMENT fault, whose output may state when a quota resets. The
@@ -84,9 +98,12 @@ pub(crate) async fn command(job: &Job, retries: RetryWatch) -> Option<Finished> 
     }
 
     if report.reading.fault.is_some() {
-        report.error_line.get_or_insert_with(|| describe_silent_failure(run.ended, total));
+        report.error_line.get_or_insert_with(|| match start {
+            Start::Failed => format!("the CLI printed no event within {} s", FAIL_AFTER.as_secs()),
+            _ => describe_silent_failure(run.ended, total),
+        });
     }
-    Some(Finished::new(run, report))
+    Some(Finished { start, ..Finished::new(run, report) })
 }
 
 /// Runs the version probe in place of a skipped tick. Its failure is a failed tick.

@@ -4,7 +4,8 @@
 use crate::inspect::Inspector;
 use crate::job::Job;
 use crate::judge::Judge;
-use crate::process::{probe, program};
+use crate::process::silence::{SilenceWatch, Start};
+use crate::process::{Watches, probe, program};
 use crate::publish::notes::NotesFile;
 use crate::publish::progress::Progress;
 use crate::publish::tick_log::TickLogger;
@@ -12,7 +13,8 @@ use crate::run::spending::Spending;
 use crate::run::{self, Finished, Outcome, brief};
 use crate::schedule::{Due, Schedule, login};
 use crate::{WrapperConfig, repair_query};
-use zeta_bft_harness::{Report, RetryWatch};
+use tokio::sync::watch;
+use zeta_bft_harness::{Ended, Report, RetryWatch};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{TickResult, Verdict, conclude};
 use zeta_bft_published::wrapper_notes::Notes;
@@ -200,12 +202,34 @@ impl Parts {
     async fn run_model(&mut self, job: &Job) -> Option<Finished> {
         self.keeper.settings.begin_run().await;
         let retries = RetryWatch::new(job.is_own_persona() && self.keeper.settings.has_changed());
+        let must_be_prompt = job.harness == job.wrapper.settings.harness && self.keeper.cli.must_start_promptly();
+        let (start, changes) = watch::channel(Start::Pending);
+        let silence = SilenceWatch { must_be_prompt, run_dir: job.wrapper.paths.run().to_owned(), start };
+        let watches = Watches { retries, silence: job.streams_events().then_some(silence) };
 
-        let finished = run::command(job, retries).await;
-        if finished.is_none() {
+        let (finished, ()) = tokio::join!(run::command(job, watches), self.report_silence(job, changes));
+        let Some(finished) = finished else {
             self.keeper.settings.after_tick(TickResult::Unrelated).await;
+            return None;
+        };
+
+        self.notes.is_silent &= finished.run.ended == Ended::TimedOut;
+        if !job.is_guest {
+            self.keeper.cli.record_run(finished.start.is_prompt()).await;
         }
-        finished
+        Some(finished)
+    }
+
+    /// Keeps the warning about a silent CLI up to date, until the run ends.
+    async fn report_silence(&mut self, job: &Job, mut start: watch::Receiver<Start>) {
+        while start.changed().await.is_ok() {
+            self.notes.is_silent = match *start.borrow() {
+                Start::Overdue => true,
+                Start::Done { .. } => false,
+                Start::Pending | Start::Late | Start::Failed => continue,
+            };
+            self.write_notes(&job.wrapper).await;
+        }
     }
 
     async fn publish(&mut self, job: &Job, finished: &Finished, verdict: &Verdict) {

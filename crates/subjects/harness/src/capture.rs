@@ -173,6 +173,10 @@ impl Capture {
         self.work.has_final_answer() && self.pending_error.is_none() && CANCELLED.is_match(&error.text)
     }
 
+    pub const fn has_event(&self) -> bool {
+        self.last_event.is_some()
+    }
+
     /// Whether the CLI has reported success and has no work left.
     pub fn is_finished(&self) -> bool {
         matches!(self.last_event, Some(Event::Succeeded)) && !self.result_left_tasks

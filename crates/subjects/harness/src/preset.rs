@@ -181,6 +181,12 @@ pub const fn update_switch(cli: Harness) -> Option<(&'static str, &'static str)>
     }
 }
 
+/// Whether `command` has the CLI print events while it runs. `--output-format json` prints only the result.
+pub fn streams_events(cli: Harness, command: &[String]) -> bool {
+    let words = super::adapter::option_words(command);
+    cli.adapter().selects_json(command) && !words.windows(2).any(|pair| pair == ["--output-format", "json"])
+}
+
 pub fn default_prompt(cli: Harness) -> &'static str {
     cli.adapter().default_prompt
 }

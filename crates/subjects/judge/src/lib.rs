@@ -154,13 +154,20 @@ impl Case<'_> {
         let is_overdue = self.unconfirmed_for().is_some_and(|time| time >= INSTALL_GRACE);
         let error = self.run.error_line.or(self.run.failed_call).unwrap_or("its tool calls cannot run");
         let wait = INSTALL_SPACING.saturating_sub(self.run.duration).max(AT_ONCE);
+        let awaits_cli = self.tick.has_installer || self.run.ended == Ended::NotStarted;
+        let reason = if awaits_cli { Reason::TickNotStarted } else { Reason::Setup };
+        let error_line = if self.tick.has_installer {
+            "npm is still installing the CLI".to_owned()
+        } else {
+            format!("the installation of its CLI has not finished: {error}")
+        };
 
         Verdict {
             standing: if is_overdue { Standing::Usual } else { Standing::Unconfirmed },
-            error_line: Some(format!("the installation of its CLI has not finished: {error}")),
+            error_line: Some(error_line),
             // Only a CLI that does not start is sure to cost no tokens.
             next_tick_in: (!is_overdue || self.is_crash()).then_some(wait),
-            ..Verdict::of(reading::environment(Reason::Setup))
+            ..Verdict::of(reading::environment(reason))
         }
     }
 
@@ -245,7 +252,10 @@ impl Case<'_> {
 
     fn verdict(&self, symptom: Symptom, cause: Cause, persona: &PersonaHistory) -> Verdict {
         let calls_keep_failing = symptom == Symptom::CallsCannotRun && persona.calls_keep_failing();
-        let standing = if calls_keep_failing || self.run.ends_wrapper { Standing::Conclusive } else { Standing::Usual };
+        // Each silent tick takes minutes, and so may the checks before it.
+        let stays_silent = self.run.is_silent && self.before.cli.as_ref().is_some_and(|cli| cli.is_failing);
+        let is_conclusive = calls_keep_failing || stays_silent || self.run.ends_wrapper;
+        let standing = if is_conclusive { Standing::Conclusive } else { Standing::Usual };
         let reported = self.run.reading;
 
         match cause {

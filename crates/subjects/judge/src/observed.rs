@@ -13,6 +13,8 @@ pub struct Observed<'a> {
     pub settings: SettingsFacts,
     /// Whether an installation of the CLI may still be in progress, or its files changed during a tick that failed.
     pub is_installing: bool,
+    /// Whether npm is known to be at work on it.
+    pub has_installer: bool,
     /// Whether it is not known if the CLI has changed.
     pub is_scan_late: bool,
     /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
@@ -45,6 +47,8 @@ pub struct Run<'a> {
     pub is_vendor_cli: bool,
     /// Whether this stands for several runs, each of which ended its wrapper.
     pub ends_wrapper: bool,
+    /// Whether it was stopped because it gave no first event.
+    pub is_silent: bool,
     /// Whether the CLI cut the run short at the budget that the wrapper gave it.
     pub ends_at_cost_limit: bool,
     pub tools: ToolUse,
@@ -126,6 +130,7 @@ impl Run<'_> {
             has_known_cause: false,
             is_vendor_cli: false,
             ends_wrapper: false,
+            is_silent: false,
             ends_at_cost_limit: false,
             tools: ToolUse::default(),
             failed_call: None,

@@ -198,6 +198,7 @@ fn run(event: Event) -> Run<'static> {
         has_known_cause: false,
         is_vendor_cli: true,
         ends_wrapper: false,
+        is_silent: false,
         ends_at_cost_limit: event == CostLimit,
         tools: ToolUse { all: Calls { total: shell.total + reads, ..shell }, shell, ..ToolUse::default() },
         failed_call: (shell.failed > 0).then_some("Bash `git pull`"),
@@ -469,4 +470,28 @@ fn a_loop_blocks_only_if_it_repeats_and_blames_no_change() {
 #[test]
 fn a_tick_that_ends_at_the_cost_limit_neither_fails_nor_passes_a_trial() {
     check(&[(&[Update, CostLimit, CostLimit, CostLimit, Crash], &[Good, Good, Good, Rollback])]);
+}
+
+#[test]
+fn a_long_npm_install_is_reported_as_a_wait_for_the_cli() {
+    let tick = Observed { run: Some(run(Crash)), is_installing: true, has_installer: true, ..Observed::default() };
+    let (first, history) = judge(&Wrapper::working().history, &tick);
+    let (late, _) = judge(&history, &Observed { now_ms: 180_000, ..tick });
+
+    assert_eq!([first.standing, late.standing], [Standing::Unconfirmed, Standing::Usual]);
+    assert_eq!(late.reading, reading::environment(Reason::TickNotStarted));
+    assert_eq!(late.error_line.as_deref(), Some("npm is still installing the CLI"));
+}
+
+#[test]
+fn two_silent_ticks_of_an_update_are_enough_for_a_vote() {
+    let mut wrapper = Wrapper::working();
+    wrapper.step(Update);
+    let run = Run { ended: Ended::TimedOut, is_silent: true, ..Run::with(reading::environment(Reason::VendorSilent)) };
+    let tick = Observed { run: Some(run), task: wrapper.task, ..Observed::default() };
+
+    let (first, history) = judge(&wrapper.history, &tick);
+    let (second, _) = judge(&history, &tick);
+    assert_eq!([first.standing, second.standing], [Standing::Usual, Standing::Conclusive]);
+    assert!(first.next_tick_in.is_some() && second.asks_for_rollback);
 }

@@ -16,6 +16,7 @@ mod program;
 mod record;
 mod release;
 mod restore;
+mod rewrites;
 mod settling;
 mod store;
 #[cfg(test)]

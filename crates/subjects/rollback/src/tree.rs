@@ -4,6 +4,7 @@ use super::error::{AtPath as _, RollbackError};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -14,6 +15,8 @@ pub(super) const BYTES_MAX: u64 = 2 << 30;
 const ENTRIES_MAX: u64 = 200_000;
 /// Disk use is estimated in blocks of this size.
 const BLOCK: u64 = 4096;
+/// How much of a program that rewrites itself is read in each scan.
+const START_BYTES: u64 = 1 << 20;
 
 /// Names of credential files and directories, which are never copied.
 const CREDENTIALS: &[&str] = &[
@@ -102,6 +105,8 @@ pub(super) struct Tree {
     /// The bytes that hard links within the tree save. npm installs claude's binary under two names.
     pub shared_bytes: u64,
     skips_credentials: bool,
+    /// The entries that the CLI rewrites in each run, each with what stands for its metadata. `None` leaves it out.
+    rewritten: BTreeMap<PathBuf, Option<String>>,
 }
 
 impl Tree {
@@ -171,6 +176,33 @@ impl Tree {
         }
     }
 
+    /// Keeps the names that pass `test` from changing the tree's fingerprint, identity and stamp. A program or a
+    /// `package.json` tells releases apart, so its content still counts.
+    pub fn disregard(&mut self, test: impl Fn(&Path) -> bool) {
+        for (name, entry) in self.entries.iter().filter(|(name, _)| test(name)) {
+            let content = match entry {
+                Entry::Link(_) => continue,
+                Entry::File { source, mode, size, .. } if mode & 0o111 != 0 || name.ends_with("package.json") => {
+                    let mut start = Vec::new();
+                    let _ = files::open_plain(source).and_then(|file| file.take(START_BYTES).read_to_end(&mut start));
+                    Some(format!("\0f{mode} {size} {}\0", data_encoding::HEXLOWER.encode(&Sha256::digest(start))))
+                }
+                _ => None,
+            };
+            self.rewritten.insert(name.clone(), content);
+        }
+    }
+
+    fn regarded(&self) -> impl Iterator<Item = (&PathBuf, &Entry)> {
+        self.entries.iter().filter(|(name, _)| self.rewritten.get(*name) != Some(&None))
+    }
+
+    /// Every name, with a number that changes whenever its entry is written.
+    pub fn writes(&self) -> impl Iterator<Item = (&PathBuf, u64)> {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        self.entries.iter().map(move |(name, entry)| (name, hasher.hash_one((name, entry.identity()))))
+    }
+
     /// A hash of the metadata, which changes with every write. Reads no file contents.
     pub fn fingerprint(&self) -> String {
         self.hash_metadata(Entry::fingerprint)
@@ -188,25 +220,25 @@ impl Tree {
 
     fn hash_metadata(&self, describe: fn(&Entry) -> String) -> String {
         let mut hash = Sha256::new();
-        for (name, entry) in &self.entries {
+        for (name, entry) in self.regarded() {
             hash.update(name.as_os_str().as_encoded_bytes());
-            hash.update(describe(entry));
+            hash.update(self.rewritten.get(name).cloned().flatten().unwrap_or_else(|| describe(entry)));
         }
         data_encoding::HEXLOWER.encode(&hash.finalize())
     }
 
     /// A hash of names, file modes and contents. A tree and its copy have the same checksum.
     pub fn checksum(&self) -> Result<String, RollbackError> {
-        self.hash(true)
+        Self::hash(self.entries.iter(), true)
     }
 
     /// A hash of names, file modes and sizes.
     pub fn outline(&self) -> Result<String, RollbackError> {
-        self.hash(false)
+        Self::hash(self.entries.iter(), false)
     }
 
-    /// Whether both trees would have the same checksum. Files are read only if the outlines agree, and only up to the
-    /// first difference.
+    /// Whether both trees have the same files, apart from disregarded ones. Files are read only if the outlines agree,
+    /// and only up to the first difference.
     pub fn equals(&self, other: &Self) -> bool {
         let mut compared = BTreeSet::new();
         let mut is_same = |pair| match pair {
@@ -215,14 +247,17 @@ impl Tree {
             }
             _ => true,
         };
-        self.outline().ok() == other.outline().ok()
-            && self.entries.values().zip(other.entries.values()).all(&mut is_same)
+        Self::hash(self.regarded(), false).ok() == Self::hash(other.regarded(), false).ok()
+            && self.regarded().zip(other.regarded()).all(|((_, ours), (_, theirs))| is_same((ours, theirs)))
     }
 
-    fn hash(&self, reads_files: bool) -> Result<String, RollbackError> {
+    fn hash<'a>(
+        entries: impl Iterator<Item = (&'a PathBuf, &'a Entry)>,
+        reads_files: bool,
+    ) -> Result<String, RollbackError> {
         let mut hash = Sha256::new();
         let mut buffer = vec![0; 1 << 16];
-        for (name, entry) in &self.entries {
+        for (name, entry) in entries {
             hash.update(name.as_os_str().as_encoded_bytes());
             match entry {
                 Entry::Directory => hash.update(b"\0d"),

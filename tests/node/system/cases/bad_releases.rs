@@ -5,10 +5,11 @@
 //! a new version number and a start script that adds the fault.
 
 pub mod recovery_time;
+pub mod slow_faults;
 
 use super::Test;
 use std::time::Duration;
-use testkit::system::lab::{Unavailable, await_true};
+use testkit::system::lab::{Layer, Unavailable, await_true};
 use testkit::system::node::Node;
 use testkit::system::stage::Stage;
 use testkit::system::vendors::{self, MODULES, mock};
@@ -59,6 +60,8 @@ enum Fault {
     Refused,
     Hollow,
     Hangs,
+    Silent,
+    RewritesAndCrashes,
 }
 
 fn four_kinds_of_bad_release_of_claude_and_codex_are_rolled_back(stage: &'static Stage) -> Result<(), Unavailable> {
@@ -100,7 +103,11 @@ fn four_kinds_of_bad_release_of_claude_and_codex_are_rolled_back(stage: &'static
 }
 
 fn start(stage: &'static Stage, personas: &str) -> Result<Node, Unavailable> {
-    let machine = stage.with_committee_under(&[&vendors::layer(&stage.lab)?])?;
+    start_under(stage, &[&vendors::layer(&stage.lab)?], personas)
+}
+
+fn start_under(stage: &'static Stage, layers: &[&Layer], personas: &str) -> Result<Node, Unavailable> {
+    let machine = stage.with_committee_under(layers)?;
     machine.prepare("/etc/zeta-bft/conf.d/50-ticks.toml", &format!("mode = 'act'\n{personas}"))?;
     mock::install(&machine)?;
 
@@ -148,6 +155,8 @@ impl Cli {
             Some(Fault::Refused) => format!("export {key_variable}=mode-bad_request"),
             Some(Fault::Hollow) => format!("echo '{hollow}'; exit"),
             Some(Fault::Hangs) => format!("export {key_variable}=mode-silent"),
+            Some(Fault::Silent) => "while sleep 5; do echo loading >&2; done".to_owned(),
+            Some(Fault::RewritesAndCrashes) => format!("date +%s%N >{dir}/cache; kill -SEGV $$"),
         };
         let probe = format!("if [ \"$1\" = --version ]; then echo {version}; exit; fi");
         let probe = if matches!(fault, Some(Fault::Crashes)) { "" } else { &probe };

@@ -117,6 +117,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         posts::TESTS,
         if self_damage::runs_all() { self_damage::no_work::TESTS } else { &[] },
         if self_damage::runs_all() { bad_releases::recovery_time::TESTS } else { &[] },
+        if self_damage::runs_all() { bad_releases::slow_faults::TESTS } else { &[] },
         if evidence_recorder::is_requested() { evidence_recorder::TESTS } else { &[] },
     ];
     areas.into_iter().flatten().copied()

@@ -50,10 +50,19 @@ fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<
         Problem::new(Kind::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
     });
     let cost = notes.is_at_cost_limit.then(|| at_cost_limit(name.as_str(), &table));
+    let silence = notes.is_silent.then(|| of_silence(name));
     let calls = notes.calls.as_ref().map(|calls| of_calls(name, calls));
     let cli = notes.cli.as_ref().map(|change| of_cli(name, change, uid));
     let rules = notes.unloaded_rules.as_deref().map(|error| of_unloaded_rules(name, error));
-    [cli, stall, calls, check, cost.or(idle), rules].into_iter().flatten()
+    [cli, stall, silence, calls, check, cost.or(idle), rules].into_iter().flatten()
+}
+
+fn of_silence(name: &PersonaId) -> Problem {
+    let text =
+        format!("{name}'s CLI has printed no event in the first 5 min of a tick, which runs on until tick_limit");
+    let next_step =
+        "Check the host's load. Then run the CLI as the persona's user, and check its hooks and MCP servers.";
+    Problem { key: Some("silent".to_owned()), ..Problem::new(Kind::Stalled, Severity::Warning, text, next_step) }
 }
 
 fn of_unloaded_rules(name: &PersonaId, error: &str) -> Problem {

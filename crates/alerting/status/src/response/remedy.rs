@@ -26,7 +26,10 @@ pub(super) fn of(case: Case<'_>) -> Option<String> {
         (Health::Ok, _) => return None,
         _ if found.first_tick == Some(FirstTick::Running) => return None,
         (_, Some(Reason::TickNotStarted)) if found.first_tick.is_some() || found.awaits_cli() => {
-            format!("Install the CLI, or correct `program` or `command` in {}.", platform().persona(name))
+            let table = platform().persona(name);
+            format!(
+                "Install the CLI, or correct `program` or `command` in {table}. If npm is installing it, wait or stop npm."
+            )
         }
         _ if found.first_tick.is_some() => match details.login_advice {
             Some(advice) => advice.to_owned(),

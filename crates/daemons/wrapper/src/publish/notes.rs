@@ -11,6 +11,8 @@ pub(crate) struct NotesFile {
     pub verdict: Option<Verdict>,
     /// Stays empty with guard posts, which keep their own record.
     recent: RecentTicks,
+    /// Outlasts a tick that reaches its time limit, so that a CLI that keeps hanging gets one warning.
+    pub is_silent: bool,
     written: Option<Notes>,
 }
 
@@ -28,6 +30,7 @@ impl NotesFile {
     pub async fn write(&mut self, wrapper: &WrapperConfig, mut notes: Notes) {
         notes.obstacle = self.verdict.as_ref().and_then(|verdict| verdict.obstacle);
         notes.names_changes = self.verdict.as_ref().is_some_and(|verdict| verdict.names_changes);
+        notes.is_silent = self.is_silent;
         notes.failing_ticks = self.recent.report();
         let old = self.written.as_ref();
         if old == Some(&notes) {

@@ -5,12 +5,12 @@
 
 use crate::job::Job;
 use crate::process::program::Program;
-use crate::process::{Limits, Run};
+use crate::process::{Limits, Run, Watches};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs, io};
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{Classifier, Ended, Harness, RetryWatch, rule_errors, sessions};
+use zeta_bft_harness::{Classifier, Ended, Harness, rule_errors, sessions};
 use zeta_bft_host::clock;
 use zeta_bft_rollback::home::cli_home;
 
@@ -26,28 +26,23 @@ struct DirectCli {
 }
 
 /// Runs a tick's command, and leaves no needless session behind. `None` if the tick is stopped first.
-pub(crate) async fn run_tick(
-    job: &Job,
-    limits: Limits,
-    retries: RetryWatch,
-    classifier: &Classifier<'_>,
-) -> Option<Run> {
+pub(crate) async fn run_tick(job: &Job, limits: Limits, watches: &Watches, classifier: &Classifier<'_>) -> Option<Run> {
     let Job { argv: command, relay, .. } = job;
     let runner = job.runner();
     let cli = direct_cli(&job.wrapper.settings, job.harness, command).await;
     let Some((DirectCli { cli, keeps_sessions }, new_id)) = cli.zip(random_id()) else {
-        return runner.run_tick(command, limits, retries, classifier.capture(), relay).await;
+        return runner.run_tick(command, limits, watches, classifier.capture(), relay).await;
     };
 
     let session = Session::begin(cli);
     let mut flags = if keeps_sessions { Vec::new() } else { sessions::flags(cli, command, &new_id) };
     flags.extend(rule_errors::hook_flag(cli, command).map(str::to_owned));
     let argv = sessions::with_flags(cli, command, &flags);
-    let mut run = runner.run_tick(&argv, limits, retries, classifier.capture(), relay).await?;
+    let mut run = runner.run_tick(&argv, limits, watches, classifier.capture(), relay).await?;
 
     if matches!(run.ended, Ended::Exited(1..)) && sessions::rejects(cli, &run.capture, &flags) {
         tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
-        run = runner.run_tick(command, limits, retries, classifier.capture(), relay).await?;
+        run = runner.run_tick(command, limits, watches, classifier.capture(), relay).await?;
     } else if cli == Harness::Codex {
         // codex has stored nothing, and a search through its old sessions can be slow.
         return Some(run);

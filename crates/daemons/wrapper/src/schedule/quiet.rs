@@ -53,7 +53,7 @@ struct Cli {
 impl Cli {
     async fn of(job: &Job, keeper: &mut Keeper) -> Self {
         let setup = keeper.setup().await;
-        let file = program::metadata(&job.argv, job.working_dir()).await;
+        let file = program::metadata(&job.argv, job.working_dir()).await.filter(|_| !keeper.cli.rewrites_program());
         Self { setup, program: file.map(|file| (file.ino(), file.ctime(), file.ctime_nsec())) }
     }
 }

@@ -3,9 +3,11 @@
 use super::packages::Package;
 use super::program::{self, Resolved};
 use super::release::{UNREADABLE, id_of, version_at};
+use super::rewrites::Rewrites;
 use crate::error::{AtPath as _, RollbackError};
 use crate::target::Target;
 use crate::tree::{self, Tree};
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
@@ -54,10 +56,15 @@ pub(super) struct Installation {
     pub executable: PathBuf,
     /// Each path that a restore replaces, in order, with its content.
     pub parts: Vec<(PathBuf, Tree)>,
+    pub rewrites: Rewrites,
 }
 
 impl Installation {
     pub fn scan(target: &Target) -> Result<Self, RollbackError> {
+        Self::scan_with(target, Rewrites::read(&target.store))
+    }
+
+    pub fn scan_with(target: &Target, rewrites: Rewrites) -> Result<Self, RollbackError> {
         let Layout { executable, roots, package } = layout(target)?;
         let mut parts = Vec::new();
         for root in roots {
@@ -65,12 +72,27 @@ impl Installation {
             if let Some(package) = package.as_ref().filter(|package| package.dir == root) {
                 package.add_hoisted(&mut tree)?;
             }
+            tree.disregard(|name| rewrites.contains(&root.join(name)));
             parts.push((root, tree));
         }
-        Ok(Self { executable, parts })
+        Ok(Self { executable, parts, rewrites })
     }
 
-    /// A fingerprint that changes whenever a file or link of the installation changes.
+    /// A number for each file, which changes whenever that is written.
+    pub fn writes(&self) -> BTreeSet<u64> {
+        self.parts.iter().flat_map(|(_, tree)| tree.writes()).map(|(_, write)| write).collect()
+    }
+
+    /// The paths that have been written since an earlier scan had these [`Self::writes`].
+    pub fn written_since(&self, writes: &BTreeSet<u64>) -> BTreeSet<PathBuf> {
+        let mut written = BTreeSet::new();
+        for (root, tree) in &self.parts {
+            written.extend(tree.writes().filter(|(_, write)| !writes.contains(write)).map(|(name, _)| root.join(name)));
+        }
+        written
+    }
+
+    /// A fingerprint that changes whenever a file or link changes, other than by the CLI's [`Rewrites`].
     pub fn fingerprint(&self) -> Vec<(PathBuf, String)> {
         self.parts.iter().map(|(root, tree)| (root.clone(), tree.fingerprint())).collect()
     }

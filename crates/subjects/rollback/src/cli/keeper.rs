@@ -3,7 +3,7 @@
 //! File access runs on one detached thread at a time, so a slow disk delays neither pings nor shutdown.
 
 use super::record::Record;
-use super::release::version_in;
+use super::release::{Release, version_in};
 use super::settling::Sample;
 use super::trial::Trial;
 use super::unfinished;
@@ -146,6 +146,31 @@ impl CliKeeper {
         if std::mem::take(&mut self.is_run_counted) {
             self.in_store(unfinished::clear).await;
         }
+    }
+
+    /// Learns from a run of the scanned CLI. `is_prompt` says whether its first event came promptly, if that is known.
+    pub async fn record_run(&mut self, is_prompt: Option<bool>) {
+        let Some(scan) = &self.before else { return };
+        if let Some((release, is_prompt)) = self.trial.record.release_mut(&scan.installed.id).zip(is_prompt) {
+            release.record_start(is_prompt);
+        }
+        let _ = tokio::time::timeout(SCAN_LIMIT, self.spawn(Worker::learn_rewrites)).await;
+    }
+
+    /// Whether the CLI is on trial, and the saved version's last ticks gave their first event promptly.
+    pub fn must_start_promptly(&self) -> bool {
+        let saved = self.trial.saved.as_ref().and_then(|id| self.trial.record.release(id));
+        self.is_on_trial() && saved.is_some_and(Release::starts_promptly)
+    }
+
+    /// Whether each run of the scanned CLI writes its program's file.
+    pub fn rewrites_program(&self) -> bool {
+        self.before.as_ref().is_some_and(|scan| scan.rewrites_program)
+    }
+
+    /// Whether npm was installing the CLI when it was scanned.
+    pub fn has_installer(&self) -> bool {
+        self.before.as_ref().is_some_and(|scan| scan.sample.has_installer)
     }
 
     /// Runs a short file operation in the directory of the saved copy. A failure is only logged.

@@ -110,6 +110,10 @@ impl Record {
         self.releases.iter().find(|release| release.id == id)
     }
 
+    pub fn release_mut(&mut self, id: &str) -> Option<&mut Release> {
+        self.releases.iter_mut().find(|release| release.id == id)
+    }
+
     /// Adds or replaces a release in the list of recent installations. A full list drops its oldest entry, but never
     /// `saved`, the ID of the last-known-good copy.
     pub fn remember(&mut self, release: Release, saved: Option<&str>) {

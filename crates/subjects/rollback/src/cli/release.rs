@@ -7,6 +7,7 @@ use zeta_bft_core::protocol::types::Digest;
 
 /// The id of an installation with missing or unreadable files.
 pub(super) const UNREADABLE: &str = "unreadable";
+const STARTS_KEPT: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Release {
@@ -16,6 +17,24 @@ pub(super) struct Release {
     pub version: Option<String>,
     /// False if running the CLI to ask for its version failed.
     pub starts: bool,
+    /// For each of its last ticks, newest first, whether the first event came promptly.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub prompt_starts: Vec<bool>,
+}
+
+impl Release {
+    pub const fn new(id: String, version: Option<String>) -> Self {
+        Self { id, version, starts: true, prompt_starts: Vec::new() }
+    }
+
+    pub fn record_start(&mut self, is_prompt: bool) {
+        self.prompt_starts.insert(0, is_prompt);
+        self.prompt_starts.truncate(STARTS_KEPT);
+    }
+
+    pub fn starts_promptly(&self) -> bool {
+        !self.prompt_starts.is_empty() && !self.prompt_starts.contains(&false)
+    }
 }
 
 /// Computes [`Release::id`]. `parts` lists each top-level path of the installed CLI with its fingerprint or checksum.

@@ -5,7 +5,8 @@ use super::installation::{Installation, check_scope};
 use super::program;
 use super::record::{Record, Rollback};
 use super::release::{Release, UNREADABLE};
-use super::settling::Sample;
+use super::rewrites::Rewrites;
+use super::settling::{Sample, moved_aside};
 use super::store::{self, Manifest, Store, check_space};
 use crate::error::{AtPath as _, RollbackError};
 use crate::target::{Requester, Target};
@@ -36,8 +37,10 @@ fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackEr
     let sample = Sample::of(target, installation.as_ref());
     let record = Record::read(store.dir, clock::unix_ms());
     let is_unjudged = requester == Requester::Step && record.failing.is_none();
+    // What the CLI has written into its own files may be why it fails, so they count here.
+    let whole = Installation::scan_with(target, Rewrites::default());
     let replaced = match &installation {
-        Some(found) if manifest.equals(store.dir, found) => saved.id.clone(),
+        _ if whole.is_ok_and(|whole| manifest.equals(store.dir, &whole)) => saved.id.clone(),
         Some(found) => record.id_of(found),
         None => UNREADABLE.to_owned(),
     };
@@ -60,7 +63,7 @@ fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackEr
     // Ignore errors, such as a full disk, because they must not stop the restore.
     let _ = tree::remove(&target.for_replaced().store);
     if let Some(installation) = installation {
-        releases.push(Release { id: replaced.clone(), version: installation.version(), starts: true });
+        releases.push(Release::new(replaced.clone(), installation.version()));
         if requester == Requester::Step {
             let kept = target.for_replaced();
             let _ = store::set_aside(&kept, &installation).or_else(|_| tree::remove(&kept.store));
@@ -99,7 +102,7 @@ fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackEr
 pub(super) fn undo_rollback(target: &Target) -> Result<bool, RollbackError> {
     let store = Store::lock(&target.store)?;
     let kept = target.for_replaced();
-    let sample = Sample::take(target);
+    let sample = Sample::take(&kept);
     let installed = match open(&kept) {
         Err(RollbackError::NoCopy(_)) => return Ok(false),
         opened => opened.and_then(|(kept, manifest)| install(&kept, &Store::lock(&kept.store)?, &manifest, &sample)),
@@ -135,13 +138,18 @@ pub(super) fn install(
     let trees = store.verified(manifest)?;
 
     let staged = roots.iter().zip(&trees).try_for_each(|(root, tree)| stage(root, tree));
+    // What a killed npm has moved aside fails its next installation with ENOTEMPTY.
+    let packages = roots.iter().filter(|root| root.iter().any(|name| name == "node_modules"));
+    let abandoned: Vec<_> = packages.flat_map(|root| moved_aside(root)).collect();
     // Verifying and staging take seconds, in which an installer may have started.
     let swapped = if Sample::take(target) == *judged {
         staged.and_then(|()| roots.iter().try_for_each(|root| swap(root)))
     } else {
         Err(RollbackError::Installing)
     };
-    let leftovers: Vec<_> = roots.iter().filter_map(|root| tree::remove(&staging(root)).err()).collect();
+    let abandoned = abandoned.into_iter().filter(|_| swapped.is_ok() && !judged.has_installer);
+    let needless = abandoned.chain(roots.iter().map(|root| staging(root)));
+    let leftovers: Vec<_> = needless.filter_map(|path| tree::remove(&path).err()).collect();
     swapped?;
 
     if roots.iter().any(|root| manifest.executable.starts_with(root)) {

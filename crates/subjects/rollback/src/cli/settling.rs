@@ -50,8 +50,8 @@ impl Sample {
 
         // What a killed npm has left behind says nothing once the CLI has been restored or saved since.
         let settled_at = Manifest::path(&target.store).metadata().ok().as_ref().map(changed_at);
-        let is_fresh = |moved_at| Some(moved_at) >= settled_at;
-        let is_unfinished = found.is_none() || stamps.keys().filter_map(|root| moved_aside_at(root)).any(is_fresh);
+        let is_fresh = |old: PathBuf| old.symlink_metadata().is_ok_and(|meta| Some(changed_at(&meta)) >= settled_at);
+        let is_unfinished = found.is_none() || stamps.keys().flat_map(|root| moved_aside(root)).any(is_fresh);
         Self { stamps, is_unfinished, has_installer: is_unfinished && is_npm_running(target.uid) }
     }
 
@@ -70,14 +70,14 @@ fn changed_at(meta: &fs::Metadata) -> (i64, i64) {
     (meta.ctime(), meta.ctime_nsec())
 }
 
-/// When npm last put a `.NAME-SUFFIX` beside `root`, if there is one.
-fn moved_aside_at(root: &Path) -> Option<(i64, i64)> {
+/// Each `.NAME-SUFFIX` that npm has put beside `root`.
+pub(super) fn moved_aside(root: &Path) -> Vec<PathBuf> {
     let prefix = format!(".{}-", root.file_name().unwrap_or_default().display());
-    let is_old_version = |name: &str| name.strip_prefix(&prefix).is_some_and(|suffix| suffix.len() == NPM_SUFFIX);
+    let is_suffix = |text: &str| text.len() == NPM_SUFFIX && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let is_old_version = |name: &str| name.strip_prefix(&prefix).is_some_and(is_suffix);
 
     let siblings = root.parent().into_iter().flat_map(fs::read_dir).flatten().flatten();
-    let old_versions = siblings.filter(|entry| entry.file_name().to_str().is_some_and(is_old_version));
-    old_versions.filter_map(|entry| Some(changed_at(&entry.metadata().ok()?))).max()
+    siblings.filter(|entry| entry.file_name().to_str().is_some_and(is_old_version)).map(|entry| entry.path()).collect()
 }
 
 fn is_npm_running(uid: u32) -> bool {

@@ -62,7 +62,9 @@ impl Manifest {
     pub fn equals(&self, store: &Path, installation: &Installation) -> bool {
         let is_same = |index: usize| {
             let (root, tree) = &installation.parts[index];
-            *root == self.parts[index].0 && self.part(store, index).is_ok_and(|copy| copy.equals(tree))
+            let Ok(mut copy) = self.part(store, index) else { return false };
+            copy.disregard(|name| installation.rewrites.contains(&root.join(name)));
+            *root == self.parts[index].0 && copy.equals(tree)
         };
         installation.fingerprint() == self.fingerprint
             || (installation.parts.len() == self.parts.len() && (0..self.parts.len()).all(is_same))
@@ -75,7 +77,7 @@ impl Manifest {
     /// The id and version of the saved copy. The version comes from its `package.json` or the executable's name.
     pub fn release(&self, store: &Path) -> Release {
         let version = version_at(&slot(store, self.second_slot).join("0"), &self.executable);
-        Release { id: id_of(&self.parts), version, starts: true }
+        Release::new(id_of(&self.parts), version)
     }
 }
 
@@ -128,14 +130,22 @@ pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Opti
         return Ok(None);
     }
 
-    let scan_unchanged = || {
-        let now = Installation::scan(target)?;
-        if now.fingerprint() == ticked { Ok(now) } else { Err(RollbackError::Changed) }
-    };
-    let installation = scan_unchanged()?;
+    let installation = Installation::scan(target)?;
+    if installation.fingerprint() != ticked {
+        return Err(RollbackError::Changed);
+    }
+
     let bytes = tree::check_size(installation.parts.iter().map(|(_, tree)| tree))?;
     check_space(store.dir, 2 * bytes + RESERVE)?;
-    let copied = copy(&installation, &slot).and_then(|parts| scan_unchanged().map(|_| parts));
+    let copied = copy(&installation, &slot).and_then(|parts| {
+        // Even a file that the CLI always rewrites must be copied whole.
+        let now = Installation::scan(target)?;
+        if now.fingerprint() == ticked && now.writes() == installation.writes() {
+            Ok(parts)
+        } else {
+            Err(RollbackError::Changed)
+        }
+    });
     let manifest = Manifest {
         version: VERSION,
         second_slot,

@@ -2,6 +2,7 @@
 
 mod installing;
 pub(crate) mod released;
+mod rewrites;
 
 use super::installation::Installation;
 use super::{CliKeeper, record, store};
@@ -224,6 +225,7 @@ impl<'a> Wrapper<'a> {
     }
 
     async fn end(&mut self, reading: Reading, error_line: Option<&str>) -> bool {
+        self.1.record_run(None).await;
         let run = Run { error_line, ..Run::with(reading) };
         let is_installing = self.1.is_installing() || (reading != GOOD && self.1.has_changed_since_scan().await);
         let history = History { cli: self.1.history(&mut Default::default()), ..History::default() };
@@ -592,4 +594,26 @@ fn interrupted_and_oversized_saves_keep_the_previous_copy() {
     restore(&home.target).unwrap();
     home.save().unwrap();
     assert_eq!((home.read("bin/cli").as_str(), home.count("store"), home.count("lib/node_modules/@v")), ("good", 4, 1));
+}
+
+#[tokio::test]
+async fn an_update_must_start_promptly_only_if_the_last_ticks_of_the_saved_version_did() {
+    for (starts, expected) in
+        [(&[][..], false), (&[true], true), (&[false, true, true], false), (&[false, true, true, true], true)]
+    {
+        let home = Home::npm();
+        let mut wrapper = Wrapper::updated(&home, "1.0").await;
+        for is_prompt in starts {
+            wrapper.begin().await;
+            assert!(!wrapper.1.must_start_promptly(), "nothing is on trial");
+            wrapper.1.record_run(Some(*is_prompt)).await;
+            wrapper.end(GOOD, None).await;
+        }
+
+        home.write("bin/cli", "2.0.0");
+        let mut restarted = Wrapper::start(&home);
+        restarted.begin().await;
+        restarted.1.record_run(Some(!expected)).await;
+        assert_eq!(restarted.1.must_start_promptly(), expected, "{starts:?}");
+    }
 }

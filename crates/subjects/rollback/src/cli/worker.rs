@@ -4,11 +4,13 @@ use super::installation::Installation;
 use super::record::Record;
 use super::release::{Release, UNREADABLE, id_of};
 use super::restore;
+use super::rewrites::Rewrites;
 use super::settling::Sample;
 use super::store::{self, Manifest, Store};
 use crate::error::RollbackError;
 use crate::target::Target;
 use crate::tree;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
@@ -29,6 +31,7 @@ pub(super) struct Scan {
     pub saved: Option<String>,
     pub record: Record,
     pub sample: Sample,
+    pub rewrites_program: bool,
     fingerprint: Result<Fingerprint, RollbackError>,
 }
 
@@ -47,12 +50,24 @@ pub(super) struct Worker {
     handled: String,
     due: Timestamp,
     last_error: String,
+    /// The [`Installation::writes`] and the version in the last scan. `None` if the installation was unfinished.
+    before_run: Option<(BTreeSet<u64>, Option<String>)>,
+    /// The paths that the last run wrote.
+    written: BTreeSet<PathBuf>,
 }
 
 impl Worker {
     pub fn new(target: Target) -> Self {
         let (identified, handled, last_error) = Default::default();
-        Self { target, identified, handled, due: Timestamp::ZERO, last_error }
+        Self {
+            target,
+            identified,
+            handled,
+            due: Timestamp::ZERO,
+            last_error,
+            before_run: None,
+            written: BTreeSet::new(),
+        }
     }
 
     /// Scans the CLI's installation. Returns `None` if it can be neither copied nor restored. If `undo_rollback` is set
@@ -80,9 +95,13 @@ impl Worker {
         let saved = manifest.as_ref().map(|manifest| manifest.release(store));
         let mut record = Record::read(store, clock::unix_ms());
 
-        let mut installed = Release { id: UNREADABLE.to_owned(), version: None, starts: true };
+        let mut installed = Release::new(UNREADABLE.to_owned(), None);
         let found = Installation::scan(&self.target);
         let sample = Sample::of(&self.target, found.as_ref().ok());
+        let complete = found.as_ref().ok().filter(|_| !sample.is_unfinished);
+        let rewrites_program = complete.is_some_and(|found| found.rewrites.contains(&found.executable));
+        self.before_run = complete.map(|found| (found.writes(), found.version()));
+
         let fingerprint = match found {
             Ok(found) => {
                 let fingerprint = found.fingerprint();
@@ -113,7 +132,7 @@ impl Worker {
         {
             record.remember(saved.clone(), None);
         }
-        Some(Scan { installed, saved: saved.map(|saved| saved.id), record, sample, fingerprint })
+        Some(Scan { installed, saved: saved.map(|saved| saved.id), record, sample, rewrites_program, fingerprint })
     }
 
     /// Writes the rollback record after a tick. If `save` is true, first saves the CLI that ran the tick as the
@@ -136,6 +155,18 @@ impl Worker {
         if save || recorded.is_err() {
             self.report(saved.and(recorded));
         }
+    }
+
+    /// Learns from a run that has just ended. One during which the version changed has rewritten nothing.
+    pub fn learn_rewrites(&mut self) {
+        let written = match (self.before_run.take(), Installation::scan(&self.target)) {
+            (Some((writes, version)), Ok(found)) if found.version() == version => found.written_since(&writes),
+            _ => BTreeSet::new(),
+        };
+        if let Err(error) = Rewrites::learn(&self.target.store, &self.written, &written) {
+            self.report(Err(error));
+        }
+        self.written = written;
     }
 
     pub fn sample(&self) -> Sample {

@@ -35,6 +35,19 @@ pub fn layer(lab: &Lab) -> Result<Layer, Unavailable> {
     })
 }
 
+/// A disk layer with npm itself. It runs on the Node.js of [`layer`].
+pub fn npm_layer(lab: &Lab) -> Result<Layer, Unavailable> {
+    const NPM: &str = "npm@11.19.1";
+    lab.cached("npm", &[NPM], |place| {
+        let prefix = place.join("usr").display().to_string();
+        let done = run(
+            Duration::from_secs(300),
+            &["npm", "install", "--global", "--prefix", &prefix, "--ignore-scripts", NPM],
+        );
+        if done.ok() { Ok(()) } else { Err(Unavailable(done.to_string())) }
+    })
+}
+
 fn make(place: &Path, root: &str) -> Result<(), Unavailable> {
     let fetch = |words: &[&str]| {
         let done = run(Duration::from_secs(900), words);

@@ -87,3 +87,16 @@ fn an_installer_that_starts_while_the_copy_is_staged_keeps_its_files() {
     assert!(matches!(install(&home.target, &store, &manifest, &judged), Err(Error::Installing)));
     assert_eq!((home.read("bin/cli").as_str(), home.count("lib/node_modules/@v")), ("corrected", 1));
 }
+
+#[test]
+fn a_rollback_removes_what_a_killed_npm_has_moved_aside_and_nothing_else() {
+    let home = Home::npm();
+    home.save().unwrap();
+    let others = ["lib/node_modules/@v/.cli-core-1devilah", "lib/node_modules/@v/.cli-my-notes", "bin/.cli-settings"];
+    others.iter().for_each(|name| home.write(name, "kept"));
+    fs::rename(home.path(PACKAGE), home.path(MOVED_ASIDE)).unwrap();
+
+    restore(&home.target).unwrap();
+    assert!(!home.path(MOVED_ASIDE).exists());
+    assert_eq!(others.map(|name| home.read(name)), ["kept"; 3]);
+}

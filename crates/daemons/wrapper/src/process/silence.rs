@@ -1,0 +1,97 @@
+//! Times a CLI's first event. Most CLIs print one before they ask their vendor anything.
+
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::sync::watch;
+use zeta_bft_backend::starvation::{Processes, Service, Starvation};
+use zeta_bft_host::clock;
+use zeta_bft_status::problems::slowness;
+
+const PROMPT: Duration = Duration::from_secs(30);
+pub(crate) const FAIL_AFTER: Duration = Duration::from_mins(2);
+const WARN_AFTER: Duration = Duration::from_mins(5);
+const POLL: Duration = Duration::from_secs(1);
+
+/// How far a run has got towards its first event.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Start {
+    #[default]
+    Pending,
+    /// No event within [`PROMPT`].
+    Late,
+    /// None within [`WARN_AFTER`]. The run goes on.
+    Overdue,
+    /// None within [`FAIL_AFTER`], from a CLI that must be prompt. The run is stopped.
+    Failed,
+    Done {
+        is_prompt: bool,
+    },
+}
+
+impl Start {
+    /// The state after this much silence, during `unexcused` of which the CLI had to be prompt and was not starved.
+    fn after(silence: Duration, unexcused: Duration) -> Self {
+        match silence {
+            _ if unexcused >= FAIL_AFTER => Self::Failed,
+            _ if silence >= WARN_AFTER => Self::Overdue,
+            _ if silence > PROMPT => Self::Late,
+            _ => Self::Pending,
+        }
+    }
+
+    /// `None` if the run ended too soon to tell.
+    pub fn is_prompt(self) -> Option<bool> {
+        (self != Self::Pending).then_some(self == Self::Done { is_prompt: true })
+    }
+}
+
+pub(crate) struct SilenceWatch {
+    pub must_be_prompt: bool,
+    /// The parent of the agents' runtime directories.
+    pub run_dir: PathBuf,
+    pub start: watch::Sender<Start>,
+}
+
+impl SilenceWatch {
+    /// Completes if the process `pid` must be stopped.
+    pub(super) async fn expire(&self, pid: u32, has_event: impl Fn() -> bool) {
+        let began = clock::now();
+        let mut starvation = Starvation::default();
+        let mut unexcused = Duration::ZERO;
+
+        while *self.start.borrow() != Start::Failed {
+            tokio::time::sleep(POLL).await;
+            if self.must_be_prompt && !slowness::is_reported(&self.run_dir) {
+                let processes = starvation.observe(Service::Main(pid)).await;
+                // Counting polls leaves out any time for which the wrapper itself did not run.
+                unexcused +=
+                    if matches!(processes, Processes::Running | Processes::Stopped) { POLL } else { Duration::ZERO };
+            }
+            if has_event() {
+                self.record_event();
+                return std::future::pending().await;
+            }
+
+            let start = Start::after(clock::now().saturating_since(began), unexcused);
+            self.start.send_if_modified(|old| std::mem::replace(old, start) != start);
+        }
+    }
+
+    pub fn record_event(&self) {
+        self.start.send_modify(|start| *start = Start::Done { is_prompt: start.is_prompt().unwrap_or(true) });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silence_fails_after_two_minutes_without_an_excuse_and_otherwise_warns_after_five() {
+        use Start::{Failed, Late, Overdue, Pending};
+        let times = [30, 31, 119, 120, 299, 300].map(Duration::from_secs);
+
+        assert_eq!(times.map(|time| Start::after(time, time)), [Pending, Late, Late, Failed, Failed, Failed]);
+        assert_eq!(times.map(|time| Start::after(time, time / 4)), [Pending, Late, Late, Late, Late, Overdue]);
+    }
+}
