@@ -69,7 +69,10 @@ fn a_tick_ends_at_the_lowest_remainder_with_one_warning_and_no_fault() {
             assert_eq!(lines(&node, "budgets"), budgets, "{tables}");
             assert!(!node.log().contains("tick failed"), "{}", node.log());
             if !tables.is_empty() {
-                await_output(&node, &["posts", "--json"], r#""idle_posts": 1"#);
+                node.wait_until(PATIENCE, "the unstaffed post is put down to the limit", || {
+                    let board = serde_json::from_slice::<serde_json::Value>(&node.run(&["posts", "--json"]).stdout);
+                    board.is_ok_and(|board| board["at_cost_limit"]["idle_posts"] == 1)
+                });
             }
             dir = node.stop(Signal::TERM).1;
         }

@@ -53,6 +53,17 @@ fn a_vendors_outage_pages_only_if_it_lasts_and_is_not_held() {
 }
 
 #[test]
+fn ticks_that_keep_being_cut_short_are_a_warning() {
+    for reason in [Reason::TickHollow, Reason::TickTimeout] {
+        let mut bench = Bench::new();
+        bench.is_blocked("otto", reason).run(300);
+
+        assert_eq!(bench.sent, ["240 environment"]);
+        assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::Severity::Warning);
+    }
+}
+
+#[test]
 fn a_new_persona_that_waits_for_its_cli_is_a_daily_warning_that_asks_for_no_one() {
     let mut bench = Bench::new();
     bench.is_blocked("otto", Reason::TickNotStarted).run(25 * HOUR);

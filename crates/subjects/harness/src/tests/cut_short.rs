@@ -120,3 +120,18 @@ fn a_budget_is_a_positive_decimal_and_never_replaces_the_operators() {
         assert_eq!(budget::may_be_added(cli, &argv), expected, "{command}");
     }
 }
+
+proptest::proptest! {
+    #[test]
+    fn repeating_a_message_changes_no_charge(
+        messages in proptest::collection::vec((0..4u8, 0..1u64 << 33, 0..1u64 << 33), 0..40),
+        cost in proptest::num::f64::ANY,
+    ) {
+        let [once, twice] = [1, 2].map(|times| {
+            let calls = messages.iter().flat_map(|(id, input, output)| vec![call(&id.to_string(), *input, *output); times]);
+            let spent = captured(&[result("success", 1, cost)].into_iter().chain(calls).collect::<Vec<_>>()).spent();
+            (spent, spent.charge(spent.price(), Some(u64::MAX)))
+        });
+        proptest::prop_assert_eq!(once, twice);
+    }
+}
