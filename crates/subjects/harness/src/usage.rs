@@ -86,7 +86,8 @@ impl Meter {
     pub fn record_message(&mut self, message: &Value) {
         let Some(usage) = Usage::of(message) else { return };
         let id = message["id"].as_str();
-        let earlier = self.recent.iter().rfind(|(known, _)| Some(known.as_str()) == id);
+        let position = self.recent.iter().position(|(known, _)| Some(known.as_str()) == id);
+        let earlier = position.and_then(|at| self.recent.remove(at));
 
         // A gateway may give all messages one id, but each request has more input than the last.
         let more = match earlier.filter(|(_, known)| Usage { output: known.output, ..usage } == *known) {
