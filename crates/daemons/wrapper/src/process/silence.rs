@@ -61,11 +61,9 @@ impl SilenceWatch {
 
         while *self.start.borrow() != Start::Failed {
             tokio::time::sleep(POLL).await;
-            if self.must_be_prompt && !slowness::is_reported(&self.run_dir) {
-                let processes = starvation.observe(Service::Main(pid)).await;
-                // Counting polls leaves out any time for which the wrapper itself did not run.
-                unexcused +=
-                    if matches!(processes, Processes::Running | Processes::Stopped) { POLL } else { Duration::ZERO };
+            // Counting polls leaves out any time for which the wrapper itself did not run.
+            if !self.is_excused(&mut starvation, pid).await {
+                unexcused += POLL;
             }
             if has_event() {
                 self.record_event();
@@ -77,6 +75,12 @@ impl SilenceWatch {
         }
     }
 
+    async fn is_excused(&self, starvation: &mut Starvation, pid: u32) -> bool {
+        !self.must_be_prompt
+            || slowness::is_reported(&self.run_dir)
+            || matches!(starvation.observe(Service::Main(pid)).await, Processes::Stuck | Processes::Kept(_))
+    }
+
     pub fn record_event(&self) {
         self.start.send_modify(|start| *start = Start::Done { is_prompt: start.is_prompt().unwrap_or(true) });
     }
@@ -85,6 +89,19 @@ impl SilenceWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn silence_is_excused_outside_a_trial_and_on_a_slow_node() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = zeta_bft_host::paths::Paths::below(dir.path());
+
+        for (must_be_prompt, delay, expected) in [(true, None, false), (false, None, true), (true, Some(POLL), true)] {
+            slowness::simulate(&paths, delay).unwrap();
+            let watch =
+                SilenceWatch { must_be_prompt, run_dir: paths.run().to_owned(), start: watch::Sender::default() };
+            assert_eq!(watch.is_excused(&mut Starvation::default(), std::process::id()).await, expected, "{delay:?}");
+        }
+    }
 
     #[test]
     fn silence_fails_after_two_minutes_without_an_excuse_and_otherwise_warns_after_five() {
