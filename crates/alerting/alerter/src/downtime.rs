@@ -1,6 +1,6 @@
 //! Counts how long a subject has not been shown to work, across its good spells and restarts of the warden.
 //!
-//! Like every [wait](super::waits), this one runs backwards while the problem is away. It is computed from the bad
+//! Like every [wait](super::waits), this one subtracts the time without the problem. It is computed from the bad
 //! spells, so what is saved changes only when one begins or ends.
 
 use super::conditions::Context;

@@ -1,7 +1,7 @@
 //! Counts down the wait of each condition of one group.
 //!
-//! A wait runs while its condition holds, and runs backwards while it does not. So a condition that comes and goes pages
-//! only if it is there most of the time.
+//! Three minutes with a condition and then one without count as two minutes of its wait. So a condition that comes and
+//! goes pages only if it is there most of the time.
 
 use super::conditions::{self, Condition, Context};
 use super::notice::Topic;

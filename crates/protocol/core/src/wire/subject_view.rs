@@ -24,8 +24,8 @@ impl SubjectView {
 }
 
 impl QuorumView {
-    /// The votes to spare for the repair of a persona, k3s or a service. `margin` also covers the agents, which have
-    /// one voter less.
+    /// The votes to spare for the repair of a persona, k3s or a service. `margin` also covers the agents, on which
+    /// their own vendor may not vote.
     pub fn spare_votes(&self) -> i32 {
         let others = self.subjects.iter().filter(|subject| subject.kind != KindName::Agent);
         others.map(|subject| subject.margin).min().unwrap_or(self.margin)
