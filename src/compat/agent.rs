@@ -22,7 +22,7 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
     let Agent { persona, key, settings, roster, backend } = agent;
     let backend = Adapter(std::sync::Arc::new(backend));
 
-    match agent::run(agent::Agent { persona, key, settings: settings.current(), roster, backend }, shutdown).await? {
+    match agent::run(agent::Startup { persona, key, settings: settings.current(), roster, backend }, shutdown).await? {
         agent::Exit::Requested => Ok(()),
         agent::Exit::Outdated => Err(AgentError::Ended("configuration")),
     }

@@ -4,7 +4,8 @@ released! {
     certificate = zeta_bft_core::protocol::certificate::{CertificateError, CheckedCertificate, CheckedReceipt,
         CheckedVote, MAX_AGE, ReceiptError, ReceiptSequence, SequenceError, check_receipt, vendor_of};
     cpu = zeta_bft_core::protocol::cpu::{CpuReading, Kept, Standing};
-    equivocation = zeta_bft_core::protocol::equivocation::{GuardianStatement, Observed, ProofError, ProvenEquivocation,
+    equivocation = zeta_bft_core::protocol::equivocation::{AgentStatement as GuardianStatement, Observed, ProofError,
+        ProvenEquivocation,
         StatementWindow, WindowError};
     evidence = zeta_bft_core::protocol::evidence::{AUTO_RESTART_LEFT, AUTO_RESTART_SHORT, Activity, Attestation,
         Enablement, Evidence, ExitZero, FaultClass, LastExit, Reason, Remedy, ServiceReading, TickEnd, TickState,
@@ -21,7 +22,8 @@ released! {
     types = zeta_bft_core::protocol::types::{BootId, ClusterId, Digest, EpisodeId, Incarnation, InvocationId, NameError,
         NodeId, Nonce, PersonaId, PublicKey, Round, Rung, SessionIncarnation, SetEpoch, SubjectName, Timestamp,
         VendorId, WardenInstance};
-    view = zeta_bft_core::protocol::view::{GuardianPeer, GuardianView, HeldBy, HoldStatus, PersonaStatus, SubjectStatus,
+    view = zeta_bft_core::protocol::view::{AgentPeer as GuardianPeer, AgentView as GuardianView, HeldBy,
+        HoldStatus, PersonaStatus, SubjectStatus,
         WardenView};
     vote_keeper = zeta_bft_core::protocol::kernel::vote_keeper::{Ballot, Tally, VoteKeeper, VoteRejection};
 }
@@ -44,7 +46,7 @@ pub mod episode {
 
 pub mod guardian {
     pub use zeta_bft_core::compat::guardian::{Guardian, GuardianConfig, GuardianInput};
-    pub use zeta_bft_core::protocol::guardian::{GuardianEffect, GuardianEvent};
+    pub use zeta_bft_core::protocol::agent::{AgentEffect as GuardianEffect, AgentEvent as GuardianEvent};
 }
 
 pub mod policy {

@@ -6,7 +6,7 @@ use crate::commands::terminal::Terminal;
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::Outcome;
-use zeta_bft_core::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
+use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS};
 use zeta_bft_net::grpc::tls::Holder;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_status::health::{self, Health};
@@ -105,7 +105,7 @@ fn repairability(overview: &Overview) -> String {
 
 /// Renders the subject table. Rows and columns are capped, so that a malicious agent's view cannot exhaust memory.
 fn table(view: &QuorumView, terminal: Terminal) -> String {
-    let personas: Vec<_> = view.personas.iter().take(MAX_GUARDIANS).map(|persona| persona.persona.as_str()).collect();
+    let personas: Vec<_> = view.personas.iter().take(MAX_AGENTS).map(|persona| persona.persona.as_str()).collect();
     let agents = personas.iter().map(|persona| cell(&persona.to_uppercase()));
     let mut rows: Vec<Vec<_>> = vec![HEADS.map(str::to_owned).into_iter().chain(agents).collect()];
     rows.extend(view.subjects.iter().take(MAX_ATTESTATIONS).map(|subject| row(view, subject, &personas)));

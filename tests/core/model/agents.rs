@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use testkit::protocol::signatures::Scheme;
-use zeta_bft_core::protocol::guardian::{Guardian, GuardianConfig};
+use zeta_bft_core::protocol::agent::{Agent, AgentConfig};
 use zeta_bft_core::protocol::signing::{Domain, SigningKey};
 use zeta_bft_core::protocol::statement::{Codec, Envelope, EpisodeStatement, Header};
 use zeta_bft_core::protocol::types::{PersonaId, SessionIncarnation, SubjectName};
@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SessionIncarnation, SubjectName}
 /// The code that an agent runs.
 #[derive(Clone)]
 pub enum Role {
-    Honest(Arc<Guardian<Scheme>>),
+    Honest(Arc<Agent<Scheme>>),
     Liar(Liar),
 }
 
@@ -26,7 +26,7 @@ pub struct Liar {
 }
 
 #[derive(Clone)]
-pub struct Agent {
+pub struct AgentProcess {
     pub persona: PersonaId,
     pub role: Role,
     pub connected: bool,
@@ -46,12 +46,12 @@ pub struct Agent {
     pub header: Option<Header>,
 }
 
-impl Agent {
+impl AgentProcess {
     pub fn new(scope: &Scope, persona: &PersonaId, run: u8, receipt: Option<Envelope>) -> Self {
         let role = if scope.is_liar(persona) {
             Role::Liar(Liar::default())
         } else {
-            Role::Honest(Arc::new(Guardian::new(GuardianConfig {
+            Role::Honest(Arc::new(Agent::new(AgentConfig {
                 persona: persona.clone(),
                 persona_key: key(persona.as_str()),
                 session_key: session_key(persona, run),
@@ -111,11 +111,11 @@ pub fn session_key(persona: &PersonaId, run: u8) -> SigningKey {
     key(&format!("{persona}'s session {run}"))
 }
 
-impl Hash for Agent {
+impl Hash for AgentProcess {
     fn hash<H: Hasher>(&self, into: &mut H) {
         (self.connected, self.run, &self.stale, self.receipt.is_some()).hash(into);
         match &self.role {
-            Role::Honest(guardian) => guardian.hash_future(into),
+            Role::Honest(machine) => machine.hash_future(into),
             Role::Liar(liar) => liar.hash(into),
         }
         for envelope in &self.inbox {

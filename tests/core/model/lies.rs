@@ -6,8 +6,8 @@ use crate::moves::{Binding, Lie};
 use crate::node::{Message, Node};
 use crate::scope::{BOOT, CODEC, S, Scope};
 use testkit::protocol::words;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{FaultClass, Verdict};
-use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::statement::{Choice, Envelope, EpisodeStatement, Header, Heartbeat, JournalHead, Vote};
 use zeta_bft_core::protocol::types::{PersonaId, Round, Rung, SetEpoch, SubjectName, Timestamp};
 
@@ -44,7 +44,7 @@ impl Node {
                 let [down, up] = self.conflicting_heartbeats(scope, persona, subject, *class)?;
                 self.arrives(scope, persona, Message::Statement(down));
                 for envelope in [self.agents[persona].session.clone()?, up] {
-                    self.step_agent(scope, peer, GuardianInput::FromPeer { from: persona.clone(), envelope });
+                    self.step_agent(scope, peer, AgentInput::FromPeer { from: persona.clone(), envelope });
                 }
             }
             Lie::Forge(subject, class, binding) => {

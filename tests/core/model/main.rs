@@ -3,7 +3,7 @@
 //!
 //! The states contain the real state machines: every move calls
 //! [`Warden::step`](zeta_bft_core::protocol::warden::Warden::step) or
-//! [`Guardian::step`](zeta_bft_core::protocol::guardian::Guardian::step). Statements are encoded, signed with a cheap
+//! [`Agent::step`](zeta_bft_core::protocol::agent::Agent::step). Statements are encoded, signed with a cheap
 //! stand-in for Ed25519, and verified, and a restarted warden uses the real `recover`. The environment has three or
 //! five vendors, of which one or two are faulty ([`moves::Lie`]); units that crash, hang, fail their ticks or are
 //! restarted externally; a network that loses, repeats and reorders; a disk that loses unsynced records; an operator;

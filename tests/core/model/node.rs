@@ -3,7 +3,7 @@
 //! Each move is atomic. A move copies the state machines and steps the copies. Their effects are applied at once or
 //! queued for a later move.
 
-use crate::agents::Agent;
+use crate::agents::AgentProcess;
 use crate::history::History;
 use crate::moves::RunHealth;
 use crate::scope::{BOOT, MovesLeft, S, Scope};
@@ -111,7 +111,7 @@ pub struct Node {
     /// Seconds since boot.
     pub now: u64,
     pub warden: Arc<Warden<Scheme>>,
-    pub agents: BTreeMap<PersonaId, Agent>,
+    pub agents: BTreeMap<PersonaId, AgentProcess>,
     pub units: BTreeMap<SubjectName, Unit>,
     pub disk: Disk,
     /// Messages in flight to the warden.

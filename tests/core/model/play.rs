@@ -1,6 +1,6 @@
 //! Applies a move to the model's state.
 
-use crate::agents::Agent;
+use crate::agents::AgentProcess;
 use crate::moves::{ActionResult, Move, Order, RunHealth};
 use crate::node::{Disk, Message, Node};
 use crate::scope::{MovesLeft, Scope};
@@ -8,7 +8,7 @@ use crate::steps::boot;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
@@ -25,7 +25,7 @@ impl Node {
         let (warden, effects) = boot(scope, Recovered::default(), 1, BEGINS);
         let present = scope.roster.members().filter(|member| scope.absent.as_ref() != Some(&member.persona));
         let agents = present.map(|member| {
-            let agent = Agent::new(scope, &member.persona, 1, None);
+            let agent = AgentProcess::new(scope, &member.persona, 1, None);
             (member.persona.clone(), agent)
         });
         let mut node = Self {
@@ -207,7 +207,7 @@ impl Node {
         let unit = &self.units[subject];
         let pid = unit.state.main_pid.filter(|_| !unit.silent)?;
         let ticks = unit.ticks.clone();
-        let input = GuardianInput::TicksRead { subject: subject.clone(), pid, ticks, challenge: Some(challenge) };
+        let input = AgentInput::TicksRead { subject: subject.clone(), pid, ticks, challenge: Some(challenge) };
         self.step_agent(scope, persona, input);
         Some(())
     }
@@ -312,21 +312,17 @@ impl Node {
                     continue;
                 }
 
-                self.step_agent(scope, persona, GuardianInput::PingSent { subject: subject.clone() });
+                self.step_agent(scope, persona, AgentInput::PingSent { subject: subject.clone() });
                 if unit.silent {
                     continue;
                 }
                 let subject = subject.clone();
                 let round_trip = Duration::from_millis(1);
                 let ticks = unit.ticks.clone();
-                self.step_agent(
-                    scope,
-                    persona,
-                    GuardianInput::PingAnswered { subject: subject.clone(), pid, round_trip },
-                );
-                self.step_agent(scope, persona, GuardianInput::TicksRead { subject, pid, ticks, challenge: None });
+                self.step_agent(scope, persona, AgentInput::PingAnswered { subject: subject.clone(), pid, round_trip });
+                self.step_agent(scope, persona, AgentInput::TicksRead { subject, pid, ticks, challenge: None });
             }
-            self.step_agent(scope, persona, GuardianInput::Timer);
+            self.step_agent(scope, persona, AgentInput::Timer);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Steps the real state machines and applies their effects.
 
-use crate::agents::{Agent, Role};
+use crate::agents::{AgentProcess, Role};
 use crate::broken::Broken;
 use crate::history::Truth;
 use crate::node::{Message, Node, PendingAction};
@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use testkit::protocol::signatures::Scheme;
+use zeta_bft_core::protocol::agent::{AgentEffect, AgentInput};
 use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
 use zeta_bft_core::protocol::evidence::UnitState;
-use zeta_bft_core::protocol::guardian::{GuardianEffect, GuardianInput};
 use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::signing::{Domain, VerifyingKey};
 use zeta_bft_core::protocol::statement::{Codec, Envelope, Heartbeat, Receipt, Session, SessionRequest};
@@ -204,7 +204,7 @@ impl Node {
         let agents: Vec<_> = self.agents.keys().cloned().collect();
         for persona in &agents {
             if self.agents[persona].is_honest() {
-                self.step_agent(scope, persona, GuardianInput::WardenLost);
+                self.step_agent(scope, persona, AgentInput::WardenLost);
             }
         }
 
@@ -276,34 +276,34 @@ impl Node {
         }
     }
 
-    pub fn step_agent(&mut self, scope: &Scope, persona: &PersonaId, input: GuardianInput) {
+    pub fn step_agent(&mut self, scope: &Scope, persona: &PersonaId, input: AgentInput) {
         let now = self.clock();
-        let Some(Role::Honest(guardian)) = self.agents.get_mut(persona).map(|agent| &mut agent.role) else { return };
-        if Arc::get_mut(guardian).is_none() {
-            *guardian = Arc::new(guardian.fork());
+        let Some(Role::Honest(machine)) = self.agents.get_mut(persona).map(|agent| &mut agent.role) else { return };
+        if Arc::get_mut(machine).is_none() {
+            *machine = Arc::new(machine.fork());
         }
-        let effects = Arc::get_mut(guardian).expect("it was just made the only one").step(now, input);
+        let effects = Arc::get_mut(machine).expect("it was just made the only one").step(now, input);
 
         for effect in effects {
             match effect {
-                GuardianEffect::ToWarden(envelope) => self.send(scope, persona, Message::Statement(envelope)),
-                GuardianEffect::ProofToWarden(proof) => self.send(scope, persona, Message::Proof(proof)),
-                GuardianEffect::ReceiptToWarden(envelope) => self.send(scope, persona, Message::Receipt(envelope)),
-                GuardianEffect::RequestSession(request) => self.ask_session(scope, persona, request),
-                GuardianEffect::Observe { subject, challenge } => {
+                AgentEffect::ToWarden(envelope) => self.send(scope, persona, Message::Statement(envelope)),
+                AgentEffect::ProofToWarden(proof) => self.send(scope, persona, Message::Proof(proof)),
+                AgentEffect::ReceiptToWarden(envelope) => self.send(scope, persona, Message::Receipt(envelope)),
+                AgentEffect::RequestSession(request) => self.ask_session(scope, persona, request),
+                AgentEffect::Observe { subject, challenge } => {
                     self.looks.retain(|(who, of, _)| (who, of) != (persona, &subject));
                     self.looks.push((persona.clone(), subject, challenge));
                 }
-                GuardianEffect::KeepReceipt(envelope) => {
+                AgentEffect::KeepReceipt(envelope) => {
                     self.agents.get_mut(persona).expect("it was just stepped").receipt = Some(envelope);
                 }
                 // The model checker does not simulate messages between agents; see the limits in `main.rs`.
-                GuardianEffect::Broadcast(_)
-                | GuardianEffect::BroadcastProof(_)
-                | GuardianEffect::ProofToPeer(..)
-                | GuardianEffect::ToPeer(..)
-                | GuardianEffect::Fetch { .. }
-                | GuardianEffect::Event(_) => {}
+                AgentEffect::Broadcast(_)
+                | AgentEffect::BroadcastProof(_)
+                | AgentEffect::ProofToPeer(..)
+                | AgentEffect::ToPeer(..)
+                | AgentEffect::Fetch { .. }
+                | AgentEffect::Event(_) => {}
             }
         }
     }
@@ -348,7 +348,7 @@ impl Node {
         let asked = self.step_warden(scope, WardenInput::NonceWanted { peer, reply: ReplyTo(0) });
         let Some(Answer::Nonce(nonce)) = asked else { return };
         if honest {
-            self.step_agent(scope, persona, GuardianInput::WardenConnected { nonce });
+            self.step_agent(scope, persona, AgentInput::WardenConnected { nonce });
         } else {
             let request = SessionRequest {
                 cluster: scope.roster.cluster().clone(),
@@ -381,7 +381,7 @@ impl Node {
                 }
                 agent.session = Some(envelope);
             }
-            Role::Honest(_) => self.step_agent(scope, persona, GuardianInput::SessionOpened(envelope)),
+            Role::Honest(_) => self.step_agent(scope, persona, AgentInput::SessionOpened(envelope)),
         }
     }
 
@@ -392,7 +392,7 @@ impl Node {
         // key.
         let run = if scope.broken == Some(Broken::ChoosesIncarnation) { old.run } else { old.run + 1 };
         let receipt = old.receipt.clone();
-        self.agents.insert(persona.clone(), Agent::new(scope, persona, run, receipt));
+        self.agents.insert(persona.clone(), AgentProcess::new(scope, persona, run, receipt));
         self.flight.retain(|(from, _)| from != persona);
         self.looks.retain(|(who, ..)| who != persona);
         let units: Vec<_> = self.units.keys().cloned().collect();
@@ -407,13 +407,13 @@ impl Node {
             agent.stale.remove(subject);
         }
         let state = Some(self.units[subject].state);
-        self.step_agent(scope, persona, GuardianInput::UnitChanged { subject: subject.clone(), state });
+        self.step_agent(scope, persona, AgentInput::UnitChanged { subject: subject.clone(), state });
     }
 
     pub fn deliver_inbox(&mut self, scope: &Scope, persona: &PersonaId) {
         let Some(agent) = self.agents.get_mut(persona) else { return };
         for envelope in std::mem::take(&mut agent.inbox) {
-            self.step_agent(scope, persona, GuardianInput::FromWarden(envelope));
+            self.step_agent(scope, persona, AgentInput::FromWarden(envelope));
         }
     }
 }

@@ -5,15 +5,15 @@ use crate::network::End;
 use crate::probes::Probe;
 use std::collections::{BTreeMap, VecDeque};
 use testkit::protocol::signatures::Scheme;
+use zeta_bft_core::protocol::agent::{Agent, AgentInput};
 use zeta_bft_core::protocol::evidence::TickState;
-use zeta_bft_core::protocol::guardian::{Guardian, GuardianInput};
 use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::{Warden, WardenInput};
 
 /// The code that an agent process runs.
 pub enum Role {
-    Correct(Box<Guardian<Scheme>>),
+    Correct(Box<Agent<Scheme>>),
     Liar(Box<Liar>),
 }
 
@@ -22,7 +22,7 @@ pub struct AgentProcess {
     pub pid: u32,
     pub role: Role,
     /// Inputs that wait while the process is stopped.
-    pub backlog: VecDeque<GuardianInput>,
+    pub backlog: VecDeque<AgentInput>,
     pub timer: Timer,
     pub has_session: bool,
     /// Whether the last session request was refused. If so, the agent retries on the same connection.
@@ -91,7 +91,7 @@ impl AgentProcess {
     /// Answers a peer's request for a statement. A faulty agent never answers.
     pub fn fetch(&self, author: &PersonaId, key: &PublicKey, seq: u64) -> Option<(Envelope, Envelope)> {
         match &self.role {
-            Role::Correct(guardian) => guardian.held(author, key, seq),
+            Role::Correct(machine) => machine.held(author, key, seq),
             Role::Liar(_) => None,
         }
     }

@@ -125,8 +125,8 @@ impl Seen {
     pub fn missing(&self) -> Vec<String> {
         let states = POSSIBLE.iter().filter(|(from, to)| self.count(*from, *to) == 0);
         let mut missing: Vec<_> = states.map(|(from, to)| format!("{from} -> {to}")).collect();
-        let guardians = [("active -> quarantined", self.quarantined), ("quarantined -> active", self.readmitted)];
-        missing.extend(guardians.iter().filter(|(_, count)| *count == 0).map(|(name, _)| (*name).to_owned()));
+        let agents = [("active -> quarantined", self.quarantined), ("quarantined -> active", self.readmitted)];
+        missing.extend(agents.iter().filter(|(_, count)| *count == 0).map(|(name, _)| (*name).to_owned()));
         missing
     }
 
@@ -152,7 +152,7 @@ impl Seen {
             let reasons = reasons.join(", ");
             lines.push(format!("{:>18} -> {:<18} {count:>9}  {reasons}", from.as_str(), to.as_str()));
         }
-        lines.push(format!("guardian: active -> quarantined {}, back {}", self.quarantined, self.readmitted));
+        lines.push(format!("agent: active -> quarantined {}, back {}", self.quarantined, self.readmitted));
         let all = POSSIBLE.len() + 2;
         let missing = self.missing().len();
         lines.push(format!("transitions reached: {} of {all}", all - missing));

@@ -3,9 +3,9 @@
 //! The simulation is deterministic: every choice is drawn from the seed, in queue order. Every step updates the trace
 //! hash.
 
+mod agents;
 mod events;
 mod faults;
-mod guardians;
 mod healing;
 mod links;
 mod pulses;

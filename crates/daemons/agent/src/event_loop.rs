@@ -1,4 +1,4 @@
-//! The agent's event loop. It owns the protocol core (`Guardian`), passes inputs to it, carries out its effects and
+//! The agent's event loop. It owns the protocol core (`Agent`), passes inputs to it, carries out its effects and
 //! runs its timers. It also answers the warden's challenges.
 //!
 //! Inputs are taken in the priority order of `mailbox`.
@@ -20,9 +20,9 @@ use tracing::{debug, error, info, warn};
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_backend::watchdog::Watchdog;
+use zeta_bft_core::protocol::agent::{Agent, AgentEffect, AgentEvent, AgentInput};
 use zeta_bft_core::protocol::codec::StatementCodec;
 use zeta_bft_core::protocol::evidence::Verdict;
-use zeta_bft_core::protocol::guardian::{Guardian, GuardianEffect, GuardianEvent, GuardianInput};
 use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
@@ -36,7 +36,7 @@ const GAUGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The protocol core and its connections.
 pub(super) struct EventLoop<C: StatementCodec> {
-    guardian: Guardian<C>,
+    machine: Agent<C>,
     gossip: Arc<Gossip>,
     warden: Option<WardenConnection>,
     /// Each peer's current connection, with a serial number that is higher for newer connections.
@@ -61,7 +61,7 @@ pub(super) struct EventLoop<C: StatementCodec> {
 
 impl<C: StatementCodec> EventLoop<C> {
     pub(super) fn new(
-        guardian: Guardian<C>,
+        machine: Agent<C>,
         gossip: Arc<Gossip>,
         observers: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
         metrics: AgentMetrics,
@@ -77,7 +77,7 @@ impl<C: StatementCodec> EventLoop<C> {
             lateness: Lateness::new(slowness::file(&gossip.paths, &gossip.me)),
             delayed: Delayed::new(gossip.policy.timing.heartbeat),
             due: now,
-            guardian,
+            machine,
             gossip,
             warden: None,
             peers: BTreeMap::new(),
@@ -121,21 +121,21 @@ impl<C: StatementCodec> EventLoop<C> {
             Message::WardenUp { nonce, connection } => {
                 self.warden = Some(connection);
                 self.delayed.warden_changed();
-                self.step(GuardianInput::WardenConnected { nonce });
+                self.step(AgentInput::WardenConnected { nonce });
             }
             Message::WardenDown => {
                 if self.warden.take().is_some() {
                     self.health.not_ready("no session with the warden");
-                    self.step(GuardianInput::WardenLost);
+                    self.step(AgentInput::WardenLost);
                 }
             }
             Message::PeerChanges(changes) => {
                 changes.into_iter().for_each(|(peer, change)| self.change_connection(peer, change))
             }
             Message::Fetch { author, session_key, seq, answer } => {
-                answer.send(|| self.guardian.held(&author, &session_key, seq));
+                answer.send(|| self.machine.held(&author, &session_key, seq));
             }
-            Message::View(answer) => answer.send(|| self.guardian.view()),
+            Message::View(answer) => answer.send(|| self.machine.view()),
         }
     }
 
@@ -145,9 +145,9 @@ impl<C: StatementCodec> EventLoop<C> {
                 info!(peer = %persona, unsaid, "peer connected");
             }
             if self.peers.insert(persona.clone(), (number, connection)).is_some() {
-                self.step(GuardianInput::PeerLost(persona.clone()));
+                self.step(AgentInput::PeerLost(persona.clone()));
             }
-            self.step(GuardianInput::PeerConnected(persona));
+            self.step(AgentInput::PeerConnected(persona));
         } else if self.peers.get(&persona).is_some_and(|(held, _)| *held <= number) {
             if let Some(unsaid) = self.change_log.admit(&persona, clock::now()) {
                 info!(peer = %persona, unsaid, "peer disconnected");
@@ -156,7 +156,7 @@ impl<C: StatementCodec> EventLoop<C> {
             if let Some(pulses) = &mut self.pulses {
                 pulses.disconnected(&persona);
             }
-            self.step(GuardianInput::PeerLost(persona));
+            self.step(AgentInput::PeerLost(persona));
         }
     }
 
@@ -164,42 +164,42 @@ impl<C: StatementCodec> EventLoop<C> {
     /// the timer.
     fn keep_deadline(&mut self) {
         if self.due <= clock::now() {
-            self.step(GuardianInput::Timer);
+            self.step(AgentInput::Timer);
         }
     }
 
     fn notice_resume(&mut self) {
         if self.suspend.resumed() {
             info!("the node resumed from suspend");
-            self.step(GuardianInput::Resumed);
+            self.step(AgentInput::Resumed);
         }
     }
 
-    fn step(&mut self, input: GuardianInput) {
+    fn step(&mut self, input: AgentInput) {
         let mut now = clock::now();
         if let Some(pulses) = self.pulses.as_mut().filter(|_| self.due <= now) {
-            for fetch in pulses.exchange(&mut self.guardian, &self.gossip, self.peers.keys()) {
+            for fetch in pulses.exchange(&mut self.machine, &self.gossip, self.peers.keys()) {
                 self.carry_out(fetch);
             }
             now = clock::now();
         }
-        let from_peer = matches!(input, GuardianInput::FromPeer { .. });
+        let from_peer = matches!(input, AgentInput::FromPeer { .. });
         self.lateness.note(now, now.saturating_since(self.due));
-        let effects = self.guardian.step(now, input);
-        self.pace.set_idle(self.guardian.is_idle(now));
-        self.pace.set_slow(self.guardian.is_slow());
+        let effects = self.machine.step(now, input);
+        self.pace.set_idle(self.machine.is_idle(now));
+        self.pace.set_slow(self.machine.is_slow());
         for effect in effects {
-            if let GuardianEffect::Event(GuardianEvent::VerdictChanged(verdict)) = &effect {
+            if let AgentEffect::Event(AgentEvent::VerdictChanged(verdict)) = &effect {
                 self.pace.set_verdict(verdict);
                 self.delayed.pause(now);
             }
             self.carry_out(effect);
         }
         if let Some(pulses) = self.pulses.as_mut().filter(|_| from_peer) {
-            pulses.publish_heads(&self.guardian);
+            pulses.publish_heads(&self.machine);
         }
         // A deadline in the past means "at once", so lateness counts from now.
-        self.due = self.guardian.next_deadline().unwrap_or(now + GAUGE_INTERVAL).max(now);
+        self.due = self.machine.next_deadline().unwrap_or(now + GAUGE_INTERVAL).max(now);
     }
 
     fn send_delayed(&mut self) {
@@ -218,80 +218,80 @@ impl<C: StatementCodec> EventLoop<C> {
         }
     }
 
-    fn carry_out(&mut self, effect: GuardianEffect) {
+    fn carry_out(&mut self, effect: AgentEffect) {
         match effect {
-            GuardianEffect::RequestSession(request) => {
+            AgentEffect::RequestSession(request) => {
                 if let Some(warden) = &self.warden {
                     warden.request_session(request);
                 }
             }
-            GuardianEffect::ToWarden(statement) => {
+            AgentEffect::ToWarden(statement) => {
                 if let Some(statement) = self.delayed.push_for_warden(statement) {
                     self.submit(Submission::Statement((&statement).into()));
                 }
             }
-            GuardianEffect::ProofToWarden(proof) => self.submit(Submission::Proof((&proof).into())),
-            GuardianEffect::ReceiptToWarden(receipt) => self.submit(Submission::Receipt((&receipt).into())),
-            GuardianEffect::Broadcast(statement) => self.delayed.push_for_peers(statement),
-            GuardianEffect::BroadcastProof(proof) => self.peers.values().for_each(|(_, peer)| peer.send_proof(&proof)),
-            GuardianEffect::ProofToPeer(persona, proof) => {
+            AgentEffect::ProofToWarden(proof) => self.submit(Submission::Proof((&proof).into())),
+            AgentEffect::ReceiptToWarden(receipt) => self.submit(Submission::Receipt((&receipt).into())),
+            AgentEffect::Broadcast(statement) => self.delayed.push_for_peers(statement),
+            AgentEffect::BroadcastProof(proof) => self.peers.values().for_each(|(_, peer)| peer.send_proof(&proof)),
+            AgentEffect::ProofToPeer(persona, proof) => {
                 if let Some((_, peer)) = self.peers.get(&persona) {
                     peer.send_proof(&proof);
                 }
             }
-            GuardianEffect::ToPeer(persona, statement) => {
+            AgentEffect::ToPeer(persona, statement) => {
                 if let Some((_, peer)) = self.peers.get(&persona) {
                     peer.send(&statement);
                 }
             }
-            GuardianEffect::Fetch { from, author, session_key, seq } => {
+            AgentEffect::Fetch { from, author, session_key, seq } => {
                 debug!(peer = %from, %author, seq, "a peer names a different statement; fetching it");
                 let session_key = session_key.0.to_vec();
                 let request = v1::FetchRequest { session_key, seq, persona: author.to_string() };
                 tokio::spawn(peers::fetch(Arc::clone(&self.gossip), from, request));
             }
-            GuardianEffect::Observe { subject, challenge } => {
+            AgentEffect::Observe { subject, challenge } => {
                 let asked = self.observers.get(&subject).map(|observer| observer.try_send(challenge));
                 if !matches!(asked, Some(Ok(()))) {
                     debug!(%subject, "cannot recheck the subject now");
                 }
             }
-            GuardianEffect::KeepReceipt(receipt) => drop(self.receipts.send_replace(Some(receipt))),
-            GuardianEffect::Event(event) => self.on_event(&event),
+            AgentEffect::KeepReceipt(receipt) => drop(self.receipts.send_replace(Some(receipt))),
+            AgentEffect::Event(event) => self.on_event(&event),
         }
     }
 
-    fn on_event(&self, event: &GuardianEvent) {
+    fn on_event(&self, event: &AgentEvent) {
         self.metrics.on_event(event);
         match event {
-            GuardianEvent::SessionOpened => {
+            AgentEvent::SessionOpened => {
                 self.health.ready();
                 info!("session opened");
             }
-            GuardianEvent::Rejected { reason, from } => {
+            AgentEvent::Rejected { reason, from } => {
                 debug!(%reason, from = from.as_ref().map(PersonaId::as_str), "statement rejected");
             }
             // On a slow node, log UP and UNKNOWN verdicts at debug level. They flip whenever the node stalls, and
             // logging each flip would add to the load.
-            GuardianEvent::VerdictChanged(said) if self.pace.is_slow() && said.verdict != Verdict::Down => {
+            AgentEvent::VerdictChanged(said) if self.pace.is_slow() && said.verdict != Verdict::Down => {
                 debug!(subject = %said.subject, verdict = %said.verdict, reason = %said.reason, "verdict changed");
             }
-            GuardianEvent::Abstains { reason: "self_unwell" } if self.pace.is_slow() => {}
+            AgentEvent::Abstains { reason: "self_unwell" } if self.pace.is_slow() => {}
             // While the agent is idle, log votes only at debug level. Otherwise a lasting fault would fill the log with
             // renewed votes.
-            GuardianEvent::Voted { subject, episode, kind } if self.pace.is_idle() => {
+            AgentEvent::Voted { subject, episode, kind } if self.pace.is_idle() => {
                 debug!(%subject, %episode, kind, "voted")
             }
-            GuardianEvent::VerdictChanged(said) => {
+            AgentEvent::VerdictChanged(said) => {
                 let class = said.class.map(|class| class.as_str());
                 info!(subject = %said.subject, verdict = %said.verdict, class, reason = %said.reason, "verdict changed");
             }
-            GuardianEvent::Voted { subject, episode, kind } => info!(%subject, %episode, kind, "voted"),
-            GuardianEvent::Equivocated { persona, first, second } => {
+            AgentEvent::Voted { subject, episode, kind } => info!(%subject, %episode, kind, "voted"),
+            AgentEvent::Equivocated { persona, first, second } => {
                 error!(%persona, ?first, ?second, "agent signed two conflicting statements");
             }
-            GuardianEvent::EpisodeChanged { subject, state } => info!(%subject, %state, "episode changed"),
-            GuardianEvent::Abstains { reason } => warn!(reason, "this agent is not voting"),
+            AgentEvent::EpisodeChanged { subject, state } => info!(%subject, %state, "episode changed"),
+            AgentEvent::Abstains { reason } => warn!(reason, "this agent is not voting"),
         }
     }
 
@@ -301,15 +301,15 @@ impl<C: StatementCodec> EventLoop<C> {
         if now.saturating_since(self.gauges_updated_at) < GAUGE_INTERVAL {
             return;
         }
-        set_status(|| match (self.warden.is_some(), self.guardian.abstention()) {
+        set_status(|| match (self.warden.is_some(), self.machine.abstention()) {
             (false, _) | (_, Some("no_session")) => "not voting: no session with the warden".to_owned(),
             (true, Some(reason)) => format!("not voting: {}", reason.replace('_', " ")),
             (true, None) if self.peers.len() == 1 => "voting; 1 peer connected".to_owned(),
             (true, None) => format!("voting; {} peers connected", self.peers.len()),
         });
         self.gauges_updated_at = now;
-        self.lateness.publish(now, self.guardian.is_slow());
-        let (health, alive) = self.guardian.gauges();
+        self.lateness.publish(now, self.machine.is_slow());
+        let (health, alive) = self.machine.gauges();
         self.metrics.self_health(health);
         for (persona, at) in alive {
             if self.last_heartbeats.insert(persona.clone(), at) != Some(at) {

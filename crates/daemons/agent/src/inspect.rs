@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{EpisodeId, Incarnation, PersonaId, Round, Rung, SubjectName, Timestamp};
-use zeta_bft_core::protocol::view::{GuardianPeer, GuardianView, PersonaStatus, SubjectStatus, WardenView};
+use zeta_bft_core::protocol::view::{AgentPeer, AgentView, PersonaStatus, SubjectStatus, WardenView};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::v1;
@@ -61,7 +61,7 @@ impl Inspector {
     }
 
     /// Converts the agent's view to the warden's type, so that the same code can format both.
-    fn as_warden_view(&self, view: &GuardianView, now: Timestamp) -> WardenView {
+    fn as_warden_view(&self, view: &AgentView, now: Timestamp) -> WardenView {
         let personas: Vec<_> = self.roster.members().map(|member| self.persona(&member.persona, view, now)).collect();
         let vendors: BTreeSet<_> = personas.iter().filter(|p| p.live && !p.quarantined).map(|p| &p.vendor).collect();
         let newest = view.episodes.iter().map(|episode| episode.id.instance()).max();
@@ -76,7 +76,7 @@ impl Inspector {
         }
     }
 
-    fn persona(&self, persona: &PersonaId, view: &GuardianView, now: Timestamp) -> PersonaStatus {
+    fn persona(&self, persona: &PersonaId, view: &AgentView, now: Timestamp) -> PersonaStatus {
         let member = self.roster.member(persona).expect("the roster's own member");
         let mut status = PersonaStatus {
             persona: persona.clone(),
@@ -104,16 +104,17 @@ impl Inspector {
     fn status(
         &self,
         subject: &SubjectName,
-        view: &GuardianView,
+        view: &AgentView,
         personas: &[PersonaStatus],
         now: Timestamp,
     ) -> SubjectStatus {
         let episode = view.episodes.iter().find(|episode| episode.subject == *subject);
 
         let own = view.attestations.iter().map(|said| (&self.me, said));
-        let others = view.peers.iter().flat_map(|GuardianPeer { persona, attestations, .. }| {
-            attestations.iter().map(move |said| (persona, said))
-        });
+        let others = view
+            .peers
+            .iter()
+            .flat_map(|AgentPeer { persona, attestations, .. }| attestations.iter().map(move |said| (persona, said)));
         let mut verdicts: Vec<_> = own
             .chain(others)
             .filter(|(_, said)| said.subject == *subject)

@@ -5,8 +5,8 @@ use super::probes::ProbeResults;
 use super::units::KnownUnits;
 use crate::metrics::AgentMetrics;
 use tokio::sync::watch;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{ServiceReading, UnitState};
-use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
 use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_k3s::advice::pods;
@@ -36,7 +36,7 @@ impl sampler::Agent for Link {
     }
 
     async fn report(&self, reading: ServiceReading, challenge: Option<Nonce>) {
-        let input = GuardianInput::ServiceRead { subject: self.subject.clone(), reading, challenge };
+        let input = AgentInput::ServiceRead { subject: self.subject.clone(), reading, challenge };
         // Ignore a send error. It means that the event loop has exited, which also stops the sampler.
         let _ = self.sender.send(Message::Input(input)).await;
     }

@@ -1,6 +1,6 @@
-//! The agent daemon: connects the agent's protocol state machine (`Guardian`) to probes, peers and the warden.
+//! The agent daemon: connects the agent's protocol state machine (`Agent`) to probes, peers and the warden.
 //!
-//! * One task (`event_loop`) owns the [`Guardian`](zeta_bft_core::protocol::guardian::Guardian) and never blocks. Other
+//! * One task (`event_loop`) owns the [`Agent`](zeta_bft_core::protocol::agent::Agent) and never blocks. Other
 //!   tasks deliver its inputs and carry out its effects. The event loop answers the warden's liveness challenges
 //!   itself, so an agent whose loop is stuck fails them.
 //! * The agent makes its own observations: unit states from the service manager, and pings and tick states from each
@@ -52,7 +52,7 @@ use tokio::task::{self, JoinSet};
 use tracing::info;
 use zeta_bft_backend::Backend;
 use zeta_bft_config::{self as config, Settings};
-use zeta_bft_core::protocol::guardian::{Guardian, GuardianConfig, GuardianInput};
+use zeta_bft_core::protocol::agent::{Agent, AgentConfig, AgentInput};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{PersonaId, VendorId};
@@ -103,7 +103,7 @@ pub enum AgentError {
 }
 
 #[derive(Debug)]
-pub struct Agent<B> {
+pub struct Startup<B> {
     /// The persona that this agent belongs to.
     pub persona: PersonaId,
     /// The persona's long-lived signing key.
@@ -114,8 +114,8 @@ pub struct Agent<B> {
 }
 
 /// Runs an agent until `shutdown` completes, then stops its servers.
-pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>) -> Result<Exit, AgentError> {
-    let Agent { persona, key, settings, roster, backend } = agent;
+pub async fn run<B: Backend>(startup: Startup<B>, shutdown: impl Future<Output = ()>) -> Result<Exit, AgentError> {
+    let Startup { persona, key, settings, roster, backend } = startup;
     let me = settings.personas.get(&persona).ok_or_else(|| AgentError::UnknownPersona {
         persona: persona.clone(),
         known: settings.personas.keys().map(PersonaId::as_str).collect::<Vec<_>>().join(", "),
@@ -141,10 +141,10 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
         admissions: std::sync::Mutex::default(),
     });
     let ballot_key = (!settings.runbooks.is_empty()).then(|| SigningKey::from_seed(&key.seed()));
-    let guardian = state_machine(&settings, &gossip, key)?;
+    let machine = state_machine(&settings, &gossip, key)?;
 
     let mut tasks = JoinSet::new();
-    let observers = Observers::start(&settings, &gossip, guardian.idle_round(), &mut tasks)?;
+    let observers = Observers::start(&settings, &gossip, machine.idle_round(), &mut tasks)?;
     if let Some(key) = ballot_key {
         tasks.spawn(voter(&settings, &gossip, &observers, &me.vendor, key).run());
     }
@@ -162,14 +162,14 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
     notify(&[sd_notify::NotifyState::Ready]);
 
     let receipts = receipt::keeper(settings.paths.last_receipt(&persona));
-    let event_loop = EventLoop::new(guardian, gossip, observers.challenges, metrics, health, receipts, observers.pace);
+    let event_loop = EventLoop::new(machine, gossip, observers.challenges, metrics, health, receipts, observers.pace);
     // As a task of its own, its wake-ups do not poll the other branches below.
-    let guardian = tasks.spawn(event_loop.run(receiver)).id();
+    let event_loop = tasks.spawn(event_loop.run(receiver)).id();
     let ended = tokio::select! {
         () = shutdown => Ok(Exit::Requested),
         task = tasks.join_next_with_id() => match task {
             Some(Ok((id, _))) if end_when_outdated.contains(&id) => Ok(Exit::Outdated),
-            Some(Err(error)) if error.id() == guardian => Err(AgentError::Ended("guardian")),
+            Some(Err(error)) if error.id() == event_loop => Err(AgentError::Ended("event loop")),
             _ => Err(AgentError::Ended("observer")),
         },
     };
@@ -185,8 +185,8 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
     ended
 }
 
-fn state_machine(settings: &Settings, agent: &Gossip, key: SigningKey) -> Result<Guardian<Proto>, AgentError> {
-    let mut guardian = Guardian::new(GuardianConfig {
+fn state_machine(settings: &Settings, agent: &Gossip, key: SigningKey) -> Result<Agent<Proto>, AgentError> {
+    let mut machine = Agent::new(AgentConfig {
         persona: agent.me.clone(),
         persona_key: key,
         session_key: keys::generate(),
@@ -198,12 +198,12 @@ fn state_machine(settings: &Settings, agent: &Gossip, key: SigningKey) -> Result
     });
 
     for (subject, probe) in &settings.probes {
-        guardian.step(
+        machine.step(
             clock::now(),
-            GuardianInput::ProbeRequired { subject: subject.clone(), max_age: probes::max_age(probe) },
+            AgentInput::ProbeRequired { subject: subject.clone(), max_age: probes::max_age(probe) },
         );
     }
-    Ok(guardian)
+    Ok(machine)
 }
 
 /// The task that votes on runbooks.

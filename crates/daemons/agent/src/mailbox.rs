@@ -7,11 +7,11 @@ use super::connections::{self, ChangeReceiver, ChangeSender, Changes, Gone};
 use super::outbox::WardenConnection;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
-use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::rejection::Rejection;
 use zeta_bft_core::protocol::statement::{DecodeError, Envelope};
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, PublicKey};
-use zeta_bft_core::protocol::view::GuardianView;
+use zeta_bft_core::protocol::view::AgentView;
 use zeta_bft_net::grpc::limits::{Inbox, InboxSender, Lane, Refused, Visit, Visitors, inbox};
 use zeta_bft_net::v1;
 
@@ -30,7 +30,7 @@ const OTHERS: usize = 128;
 #[derive(Debug)]
 pub(super) enum Message {
     /// An input for the protocol core.
-    Input(GuardianInput),
+    Input(AgentInput),
     /// A liveness challenge from the warden. The event loop itself replies.
     Challenge { nonce: Nonce, replies: mpsc::Sender<v1::ChallengeReply> },
     /// The agent connected to the warden.
@@ -42,7 +42,7 @@ pub(super) enum Message {
     /// A peer asks for a signed statement that this agent has stored.
     Fetch { author: PersonaId, session_key: PublicKey, seq: u64, answer: Reply<Option<(Envelope, Envelope)>> },
     /// A request for the protocol core's current view.
-    View(Reply<GuardianView>),
+    View(Reply<AgentView>),
 }
 
 /// The reply channel of a queued request. It holds one of the limited slots for pending requests, even after the client
@@ -137,11 +137,11 @@ pub(super) fn from_peer(from: &PersonaId, message: v1::PeerMessage) -> Result<(L
         Some(Kind::Statement(statement)) => {
             let envelope = Envelope::try_from(statement).map_err(|_| Rejection::Malformed)?;
             let lane = Lane::of(&envelope);
-            Ok((lane, Message::Input(GuardianInput::FromPeer { from: from.clone(), envelope })))
+            Ok((lane, Message::Input(AgentInput::FromPeer { from: from.clone(), envelope })))
         }
         Some(Kind::Proof(proof)) => {
             let proof = proof.try_into().map_err(|_: DecodeError| Rejection::Malformed)?;
-            Ok((Lane::Other, Message::Input(GuardianInput::ProofFromPeer(proof))))
+            Ok((Lane::Other, Message::Input(AgentInput::ProofFromPeer(proof))))
         }
         Some(Kind::Hello(_)) | None => Err(Rejection::Malformed),
     }
@@ -154,7 +154,7 @@ mod tests {
     #[tokio::test]
     async fn a_challenge_is_dequeued_before_all_other_messages() {
         let (sender, mut receiver) = open();
-        let lost = || Message::Input(GuardianInput::WardenLost);
+        let lost = || Message::Input(AgentInput::WardenLost);
         while sender.offer(Lane::Vote, lost()).is_ok() {}
         while sender.offer(Lane::Other, lost()).is_ok() {}
         for _ in 0..LOCAL {

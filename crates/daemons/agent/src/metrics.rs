@@ -2,8 +2,8 @@
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
+use zeta_bft_core::protocol::agent::AgentEvent;
 use zeta_bft_core::protocol::evidence::Verdict;
-use zeta_bft_core::protocol::guardian::GuardianEvent;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::PageCause;
@@ -124,21 +124,21 @@ impl AgentMetrics {
     }
 
     /// Updates the metrics for an event from the core.
-    pub fn on_event(&self, event: &GuardianEvent) {
+    pub fn on_event(&self, event: &AgentEvent) {
         match event {
-            GuardianEvent::Rejected { reason, .. } => self.committee.reject(*reason),
-            GuardianEvent::VerdictChanged(attestation) => {
+            AgentEvent::Rejected { reason, .. } => self.committee.reject(*reason),
+            AgentEvent::VerdictChanged(attestation) => {
                 for verdict in Verdict::ALL {
                     let value = (*verdict == attestation.verdict).into();
                     self.committee.verdict.set([attestation.subject.as_str(), verdict.as_str()], value);
                 }
             }
-            GuardianEvent::Voted { subject, kind, .. } => self.committee.votes.count([subject.as_str(), kind]),
-            GuardianEvent::Equivocated { persona, .. } => self.committee.equivocations.count([persona.as_str()]),
-            GuardianEvent::EpisodeChanged { subject, state } => {
+            AgentEvent::Voted { subject, kind, .. } => self.committee.votes.count([subject.as_str(), kind]),
+            AgentEvent::Equivocated { persona, .. } => self.committee.equivocations.count([persona.as_str()]),
+            AgentEvent::EpisodeChanged { subject, state } => {
                 self.committee.show_state(subject.as_str(), Some(*state));
             }
-            GuardianEvent::SessionOpened | GuardianEvent::Abstains { .. } => {}
+            AgentEvent::SessionOpened | AgentEvent::Abstains { .. } => {}
         }
     }
 

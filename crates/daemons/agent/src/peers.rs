@@ -21,7 +21,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
-use zeta_bft_core::protocol::guardian::{GuardianEvent, GuardianInput};
+use zeta_bft_core::protocol::agent::{AgentEvent, AgentInput};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::rejection::Rejection;
 use zeta_bft_core::protocol::roster::Roster;
@@ -223,7 +223,7 @@ impl Gossip {
     }
 
     fn reject(&self, reason: Rejection, from: &PersonaId) {
-        self.metrics.on_event(&GuardianEvent::Rejected { reason, from: Some(from.clone()) });
+        self.metrics.on_event(&AgentEvent::Rejected { reason, from: Some(from.clone()) });
     }
 }
 
@@ -247,7 +247,7 @@ pub(super) async fn fetch(gossip: Arc<Gossip>, from: PersonaId, request: v1::Fet
         let answer = tokio::time::timeout(ANSWER_LIMIT, client.fetch(request)).await??;
         let v1::FetchResponse { session, statement } = answer.into_inner();
         let (Some(session), Some(statement)) = (session, statement) else { return Err(PeerError::NotHeld) };
-        Ok(GuardianInput::Fetched { session: session.try_into()?, statement: statement.try_into()? })
+        Ok(AgentInput::Fetched { session: session.try_into()?, statement: statement.try_into()? })
     };
     match fetched.await {
         Ok(input) => {

@@ -2,7 +2,7 @@
 //!
 //! A ping is due at every multiple of the ping interval on the node's clock, so a wrapper wakes once for all agents. A
 //! wrapper also shows that it is alive by rewriting a small file, its pulse. While the agent is idle (see
-//! `Guardian::is_idle`) and the pulse keeps advancing, the wrapper is pinged only once per `round`, a longer interval.
+//! `Agent::is_idle`) and the pulse keeps advancing, the wrapper is pinged only once per `round`, a longer interval.
 //! If the pulse stops, the agent pings at once, so a HANG verdict is always based on unanswered pings. A wrapper that
 //! stays down is also pinged at that longer interval.
 

@@ -29,8 +29,8 @@ use tracing::{info, warn};
 use zeta_bft_backend::starvation::{Service, Starvation};
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_config::probe::{Probe, Target};
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{ExitZero, ServiceReading, UnitReading, classify_unit};
-use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::policy::ClassTiming;
 use zeta_bft_core::protocol::types::{Digest, Incarnation, Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::wire::Known;
@@ -193,8 +193,7 @@ impl Prober {
             let (verdict, class, reason) = status.verdict();
             let digest = Digest::of(format!("{status:?} {outcome:?}").as_bytes());
             let reading = ServiceReading { run: run.id, verdict, class, reason, digest };
-            let input =
-                GuardianInput::ServiceRead { subject: self.subject.clone(), reading, challenge: challenge.take() };
+            let input = AgentInput::ServiceRead { subject: self.subject.clone(), reading, challenge: challenge.take() };
             if sender.send(Message::Input(input)).await.is_err() {
                 return;
             }

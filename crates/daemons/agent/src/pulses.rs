@@ -2,8 +2,8 @@
 
 use super::peers::Gossip;
 use std::collections::BTreeMap;
+use zeta_bft_core::protocol::agent::{Agent, AgentEffect, AgentInput};
 use zeta_bft_core::protocol::codec::StatementCodec;
-use zeta_bft_core::protocol::guardian::{Guardian, GuardianEffect, GuardianInput};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::pulse::{PulseReader, PulseWriter};
@@ -55,10 +55,10 @@ impl Pulses {
     /// they may prove an equivocation.
     pub(super) fn exchange<'a, C: StatementCodec>(
         &mut self,
-        guardian: &mut Guardian<C>,
+        machine: &mut Agent<C>,
         gossip: &Gossip,
         connected: impl Iterator<Item = &'a PersonaId>,
-    ) -> Vec<GuardianEffect> {
+    ) -> Vec<AgentEffect> {
         let mut fetches = Vec::new();
         let mut is_read = true;
         self.reads.clear();
@@ -71,31 +71,31 @@ impl Pulses {
             is_read &= read.as_ref().is_some_and(|(_, pulse, _)| pulse.reads(self.pid));
             let Some((pid, pulse, peer)) = read else { continue };
             let now = clock::now();
-            if !guardian.accepts_pulse(now, name, pulse.at) {
+            if !machine.accepts_pulse(now, name, pulse.at) {
                 continue;
             }
-            guardian.step(now, GuardianInput::PulseRead { peer: name.clone(), at: pulse.at });
+            machine.step(now, AgentInput::PulseRead { peer: name.clone(), at: pulse.at });
             self.reads.push(pid);
 
             if peer.compared != Some((pid, pulse.changes))
                 && let Some(heads) = peer.reader.heads()
             {
-                let conflicts = guardian.compare_heads(name, &heads);
+                let conflicts = machine.compare_heads(name, &heads);
                 peer.compared = conflicts.is_empty().then_some((pid, pulse.changes));
                 fetches.extend(conflicts);
             }
         }
 
         self.written_at = clock::now();
-        guardian.step(self.written_at, GuardianInput::OwnPulseIsRead(is_read));
+        machine.step(self.written_at, AgentInput::OwnPulseIsRead(is_read));
         self.write();
         fetches
     }
 
     /// Lists the newest statement seen from each peer in this agent's liveness file (its pulse). The file is written at
     /// once, so that peers detect conflicting statements within one heartbeat interval (liveness rule L3).
-    pub(super) fn publish_heads<C: StatementCodec>(&mut self, guardian: &Guardian<C>) {
-        self.writer.write_heads(&guardian.newest_heads());
+    pub(super) fn publish_heads<C: StatementCodec>(&mut self, machine: &Agent<C>) {
+        self.writer.write_heads(&machine.newest_heads());
         self.head_changes += 1;
         self.write();
     }

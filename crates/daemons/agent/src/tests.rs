@@ -5,7 +5,7 @@ mod flood;
 mod inspect;
 mod tcp;
 
-use super::{Agent, AgentError, Exit, run};
+use super::{AgentError, Exit, Startup, run};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -83,7 +83,7 @@ impl Node {
     }
 
     fn start(&self, name: &str) -> Running {
-        let agent = Agent {
+        let agent = Startup {
             persona: persona(name),
             key: key(name),
             settings: self.settings.clone(),
@@ -557,7 +557,7 @@ async fn an_agents_own_view_is_marked_unverified() {
 #[tokio::test]
 async fn an_agent_does_not_start_if_its_key_differs_from_the_roster() {
     let node = Node::new();
-    let agent = Agent {
+    let agent = Startup {
         persona: persona("otto"),
         key: key("somebody"),
         settings: node.settings.clone(),

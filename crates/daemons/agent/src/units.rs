@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use zeta_bft_backend::{Backend, BackendEvent};
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{Part, UnitState};
-use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::types::SubjectName;
 
 type States = BTreeMap<SubjectName, Unit>;
@@ -71,7 +71,7 @@ pub(super) async fn watch<B: Backend>(backend: B, units: Units, sender: EventSen
                     warn!(%subject, "cannot get the unit's state from the service manager");
                 }
                 units.set(subject.clone(), state, backend.context(&subject).parts);
-                if sender.send(Message::Input(GuardianInput::UnitChanged { subject, state })).await.is_err() {
+                if sender.send(Message::Input(AgentInput::UnitChanged { subject, state })).await.is_err() {
                     return;
                 }
             }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tracing::{info, warn};
-use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::statement::{DecodeError, Envelope};
 use zeta_bft_core::protocol::types::Nonce;
 use zeta_bft_host::clock;
@@ -120,7 +120,7 @@ async fn run_connection(
                     Answer::Session(session) => {
                         backoff.reset();
                         logged = None;
-                        sender.send(Message::Input(GuardianInput::SessionOpened(session))).await?;
+                        sender.send(Message::Input(AgentInput::SessionOpened(session))).await?;
                     }
                     Answer::Refused { .. } if is_outdated() => return Err(Broken::Outdated),
                     Answer::Refused { why, nonce } => {
@@ -136,7 +136,7 @@ async fn run_connection(
             episode = episodes.message() => {
                 let statement = streamed("watch", episode)?.statement;
                 let envelope = envelope("watch", statement)?;
-                sender.send(Message::Input(GuardianInput::FromWarden(envelope))).await?;
+                sender.send(Message::Input(AgentInput::FromWarden(envelope))).await?;
             }
             ended = &mut submitting => {
                 return Err(match ended {

@@ -26,8 +26,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, interval_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::debug;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::TickState;
-use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::client::{Connection, connect_quietly};
@@ -114,7 +114,7 @@ impl Wrapper {
         let mut run = None;
         let mut has_skipped = false;
 
-        let never_worked = GuardianInput::NeverWorked { subject: self.subject.clone() };
+        let never_worked = AgentInput::NeverWorked { subject: self.subject.clone() };
         if self.first_tick.is_some() && self.sender.send(Message::Input(never_worked)).await.is_err() {
             return;
         }
@@ -146,7 +146,7 @@ impl Wrapper {
                     self.read_ticks(link.as_ref(), Some(challenge));
                 }
                 () = self.pings.due.notified() => {
-                    let sent = GuardianInput::PingSent { subject: self.subject.clone() };
+                    let sent = AgentInput::PingSent { subject: self.subject.clone() };
                     if self.sender.send(Message::Input(sent)).await.is_err() {
                         return;
                     }
@@ -190,7 +190,7 @@ impl Wrapper {
                 };
                 let subject = self.subject.clone();
                 let pid = link.connection.peer.pid;
-                self.sender.send(Message::Input(GuardianInput::PingAnswered { subject, pid, round_trip })).await?;
+                self.sender.send(Message::Input(AgentInput::PingAnswered { subject, pid, round_trip })).await?;
                 if link.changes.replace(answer.changes) != Some(answer.changes) {
                     self.read_ticks(Some(link), None);
                 }
@@ -249,7 +249,7 @@ impl Wrapper {
             }
 
             let fault = ticks.last.as_ref().is_some_and(|last| last.fault.is_some());
-            let _ = sender.send(Message::Input(GuardianInput::TicksRead { subject, pid, ticks, challenge })).await;
+            let _ = sender.send(Message::Input(AgentInput::TicksRead { subject, pid, ticks, challenge })).await;
             let _ = events.send(Event::Read { fault }).await;
         });
     }

@@ -3,6 +3,7 @@
 //! There is no clock, I/O or randomness here: time and entropy are arguments, and effects are return values. The
 //! daemons, the simulator and the model checker all run this code.
 
+pub mod agent;
 pub mod certificate;
 pub mod codec;
 pub mod cpu;
@@ -12,7 +13,6 @@ pub mod equivocation;
 pub mod evidence;
 pub mod failure_detector;
 pub mod forecast;
-pub mod guardian;
 pub mod health;
 pub mod kernel;
 pub mod markers;

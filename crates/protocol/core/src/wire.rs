@@ -40,7 +40,7 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 /// The maximum number of attestations (verdicts on subjects) in a heartbeat.
 pub const MAX_ATTESTATIONS: usize = 64;
 /// The maximum number of votes or sessions in a certificate, and of members in a roster.
-pub const MAX_GUARDIANS: usize = 16;
+pub const MAX_AGENTS: usize = 16;
 /// Longest operator-supplied reason, in bytes. Encoding truncates longer ones.
 pub const MAX_REASON: usize = 4096;
 

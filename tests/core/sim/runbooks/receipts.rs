@@ -17,7 +17,7 @@ use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_RUNBOOKS, Runbook, to_json}
 use zeta_bft_core::protocol::signing::Domain;
 use zeta_bft_core::protocol::statement::{Codec, Envelope, Receipt, ReceiptKind};
 use zeta_bft_core::protocol::types::{Digest, Incarnation, Rung};
-use zeta_bft_core::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS, MAX_PAYLOAD, Proto};
+use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS, MAX_PAYLOAD, Proto};
 
 fn intent() -> Receipt {
     let plain: Receipt = Proto.decode(&fixture::receipt(1, ReceiptKind::Intent, None).payload).unwrap();
@@ -104,7 +104,7 @@ fn the_largest_runbook_receipt_fits_the_size_limit() {
         Saved { marks, applied: names(MAX_RUNBOOKS).collect(), transactions: vec![transaction], preventive_runs };
     assert!(!saved.has_space_for(&runbook, []));
     let unused = MAX_OPEN_BYTES - to_json(&saved.transactions).len();
-    let receipt = sealed(runbook, vec![largest; MAX_GUARDIANS], saved.clone());
+    let receipt = sealed(runbook, vec![largest; MAX_AGENTS], saved.clone());
     assert!(receipt.payload.len() + unused + Receipt::MAX_DETAIL < MAX_PAYLOAD, "{} bytes", receipt.payload.len());
     assert_eq!(Entry::of(&receipt).unwrap().saved, saved);
 }

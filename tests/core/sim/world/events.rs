@@ -8,7 +8,7 @@ use crate::schedule::Fault;
 use crate::systemd::Cause;
 use crate::wrapper::Work;
 use std::time::Duration;
-use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::signing::Domain;
 use zeta_bft_core::protocol::statement::Envelope;
@@ -26,7 +26,7 @@ pub(super) enum JobStep {
 }
 
 pub(super) enum Event {
-    Guardian { pid: u32, via: Option<Via>, input: Box<GuardianInput> },
+    Agent { pid: u32, via: Option<Via>, input: Box<AgentInput> },
     AgentTimer { pid: u32, seq: u64 },
     LiarSpeaks { pid: u32 },
     Ping { pid: u32 },
@@ -74,14 +74,14 @@ impl World {
         }
 
         match event {
-            Event::Guardian { pid, via, input } => {
+            Event::Agent { pid, via, input } => {
                 if let Some(index) = self.index_of(pid)
                     && self.arrives(via)
                     && self.admits(via)
                 {
                     // Do not count session messages as part of an attack, because every agent sends one.
                     if let Some(actor) = via.and_then(|via| self.actor_at(via.from))
-                        && !matches!(&*input, GuardianInput::FromPeer { envelope, .. } if envelope.domain == Domain::Session)
+                        && !matches!(&*input, AgentInput::FromPeer { envelope, .. } if envelope.domain == Domain::Session)
                     {
                         self.fates.count(actor, "arrived");
                     }
@@ -101,7 +101,7 @@ impl World {
                 }
                 let found = self.agents[asked].as_ref().and_then(|agent| agent.fetch(&author, &key, seq));
                 if let Some((session, statement)) = found {
-                    self.send_to_agent(End::Agent(asked), from, || GuardianInput::Fetched {
+                    self.send_to_agent(End::Agent(asked), from, || AgentInput::Fetched {
                         session: session.clone(),
                         statement: statement.clone(),
                     });
@@ -221,6 +221,6 @@ impl World {
     }
 }
 
-pub(super) fn guardian(pid: u32, input: GuardianInput) -> Event {
-    Event::Guardian { pid, via: None, input: Box::new(input) }
+pub(super) fn agent_input(pid: u32, input: AgentInput) -> Event {
+    Event::Agent { pid, via: None, input: Box::new(input) }
 }

@@ -8,8 +8,8 @@ use crate::schedule::{self, Fault};
 use crate::systemd::Responsiveness;
 use crate::wrapper::Work;
 use std::time::Duration;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::LastExit;
-use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{BootId, SubjectName};
@@ -159,7 +159,7 @@ impl World {
         let queue = std::mem::take(&mut self.queue);
         self.queue = queue.into_iter().map(|((at, order), event)| ((at + by, order), event)).collect();
         for index in 0..self.plan.personas {
-            self.step_agent(index, GuardianInput::Resumed);
+            self.step_agent(index, AgentInput::Resumed);
         }
         self.step_warden(None, WardenInput::Resumed);
     }

@@ -152,7 +152,7 @@ impl World {
 
             let soon = nanos(self.policy.timing.heartbeat * 5);
             if let Some(((liar, number), _)) = lies.iter().find(|(_, since)| self.now - **since > soon) {
-                let what = format!("guardians hold two statements with number {number} of {liar}, and prove nothing");
+                let what = format!("agents hold two statements with number {number} of {liar}, and prove nothing");
                 self.checker.broken("L3", what);
             }
 
@@ -170,15 +170,15 @@ impl World {
     /// Lists the undetected equivocations: correct agents hold both conflicting statements, but the author can still
     /// vote.
     fn unproven_lies(&self) -> BTreeSet<(PersonaId, u64)> {
-        let guardians: Vec<_> = (0..self.plan.personas)
+        let agents: Vec<_> = (0..self.plan.personas)
             .filter(|index| !self.is_silent(*index))
             .filter_map(|index| match &self.agents[index].as_ref()?.role {
-                Role::Correct(guardian) => Some(guardian),
+                Role::Correct(machine) => Some(machine),
                 Role::Liar(_) => None,
             })
             .collect();
         let differ = |author: &PersonaId, key: &PublicKey, number: u64| {
-            let mut held = guardians.iter().filter_map(|guardian| guardian.held(author, key, number));
+            let mut held = agents.iter().filter_map(|machine| machine.held(author, key, number));
             held.next().is_some_and(|(_, first)| held.any(|(_, other)| other != first))
         };
         let mut lies = BTreeSet::new();

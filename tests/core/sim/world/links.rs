@@ -1,29 +1,29 @@
 //! Sends and delivers messages, and breaks and reopens connections.
 
 use super::World;
-use super::events::{Event, guardian};
+use super::events::{Event, agent_input};
 use crate::agents::Via;
 use crate::network::End;
 use crate::schedule;
 use std::time::Duration;
-use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::warden::WardenInput;
 
 impl World {
     /// Delivers a local input to an agent after a short delay.
-    pub(super) fn deliver_to_agent(&mut self, index: usize, input: GuardianInput) {
+    pub(super) fn deliver_to_agent(&mut self, index: usize, input: AgentInput) {
         if let Some(agent) = &self.agents[index] {
             let pid = agent.pid;
-            self.soon(10, 2_000, guardian(pid, input));
+            self.soon(10, 2_000, agent_input(pid, input));
         }
     }
 
-    pub(super) fn send_to_agent(&mut self, from: End, index: usize, input: impl Fn() -> GuardianInput) {
+    pub(super) fn send_to_agent(&mut self, from: End, index: usize, input: impl Fn() -> AgentInput) {
         let to = End::Agent(index);
         let Some(pid) = self.agents[index].as_ref().map(|agent| agent.pid) else { return };
         let via = Via { from, to, epoch: self.network.link(from, to).epoch };
         for at in self.network.arrivals(&mut self.rng, self.now, from, to) {
-            self.at(at, Event::Guardian { pid, via: Some(via), input: Box::new(input()) });
+            self.at(at, Event::Agent { pid, via: Some(via), input: Box::new(input()) });
         }
     }
 
@@ -77,7 +77,7 @@ impl World {
         if up && !refused {
             // The warden did not answer, so reconnect.
             self.network.disconnect(mine, End::Warden);
-            self.step_agent(index, GuardianInput::WardenLost);
+            self.step_agent(index, AgentInput::WardenLost);
         }
         self.soon(50, 2_000, Event::AskNonce { run, pid });
     }
@@ -93,8 +93,8 @@ impl World {
             return self.soon(100_000, 400_000, Event::DialPeer { pid, peer });
         }
         self.network.connect(mine, theirs);
-        self.deliver_to_agent(index, GuardianInput::PeerConnected(schedule::persona(peer)));
-        self.deliver_to_agent(peer, GuardianInput::PeerConnected(schedule::persona(index)));
+        self.deliver_to_agent(index, AgentInput::PeerConnected(schedule::persona(peer)));
+        self.deliver_to_agent(peer, AgentInput::PeerConnected(schedule::persona(index)));
     }
 
     pub(super) fn redial(&mut self, from: usize, peer: usize) {
@@ -112,14 +112,14 @@ impl World {
         for (one, other) in [(a, b), (b, a)] {
             match (one, other) {
                 (End::Agent(index), End::Agent(peer)) => {
-                    self.deliver_to_agent(index, GuardianInput::PeerLost(schedule::persona(peer)));
+                    self.deliver_to_agent(index, AgentInput::PeerLost(schedule::persona(peer)));
                     self.redial(index, peer);
                 }
                 (End::Agent(index), End::Warden) => {
                     let Some(agent) = &mut self.agents[index] else { continue };
                     agent.has_session = false;
                     // Deliver the disconnect almost at once, so that the agent sees it before it reconnects.
-                    let lost = guardian(agent.pid, GuardianInput::WardenLost);
+                    let lost = agent_input(agent.pid, AgentInput::WardenLost);
                     self.after(Duration::from_micros(10), lost);
                 }
                 (End::Warden, _) => {}

@@ -8,7 +8,7 @@ use super::World;
 use crate::agents::{AgentProcess, Role};
 use crate::network::End;
 use crate::schedule;
-use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::types::SubjectName;
 
 /// As in the agent's `PingSchedule`.
@@ -18,8 +18,8 @@ impl World {
     /// If the agent's timer is due, reads its peers' liveness files (pulses) and writes its own.
     pub(super) fn exchange_pulses(&mut self, index: usize) {
         let now = self.boottime();
-        let Some(AgentProcess { pid: me, role: Role::Correct(guardian), .. }) = &self.agents[index] else { return };
-        if !self.plan.pulses || guardian.next_deadline().is_none_or(|due| due > now) {
+        let Some(AgentProcess { pid: me, role: Role::Correct(machine), .. }) = &self.agents[index] else { return };
+        if !self.plan.pulses || machine.next_deadline().is_none_or(|due| due > now) {
             return;
         }
         let connected = |peer: &usize| *peer != index && self.network.link(End::Agent(index), End::Agent(*peer)).up;
@@ -34,29 +34,29 @@ impl World {
         // Read each peer's list of newest statements directly from its state machine. This is equivalent to reading its
         // pulse file, because the real daemon writes every change of the list to that file.
         let heads_of = |peer: usize| match &self.agents[peer].as_ref()?.role {
-            Role::Correct(guardian) => Some(guardian.newest_heads()),
+            Role::Correct(machine) => Some(machine.newest_heads()),
             Role::Liar(_) => None,
         };
         let heads: Vec<_> = pulses.iter().map(|(peer, _)| heads_of(*peer).unwrap_or_default()).collect();
 
-        let Some(AgentProcess { role: Role::Correct(guardian), pulse, .. }) = &mut self.agents[index] else { return };
+        let Some(AgentProcess { role: Role::Correct(machine), pulse, .. }) = &mut self.agents[index] else { return };
         let mut reads = Vec::new();
         let mut fetches = Vec::new();
         for ((peer, read), heads) in pulses.iter().zip(&heads) {
             let peer = schedule::persona(*peer);
-            if let Some((pid, at, _)) = read.filter(|(_, at, _)| guardian.accepts_pulse(now, &peer, *at)) {
-                guardian.step(now, GuardianInput::PulseRead { peer: peer.clone(), at });
+            if let Some((pid, at, _)) = read.filter(|(_, at, _)| machine.accepts_pulse(now, &peer, *at)) {
+                machine.step(now, AgentInput::PulseRead { peer: peer.clone(), at });
                 reads.push(pid);
-                fetches.extend(guardian.compare_heads(&peer, heads));
+                fetches.extend(machine.compare_heads(&peer, heads));
             }
         }
         let is_read = pulses.iter().all(|(_, read)| read.is_some_and(|(.., reads_me)| reads_me));
-        guardian.step(now, GuardianInput::OwnPulseIsRead(is_read));
+        machine.step(now, AgentInput::OwnPulseIsRead(is_read));
         *pulse = Some((now, reads));
-        if guardian.is_idle(now) {
+        if machine.is_idle(now) {
             *self.states.entry("idle agent").or_default() += 1;
         }
-        self.guardian_effects(index, fetches);
+        self.agent_effects(index, fetches);
     }
 
     /// Whether the agent skips this ping. An idle agent pings an unchanged wrapper only once per round, as
@@ -64,11 +64,11 @@ impl World {
     pub(super) fn skips_ping(&mut self, index: usize, subject: &SubjectName) -> bool {
         let now = self.boottime();
         let Some(wrapper) = self.wrappers.get(subject).filter(|_| self.plan.pulses) else { return false };
-        let Some(AgentProcess { role: Role::Correct(guardian), pinged, .. }) = &mut self.agents[index] else {
+        let Some(AgentProcess { role: Role::Correct(machine), pinged, .. }) = &mut self.agents[index] else {
             return false;
         };
-        let round = guardian.idle_round().max(self.policy.timing.ping * MIN_ROUND_INTERVALS);
+        let round = machine.idle_round().max(self.policy.timing.ping * MIN_ROUND_INTERVALS);
         let ping = (now.next_multiple_of(round), wrapper.pid, wrapper.ticks.clone());
-        pinged.insert(subject.clone(), ping.clone()) == Some(ping) && guardian.is_idle(now)
+        pinged.insert(subject.clone(), ping.clone()) == Some(ping) && machine.is_idle(now)
     }
 }

@@ -1,14 +1,14 @@
 //! What the services really do: lasting causes of faults, probes, CLI rollbacks, and whether a subject works.
 
-use super::events::{Event, JobStep, guardian};
+use super::events::{Event, JobStep, agent_input};
 use super::{World, nanos};
 use crate::cli::{Cli, Rollback};
 use crate::schedule;
 use crate::systemd::{Cause, Responsiveness};
 use crate::wrapper::Work;
 use std::time::Duration;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{FaultClass, LastExit};
-use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 use zeta_bft_core::protocol::warden::{ActionPermit, NotDone, WardenInput};
 
@@ -107,7 +107,7 @@ impl World {
             let interval = probe.interval(unit);
             self.after(interval, Event::Probe { pid, subject: subject.clone(), challenge });
         }
-        self.soon(500, 40_000, guardian(pid, GuardianInput::ServiceRead { subject, reading, challenge }));
+        self.soon(500, 40_000, agent_input(pid, AgentInput::ServiceRead { subject, reading, challenge }));
     }
 
     /// Records a restart by the executor. A process counts as healthy only once it had the chance to show it, by a

@@ -1,6 +1,6 @@
 //! Simulates unit processes (start, exit, hang, wake, ticks), and systemd's actions and D-Bus signals.
 
-use super::events::{Event, JobStep, guardian};
+use super::events::{Event, JobStep, agent_input};
 use super::{World, nanos};
 use crate::k3s::K3sFault;
 use crate::network::End;
@@ -8,8 +8,8 @@ use crate::schedule::{self, Fault, Pace};
 use crate::systemd::{Fate, Responsiveness};
 use crate::wrapper::{Work, Wrapper};
 use std::time::Duration;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{FaultClass, LastExit, UnitState};
-use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::policy::{Action, SubjectKind};
 use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, NotDone, WardenInput};
@@ -221,8 +221,8 @@ impl World {
         let backlog = std::mem::take(&mut agent.backlog);
         agent.timer.void();
 
-        self.step_agent(index, GuardianInput::TimerLate(slept));
-        self.step_agent(index, GuardianInput::Timer);
+        self.step_agent(index, AgentInput::TimerLate(slept));
+        self.step_agent(index, AgentInput::Timer);
         for input in backlog {
             self.step_agent(index, input);
         }
@@ -294,7 +294,7 @@ impl World {
         match who {
             End::Agent(index) => {
                 let Some(pid) = self.agents[index].as_ref().map(|agent| agent.pid) else { return };
-                self.after(takes, guardian(pid, GuardianInput::UnitChanged { subject, state }));
+                self.after(takes, agent_input(pid, AgentInput::UnitChanged { subject, state }));
             }
             End::Warden => {
                 let Some(run) = self.warden.as_ref().map(|warden| warden.run) else { return };

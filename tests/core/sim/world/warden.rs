@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use testkit::protocol::signatures::Scheme;
 use zeta_bft_alerter::Now;
-use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::policy::DefaultLimits;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
@@ -136,7 +136,7 @@ impl World {
         for index in 0..self.plan.personas {
             if self.network.link(End::Agent(index), End::Warden).up {
                 self.network.disconnect(End::Agent(index), End::Warden);
-                self.deliver_to_agent(index, GuardianInput::WardenLost);
+                self.deliver_to_agent(index, AgentInput::WardenLost);
             }
             if let Some(agent) = &mut self.agents[index] {
                 agent.has_session = false;
@@ -309,12 +309,12 @@ impl World {
                     process.published.insert(subject, episode.clone());
                 }
                 for index in 0..self.plan.personas {
-                    self.send_to_agent(End::Warden, index, || GuardianInput::FromWarden(episode.clone()));
+                    self.send_to_agent(End::Warden, index, || AgentInput::FromWarden(episode.clone()));
                 }
             }
             WardenEffect::PublishReceipt(envelope) | WardenEffect::Show(envelope) => {
                 for index in 0..self.plan.personas {
-                    self.send_to_agent(End::Warden, index, || GuardianInput::FromWarden(envelope.clone()));
+                    self.send_to_agent(End::Warden, index, || AgentInput::FromWarden(envelope.clone()));
                 }
             }
             WardenEffect::Reply { to, answer } => self.answered(to, answer),
@@ -415,7 +415,7 @@ impl World {
                 if !self.network.link(End::Agent(index), End::Warden).up {
                     self.network.connect(End::Agent(index), End::Warden);
                 }
-                self.deliver_to_agent(index, GuardianInput::WardenConnected { nonce });
+                self.deliver_to_agent(index, AgentInput::WardenConnected { nonce });
                 if self.rng.chance(50) {
                     self.replay_episodes(index);
                 }
@@ -429,7 +429,7 @@ impl World {
                 }
 
                 if self.arrives(Some(via)) {
-                    self.deliver_to_agent(index, GuardianInput::SessionOpened(envelope));
+                    self.deliver_to_agent(index, AgentInput::SessionOpened(envelope));
                     self.replay_episodes(index);
                 }
             }
@@ -471,7 +471,7 @@ impl World {
     pub(super) fn replay_episodes(&mut self, index: usize) {
         let published: Vec<_> = self.warden.iter().flat_map(|w| w.published.values().cloned()).collect();
         for episode in published {
-            self.send_to_agent(End::Warden, index, || GuardianInput::FromWarden(episode.clone()));
+            self.send_to_agent(End::Warden, index, || AgentInput::FromWarden(episode.clone()));
         }
     }
 }

@@ -6,7 +6,7 @@ use super::super::units::Units;
 use super::*;
 use crate::metrics::AgentMetrics;
 use v1::peer_service_server::{PeerService, PeerServiceServer, SERVICE_NAME as PEER};
-use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::types::PublicKey;
 
 struct FakePeer {
@@ -83,7 +83,7 @@ async fn an_unresponsive_peer_does_not_block_fetches_from_another() {
 
     fetch(Arc::clone(&gossip), persona("otto"), v1::FetchRequest::default()).await;
     let heard = receiver.next(tokio::time::sleep(Duration::from_secs(1))).await;
-    assert!(matches!(heard, Some(Message::Input(GuardianInput::Fetched { .. }))), "{heard:?}");
+    assert!(matches!(heard, Some(Message::Input(AgentInput::Fetched { .. }))), "{heard:?}");
     assert!(waiting.load(Ordering::SeqCst) < 4, "fetches per peer are limited");
 
     for fetch in asked {

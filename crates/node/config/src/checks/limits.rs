@@ -3,7 +3,7 @@
 use super::personas::has_no_member;
 use crate::{ConfigError, Inputs};
 use zeta_bft_core::protocol::runbook::MAX_RUNBOOKS;
-use zeta_bft_core::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
+use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS};
 use zeta_bft_posts::layout::{MAX_POSTS, MIN_POSTS};
 
 pub(super) fn check(inputs: &Inputs) -> Result<(), ConfigError> {
@@ -15,7 +15,7 @@ pub(super) fn check(inputs: &Inputs) -> Result<(), ConfigError> {
     let runbooks = inputs.names(|file| &file.runbooks).len();
 
     for (what, count, limit) in [
-        ("personas", members, MAX_GUARDIANS),
+        ("personas", members, MAX_AGENTS),
         ("subjects", subjects, MAX_ATTESTATIONS),
         ("runbooks", runbooks, MAX_RUNBOOKS),
     ] {

@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn the_largest_committee_fits_the_connection_limits_even_if_it_runs_as_one_user() {
-        let units = 2 * zeta_bft_core::wire::MAX_GUARDIANS;
+        let units = 2 * zeta_bft_core::wire::MAX_AGENTS;
         let neighbours = Neighbours::new(vec![1000; units]);
         let places: Vec<_> = (0..2 * units).map(|_| Arc::new(neighbours.admit(1000).unwrap())).collect();
         let calls: Vec<_> = places.iter().flat_map(|place| [place.begin_call(), place.begin_call()]).collect();

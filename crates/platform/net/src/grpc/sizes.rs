@@ -5,7 +5,7 @@
 
 use zeta_bft_core::protocol::runbook::question::Note;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::wire::{MAX_ATTESTATIONS as MAX_SUBJECTS, MAX_GUARDIANS};
+use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS as MAX_SUBJECTS};
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
@@ -17,7 +17,7 @@ pub const MAX_EVIDENCE: usize = 64 * 1024;
 pub const MAX_DIAGNOSIS: usize = 6 * MAX_LINE;
 /// The largest response of `InspectService`, in bytes. Every subject can have a verdict and a vote from each persona,
 /// and problems. Each client of that service sets it as its limit.
-pub const MAX_VIEW: usize = MAX_SUBJECTS * (MAX_GUARDIANS * 2 * VERDICT + PROBLEMS_PER_SUBJECT);
+pub const MAX_VIEW: usize = MAX_SUBJECTS * (MAX_AGENTS * 2 * VERDICT + PROBLEMS_PER_SUBJECT);
 
 /// A verdict or vote has two names of up to 64 bytes, and a few words and numbers.
 const VERDICT: usize = 256;

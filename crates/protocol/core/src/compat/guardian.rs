@@ -1,24 +1,24 @@
 //! The agent's state machine, with its released inputs and methods.
 
 use super::policy::{Policy, current_policy};
+use crate::protocol::agent::{self as current, AgentEffect};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{ServiceReading, TickState, UnitState};
-use crate::protocol::guardian::{self as current, GuardianEffect};
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::SigningKey;
 use crate::protocol::statement::{Envelope, EquivocationProof, Head};
 use crate::protocol::types::{BootId, Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
-use crate::protocol::view::GuardianView;
+use crate::protocol::view::AgentView;
 use std::hash::Hasher;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// An agent's state machine. It does no I/O.
-pub struct Guardian<C: StatementCodec>(current::Guardian<C>);
+pub struct Guardian<C: StatementCodec>(current::Agent<C>);
 
 impl<C: StatementCodec> Guardian<C> {
     pub fn new(config: GuardianConfig<C>) -> Self {
-        Self(current::Guardian::new(current::GuardianConfig {
+        Self(current::Agent::new(current::AgentConfig {
             persona: config.persona,
             persona_key: config.persona_key,
             session_key: config.session_key,
@@ -30,21 +30,21 @@ impl<C: StatementCodec> Guardian<C> {
         }))
     }
 
-    pub fn step(&mut self, now: Timestamp, input: GuardianInput) -> Vec<GuardianEffect> {
+    pub fn step(&mut self, now: Timestamp, input: GuardianInput) -> Vec<AgentEffect> {
         self.0.step(now, input.into())
     }
 
     pub fn require_probe(&mut self, subject: &SubjectName, max_age: Duration) {
         // This input does not read the time.
-        self.0.step(Timestamp::ZERO, current::GuardianInput::ProbeRequired { subject: subject.clone(), max_age });
+        self.0.step(Timestamp::ZERO, current::AgentInput::ProbeRequired { subject: subject.clone(), max_age });
     }
 
     pub fn set_pulse_is_read(&mut self, now: Timestamp, is_read: bool) {
-        self.0.step(now, current::GuardianInput::OwnPulseIsRead(is_read));
+        self.0.step(now, current::AgentInput::OwnPulseIsRead(is_read));
     }
 
     pub fn take_pulse(&mut self, now: Timestamp, peer: &PersonaId, at: Timestamp) -> bool {
-        self.0.step(now, current::GuardianInput::PulseRead { peer: peer.clone(), at });
+        self.0.step(now, current::AgentInput::PulseRead { peer: peer.clone(), at });
         self.0.accepts_pulse(now, peer, at)
     }
 
@@ -52,7 +52,7 @@ impl<C: StatementCodec> Guardian<C> {
         self.0.next_deadline()
     }
 
-    pub fn view(&self) -> GuardianView {
+    pub fn view(&self) -> AgentView {
         self.0.view()
     }
 
@@ -60,7 +60,7 @@ impl<C: StatementCodec> Guardian<C> {
         self.0.newest_heads()
     }
 
-    pub fn compare_heads(&self, peer: &PersonaId, heads: &[Head]) -> Vec<GuardianEffect> {
+    pub fn compare_heads(&self, peer: &PersonaId, heads: &[Head]) -> Vec<AgentEffect> {
         self.0.compare_heads(peer, heads)
     }
 
@@ -120,7 +120,7 @@ pub enum GuardianInput {
     Timer,
 }
 
-impl From<GuardianInput> for current::GuardianInput {
+impl From<GuardianInput> for current::AgentInput {
     fn from(it: GuardianInput) -> Self {
         match it {
             GuardianInput::WardenConnected { nonce } => Self::WardenConnected { nonce },

@@ -23,12 +23,12 @@ use std::sync::{Arc, OnceLock};
 
 /// A heartbeat or vote. Both have a sequence number, so either can be part of an equivocation proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum GuardianStatement {
+pub enum AgentStatement {
     Heartbeat(Verified<Heartbeat>),
     Vote(Verified<Vote>),
 }
 
-impl GuardianStatement {
+impl AgentStatement {
     /// Verifies a heartbeat or vote with a session's key and decodes it. The header must name the same key.
     pub fn open<C: Codec<Heartbeat> + Codec<Vote>>(
         envelope: &Envelope,
@@ -202,7 +202,7 @@ impl StatementWindow {
         &self,
         envelope: &Envelope,
         codec: &C,
-    ) -> Result<GuardianStatement, WindowError> {
+    ) -> Result<AgentStatement, WindowError> {
         let statement = Self::open_under(&self.session, envelope, codec)?;
         if statement.header().incarnation > self.session.incarnation {
             return Err(WindowError::Inconsistent("incarnation"));
@@ -219,7 +219,7 @@ impl StatementWindow {
         &self,
         envelope: &Envelope,
         codec: &C,
-    ) -> Result<GuardianStatement, WindowError> {
+    ) -> Result<AgentStatement, WindowError> {
         Self::open_under(self.session_under(&envelope.key).unwrap_or(&self.session), envelope, codec)
     }
 
@@ -227,8 +227,8 @@ impl StatementWindow {
         session: &VerifiedSession,
         envelope: &Envelope,
         codec: &C,
-    ) -> Result<GuardianStatement, WindowError> {
-        let statement = GuardianStatement::open(envelope, session.key(), codec)?;
+    ) -> Result<AgentStatement, WindowError> {
+        let statement = AgentStatement::open(envelope, session.key(), codec)?;
         let header = statement.header();
         for (fits, field) in [
             (header.cluster == session.cluster, "cluster"),
@@ -244,7 +244,7 @@ impl StatementWindow {
     }
 
     /// Records a statement that [`Self::open`] accepted.
-    pub fn observe(&mut self, statement: &GuardianStatement) -> Observed {
+    pub fn observe(&mut self, statement: &AgentStatement) -> Observed {
         let place = (self.run, statement.header().seq);
         let envelope = statement.envelope();
         if self.find(&envelope.key, place.1).is_some() {
@@ -272,7 +272,7 @@ impl StatementWindow {
 
     /// Returns a proof if `statement` differs from the stored statement with the same sequence number. `statement`
     /// comes from [`Self::open_of_any_session`] and is not stored.
-    pub fn conflict(&self, statement: &GuardianStatement) -> Option<EquivocationProof> {
+    pub fn conflict(&self, statement: &AgentStatement) -> Option<EquivocationProof> {
         let Header { session_key, seq, .. } = statement.header();
         let session = self.session_under(session_key)?;
         let stored = self.find(session_key, *seq)?;
@@ -410,8 +410,8 @@ impl EquivocationProof {
     /// payloads.
     pub fn check(&self, roster: &Roster, codec: &impl StatementCodec) -> Result<ProvenEquivocation, ProofError> {
         let session = verify_session(&self.session, roster, codec)?;
-        let first = GuardianStatement::open(&self.first, session.key(), codec)?;
-        let second = GuardianStatement::open(&self.second, session.key(), codec)?;
+        let first = AgentStatement::open(&self.first, session.key(), codec)?;
+        let second = AgentStatement::open(&self.second, session.key(), codec)?;
 
         for header in [first.header(), second.header()] {
             for (fits, field) in [

@@ -127,7 +127,7 @@ pub struct SubjectStatus {
 
 /// An agent's snapshot of its own state. No other process has verified the contents.
 #[derive(Clone, Debug, Default)]
-pub struct GuardianView {
+pub struct AgentView {
     /// The agent's session, if one is open.
     pub session: Option<SessionIncarnation>,
     /// A score for how overloaded the agent is; higher is worse.
@@ -143,12 +143,12 @@ pub struct GuardianView {
     /// The warden's newest episodes, by subject.
     pub episodes: Vec<EpisodeStatement>,
     /// Every other agent in the roster, sorted by name.
-    pub peers: Vec<GuardianPeer>,
+    pub peers: Vec<AgentPeer>,
 }
 
 /// One agent's view of another.
 #[derive(Clone, Debug)]
-pub struct GuardianPeer {
+pub struct AgentPeer {
     pub persona: PersonaId,
     /// The peer's latest valid session, if any.
     pub session: Option<SessionIncarnation>,

@@ -12,7 +12,7 @@ pub const MAX_PAYLOAD: usize = 64 * 1024;
 
 /// Largest payload of one type of statement, in bytes.
 ///
-/// The parts of a certificate are limited so that a receipt with [`super::MAX_GUARDIANS`] votes and sessions fits in
+/// The parts of a certificate are limited so that a receipt with [`super::MAX_AGENTS`] votes and sessions fits in
 /// [`MAX_PAYLOAD`].
 pub const fn max_payload(domain: Domain) -> usize {
     match domain {

@@ -2,7 +2,7 @@
 
 use super::attestation::{choice, fault_class};
 use super::fields::{bytes, list, name, parse_enum, required, text, truncate};
-use super::{MAX_ATTESTATIONS, MAX_GUARDIANS, v1};
+use super::{MAX_AGENTS, MAX_ATTESTATIONS, v1};
 use crate::protocol::evidence::Attestation;
 use crate::protocol::record::CompactedHead;
 use crate::protocol::roster::{Member, RosterStatement};
@@ -314,8 +314,8 @@ impl TryFrom<v1::ActionCertificate> for ActionCertificate {
     fn try_from(message: v1::ActionCertificate) -> Result<Self, DecodeError> {
         Ok(Self {
             episode: required(message.episode, "episode")?.try_into()?,
-            votes: list(message.votes, "votes", MAX_GUARDIANS)?,
-            sessions: list(message.sessions, "sessions", MAX_GUARDIANS)?,
+            votes: list(message.votes, "votes", MAX_AGENTS)?,
+            sessions: list(message.sessions, "sessions", MAX_AGENTS)?,
         })
     }
 }
@@ -411,7 +411,7 @@ impl TryFrom<v1::Roster> for RosterStatement {
             node: name(&message.node, "node", NodeId::new)?,
             epoch: message.epoch,
             previous: bytes(&message.previous, "previous", Digest::from_slice)?,
-            members: list(message.members, "members", MAX_GUARDIANS)?,
+            members: list(message.members, "members", MAX_AGENTS)?,
             f: message.f,
             q: message.q,
             warden: bytes(&message.warden_key, "warden_key", PublicKey::from_slice)?,

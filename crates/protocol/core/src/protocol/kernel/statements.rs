@@ -20,7 +20,7 @@ use super::vote_keeper::Ballot;
 use super::{Kernel, Trusted, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Word;
-use crate::protocol::equivocation::{GuardianStatement, Observed, StatementWindow};
+use crate::protocol::equivocation::{AgentStatement, Observed, StatementWindow};
 use crate::protocol::evidence::Attestation;
 use crate::protocol::record::Record;
 use crate::protocol::rejection::Rejection;
@@ -35,7 +35,7 @@ const MAX_UNSEEN_HEADS: usize = 4 * StatementWindow::CAPACITY;
 impl<C: StatementCodec, P> Kernel<C, P> {
     /// Finds a statement's author: the persona named in the header, which must have a session with the signing key.
     /// Several personas may have sessions with one key, because a session request does not prove possession of the key.
-    fn author(&self, envelope: &Envelope) -> Result<(PersonaId, GuardianStatement), (Rejection, Option<PersonaId>)> {
+    fn author(&self, envelope: &Envelope) -> Result<(PersonaId, AgentStatement), (Rejection, Option<PersonaId>)> {
         let mut refused = (Rejection::UnknownSession, None);
         for (persona, agent) in &self.agents {
             let windows = agent.window.iter();
@@ -78,13 +78,13 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
         let counts = matches && !agent.quarantined;
         match statement {
-            GuardianStatement::Heartbeat(heartbeat) => {
+            AgentStatement::Heartbeat(heartbeat) => {
                 self.compare(&persona, &heartbeat.heads);
                 self.handle_heartbeat(&persona, &heartbeat, counts);
             }
-            GuardianStatement::Vote(_) if agent.quarantined => self.reject(Rejection::Quarantined, Some(persona)),
-            GuardianStatement::Vote(_) if !matches => self.reject(Rejection::PolicyMismatch, Some(persona)),
-            GuardianStatement::Vote(vote) => self.handle_vote(persona, vote),
+            AgentStatement::Vote(_) if agent.quarantined => self.reject(Rejection::Quarantined, Some(persona)),
+            AgentStatement::Vote(_) if !matches => self.reject(Rejection::PolicyMismatch, Some(persona)),
+            AgentStatement::Vote(vote) => self.handle_vote(persona, vote),
         }
     }
 

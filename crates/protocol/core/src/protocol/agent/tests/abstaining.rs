@@ -18,10 +18,10 @@ fn an_agent_that_stalled_reports_no_hang_during_the_grace_period() {
     let mut alone = Alone::healthy();
     alone.now += 60_000;
     for name in PERSONAS.map(|(name, _)| subject(name)) {
-        alone.step(GuardianInput::PingSent { subject: name.clone() });
-        alone.step(GuardianInput::PingSent { subject: name });
+        alone.step(AgentInput::PingSent { subject: name.clone() });
+        alone.step(AgentInput::PingSent { subject: name });
     }
-    alone.step(GuardianInput::Timer);
+    alone.step(AgentInput::Timer);
     alone.answering.clear();
     alone.speaking.clear();
     alone.run(2_500);
@@ -35,7 +35,7 @@ fn an_agent_that_stalled_reports_no_hang_during_the_grace_period() {
 fn an_overloaded_agent_votes_only_on_crashes() {
     let mut alone = Alone::healthy();
     for _ in 0..8 {
-        alone.step(GuardianInput::TimerLate(Duration::from_millis(300)));
+        alone.step(AgentInput::TimerLate(Duration::from_millis(300)));
     }
     assert_eq!(alone.says("otto"), (UNKNOWN, Some(FaultClass::Unknown), Reason::SelfUnwell));
     alone.unit("vera", Some(killed(3)));
@@ -49,7 +49,7 @@ fn an_agent_reports_no_hang_just_after_a_resume_from_suspend() {
     let mut alone = Alone::healthy();
     alone.answering.clear();
     alone.run(500);
-    alone.step(GuardianInput::Resumed);
+    alone.step(AgentInput::Resumed);
     alone.run(2_900);
     assert_ne!(alone.attestation("otto").verdict, DOWN);
 }
@@ -63,7 +63,7 @@ fn an_agent_abstains_and_reports_a_policy_or_roster_mismatch() {
         let mut alone = Alone::healthy();
         alone.publish(change(episode("otto", 2, 1, StateName::Suspect)));
         alone.unit("otto", Some(killed(2)));
-        assert!(alone.out.contains(&GuardianEffect::Event(GuardianEvent::Abstains { reason })));
+        assert!(alone.out.contains(&AgentEffect::Event(AgentEvent::Abstains { reason })));
         assert_eq!(alone.votes(), []);
     }
 }
@@ -72,7 +72,7 @@ fn an_agent_abstains_and_reports_a_policy_or_roster_mismatch() {
 fn episodes_of_another_signer_node_or_boot_are_refused() {
     let mut alone = Alone::healthy();
     let episode = episode("otto", 2, 1, StateName::Suspect);
-    alone.step(GuardianInput::FromWarden(Envelope::seal(&episode, &key("vera"), &Proto)));
+    alone.step(AgentInput::FromWarden(Envelope::seal(&episode, &key("vera"), &Proto)));
     alone.publish(EpisodeStatement { node: NodeId::new("node2").unwrap(), ..episode.clone() });
     alone.publish(EpisodeStatement { boot: BootId([8; 16]), ..episode });
     assert_eq!(alone.rejected(), ["wrong_key", "wrong_node", "wrong_boot"]);
@@ -85,5 +85,5 @@ fn an_agent_without_a_session_sends_no_heartbeat_or_vote() {
     alone.publish(episode("otto", 2, 0, StateName::Healthy));
     alone.unit("otto", Some(killed(2)));
     alone.run(2_000);
-    assert!(!alone.out.iter().any(|e| matches!(e, GuardianEffect::ToWarden(_) | GuardianEffect::Broadcast(_))));
+    assert!(!alone.out.iter().any(|e| matches!(e, AgentEffect::ToWarden(_) | AgentEffect::Broadcast(_))));
 }

@@ -3,11 +3,11 @@
 //! The hash function names every field, so that a new field fails to compile until it is hashed or skipped here.
 
 use super::peers::Peer;
-use super::{Guardian, Published};
+use super::{Agent, Published};
 use crate::protocol::codec::StatementCodec;
 use std::hash::{Hash, Hasher};
 
-impl<C: StatementCodec> Guardian<C> {
+impl<C: StatementCodec> Agent<C> {
     /// Copies the state. For the model checker only: two live agents with one key would equivocate.
     pub fn fork(&self) -> Self {
         Self {

@@ -2,10 +2,10 @@
 
 use super::super::codec::StatementCodec;
 use super::super::types::{PersonaId, Timestamp};
-use super::super::view::{GuardianPeer, GuardianView};
-use super::Guardian;
+use super::super::view::{AgentPeer, AgentView};
+use super::Agent;
 
-impl<C: StatementCodec> Guardian<C> {
+impl<C: StatementCodec> Agent<C> {
     /// Returns this agent's overload score (0 is healthy), and when each persona's agent was last seen alive. Cheaper
     /// than [`Self::view`], which copies everything.
     pub fn gauges(&self) -> (u32, impl Iterator<Item = (&PersonaId, Timestamp)>) {
@@ -14,10 +14,10 @@ impl<C: StatementCodec> Guardian<C> {
         (self.health.score(), own.into_iter().chain(peers))
     }
 
-    pub fn view(&self) -> GuardianView {
+    pub fn view(&self) -> AgentView {
         let peers = self.peers.iter().map(|(persona, peer)| {
             let heartbeat = peer.heartbeat.as_ref();
-            GuardianPeer {
+            AgentPeer {
                 persona: persona.clone(),
                 session: peer.window.as_ref().map(|window| window.session().incarnation),
                 heartbeat_at: peer.alive_at(),
@@ -30,7 +30,7 @@ impl<C: StatementCodec> Guardian<C> {
                 }),
             }
         });
-        GuardianView {
+        AgentView {
             session: self.session.as_ref().filter(|_| self.link_is_open()).map(|session| session.incarnation),
             health: self.health.score(),
             abstains: self.abstains,
@@ -46,7 +46,7 @@ impl<C: StatementCodec> Guardian<C> {
         }
     }
 
-    /// Why the agent cannot vote, if it cannot. Same as [`GuardianView::abstains`], without building a view.
+    /// Why the agent cannot vote, if it cannot. Same as [`AgentView::abstains`], without building a view.
     pub fn abstention(&self) -> Option<&'static str> {
         self.abstains
     }

@@ -163,9 +163,9 @@ pub(super) fn heartbeat_by(
 
 /// An agent and its simulated environment. `now` is in milliseconds.
 pub(super) struct Alone {
-    pub(super) guardian: Guardian<Proto>,
+    pub(super) machine: Agent<Proto>,
     pub(super) now: u64,
-    pub(super) out: Vec<GuardianEffect>,
+    pub(super) out: Vec<AgentEffect>,
     /// Wrappers that answer pings, with their pids.
     pub(super) answering: BTreeMap<SubjectName, u32>,
     /// Peers that send heartbeats, with their next sequence number.
@@ -182,7 +182,7 @@ impl Alone {
     }
 
     fn with_receipt(policy: Arc<Policy>, last_receipt: Option<Envelope>) -> Self {
-        let config = GuardianConfig {
+        let config = AgentConfig {
             persona: persona("lior"),
             persona_key: key("lior"),
             session_key: session_key("lior"),
@@ -193,7 +193,7 @@ impl Alone {
             last_receipt,
         };
         Self {
-            guardian: Guardian::new(config),
+            machine: Agent::new(config),
             now: 100_000,
             out: Vec::new(),
             answering: BTreeMap::new(),
@@ -225,13 +225,13 @@ impl Alone {
         alone
     }
 
-    pub(super) fn step(&mut self, input: GuardianInput) {
-        self.out.extend(self.guardian.step(Timestamp::from_nanos(self.now * MS), input));
+    pub(super) fn step(&mut self, input: AgentInput) {
+        self.out.extend(self.machine.step(Timestamp::from_nanos(self.now * MS), input));
     }
 
     pub(super) fn connect(&mut self, number: u32) {
-        self.step(GuardianInput::WardenConnected { nonce: Nonce([1; 16]) });
-        self.step(GuardianInput::SessionOpened(mint("lior", &session_key("lior"), number)));
+        self.step(AgentInput::WardenConnected { nonce: Nonce([1; 16]) });
+        self.step(AgentInput::SessionOpened(mint("lior", &session_key("lior"), number)));
     }
 
     pub(super) fn start(&mut self, name: &str, run: u8) {
@@ -240,19 +240,19 @@ impl Alone {
     }
 
     pub(super) fn unit(&mut self, name: &str, state: Option<UnitState>) {
-        self.step(GuardianInput::UnitChanged { subject: subject(name), state });
+        self.step(AgentInput::UnitChanged { subject: subject(name), state });
     }
 
     pub(super) fn publish(&mut self, episode: EpisodeStatement) {
-        self.step(GuardianInput::FromWarden(Envelope::seal(&episode, &key("warden"), &Proto)));
+        self.step(AgentInput::FromWarden(Envelope::seal(&episode, &key("warden"), &Proto)));
     }
 
     pub(super) fn peer(&mut self, from: &str, envelope: Envelope) {
-        self.step(GuardianInput::FromPeer { from: persona(from), envelope });
+        self.step(AgentInput::FromPeer { from: persona(from), envelope });
     }
 
     pub(super) fn ticks(&mut self, name: &str, run: u8, ticks: TickState, challenge: Option<Nonce>) {
-        self.step(GuardianInput::TicksRead { subject: subject(name), pid: u32::from(run), ticks, challenge });
+        self.step(AgentInput::TicksRead { subject: subject(name), pid: u32::from(run), ticks, challenge });
     }
 
     /// Advances the clock by `ms`, with timers on time and with pings and heartbeats every 250 ms.
@@ -262,10 +262,10 @@ impl Alone {
             self.now += 1;
             if self.now.is_multiple_of(250) {
                 for name in PERSONAS.map(|(name, _)| subject(name)) {
-                    self.step(GuardianInput::PingSent { subject: name.clone() });
+                    self.step(AgentInput::PingSent { subject: name.clone() });
                     if let Some(pid) = self.answering.get(&name).copied() {
                         let round_trip = Duration::from_micros(300);
-                        self.step(GuardianInput::PingAnswered { subject: name, pid, round_trip });
+                        self.step(AgentInput::PingAnswered { subject: name, pid, round_trip });
                     }
                 }
                 for (name, seq) in self.speaking.clone() {
@@ -273,14 +273,14 @@ impl Alone {
                     self.speaking.insert(name, seq + 1);
                 }
             }
-            while self.guardian.next_deadline().is_some_and(|due| due.as_nanos() <= self.now * MS) {
-                self.step(GuardianInput::Timer);
+            while self.machine.next_deadline().is_some_and(|due| due.as_nanos() <= self.now * MS) {
+                self.step(AgentInput::Timer);
             }
         }
     }
 
     pub(super) fn attestation(&self, name: &str) -> Attestation {
-        let view = self.guardian.view();
+        let view = self.machine.view();
         view.attestations.into_iter().find(|attestation| attestation.subject == subject(name)).unwrap()
     }
 
@@ -295,7 +295,7 @@ impl Alone {
         std::mem::take(&mut self.out)
             .into_iter()
             .filter_map(|effect| match effect {
-                GuardianEffect::ToWarden(envelope) => envelope.open::<Vote>(&key, &Proto).ok(),
+                AgentEffect::ToWarden(envelope) => envelope.open::<Vote>(&key, &Proto).ok(),
                 _ => None,
             })
             .map(Verified::into_inner)
@@ -307,7 +307,7 @@ impl Alone {
     pub(super) fn named(&self, of: &str) -> Vec<u64> {
         let key = VerifyingKey::new(session_key("lior").public()).unwrap();
         let heartbeats = self.out.iter().filter_map(|effect| match effect {
-            GuardianEffect::Broadcast(envelope) => envelope.open::<Heartbeat>(&key, &Proto).ok(),
+            AgentEffect::Broadcast(envelope) => envelope.open::<Heartbeat>(&key, &Proto).ok(),
             _ => None,
         });
         let heads = heartbeats.flat_map(|heartbeat| heartbeat.heads.clone());
@@ -315,12 +315,12 @@ impl Alone {
     }
 
     pub(super) fn proofs(&self) -> usize {
-        self.out.iter().filter(|effect| matches!(effect, GuardianEffect::BroadcastProof(_))).count()
+        self.out.iter().filter(|effect| matches!(effect, AgentEffect::BroadcastProof(_))).count()
     }
 
     pub(super) fn rejected(&self) -> Vec<&'static str> {
-        let reason = |effect: &GuardianEffect| match effect {
-            GuardianEffect::Event(GuardianEvent::Rejected { reason, .. }) => Some(reason.as_str()),
+        let reason = |effect: &AgentEffect| match effect {
+            AgentEffect::Event(AgentEvent::Rejected { reason, .. }) => Some(reason.as_str()),
             _ => None,
         };
         self.out.iter().filter_map(reason).collect()

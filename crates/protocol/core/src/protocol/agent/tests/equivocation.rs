@@ -9,7 +9,7 @@ fn a_warden_restart_never_makes_a_correct_agent_equivocate() {
     let mut said = BTreeMap::new();
 
     for number in 11..15 {
-        alone.step(GuardianInput::WardenLost);
+        alone.step(AgentInput::WardenLost);
         alone.unit("otto", Some(killed(2)));
         alone.run(700);
         alone.connect(number);
@@ -23,8 +23,8 @@ fn a_warden_restart_never_makes_a_correct_agent_equivocate() {
 
     let key = VerifyingKey::new(session_key("lior").public()).unwrap();
     for effect in &alone.out {
-        let (GuardianEffect::ToWarden(envelope) | GuardianEffect::Broadcast(envelope)) = effect else { continue };
-        let Ok(statement) = GuardianStatement::open(envelope, &key, &Proto) else { continue };
+        let (AgentEffect::ToWarden(envelope) | AgentEffect::Broadcast(envelope)) = effect else { continue };
+        let Ok(statement) = AgentStatement::open(envelope, &key, &Proto) else { continue };
         let header = statement.header();
         let known = said.entry(header.seq).or_insert(envelope.digest());
         assert_eq!(*known, envelope.digest(), "number {} was used twice", header.seq);
@@ -40,14 +40,14 @@ fn an_agent_that_reuses_a_sequence_number_is_quarantined_at_once() {
     let seq = alone.speaking.remove("otto").unwrap() - 1;
     alone.peer("otto", heartbeat_of("otto", seq, 1, Vec::new()));
     assert_eq!(alone.proofs(), 1);
-    assert!(alone.out.iter().any(|effect| matches!(effect, GuardianEffect::ProofToWarden(_))));
+    assert!(alone.out.iter().any(|effect| matches!(effect, AgentEffect::ProofToWarden(_))));
     alone.peer("otto", heartbeat_of("otto", seq + 1, 0, Vec::new()));
     assert_eq!(alone.rejected(), ["quarantined"]);
     alone.run(3_000);
     assert_eq!(alone.says("otto/agent"), (UNKNOWN, Some(FaultClass::Unknown), Reason::CannotSee));
     alone.out.clear();
     alone.peer("otto", mint("otto", &key("otto's next session"), 21));
-    let guilty = alone.guardian.view().peers.iter().any(|peer| peer.guilty);
+    let guilty = alone.machine.view().peers.iter().any(|peer| peer.guilty);
     assert!(!guilty, "a newer session ends the quarantine");
 }
 
@@ -59,7 +59,7 @@ fn a_conflicting_statement_listed_by_a_peer_is_fetched_and_gives_a_proof() {
     let head = Head { persona: persona("otto"), session_key: session_key("otto").public(), seq, digest: lie.digest() };
     let next = alone.speaking["vera"];
     alone.peer("vera", heartbeat_of("vera", next, 0, vec![head]));
-    let fetch = GuardianEffect::Fetch {
+    let fetch = AgentEffect::Fetch {
         from: persona("vera"),
         author: persona("otto"),
         session_key: session_key("otto").public(),
@@ -67,7 +67,7 @@ fn a_conflicting_statement_listed_by_a_peer_is_fetched_and_gives_a_proof() {
     };
     assert!(alone.out.contains(&fetch));
     let session = mint("otto", &session_key("otto"), 20);
-    alone.step(GuardianInput::Fetched { session, statement: lie });
+    alone.step(AgentInput::Fetched { session, statement: lie });
     assert_eq!(alone.proofs(), 1);
 }
 
@@ -75,10 +75,10 @@ fn a_conflicting_statement_listed_by_a_peer_is_fetched_and_gives_a_proof() {
 fn an_agent_proves_equivocation_from_a_conflicting_statement_that_the_warden_forwards() {
     let mut alone = Alone::healthy();
     let seq = alone.speaking["otto"] - 1;
-    alone.step(GuardianInput::FromWarden(heartbeat_of("otto", seq, 0, Vec::new())));
-    alone.step(GuardianInput::FromWarden(heartbeat_of("otto", seq + 50, 0, Vec::new())));
+    alone.step(AgentInput::FromWarden(heartbeat_of("otto", seq, 0, Vec::new())));
+    alone.step(AgentInput::FromWarden(heartbeat_of("otto", seq + 50, 0, Vec::new())));
     assert_eq!((alone.proofs(), alone.rejected()), (0, vec![]));
-    alone.step(GuardianInput::FromWarden(heartbeat_of("otto", seq, 1, Vec::new())));
+    alone.step(AgentInput::FromWarden(heartbeat_of("otto", seq, 1, Vec::new())));
     assert_eq!(alone.proofs(), 1);
 }
 
@@ -88,8 +88,8 @@ fn equivocation_is_detected_even_if_another_agent_has_a_session_with_the_same_ke
     let seq = alone.speaking.remove("vera").unwrap() - 1;
     alone.speaking.remove("otto");
     alone.peer("otto", mint("otto", &session_key("vera"), 21));
-    assert!(alone.guardian.held(&persona("vera"), &session_key("vera").public(), seq).is_some());
-    alone.step(GuardianInput::FromWarden(heartbeat_of("vera", seq, 1, Vec::new())));
+    assert!(alone.machine.held(&persona("vera"), &session_key("vera").public(), seq).is_some());
+    alone.step(AgentInput::FromWarden(heartbeat_of("vera", seq, 1, Vec::new())));
     assert_eq!(alone.proofs(), 1);
 }
 
@@ -103,7 +103,7 @@ fn statements_of_agents_that_share_a_key_are_fetched_by_author() {
     alone.peer("otto", mint("otto", &shared, 21));
     let ottos = heartbeat_by(&shared, 21, "otto", seq, 0, Vec::new());
     alone.peer("otto", ottos.clone());
-    let held = |name: &str| alone.guardian.held(&persona(name), &shared.public(), seq).map(|(_, statement)| statement);
+    let held = |name: &str| alone.machine.held(&persona(name), &shared.public(), seq).map(|(_, statement)| statement);
     assert_eq!(held("otto"), Some(ottos));
     assert!(held("vera").is_some_and(|veras| Some(veras) != held("otto")));
 }
@@ -119,7 +119,7 @@ fn the_next_heartbeat_lists_every_new_statement_of_a_peer() {
     let named = alone.named("otto");
     assert!((next..next + 3).all(|seq| named.contains(&seq)), "{named:?}");
     assert!(
-        alone.guardian.held(&persona("otto"), &session_key("otto").public(), next).is_some(),
+        alone.machine.held(&persona("otto"), &session_key("otto").public(), next).is_some(),
         "and a peer can fetch it"
     );
 }
@@ -171,19 +171,19 @@ fn opening_new_sessions_does_not_hide_an_earlier_equivocation() {
         }
         alone.run(300);
         assert!(alone.named("otto").contains(&seq));
-        assert!(alone.guardian.held(&persona("otto"), &run().public(), seq).is_some(), "and a peer can fetch it");
+        assert!(alone.machine.held(&persona("otto"), &run().public(), seq).is_some(), "and a peer can fetch it");
 
         let lie = heartbeat_of("otto", seq, 1, Vec::new());
         let head = Head { persona: persona("otto"), session_key: run().public(), seq, digest: lie.digest() };
         let next = alone.speaking["vera"];
         alone.peer("vera", heartbeat_of("vera", next, 0, vec![head]));
-        assert!(alone.out.contains(&GuardianEffect::Fetch {
+        assert!(alone.out.contains(&AgentEffect::Fetch {
             from: persona("vera"),
             author: persona("otto"),
             session_key: run().public(),
             seq
         }));
-        alone.step(GuardianInput::Fetched { session: mint("otto", &run(), 20), statement: lie });
+        alone.step(AgentInput::Fetched { session: mint("otto", &run(), 20), statement: lie });
         assert_eq!(alone.proofs(), 1);
     }
 }
@@ -191,10 +191,10 @@ fn opening_new_sessions_does_not_hide_an_earlier_equivocation() {
 #[test]
 fn statement_digests_are_listed_again_when_a_peer_or_the_warden_connects() {
     let the_warden = |alone: &mut Alone| {
-        alone.step(GuardianInput::WardenLost);
+        alone.step(AgentInput::WardenLost);
         alone.connect(12);
     };
-    let a_peer = |alone: &mut Alone| alone.step(GuardianInput::PeerConnected(persona("vera")));
+    let a_peer = |alone: &mut Alone| alone.step(AgentInput::PeerConnected(persona("vera")));
     for comes in [the_warden as fn(&mut Alone), a_peer] {
         let mut alone = Alone::healthy();
         let next = alone.speaking["otto"];
@@ -229,7 +229,7 @@ fn every_statement_digest_is_listed_despite_constant_reconnects() {
         let fresh = next;
         for _ in 0..3 {
             alone.peer("otto", heartbeat_of("otto", next, 0, Vec::new()));
-            alone.step(GuardianInput::PeerConnected(persona("otto")));
+            alone.step(AgentInput::PeerConnected(persona("otto")));
             next += 1;
         }
         alone.run(250);
@@ -252,9 +252,9 @@ fn a_session_withheld_from_peers_does_not_hide_equivocation() {
         let lie = heartbeat_under(21, "otto", seq, 1, Vec::new());
         if fetched {
             let session = mint("otto", &session_key("otto"), 21);
-            alone.step(GuardianInput::Fetched { session, statement: lie });
+            alone.step(AgentInput::Fetched { session, statement: lie });
         } else {
-            alone.step(GuardianInput::FromWarden(lie));
+            alone.step(AgentInput::FromWarden(lie));
         }
         assert_eq!((alone.proofs(), alone.rejected()), (1, vec![]));
     }
@@ -263,18 +263,18 @@ fn a_session_withheld_from_peers_does_not_hide_equivocation() {
 #[test]
 fn a_proof_reaches_a_reconnected_warden_even_after_the_faulty_agent_renews_its_session() {
     let mut alone = Alone::healthy();
-    alone.step(GuardianInput::WardenLost);
+    alone.step(AgentInput::WardenLost);
     let seq = alone.speaking.remove("otto").unwrap() - 1;
     alone.peer("otto", heartbeat_of("otto", seq, 1, Vec::new()));
     assert_eq!(alone.proofs(), 1);
     alone.peer("otto", mint("otto", &session_key("otto"), 21));
     alone.out.clear();
     alone.connect(12);
-    assert!(alone.out.iter().any(|effect| matches!(effect, GuardianEffect::ProofToWarden(_))));
+    assert!(alone.out.iter().any(|effect| matches!(effect, AgentEffect::ProofToWarden(_))));
     // Otto's quarantine has ended. A peer that connects now must not get the old proof, or that peer would quarantine
     // otto again.
-    alone.step(GuardianInput::PeerConnected(persona("vera")));
-    assert!(!alone.out.iter().any(|effect| matches!(effect, GuardianEffect::ProofToPeer(..))));
+    alone.step(AgentInput::PeerConnected(persona("vera")));
+    assert!(!alone.out.iter().any(|effect| matches!(effect, AgentEffect::ProofToPeer(..))));
 }
 
 /// A proof that otto signed two different heartbeats with the same sequence number, using the session key `run`.
@@ -292,20 +292,20 @@ fn an_old_proof_goes_to_the_warden_without_quarantining_a_later_run() {
     for session_first in [true, false] {
         let mut alone = Alone::healthy();
         alone.speaking.remove("otto");
-        let session = GuardianInput::FromPeer { from: persona("otto"), envelope: mint("otto", &honest, 23) };
-        let proof = GuardianInput::ProofFromPeer(proof_against_otto(&lied, 21));
+        let session = AgentInput::FromPeer { from: persona("otto"), envelope: mint("otto", &honest, 23) };
+        let proof = AgentInput::ProofFromPeer(proof_against_otto(&lied, 21));
         let (one, other) = if session_first { (session, proof) } else { (proof, session) };
         alone.step(one);
         alone.step(other);
-        assert!(alone.out.iter().any(|effect| matches!(effect, GuardianEffect::ProofToWarden(_))));
+        assert!(alone.out.iter().any(|effect| matches!(effect, AgentEffect::ProofToWarden(_))));
         alone.peer("otto", heartbeat_by(&honest, 23, "otto", 1, 0, Vec::new()));
         assert!(alone.rejected().is_empty(), "{:?}", alone.rejected());
         // Resend the proof against otto's old key, which must not be broadcast again. Then send a proof against its
         // current key. That must quarantine otto, although it cites an older session (20).
         alone.out.clear();
-        alone.step(GuardianInput::ProofFromPeer(proof_against_otto(&lied, 21)));
+        alone.step(AgentInput::ProofFromPeer(proof_against_otto(&lied, 21)));
         assert_eq!(alone.proofs(), 0);
-        alone.step(GuardianInput::ProofFromPeer(proof_against_otto(&honest, 20)));
+        alone.step(AgentInput::ProofFromPeer(proof_against_otto(&honest, 20)));
         alone.peer("otto", heartbeat_by(&honest, 23, "otto", 2, 0, Vec::new()));
         assert_eq!((alone.proofs(), alone.rejected()), (1, vec!["quarantined"]));
     }
@@ -321,7 +321,7 @@ fn a_heartbeat_full_of_forged_digests_causes_only_one_statement_request_per_pers
     let key = session_key("otto").public();
     let made_up = |seq| Head { persona: persona("otto"), session_key: key, seq, digest: Digest([7; 32]) };
     alone.peer("vera", heartbeat_of("vera", next, 0, (1..=last).map(made_up).collect()));
-    let fetches = alone.out.iter().filter(|effect| matches!(effect, GuardianEffect::Fetch { .. }));
+    let fetches = alone.out.iter().filter(|effect| matches!(effect, AgentEffect::Fetch { .. }));
     assert_eq!(fetches.count(), 1);
 }
 
@@ -348,28 +348,28 @@ fn an_equivocation_proof_is_broadcast_only_if_valid_and_only_once() {
         EquivocationProof { second: heartbeat_of("vera", 500, 1, vec![]), ..proof.clone() },
         EquivocationProof { session: mint("otto", &session_key("vera"), 20), ..proof.clone() },
     ] {
-        alone.step(GuardianInput::ProofFromPeer(forged));
+        alone.step(AgentInput::ProofFromPeer(forged));
     }
     assert_eq!(alone.proofs(), 0);
     assert_eq!(alone.rejected(), ["bad_proof", "bad_proof", "wrong_key", "wrong_key"]);
-    alone.step(GuardianInput::ProofFromPeer(proof.clone()));
-    alone.step(GuardianInput::ProofFromPeer(proof));
+    alone.step(AgentInput::ProofFromPeer(proof.clone()));
+    alone.step(AgentInput::ProofFromPeer(proof));
     assert_eq!(alone.proofs(), 1);
 }
 
 #[test]
 fn a_newer_session_replaces_the_current_one_on_the_same_connection() {
     let mut alone = Alone::healthy();
-    alone.step(GuardianInput::SessionOpened(mint("lior", &session_key("lior"), 11)));
-    assert!(alone.out.contains(&GuardianEffect::Event(GuardianEvent::SessionOpened)) && alone.rejected().is_empty());
+    alone.step(AgentInput::SessionOpened(mint("lior", &session_key("lior"), 11)));
+    assert!(alone.out.contains(&AgentEffect::Event(AgentEvent::SessionOpened)) && alone.rejected().is_empty());
 }
 
 #[test]
 fn a_session_is_refused_if_it_is_stale_or_the_warden_is_disconnected() {
     let mut alone = Alone::healthy();
     // Deliver a newer session while the warden is disconnected. The agent must reject the session.
-    alone.step(GuardianInput::WardenLost);
-    alone.step(GuardianInput::SessionOpened(mint("lior", &session_key("lior"), 11)));
+    alone.step(AgentInput::WardenLost);
+    alone.step(AgentInput::SessionOpened(mint("lior", &session_key("lior"), 11)));
     // Reconnect and deliver an older session, then the current one again. The agent must reject both as stale.
     for number in [9, 10] {
         alone.connect(number);
@@ -377,7 +377,7 @@ fn a_session_is_refused_if_it_is_stale_or_the_warden_is_disconnected() {
     assert_eq!(alone.rejected(), ["stale_session"; 3]);
     alone.out.clear();
     alone.connect(12);
-    assert!(alone.out.contains(&GuardianEffect::Event(GuardianEvent::SessionOpened)) && alone.rejected().is_empty());
+    assert!(alone.out.contains(&AgentEffect::Event(AgentEvent::SessionOpened)) && alone.rejected().is_empty());
 }
 
 #[test]
@@ -388,13 +388,12 @@ fn an_equivocation_proof_is_resent_only_to_the_peer_that_reconnects() {
     assert_eq!(alone.proofs(), 1);
     alone.out.clear();
     for _ in 0..3 {
-        alone.step(GuardianInput::PeerConnected(persona("vera")));
+        alone.step(AgentInput::PeerConnected(persona("vera")));
     }
-    let told =
-        |effect: &&GuardianEffect| matches!(effect, GuardianEffect::ProofToPeer(to, _) if *to == persona("vera"));
+    let told = |effect: &&AgentEffect| matches!(effect, AgentEffect::ProofToPeer(to, _) if *to == persona("vera"));
     assert_eq!(alone.out.iter().filter(told).count(), 3, "a connecting peer may not have the proof yet");
     assert_eq!(alone.proofs(), 0);
-    assert!(!alone.out.iter().any(|effect| matches!(effect, GuardianEffect::Broadcast(_))));
+    assert!(!alone.out.iter().any(|effect| matches!(effect, AgentEffect::Broadcast(_))));
 }
 
 #[test]

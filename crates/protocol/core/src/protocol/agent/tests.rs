@@ -10,7 +10,7 @@ mod silence;
 mod ticks;
 mod votes;
 
-use super::super::equivocation::{GuardianStatement, StatementWindow};
+use super::super::equivocation::{AgentStatement, StatementWindow};
 use super::super::evidence::{Activity, Evidence, ExitZero, FaultClass, LastExit, Reason, TickEnd, UnitState, Verdict};
 use super::super::policy::{Mode, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
 use super::super::roster::fixture::{self, PERSONAS, cluster, key, node, persona, session_key, subject};

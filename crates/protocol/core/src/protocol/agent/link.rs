@@ -18,14 +18,14 @@ use super::super::statement::{
 use super::super::types::{Nonce, Timestamp};
 use super::observation::KnownBroken;
 use super::peers::reject;
-use super::{Guardian, GuardianEffect, GuardianEvent, Link, Published};
+use super::{Agent, AgentEffect, AgentEvent, Link, Published};
 
 /// Bounds memory use if a warden with a different policy names subjects that this agent does not know. Their episodes
 /// are ignored once this many episodes are stored.
 const MAX_EPISODES: usize = 256;
 
-impl<C: StatementCodec> Guardian<C> {
-    pub(super) fn request_session(&mut self, nonce: Nonce, out: &mut Vec<GuardianEffect>) {
+impl<C: StatementCodec> Agent<C> {
+    pub(super) fn request_session(&mut self, nonce: Nonce, out: &mut Vec<AgentEffect>) {
         self.link = Link::SessionRequested;
         let request = SessionRequest {
             cluster: self.config.roster.cluster().clone(),
@@ -37,12 +37,12 @@ impl<C: StatementCodec> Guardian<C> {
             policy: self.config.policy.digest,
         };
         let envelope = Envelope::seal(&request, &self.config.persona_key, &self.config.codec);
-        out.push(GuardianEffect::RequestSession(envelope));
+        out.push(AgentEffect::RequestSession(envelope));
     }
 
     /// Accepts a session from the warden. After a warden restart the session key stays the same, and sequence numbers
     /// continue.
-    pub(super) fn session_opened(&mut self, now: Timestamp, envelope: &Envelope, out: &mut Vec<GuardianEffect>) {
+    pub(super) fn session_opened(&mut self, now: Timestamp, envelope: &Envelope, out: &mut Vec<AgentEffect>) {
         let session = match verify_session(envelope, &self.config.roster, &self.config.codec) {
             Ok(session) => session,
             Err(error) => return reject(error.rejection(), None, out),
@@ -58,7 +58,7 @@ impl<C: StatementCodec> Guardian<C> {
             if own && self.link != Link::Down {
                 // An older session number suggests that the warden's journal was rolled back. Send the last receipt, so
                 // that the warden can check.
-                out.extend(self.last_receipt.clone().map(GuardianEffect::ReceiptToWarden));
+                out.extend(self.last_receipt.clone().map(AgentEffect::ReceiptToWarden));
             }
             return reject(if own { Rejection::StaleSession } else { Rejection::WrongAuthor }, None, out);
         }
@@ -73,18 +73,18 @@ impl<C: StatementCodec> Guardian<C> {
         self.heartbeat_due = now;
         self.relist_heads();
 
-        out.push(GuardianEffect::Broadcast(envelope.clone()));
-        out.extend(self.last_receipt.clone().map(GuardianEffect::ReceiptToWarden));
-        out.extend(self.proofs().cloned().map(GuardianEffect::ProofToWarden));
-        out.push(GuardianEffect::Event(GuardianEvent::SessionOpened));
+        out.push(AgentEffect::Broadcast(envelope.clone()));
+        out.extend(self.last_receipt.clone().map(AgentEffect::ReceiptToWarden));
+        out.extend(self.proofs().cloned().map(AgentEffect::ProofToWarden));
+        out.push(AgentEffect::Event(AgentEvent::SessionOpened));
     }
 
-    pub(super) fn handle_warden_message(&mut self, envelope: &Envelope, out: &mut Vec<GuardianEffect>) {
+    pub(super) fn handle_warden_message(&mut self, envelope: &Envelope, out: &mut Vec<AgentEffect>) {
         let result = match envelope.domain {
             Domain::Episode => self.episode(envelope, out),
             Domain::Receipt => self.receipt(envelope).map(|newer| {
                 if newer {
-                    out.push(GuardianEffect::KeepReceipt(envelope.clone()));
+                    out.push(AgentEffect::KeepReceipt(envelope.clone()));
                 }
             }),
             Domain::Heartbeat | Domain::Vote => self.compare_copy(envelope, out),
@@ -95,7 +95,7 @@ impl<C: StatementCodec> Guardian<C> {
         }
     }
 
-    fn episode(&mut self, envelope: &Envelope, out: &mut Vec<GuardianEffect>) -> Result<(), Rejection> {
+    fn episode(&mut self, envelope: &Envelope, out: &mut Vec<AgentEffect>) -> Result<(), Rejection> {
         let key = self.warden_key.as_ref().ok_or(Rejection::BadKey)?;
         let statement: Verified<EpisodeStatement> =
             envelope.open(key, &self.config.codec).map_err(|error| error.rejection())?;
@@ -117,7 +117,7 @@ impl<C: StatementCodec> Guardian<C> {
         }
 
         if known.is_none_or(|known| (known.id, known.state) != (statement.id, statement.state)) {
-            out.push(GuardianEffect::Event(GuardianEvent::EpisodeChanged {
+            out.push(AgentEffect::Event(AgentEvent::EpisodeChanged {
                 subject: statement.subject.clone(),
                 state: statement.state,
             }));

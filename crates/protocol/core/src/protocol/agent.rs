@@ -46,8 +46,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The fixed inputs of a [`Guardian`].
-pub struct GuardianConfig<C: StatementCodec> {
+/// The fixed inputs of an [`Agent`].
+pub struct AgentConfig<C: StatementCodec> {
     pub persona: PersonaId,
     /// The long-lived key, which signs only session requests.
     pub persona_key: SigningKey,
@@ -62,9 +62,9 @@ pub struct GuardianConfig<C: StatementCodec> {
     pub last_receipt: Option<Envelope>,
 }
 
-/// An event for [`Guardian::step`].
+/// An event for [`Agent::step`].
 #[derive(Clone, Debug)]
-pub enum GuardianInput {
+pub enum AgentInput {
     /// Connected to the warden, which issued a nonce for the session request.
     WardenConnected { nonce: Nonce },
     /// The connection to the warden is gone.
@@ -128,11 +128,11 @@ pub enum GuardianInput {
     TimerLate(Duration),
     /// The node resumed from suspend.
     Resumed,
-    /// The time from [`Guardian::next_deadline`] was reached.
+    /// The time from [`Agent::next_deadline`] was reached.
     Timer,
 }
 
-impl GuardianInput {
+impl AgentInput {
     /// Whether the agent only stores this input, which then has no effects. So all peers' pulses can be read before any
     /// peer is judged.
     const fn is_only_stored(&self) -> bool {
@@ -145,7 +145,7 @@ impl GuardianInput {
 
 /// An action that the daemon must carry out for the state machine.
 #[derive(Clone, Debug, PartialEq)]
-pub enum GuardianEffect {
+pub enum AgentEffect {
     /// Ask the warden for a session with this signed request.
     RequestSession(Envelope),
     /// Send a statement to the warden: a heartbeat or a vote.
@@ -168,7 +168,7 @@ pub enum GuardianEffect {
         seq: u64,
     },
     /// The warden is re-checking a fault. Observe the subject again, and report the result with
-    /// [`GuardianInput::TicksRead`] for a wrapper or [`GuardianInput::ServiceRead`] for a service.
+    /// [`AgentInput::TicksRead`] for a wrapper or [`AgentInput::ServiceRead`] for a service.
     Observe {
         subject: SubjectName,
         /// The nonce of the warden's challenge. Pass it back with the reading.
@@ -177,12 +177,12 @@ pub enum GuardianEffect {
     /// Save this receipt from the warden, so that it survives a restart of the agent.
     KeepReceipt(Envelope),
     /// Log an event and count it in metrics.
-    Event(GuardianEvent),
+    Event(AgentEvent),
 }
 
 /// Facts for logs and metrics.
 #[derive(Clone, Debug, PartialEq)]
-pub enum GuardianEvent {
+pub enum AgentEvent {
     /// The warden granted a session.
     SessionOpened,
     /// A statement was refused.
@@ -235,8 +235,8 @@ struct Published {
     mismatch: Option<&'static str>,
 }
 
-pub struct Guardian<C: StatementCodec> {
-    config: Arc<GuardianConfig<C>>,
+pub struct Agent<C: StatementCodec> {
+    config: Arc<AgentConfig<C>>,
     /// The warden's public key, from the roster. `None` if the key is invalid, which roster validation rules out. With
     /// `None`, every statement from the warden is rejected.
     warden_key: Option<VerifyingKey>,
@@ -272,9 +272,9 @@ const OWN_STATEMENTS_KEPT: usize = 64;
 /// Lateness below this is normal timer jitter.
 const TIMER_JITTER: Duration = Duration::from_millis(20);
 
-impl<C: StatementCodec> Guardian<C> {
+impl<C: StatementCodec> Agent<C> {
     /// Creates an agent with no observations and no session.
-    pub fn new(mut config: GuardianConfig<C>) -> Self {
+    pub fn new(mut config: AgentConfig<C>) -> Self {
         let saved_receipt = config.last_receipt.take();
         let timing = &config.policy.timing;
         let observations = config
@@ -326,7 +326,7 @@ impl<C: StatementCodec> Guardian<C> {
     }
 
     /// Processes one input at `now` and returns the effects to carry out.
-    pub fn step(&mut self, now: Timestamp, input: GuardianInput) -> Vec<GuardianEffect> {
+    pub fn step(&mut self, now: Timestamp, input: AgentInput) -> Vec<AgentEffect> {
         let mut out = Vec::new();
         if input.is_only_stored() {
             self.handle(now, input, &mut out);
@@ -350,59 +350,59 @@ impl<C: StatementCodec> Guardian<C> {
         out
     }
 
-    /// When [`GuardianInput::Timer`] is due next.
+    /// When [`AgentInput::Timer`] is due next.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let silence = self.observations.values().filter_map(|seen| seen.deadline(&self.health));
         let renewal = self.votes.values().filter_map(|vote| vote.renew_at).filter(|_| self.link_is_open());
         silence.chain(renewal).filter(|at| *at > self.stepped_at).chain([self.heartbeat_due]).min()
     }
 
-    fn handle(&mut self, now: Timestamp, input: GuardianInput, out: &mut Vec<GuardianEffect>) {
+    fn handle(&mut self, now: Timestamp, input: AgentInput, out: &mut Vec<AgentEffect>) {
         let timing = self.config.policy.timing;
         match input {
-            GuardianInput::WardenConnected { nonce } => self.request_session(nonce, out),
-            GuardianInput::WardenLost => self.link = Link::Down,
-            GuardianInput::SessionOpened(envelope) => self.session_opened(now, &envelope, out),
-            GuardianInput::FromWarden(envelope) => self.handle_warden_message(&envelope, out),
-            GuardianInput::FromPeer { from, envelope } => self.handle_peer_message(now, &from, &envelope, out),
-            GuardianInput::ProofFromPeer(proof) => self.handle_proof(&proof, None, out),
-            GuardianInput::PeerConnected(persona) => self.peer_connected(&persona, out),
+            AgentInput::WardenConnected { nonce } => self.request_session(nonce, out),
+            AgentInput::WardenLost => self.link = Link::Down,
+            AgentInput::SessionOpened(envelope) => self.session_opened(now, &envelope, out),
+            AgentInput::FromWarden(envelope) => self.handle_warden_message(&envelope, out),
+            AgentInput::FromPeer { from, envelope } => self.handle_peer_message(now, &from, &envelope, out),
+            AgentInput::ProofFromPeer(proof) => self.handle_proof(&proof, None, out),
+            AgentInput::PeerConnected(persona) => self.peer_connected(&persona, out),
             // A lost connection needs no handling here, because the hang detector notices the missing heartbeats.
-            GuardianInput::PeerLost(_) => {}
-            GuardianInput::Fetched { session, statement } => self.fetched(&session, &statement, out),
-            GuardianInput::UnitChanged { subject, state } => {
+            AgentInput::PeerLost(_) => {}
+            AgentInput::Fetched { session, statement } => self.fetched(&session, &statement, out),
+            AgentInput::UnitChanged { subject, state } => {
                 self.observe(&subject, |seen| seen.unit_changed(now, state, &timing));
             }
-            GuardianInput::PingSent { subject } => {
+            AgentInput::PingSent { subject } => {
                 self.observe(&subject, |seen| seen.ping_sent(now));
             }
-            GuardianInput::PingAnswered { subject, pid, round_trip } => {
+            AgentInput::PingAnswered { subject, pid, round_trip } => {
                 if self.observe(&subject, |seen| seen.ping_answered(now, pid, round_trip)) == Some(false) {
                     reject(Rejection::WrongPeer, None, out);
                 }
             }
-            GuardianInput::TicksRead { subject, pid, ticks, challenge } => {
+            AgentInput::TicksRead { subject, pid, ticks, challenge } => {
                 if self.observe(&subject, |seen| seen.ticks_read(now, pid, ticks, challenge)) == Some(false) {
                     reject(Rejection::WrongPeer, None, out);
                 }
             }
-            GuardianInput::ServiceRead { subject, reading, challenge } => {
+            AgentInput::ServiceRead { subject, reading, challenge } => {
                 self.observe(&subject, |seen| seen.service_read(now, reading, challenge));
             }
-            GuardianInput::ProbeRequired { subject, max_age } => self.require_probe(&subject, max_age),
-            GuardianInput::NeverWorked { subject } => {
+            AgentInput::ProbeRequired { subject, max_age } => self.require_probe(&subject, max_age),
+            AgentInput::NeverWorked { subject } => {
                 self.observe(&subject, |seen| seen.has_never_worked = true);
             }
-            GuardianInput::PulseRead { peer, at } => self.take_pulse(now, &peer, at),
-            GuardianInput::OwnPulseIsRead(is_read) => self.set_pulse_is_read(now, is_read),
-            GuardianInput::TimerLate(late) => {
+            AgentInput::PulseRead { peer, at } => self.take_pulse(now, &peer, at),
+            AgentInput::OwnPulseIsRead(is_read) => self.set_pulse_is_read(now, is_read),
+            AgentInput::TimerLate(late) => {
                 self.health.note(now, late);
                 if late >= SelfHealth::SLEPT {
                     self.excuse_all(now);
                 }
             }
-            GuardianInput::Resumed => self.excuse_all(now),
-            GuardianInput::Timer => {}
+            AgentInput::Resumed => self.excuse_all(now),
+            AgentInput::Timer => {}
         }
     }
 
@@ -430,7 +430,7 @@ impl<C: StatementCodec> Guardian<C> {
     }
 
     /// Recomputes every verdict. Returns whether any changed in a way that must be reported at once.
-    fn update_verdicts(&mut self, now: Timestamp, out: &mut Vec<GuardianEffect>) -> bool {
+    fn update_verdicts(&mut self, now: Timestamp, out: &mut Vec<AgentEffect>) -> bool {
         let mut any = false;
         for seen in self.observations.values_mut() {
             let was_down = seen.attestation().verdict == Verdict::Down;
@@ -439,13 +439,13 @@ impl<C: StatementCodec> Guardian<C> {
                 // stall of the agent flips its verdicts from UP to UNKNOWN and back, and a heartbeat for each flip
                 // would cause another stall.
                 any |= !self.health.is_slow() || was_down || seen.attestation().verdict == Verdict::Down;
-                out.push(GuardianEffect::Event(GuardianEvent::VerdictChanged(seen.attestation().clone())));
+                out.push(AgentEffect::Event(AgentEvent::VerdictChanged(seen.attestation().clone())));
             }
         }
         any
     }
 
-    fn notice_abstention(&mut self, out: &mut Vec<GuardianEffect>) {
+    fn notice_abstention(&mut self, out: &mut Vec<AgentEffect>) {
         let reason = if !self.link_is_open() {
             Some("no_session")
         } else if self.health.is_unwell() {
@@ -455,7 +455,7 @@ impl<C: StatementCodec> Guardian<C> {
         };
         if reason != self.abstains {
             self.abstains = reason;
-            out.extend(reason.map(|reason| GuardianEffect::Event(GuardianEvent::Abstains { reason })));
+            out.extend(reason.map(|reason| AgentEffect::Event(AgentEvent::Abstains { reason })));
         }
     }
 
@@ -495,7 +495,7 @@ impl<C: StatementCodec> Guardian<C> {
         envelope
     }
 
-    fn heartbeat(&mut self, now: Timestamp, has_news: bool, out: &mut Vec<GuardianEffect>) {
+    fn heartbeat(&mut self, now: Timestamp, has_news: bool, out: &mut Vec<AgentEffect>) {
         // Align the next heartbeat with those of the node's other agents, at most one interval from now.
         self.heartbeat_due = now.next_multiple_of(self.config.policy.timing.heartbeat);
         let Some(receivers) = self.choose_receivers(now, has_news) else { return };
@@ -512,18 +512,18 @@ impl<C: StatementCodec> Guardian<C> {
 
         let envelope = self.seal(&heartbeat);
         if self.link_is_open() {
-            out.push(GuardianEffect::ToWarden(envelope.clone()));
+            out.push(AgentEffect::ToWarden(envelope.clone()));
         }
         if !to_peers {
             return;
         }
-        out.push(GuardianEffect::Broadcast(envelope));
+        out.push(AgentEffect::Broadcast(envelope));
 
         // Resend the session regularly. A peer that missed or dropped it would reject all our other statements.
         let count =
             now.as_nanos() / u64::try_from(self.config.policy.timing.heartbeat.as_nanos()).unwrap_or(u64::MAX).max(1);
         if count.is_multiple_of(SESSION_REPEAT) && !self.is_idle(now) {
-            out.extend(self.session.as_ref().map(|session| GuardianEffect::Broadcast(session.envelope().clone())));
+            out.extend(self.session.as_ref().map(|session| AgentEffect::Broadcast(session.envelope().clone())));
         }
     }
 }

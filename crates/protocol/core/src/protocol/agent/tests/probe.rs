@@ -11,7 +11,7 @@ fn with_probe() -> Alone {
     let web = SubjectPolicy { kind: SubjectKind::Unit, vendor: None, ..policy.subjects[&subject("otto")].clone() };
     policy.subjects.insert(subject("web"), web);
     let mut alone = Alone::with(Arc::new(policy));
-    alone.guardian.require_probe(&subject("web"), Duration::from_secs(5));
+    alone.machine.require_probe(&subject("web"), Duration::from_secs(5));
     alone.connect(10);
     alone.unit("web", Some(running(RUN)));
     alone.publish(episode("web", RUN, 0, StateName::Healthy));
@@ -22,7 +22,7 @@ fn probed(alone: &mut Alone, passed: bool) {
     let (verdict, class, reason) =
         if passed { (UP, None, Reason::Running) } else { (DOWN, Some(FaultClass::Broken), Reason::ProbeFailed) };
     let reading = ServiceReading { run: incarnation(RUN), verdict, class, reason, digest: Digest::default() };
-    alone.step(GuardianInput::ServiceRead { subject: subject("web"), reading, challenge: None });
+    alone.step(AgentInput::ServiceRead { subject: subject("web"), reading, challenge: None });
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Runs the agent processes, correct and faulty: their inputs, effects, timers and pings.
 
-use super::events::{Event, guardian};
+use super::events::{Event, agent_input};
 use super::healing::true_fault;
 use super::{MS, READ, World};
 use crate::actors::{Context, Keys, Liar, Lie, Signer};
@@ -10,7 +10,7 @@ use crate::probes;
 use crate::schedule;
 use crate::systemd::Responsiveness;
 use std::time::Duration;
-use zeta_bft_core::protocol::guardian::{Guardian, GuardianConfig, GuardianEffect, GuardianEvent, GuardianInput};
+use zeta_bft_core::protocol::agent::{Agent, AgentConfig, AgentEffect, AgentEvent, AgentInput};
 use zeta_bft_core::protocol::signing::{Domain, SigningKey};
 use zeta_bft_core::protocol::statement::{Codec, EpisodeStatement, Session};
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, SubjectName};
@@ -35,7 +35,7 @@ impl World {
             let signer = Signer::new(persona, keys, roster, digest, boot);
             Role::Liar(Box::new(Liar::new(signer, self.plan.guise, &mut self.rng)))
         } else {
-            let mut guardian = Guardian::new(GuardianConfig {
+            let mut machine = Agent::new(AgentConfig {
                 persona,
                 persona_key,
                 session_key,
@@ -46,12 +46,12 @@ impl World {
                 last_receipt: self.receipts[index].clone(),
             });
             for subject in self.plan.probed.iter().filter(|subject| **subject != schedule::k3s()) {
-                guardian.step(
+                machine.step(
                     self.boottime(),
-                    GuardianInput::ProbeRequired { subject: subject.clone(), max_age: probes::MAX_AGE },
+                    AgentInput::ProbeRequired { subject: subject.clone(), max_age: probes::MAX_AGE },
                 );
             }
-            Role::Correct(Box::new(guardian))
+            Role::Correct(Box::new(machine))
         };
 
         self.agents[index] = Some(AgentProcess::new(pid, role));
@@ -82,7 +82,7 @@ impl World {
         for peer in 0..self.plan.personas {
             if peer != index && self.network.link(mine, End::Agent(peer)).up {
                 self.network.disconnect(mine, End::Agent(peer));
-                self.deliver_to_agent(peer, GuardianInput::PeerLost(schedule::persona(index)));
+                self.deliver_to_agent(peer, AgentInput::PeerLost(schedule::persona(index)));
                 self.redial(peer, index);
             }
         }
@@ -100,7 +100,7 @@ impl World {
         self.systemd.unit(&schedule::agent(index)).breath != Responsiveness::Well
     }
 
-    pub(super) fn step_agent(&mut self, index: usize, input: GuardianInput) {
+    pub(super) fn step_agent(&mut self, index: usize, input: AgentInput) {
         let silent = self.is_silent(index);
         let now = self.boottime();
         self.mix_debug_text(&input);
@@ -117,33 +117,33 @@ impl World {
         }
 
         match &mut agent.role {
-            Role::Correct(guardian) => {
-                let effects = guardian.step(now, input);
+            Role::Correct(machine) => {
+                let effects = machine.step(now, input);
                 // Look for `SessionOpened` in the agent's effects. Receiving a session as input is not enough: the
                 // agent rejects it if the connection has since closed.
-                let opened = GuardianEffect::Event(GuardianEvent::SessionOpened);
+                let opened = AgentEffect::Event(AgentEvent::SessionOpened);
                 agent.has_session |= effects.contains(&opened);
-                self.guardian_effects(index, effects);
+                self.agent_effects(index, effects);
             }
             Role::Liar(liar) => match input {
-                GuardianInput::WardenConnected { nonce } => {
+                AgentInput::WardenConnected { nonce } => {
                     let request = liar.request(nonce, &mut self.rng);
-                    self.guardian_effects(index, vec![GuardianEffect::RequestSession(request)]);
+                    self.agent_effects(index, vec![AgentEffect::RequestSession(request)]);
                 }
-                GuardianInput::SessionOpened(envelope) => {
+                AgentInput::SessionOpened(envelope) => {
                     if let Ok(session) = Codec::<Session>::decode(&Proto, &envelope.payload) {
                         liar.signer.session_opened(&session);
                     }
                     agent.has_session = true;
                     agent.own = Some(envelope.clone());
-                    self.guardian_effects(index, vec![GuardianEffect::Broadcast(envelope)]);
+                    self.agent_effects(index, vec![AgentEffect::Broadcast(envelope)]);
                 }
-                GuardianInput::PeerConnected(peer) => {
+                AgentInput::PeerConnected(peer) => {
                     if let Some(session) = agent.own.clone() {
-                        self.guardian_effects(index, vec![GuardianEffect::ToPeer(peer, session)]);
+                        self.agent_effects(index, vec![AgentEffect::ToPeer(peer, session)]);
                     }
                 }
-                GuardianInput::FromWarden(envelope) => {
+                AgentInput::FromWarden(envelope) => {
                     if let Ok(episode) = Codec::<EpisodeStatement>::decode(&Proto, &envelope.payload)
                         && envelope.domain == Domain::Episode
                     {
@@ -151,71 +151,71 @@ impl World {
                     }
                     liar.signer.remember(envelope, &mut self.rng);
                 }
-                GuardianInput::FromPeer { envelope, .. } => liar.signer.remember(envelope, &mut self.rng),
+                AgentInput::FromPeer { envelope, .. } => liar.signer.remember(envelope, &mut self.rng),
                 _ => {}
             },
         }
     }
 
-    pub(super) fn guardian_effects(&mut self, index: usize, effects: Vec<GuardianEffect>) {
+    pub(super) fn agent_effects(&mut self, index: usize, effects: Vec<AgentEffect>) {
         self.mix(effects.len() as u64);
         for effect in effects {
             self.mix_debug_text(&effect);
-            self.guardian_effect(index, effect);
+            self.agent_effect(index, effect);
         }
         self.rearm_agent(index);
     }
 
-    pub(super) fn guardian_effect(&mut self, index: usize, effect: GuardianEffect) {
+    pub(super) fn agent_effect(&mut self, index: usize, effect: AgentEffect) {
         let from = End::Agent(index);
         match effect {
-            GuardianEffect::RequestSession(request) => {
+            AgentEffect::RequestSession(request) => {
                 self.mix_envelope(&request);
                 let Some(run) = self.warden.as_ref().map(|w| w.run) else { return };
                 let Some(pid) = self.agents[index].as_ref().map(|a| a.pid) else { return };
                 let via = Via { from, to: End::Warden, epoch: self.network.link(from, End::Warden).epoch };
                 self.soon(50, 2_000, Event::AskSession { run, pid, via, request });
             }
-            GuardianEffect::ToWarden(envelope) => {
+            AgentEffect::ToWarden(envelope) => {
                 self.mix_envelope(&envelope);
                 self.send_to_warden(index, || WardenInput::Submitted(envelope.clone()));
             }
-            GuardianEffect::ProofToWarden(proof) => {
+            AgentEffect::ProofToWarden(proof) => {
                 self.send_to_warden(index, || WardenInput::ProofSubmitted(proof.clone()));
             }
-            GuardianEffect::ReceiptToWarden(envelope) => {
+            AgentEffect::ReceiptToWarden(envelope) => {
                 self.send_to_warden(index, || WardenInput::ReceiptShown(envelope.clone()));
             }
-            GuardianEffect::Broadcast(envelope) => {
+            AgentEffect::Broadcast(envelope) => {
                 self.mix_envelope(&envelope);
                 for peer in (0..self.plan.personas).filter(|peer| *peer != index) {
                     let from_persona = schedule::persona(index);
-                    self.send_to_agent(from, peer, || GuardianInput::FromPeer {
+                    self.send_to_agent(from, peer, || AgentInput::FromPeer {
                         from: from_persona.clone(),
                         envelope: envelope.clone(),
                     });
                 }
             }
-            GuardianEffect::BroadcastProof(proof) => {
+            AgentEffect::BroadcastProof(proof) => {
                 for peer in (0..self.plan.personas).filter(|peer| *peer != index) {
-                    self.send_to_agent(from, peer, || GuardianInput::ProofFromPeer(proof.clone()));
+                    self.send_to_agent(from, peer, || AgentInput::ProofFromPeer(proof.clone()));
                 }
             }
-            GuardianEffect::ProofToPeer(persona, proof) => {
+            AgentEffect::ProofToPeer(persona, proof) => {
                 if let Some(peer) = self.index_of_persona(&persona) {
-                    self.send_to_agent(from, peer, || GuardianInput::ProofFromPeer(proof.clone()));
+                    self.send_to_agent(from, peer, || AgentInput::ProofFromPeer(proof.clone()));
                 }
             }
-            GuardianEffect::ToPeer(persona, envelope) => {
+            AgentEffect::ToPeer(persona, envelope) => {
                 if let Some(peer) = self.index_of_persona(&persona) {
                     let from_persona = schedule::persona(index);
-                    self.send_to_agent(from, peer, || GuardianInput::FromPeer {
+                    self.send_to_agent(from, peer, || AgentInput::FromPeer {
                         from: from_persona.clone(),
                         envelope: envelope.clone(),
                     });
                 }
             }
-            GuardianEffect::Fetch { from: asked, author, session_key, seq } => {
+            AgentEffect::Fetch { from: asked, author, session_key, seq } => {
                 let Some(asked) = self.index_of_persona(&asked) else { return };
                 let to = End::Agent(asked);
                 let via = Via { from, to, epoch: self.network.link(from, to).epoch };
@@ -226,7 +226,7 @@ impl World {
                     );
                 }
             }
-            GuardianEffect::Observe { subject, challenge } => {
+            AgentEffect::Observe { subject, challenge } => {
                 let Some(agent) = &self.agents[index] else { return };
                 let pid = agent.pid;
                 if self.plan.probed.contains(&subject) {
@@ -239,14 +239,14 @@ impl World {
                 {
                     let ticks = wrapper.ticks.clone();
                     let process = wrapper.pid;
-                    let input = GuardianInput::TicksRead { subject, pid: process, ticks, challenge: Some(challenge) };
-                    self.soon(100, 5_000, guardian(pid, input));
+                    let input = AgentInput::TicksRead { subject, pid: process, ticks, challenge: Some(challenge) };
+                    self.soon(100, 5_000, agent_input(pid, input));
                 }
             }
-            GuardianEffect::KeepReceipt(envelope) => self.receipts[index] = Some(envelope),
-            GuardianEffect::Event(event) => {
+            AgentEffect::KeepReceipt(envelope) => self.receipts[index] = Some(envelope),
+            AgentEffect::Event(event) => {
                 self.note(|| format!("{}: {event:?}", schedule::PERSONAS[index].0));
-                if let GuardianEvent::Equivocated { persona, .. } = event {
+                if let AgentEvent::Equivocated { persona, .. } = event {
                     self.accused(&persona);
                 }
             }
@@ -256,8 +256,8 @@ impl World {
     pub(super) fn rearm_agent(&mut self, index: usize) {
         let booted_at = self.booted_at;
         let Some(agent) = &mut self.agents[index] else { return };
-        let Role::Correct(guardian) = &agent.role else { return };
-        let due = guardian.next_deadline().map(|t| t.as_nanos() + booted_at);
+        let Role::Correct(machine) = &agent.role else { return };
+        let due = machine.next_deadline().map(|t| t.as_nanos() + booted_at);
         let pid = agent.pid;
         if let Some((due, seq)) = agent.timer.arm(due) {
             let late = self.rng.below(MS);
@@ -275,7 +275,7 @@ impl World {
             return;
         }
         agent.timer.due = None;
-        self.step_agent(index, GuardianInput::Timer);
+        self.step_agent(index, AgentInput::Timer);
         let now = self.now;
         let Some(agent) = &mut self.agents[index] else { return };
         if agent.timer.is_stuck(now) {
@@ -294,7 +294,7 @@ impl World {
                     continue;
                 }
 
-                self.step_agent(index, GuardianInput::PingSent { subject: subject.clone() });
+                self.step_agent(index, AgentInput::PingSent { subject: subject.clone() });
                 if !answers {
                     if let Some(agent) = &mut self.agents[index] {
                         agent.pinged.remove(&subject);
@@ -306,10 +306,10 @@ impl World {
                     let process = wrapper.pid;
                     let ticks = wrapper.ticks.clone();
                     let round_trip = self.rng.between(Duration::from_micros(100), Duration::from_millis(30));
-                    let answer = GuardianInput::PingAnswered { subject: subject.clone(), pid: process, round_trip };
-                    self.after(round_trip, guardian(pid, answer));
-                    let read = GuardianInput::TicksRead { subject, pid: process, ticks, challenge: None };
-                    self.after(round_trip, guardian(pid, read));
+                    let answer = AgentInput::PingAnswered { subject: subject.clone(), pid: process, round_trip };
+                    self.after(round_trip, agent_input(pid, answer));
+                    let read = AgentInput::TicksRead { subject, pid: process, ticks, challenge: None };
+                    self.after(round_trip, agent_input(pid, read));
                 }
             }
         }
@@ -358,7 +358,7 @@ impl World {
         let subject = schedule::k3s();
         if !self.is_silent(index) && self.rng.chance(97) {
             let reading = self.ailment.look(&self.systemd.unit(&subject).state);
-            self.soon(500, 40_000, guardian(pid, GuardianInput::ServiceRead { subject, reading, challenge }));
+            self.soon(500, 40_000, agent_input(pid, AgentInput::ServiceRead { subject, reading, challenge }));
         }
         if challenge.is_none() {
             self.soon(500_000, 700_000, Event::LookAtK3s { pid, challenge });
@@ -383,13 +383,13 @@ impl World {
             }
             Lie::ToPeer(peer, envelope) if *peer != index => {
                 self.mix_envelope(envelope);
-                self.send_to_agent(from, *peer, || GuardianInput::FromPeer {
+                self.send_to_agent(from, *peer, || AgentInput::FromPeer {
                     from: me.clone(),
                     envelope: envelope.clone(),
                 });
             }
             Lie::ProofToPeer(peer, proof) if *peer != index => {
-                self.send_to_agent(from, *peer, || GuardianInput::ProofFromPeer(proof.clone()));
+                self.send_to_agent(from, *peer, || AgentInput::ProofFromPeer(proof.clone()));
             }
             Lie::ToPeer(..) | Lie::ProofToPeer(..) => {}
             Lie::HangUp => self.break_link(from, End::Warden),

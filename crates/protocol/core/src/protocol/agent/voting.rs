@@ -18,7 +18,7 @@ use super::super::statement::{Choice, EpisodeStatement, StateName, Vote};
 use super::super::types::{EpisodeId, Incarnation, Nonce, Round, Rung, SetEpoch, SubjectName, Timestamp};
 use super::observation::{KnownBroken, Observation};
 use super::pace::Receivers;
-use super::{Guardian, GuardianEffect, GuardianEvent};
+use super::{Agent, AgentEffect, AgentEvent};
 
 /// The content of a vote. Voting again with the same content only renews the vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -87,9 +87,9 @@ fn decide(observation: &Observation, episode: &EpisodeStatement, vote: Option<&O
     })
 }
 
-impl<C: StatementCodec> Guardian<C> {
+impl<C: StatementCodec> Agent<C> {
     /// Casts, renews or withdraws votes to match this agent's current verdicts.
-    pub(super) fn vote(&mut self, now: Timestamp, out: &mut Vec<GuardianEffect>) {
+    pub(super) fn vote(&mut self, now: Timestamp, out: &mut Vec<AgentEffect>) {
         if !self.link_is_open() {
             return;
         }
@@ -123,7 +123,7 @@ impl<C: StatementCodec> Guardian<C> {
                 Decision::Observe(challenge) => {
                     self.votes.entry(subject.clone()).and_modify(|vote| vote.renew_at = None);
                     if self.observing.insert(subject.clone(), challenge) != Some(challenge) {
-                        out.push(GuardianEffect::Observe { subject: subject.clone(), challenge });
+                        out.push(AgentEffect::Observe { subject: subject.clone(), challenge });
                     }
                 }
                 Decision::Abstain => {
@@ -140,7 +140,7 @@ impl<C: StatementCodec> Guardian<C> {
         now: Timestamp,
         subject: &SubjectName,
         episode: &EpisodeStatement,
-        out: &mut Vec<GuardianEffect>,
+        out: &mut Vec<AgentEffect>,
     ) {
         let (Some(vote), Some(observation)) = (self.votes.get(subject).copied(), self.observations.get(subject)) else {
             return;
@@ -163,7 +163,7 @@ impl<C: StatementCodec> Guardian<C> {
         subject: &SubjectName,
         ballot: Ballot,
         renewal: std::time::Duration,
-        out: &mut Vec<GuardianEffect>,
+        out: &mut Vec<AgentEffect>,
     ) {
         let is_idle = self.is_idle(now);
         // While idle (see `is_idle`), renew CRASH and HANG votes half as often, unless this agent's timers are firing
@@ -204,7 +204,7 @@ impl<C: StatementCodec> Guardian<C> {
         ballot: Ballot,
         choice: Choice,
         receivers: Receivers,
-        out: &mut Vec<GuardianEffect>,
+        out: &mut Vec<AgentEffect>,
     ) {
         let Some(attestation) = self.observations.get(subject).map(|seen| seen.attestation().clone()) else { return };
         let observed_at = if choice == Choice::Approve { attestation.observed_at } else { now };
@@ -225,12 +225,12 @@ impl<C: StatementCodec> Guardian<C> {
         };
 
         let envelope = self.seal(&vote);
-        out.push(GuardianEffect::ToWarden(envelope.clone()));
+        out.push(AgentEffect::ToWarden(envelope.clone()));
         if receivers == Receivers::WardenAndPeers {
-            out.push(GuardianEffect::Broadcast(envelope));
+            out.push(AgentEffect::Broadcast(envelope));
         }
 
-        out.push(GuardianEffect::Event(GuardianEvent::Voted {
+        out.push(AgentEffect::Event(AgentEvent::Voted {
             subject: subject.clone(),
             episode: ballot.episode,
             kind: choice.as_str(),

@@ -21,7 +21,7 @@ fn without_cli() -> TickState {
 
 fn with_new_otto() -> Alone {
     let mut alone = Alone::healthy();
-    alone.step(GuardianInput::NeverWorked { subject: subject("otto") });
+    alone.step(AgentInput::NeverWorked { subject: subject("otto") });
     alone
 }
 
@@ -83,7 +83,7 @@ fn an_agent_answers_a_challenge_only_after_rereading_the_ticks_for_that_challeng
     let challenge = Nonce([77; 16]);
     let asked = EpisodeStatement { challenge: Some(challenge), ..episode("otto", 2, 0, StateName::Challenged) };
     alone.publish(asked);
-    let observe = GuardianEffect::Observe { subject: subject("otto"), challenge };
+    let observe = AgentEffect::Observe { subject: subject("otto"), challenge };
     assert_eq!(alone.out.iter().filter(|effect| **effect == observe).count(), 1);
     alone.ticks("otto", 2, broken(3), None);
     alone.ticks("otto", 2, broken(3), Some(Nonce([78; 16])));
@@ -128,7 +128,7 @@ fn after_a_successful_tick_a_down_verdict_needs_three_failed_ticks_again() {
 fn after_an_environment_failure_a_down_verdict_needs_three_failed_ticks_again() {
     let mut alone = Alone::healthy();
     alone.ticks("otto", 2, broken(3), None);
-    alone.step(GuardianInput::FromWarden(receipt_for_broken(ReceiptKind::Outcome, Timestamp::ZERO)));
+    alone.step(AgentInput::FromWarden(receipt_for_broken(ReceiptKind::Outcome, Timestamp::ZERO)));
     alone.start("otto", 5);
     alone.run(1_000);
     let quota = tick(1, Some(FaultClass::Environment), Reason::Quota);
@@ -208,10 +208,10 @@ fn a_repair_that_starts_no_new_process_is_judged_by_the_first_tick_after_it() {
     let mut alone = Alone::healthy();
     alone.ticks("otto", 2, broken(3), None);
     alone.publish(episode("otto", 2, 0, StateName::Suspect));
-    alone.step(GuardianInput::FromWarden(receipt_for_broken(ReceiptKind::Intent, Timestamp::ZERO)));
+    alone.step(AgentInput::FromWarden(receipt_for_broken(ReceiptKind::Intent, Timestamp::ZERO)));
     assert_eq!(alone.says("otto"), (DOWN, Some(FaultClass::Broken), Reason::TickFailed));
     let repaired_at = broken(3).last.unwrap().began_at;
-    alone.step(GuardianInput::FromWarden(receipt_for_broken(ReceiptKind::Outcome, repaired_at)));
+    alone.step(AgentInput::FromWarden(receipt_for_broken(ReceiptKind::Outcome, repaired_at)));
     assert_eq!(alone.says("otto"), (UNKNOWN, Some(FaultClass::Unknown), Reason::Grace));
     let otto = episode("otto", 2, 0, StateName::Healthy);
     let after_restart = EpisodeId::new(WardenInstance(2), 1);
@@ -250,7 +250,7 @@ fn tick_failures_from_before_a_repair_stay_ignored_after_a_brief_hang() {
     let mut alone = Alone::healthy();
     alone.ticks("otto", 2, broken(3), None);
     alone.publish(episode("otto", 2, 0, StateName::Suspect));
-    alone.step(GuardianInput::FromWarden(receipt_for_broken(ReceiptKind::Outcome, broken(3).last.unwrap().began_at)));
+    alone.step(AgentInput::FromWarden(receipt_for_broken(ReceiptKind::Outcome, broken(3).last.unwrap().began_at)));
     alone.publish(episode("otto", 2, 1, StateName::Settling));
     alone.votes();
     silent_for_a_moment(&mut alone);
@@ -261,15 +261,15 @@ fn tick_failures_from_before_a_repair_stay_ignored_after_a_brief_hang() {
 fn an_agent_that_did_not_vote_learns_the_fault_class_from_the_receipt() {
     let mut alone = Alone::healthy();
     let receipt = receipt_for_broken(ReceiptKind::Intent, Timestamp::ZERO);
-    alone.step(GuardianInput::FromWarden(receipt.clone()));
-    assert!(alone.out.contains(&GuardianEffect::KeepReceipt(receipt.clone())));
+    alone.step(AgentInput::FromWarden(receipt.clone()));
+    assert!(alone.out.contains(&AgentEffect::KeepReceipt(receipt.clone())));
     alone.publish(episode("otto", 5, 1, StateName::Settling));
     alone.start("otto", 5);
     alone.run(1_000);
     assert_eq!(alone.says("otto"), (UNKNOWN, Some(FaultClass::Unknown), Reason::Grace));
     alone.out.clear();
     alone.connect(11);
-    assert!(alone.out.contains(&GuardianEffect::ReceiptToWarden(receipt)), "every new warden is shown the receipt");
+    assert!(alone.out.contains(&AgentEffect::ReceiptToWarden(receipt)), "every new warden is shown the receipt");
 }
 
 /// Once a persona is known to be BROKEN, one failed tick is enough for a DOWN verdict. A completed repair for another
@@ -281,7 +281,7 @@ fn a_repair_for_another_fault_clears_the_broken_state_only_once_it_completes() {
         let mut alone = Alone::healthy();
         alone.ticks("otto", 2, broken(3), None);
         let receipt = receipt_for(FaultClass::Hang, kind, Timestamp::ZERO);
-        alone.step(GuardianInput::FromWarden(receipt));
+        alone.step(AgentInput::FromWarden(receipt));
         alone.start("otto", 5);
         alone.run(1_000);
         alone.ticks("otto", 5, broken(1), None);
@@ -308,10 +308,10 @@ fn a_receipt_saved_before_an_agent_restart_does_not_make_one_failed_tick_count_a
 fn a_warden_with_a_rolled_back_journal_is_sent_the_latest_receipt() {
     let mut alone = Alone::healthy();
     let receipt = receipt_for_broken(ReceiptKind::Intent, Timestamp::ZERO);
-    alone.step(GuardianInput::FromWarden(receipt.clone()));
-    alone.step(GuardianInput::WardenLost);
+    alone.step(AgentInput::FromWarden(receipt.clone()));
+    alone.step(AgentInput::WardenLost);
     alone.out.clear();
     alone.connect(1);
     assert_eq!(alone.rejected(), ["stale_session"]);
-    assert!(alone.out.contains(&GuardianEffect::ReceiptToWarden(receipt)));
+    assert!(alone.out.contains(&AgentEffect::ReceiptToWarden(receipt)));
 }

@@ -21,7 +21,7 @@ use super::super::codec::StatementCodec;
 use super::super::statement::Head;
 use super::super::types::{PersonaId, SubjectName, Timestamp};
 use super::peers::Peer;
-use super::{Guardian, GuardianEffect, GuardianInput};
+use super::{Agent, AgentEffect, AgentInput};
 use std::time::Duration;
 
 /// How many heartbeat intervals the agent keeps sending at the full rate after a change, such as a new verdict.
@@ -51,7 +51,7 @@ pub(super) enum Receivers {
     WardenAndPeers,
 }
 
-impl<C: StatementCodec> Guardian<C> {
+impl<C: StatementCodec> Agent<C> {
     pub(super) fn set_pulse_is_read(&mut self, now: Timestamp, is_read: bool) {
         if self.pace.pulse_is_read != is_read {
             self.pace.pulse_is_read = is_read;
@@ -83,7 +83,7 @@ impl<C: StatementCodec> Guardian<C> {
     }
 
     /// The digest of each peer's newest statement. The agent publishes these with its pulse, so that other agents can
-    /// compare them with their own copies and detect equivocation. Any [`GuardianInput::FromPeer`] can change the
+    /// compare them with their own copies and detect equivocation. Any [`AgentInput::FromPeer`] can change the
     /// result.
     pub fn newest_heads(&self) -> Vec<Head> {
         self.peers.values().filter_map(Peer::newest_head).collect()
@@ -91,7 +91,7 @@ impl<C: StatementCodec> Guardian<C> {
 
     /// Compares the statement digests in `peer`'s pulse with the local copies. Returns requests to fetch statements
     /// that differ.
-    pub fn compare_heads(&self, peer: &PersonaId, heads: &[Head]) -> Vec<GuardianEffect> {
+    pub fn compare_heads(&self, peer: &PersonaId, heads: &[Head]) -> Vec<AgentEffect> {
         let mut fetches = Vec::new();
         self.compare(peer, heads, &mut fetches);
         fetches
@@ -145,30 +145,30 @@ impl<C: StatementCodec> Guardian<C> {
 
 /// Whether the agent may stay idle after this input, because such inputs also arrive when nothing is wrong. The caller
 /// still ends the idle state if the input changes a verdict.
-pub(super) fn is_routine(input: &GuardianInput) -> bool {
+pub(super) fn is_routine(input: &AgentInput) -> bool {
     match input {
         // Even a peer's vote does not end the idle state. Otherwise two agents that keep renewing their votes would
         // never let each other become idle.
-        GuardianInput::FromPeer { .. }
-        | GuardianInput::UnitChanged { .. }
-        | GuardianInput::PingSent { .. }
-        | GuardianInput::PingAnswered { .. }
-        | GuardianInput::TicksRead { .. }
-        | GuardianInput::ServiceRead { .. }
-        | GuardianInput::ProbeRequired { .. }
-        | GuardianInput::NeverWorked { .. }
-        | GuardianInput::PulseRead { .. }
-        | GuardianInput::OwnPulseIsRead(_)
-        | GuardianInput::TimerLate(_)
-        | GuardianInput::Timer => true,
-        GuardianInput::WardenConnected { .. }
-        | GuardianInput::WardenLost
-        | GuardianInput::SessionOpened(_)
-        | GuardianInput::FromWarden(_)
-        | GuardianInput::ProofFromPeer(_)
-        | GuardianInput::PeerConnected(_)
-        | GuardianInput::PeerLost(_)
-        | GuardianInput::Fetched { .. }
-        | GuardianInput::Resumed => false,
+        AgentInput::FromPeer { .. }
+        | AgentInput::UnitChanged { .. }
+        | AgentInput::PingSent { .. }
+        | AgentInput::PingAnswered { .. }
+        | AgentInput::TicksRead { .. }
+        | AgentInput::ServiceRead { .. }
+        | AgentInput::ProbeRequired { .. }
+        | AgentInput::NeverWorked { .. }
+        | AgentInput::PulseRead { .. }
+        | AgentInput::OwnPulseIsRead(_)
+        | AgentInput::TimerLate(_)
+        | AgentInput::Timer => true,
+        AgentInput::WardenConnected { .. }
+        | AgentInput::WardenLost
+        | AgentInput::SessionOpened(_)
+        | AgentInput::FromWarden(_)
+        | AgentInput::ProofFromPeer(_)
+        | AgentInput::PeerConnected(_)
+        | AgentInput::PeerLost(_)
+        | AgentInput::Fetched { .. }
+        | AgentInput::Resumed => false,
     }
 }

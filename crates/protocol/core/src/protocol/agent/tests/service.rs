@@ -37,7 +37,7 @@ impl Alone {
         };
         let digest = Digest::of(format!("{class:?} {reason} {}", self.now).as_bytes());
         let reading = ServiceReading { run: incarnation(run), verdict, class, reason, digest };
-        self.step(GuardianInput::ServiceRead { subject: subject("k3s"), reading, challenge });
+        self.step(AgentInput::ServiceRead { subject: subject("k3s"), reading, challenge });
     }
 }
 
@@ -74,7 +74,7 @@ fn a_vote_on_broken_k3s_names_the_cause_and_answers_a_challenge_only_after_a_new
     assert_eq!((votes.len(), votes[0].class, votes[0].attestation.reason), (1, FaultClass::Broken, Reason::EmptyFile));
     let challenge = Nonce([77; 16]);
     alone.publish(EpisodeStatement { challenge: Some(challenge), ..episode("k3s", RUN, 0, StateName::Challenged) });
-    assert!(alone.out.contains(&GuardianEffect::Observe { subject: subject("k3s"), challenge }));
+    assert!(alone.out.contains(&AgentEffect::Observe { subject: subject("k3s"), challenge }));
     alone.sample(RUN, Some(FaultClass::Broken), Reason::EmptyFile, None);
     assert_eq!(alone.votes(), [], "that sample was not made for the challenge");
     alone.sample(RUN, Some(FaultClass::Broken), Reason::EmptyFile, Some(challenge));

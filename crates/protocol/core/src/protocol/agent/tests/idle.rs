@@ -10,9 +10,9 @@ fn run_idle(alone: &mut Alone, ms: u64, pulsing: &[&str], signing: &[&str]) {
     for _ in 0..ms / 50 {
         alone.run(50);
         let now = Timestamp::from_nanos(alone.now * MS);
-        alone.guardian.set_pulse_is_read(now, true);
+        alone.machine.set_pulse_is_read(now, true);
         for name in pulsing.iter().filter(|_| alone.now.is_multiple_of(250)) {
-            alone.guardian.take_pulse(now, &persona(name), now);
+            alone.machine.take_pulse(now, &persona(name), now);
         }
         for name in signing.iter().filter(|_| alone.now.is_multiple_of(2_000)).collect::<Vec<_>>() {
             let seq = next_seq.get_mut(*name).unwrap();
@@ -37,9 +37,9 @@ fn heartbeats(alone: &mut Alone) -> (usize, usize) {
     use crate::protocol::signing::Domain::Heartbeat;
     let out = std::mem::take(&mut alone.out);
     let to_warden =
-        out.iter().filter(|effect| matches!(effect, GuardianEffect::ToWarden(sent) if sent.domain == Heartbeat));
+        out.iter().filter(|effect| matches!(effect, AgentEffect::ToWarden(sent) if sent.domain == Heartbeat));
     let to_peers =
-        out.iter().filter(|effect| matches!(effect, GuardianEffect::Broadcast(sent) if sent.domain == Heartbeat));
+        out.iter().filter(|effect| matches!(effect, AgentEffect::Broadcast(sent) if sent.domain == Heartbeat));
     (to_warden.count(), to_peers.count())
 }
 
@@ -54,7 +54,7 @@ fn an_idle_agent_sends_to_the_warden_twice_a_second_and_to_peers_every_two_secon
 #[test]
 fn an_agent_keeps_the_full_heartbeat_rate_if_a_peer_does_not_read_its_liveness_timestamp() {
     let mut alone = idle();
-    alone.guardian.set_pulse_is_read(Timestamp::from_nanos(alone.now * MS), false);
+    alone.machine.set_pulse_is_read(Timestamp::from_nanos(alone.now * MS), false);
     alone.run(20_000);
     assert_eq!(heartbeats(&mut alone), (80, 80));
 }
@@ -80,7 +80,7 @@ fn a_lasting_fault_adds_only_one_vote_a_second_until_its_episode_changes() {
     run_idle(&mut alone, 20_000, BOTH, BOTH);
     assert_eq!(heartbeats(&mut alone), (40, 10));
     run_idle(&mut alone, 20_000, BOTH, BOTH);
-    assert_eq!(alone.out.iter().filter(|effect| matches!(effect, GuardianEffect::Broadcast(_))).count(), 10);
+    assert_eq!(alone.out.iter().filter(|effect| matches!(effect, AgentEffect::Broadcast(_))).count(), 10);
     assert_eq!(alone.votes().len(), 20);
     alone.publish(episode("otto", 2, 1, StateName::Healthy));
     assert_eq!(alone.votes().len(), 1);
@@ -94,7 +94,7 @@ fn a_vote_from_a_peer_does_not_end_the_idle_state() {
     let header = heartbeat_of("vera", 100, 0, Vec::new()).open::<Heartbeat>(&key, &Proto).unwrap().into_inner().header;
     let mut alone = idle();
     alone.peer("vera", Envelope::seal(&Vote { header, ..voter.votes().remove(0) }, &session_key("vera"), &Proto));
-    assert!(alone.rejected().is_empty() && alone.guardian.is_idle(Timestamp::from_nanos(alone.now * MS)));
+    assert!(alone.rejected().is_empty() && alone.machine.is_idle(Timestamp::from_nanos(alone.now * MS)));
 }
 
 /// Advances the clock by `seconds`, stalling the agent for 750 ms of each second.
@@ -109,14 +109,14 @@ fn run_late(alone: &mut Alone, seconds: u64) {
 fn an_agent_that_is_always_late_sends_less_than_an_idle_one_and_recovers() {
     let mut alone = idle();
     run_late(&mut alone, 1);
-    assert!(!alone.guardian.is_slow(), "one stall is not enough");
+    assert!(!alone.machine.is_slow(), "one stall is not enough");
     run_late(&mut alone, 3);
     assert_eq!(alone.votes(), []);
     run_late(&mut alone, 20);
     let (to_warden, to_peers) = heartbeats(&mut alone);
     assert!((20..30).contains(&to_warden) && to_peers == 10, "{to_warden} and {to_peers}");
     run_idle(&mut alone, 11_000, BOTH, BOTH);
-    assert_eq!((alone.guardian.is_slow(), alone.guardian.view().health), (false, 0));
+    assert_eq!((alone.machine.is_slow(), alone.machine.view().health), (false, 0));
     assert_eq!((alone.attestation("otto").verdict, alone.votes()), (UP, vec![]));
 }
 
@@ -127,7 +127,7 @@ fn a_slow_agent_reports_a_crash_and_its_end_at_once() {
     for state in [killed(2), running(4)] {
         alone.out.clear();
         alone.unit("otto", Some(state));
-        let sent = alone.out.iter().filter(|effect| matches!(effect, GuardianEffect::ToWarden(_)));
+        let sent = alone.out.iter().filter(|effect| matches!(effect, AgentEffect::ToWarden(_)));
         assert_eq!(sent.count(), 2, "a vote and a heartbeat");
     }
 }
@@ -158,10 +158,10 @@ fn a_liveness_timestamp_is_ignored_if_stale_in_the_future_or_from_a_just_restart
     let mut alone = idle();
     let now = Timestamp::from_nanos(alone.now * MS);
     alone.unit("otto/agent", Some(running(40)));
-    assert!(!alone.guardian.accepts_pulse(now, &persona("otto"), now));
-    assert!(!alone.guardian.accepts_pulse(now, &persona("vera"), now + Duration::from_secs(60)));
-    assert!(alone.guardian.accepts_pulse(now, &persona("vera"), now - Duration::from_millis(260)));
-    assert!(!alone.guardian.accepts_pulse(now, &persona("vera"), now - Duration::from_millis(500)));
+    assert!(!alone.machine.accepts_pulse(now, &persona("otto"), now));
+    assert!(!alone.machine.accepts_pulse(now, &persona("vera"), now + Duration::from_secs(60)));
+    assert!(alone.machine.accepts_pulse(now, &persona("vera"), now - Duration::from_millis(260)));
+    assert!(!alone.machine.accepts_pulse(now, &persona("vera"), now - Duration::from_millis(500)));
     run_idle(&mut alone, 1_000, BOTH, &[]);
     assert_eq!(alone.attestation("otto/agent").verdict, UNKNOWN);
 }
@@ -171,7 +171,7 @@ fn an_idle_agent_votes_on_a_crash_and_tells_its_peers_at_once() {
     let mut alone = idle();
     run_idle(&mut alone, 100, BOTH, BOTH);
     alone.unit("otto", Some(killed(2)));
-    assert_eq!(alone.out.iter().filter(|effect| matches!(effect, GuardianEffect::Broadcast(_))).count(), 2);
+    assert_eq!(alone.out.iter().filter(|effect| matches!(effect, AgentEffect::Broadcast(_))).count(), 2);
     assert_eq!(alone.votes().len(), 1);
 }
 
@@ -200,13 +200,13 @@ fn the_digest_of_an_out_of_order_statement_is_shared_within_one_heartbeat_interv
 fn an_agent_requests_a_statement_if_a_peers_liveness_file_lists_a_different_digest_for_it() {
     let mut alone = idle();
     alone.peer("otto", heartbeat_of("otto", 100, 0, Vec::new()));
-    let mut heads = alone.guardian.newest_heads();
-    assert_eq!(alone.guardian.compare_heads(&persona("vera"), &heads), []);
+    let mut heads = alone.machine.newest_heads();
+    assert_eq!(alone.machine.compare_heads(&persona("vera"), &heads), []);
     let otto = heads.iter_mut().find(|head| head.persona == persona("otto")).unwrap();
     otto.digest.0[0] ^= 1;
     let from = persona("vera");
     let author = persona("otto");
     let session_key = otto.session_key;
-    let fetch = GuardianEffect::Fetch { from, author, session_key, seq: 100 };
-    assert_eq!(alone.guardian.compare_heads(&persona("vera"), &heads), [fetch]);
+    let fetch = AgentEffect::Fetch { from, author, session_key, seq: 100 };
+    assert_eq!(alone.machine.compare_heads(&persona("vera"), &heads), [fetch]);
 }

@@ -40,7 +40,7 @@ fn replies_from_the_wrong_process_make_the_verdict_unknown() {
 #[test]
 fn a_reply_from_the_wrong_process_does_not_hide_a_later_hang() {
     let mut alone = Alone::healthy();
-    let stranger = |pid| GuardianInput::PingAnswered { subject: subject("otto"), pid, round_trip: Duration::ZERO };
+    let stranger = |pid| AgentInput::PingAnswered { subject: subject("otto"), pid, round_trip: Duration::ZERO };
     // Restart otto, and deliver a late reply from its old process. The new process never answers, and must be reported
     // as hung.
     alone.answering.remove(&subject("otto"));

@@ -91,9 +91,9 @@ fn the_timer_is_never_due_in_the_past() {
     alone.speaking.clear();
     alone.unit("vera", Some(killed(3)));
     for _ in 0..2_000 {
-        let before = alone.guardian.next_deadline().unwrap();
+        let before = alone.machine.next_deadline().unwrap();
         alone.now = alone.now.max(before.as_nanos().div_ceil(MS));
-        alone.step(GuardianInput::Timer);
-        assert!(alone.guardian.next_deadline().unwrap().as_nanos() > alone.now * MS);
+        alone.step(AgentInput::Timer);
+        assert!(alone.machine.next_deadline().unwrap().as_nanos() > alone.now * MS);
     }
 }

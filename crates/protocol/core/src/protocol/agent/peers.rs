@@ -18,14 +18,14 @@
 //! * Memory per peer is bounded: one window, one heartbeat, one proof.
 
 use super::super::codec::StatementCodec;
-use super::super::equivocation::{GuardianStatement, Observed, StatementWindow};
+use super::super::equivocation::{AgentStatement, Observed, StatementWindow};
 use super::super::evidence::FaultClass;
 use super::super::rejection::Rejection;
 use super::super::session::verify_session;
 use super::super::signing::Domain;
 use super::super::statement::{Envelope, EquivocationProof, Head, Heartbeat};
 use super::super::types::{PersonaId, PublicKey, SessionIncarnation, SubjectName, Timestamp};
-use super::{Guardian, GuardianEffect, GuardianEvent};
+use super::{Agent, AgentEffect, AgentEvent};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The state kept about another agent.
@@ -52,7 +52,7 @@ pub(super) struct Peer {
     pub(super) to_relist: VecDeque<(PublicKey, u64)>,
 }
 
-impl<C: StatementCodec> Guardian<C> {
+impl<C: StatementCodec> Agent<C> {
     /// Returns a stored statement and its author's session, for a peer that asked for a copy. The author may be this
     /// agent.
     pub fn held(&self, author: &PersonaId, session_key: &PublicKey, seq: u64) -> Option<(Envelope, Envelope)> {
@@ -65,19 +65,19 @@ impl<C: StatementCodec> Guardian<C> {
         Some((window.session_under(session_key)?.envelope().clone(), window.copy_of(session_key, seq)?))
     }
 
-    pub(super) fn peer_connected(&mut self, persona: &PersonaId, out: &mut Vec<GuardianEffect>) {
+    pub(super) fn peer_connected(&mut self, persona: &PersonaId, out: &mut Vec<AgentEffect>) {
         if !self.peers.contains_key(persona) {
             return;
         }
         self.relist_heads();
         if let Some(session) = &self.session {
-            out.push(GuardianEffect::ToPeer(persona.clone(), session.envelope().clone()));
+            out.push(AgentEffect::ToPeer(persona.clone(), session.envelope().clone()));
         }
         // Send the known equivocation proofs only to the peer that just connected. If each connection caused a
         // broadcast, a faulty peer could keep reconnecting until the other peers rate-limit this agent.
         let quarantined = self.peers.values().filter(|peer| peer.quarantined.is_some());
         let proofs = quarantined.filter_map(|peer| peer.proof.clone());
-        out.extend(proofs.map(|proof| GuardianEffect::ProofToPeer(persona.clone(), proof)));
+        out.extend(proofs.map(|proof| AgentEffect::ProofToPeer(persona.clone(), proof)));
     }
 
     pub(super) fn handle_peer_message(
@@ -85,7 +85,7 @@ impl<C: StatementCodec> Guardian<C> {
         now: Timestamp,
         from: &PersonaId,
         envelope: &Envelope,
-        out: &mut Vec<GuardianEffect>,
+        out: &mut Vec<AgentEffect>,
     ) {
         if !self.peers.contains_key(from) {
             return reject(Rejection::UnknownPersona, Some(from), out);
@@ -139,7 +139,7 @@ impl<C: StatementCodec> Guardian<C> {
         now: Timestamp,
         from: &PersonaId,
         envelope: &Envelope,
-        out: &mut Vec<GuardianEffect>,
+        out: &mut Vec<AgentEffect>,
     ) -> Result<(), Rejection> {
         let Some(peer) = self.peers.get_mut(from) else { return Err(Rejection::UnknownPersona) };
         if peer.quarantined.is_some() {
@@ -162,7 +162,7 @@ impl<C: StatementCodec> Guardian<C> {
             Observed::Newest => peer.queue_head(place),
         }
 
-        if let GuardianStatement::Heartbeat(heartbeat) = statement {
+        if let AgentStatement::Heartbeat(heartbeat) = statement {
             let heartbeat = heartbeat.into_inner();
             let heads = heartbeat.heads.clone();
             let reports_new_fault =
@@ -181,7 +181,7 @@ impl<C: StatementCodec> Guardian<C> {
         Ok(())
     }
 
-    pub(super) fn compare(&self, from: &PersonaId, heads: &[Head], out: &mut Vec<GuardianEffect>) {
+    pub(super) fn compare(&self, from: &PersonaId, heads: &[Head], out: &mut Vec<AgentEffect>) {
         // A digest that differs from our copy suggests equivocation, so fetch that statement. Fetch at most one per
         // author, because a faulty peer could invent any number of such digests.
         let mut asked = BTreeSet::new();
@@ -190,12 +190,12 @@ impl<C: StatementCodec> Guardian<C> {
             if peer.window.as_ref().is_some_and(|window| window.contradicts(head)) && asked.insert(&head.persona) {
                 let from = from.clone();
                 let author = head.persona.clone();
-                out.push(GuardianEffect::Fetch { from, author, session_key: head.session_key, seq: head.seq });
+                out.push(AgentEffect::Fetch { from, author, session_key: head.session_key, seq: head.seq });
             }
         }
     }
 
-    pub(super) fn fetched(&mut self, session: &Envelope, statement: &Envelope, out: &mut Vec<GuardianEffect>) {
+    pub(super) fn fetched(&mut self, session: &Envelope, statement: &Envelope, out: &mut Vec<AgentEffect>) {
         let proof = verify_session(session, &self.config.roster, &self.config.codec)
             .map_err(|e| e.rejection())
             .and_then(|session| {
@@ -214,11 +214,7 @@ impl<C: StatementCodec> Guardian<C> {
 
     /// Checks a statement that the warden forwarded against our own copy, to detect equivocation. The warden forwards
     /// one when it has seen a conflicting digest for it.
-    pub(super) fn compare_copy(
-        &mut self,
-        statement: &Envelope,
-        out: &mut Vec<GuardianEffect>,
-    ) -> Result<(), Rejection> {
+    pub(super) fn compare_copy(&mut self, statement: &Envelope, out: &mut Vec<AgentEffect>) -> Result<(), Rejection> {
         let mut proof = None;
         let mut result = Ok(());
         for window in self.windows_of(&statement.key) {
@@ -250,7 +246,7 @@ impl<C: StatementCodec> Guardian<C> {
         &mut self,
         proof: &EquivocationProof,
         from: Option<&PersonaId>,
-        out: &mut Vec<GuardianEffect>,
+        out: &mut Vec<AgentEffect>,
     ) {
         let proven = match proof.check(&self.config.roster, &self.config.codec) {
             Ok(proven) => proven,
@@ -268,8 +264,8 @@ impl<C: StatementCodec> Guardian<C> {
         }
 
         peer.proof = Some(proof.clone());
-        out.push(GuardianEffect::ProofToWarden(proof.clone()));
-        out.push(GuardianEffect::BroadcastProof(proof.clone()));
+        out.push(AgentEffect::ProofToWarden(proof.clone()));
+        out.push(AgentEffect::BroadcastProof(proof.clone()));
 
         // The peer has restarted since it equivocated, so do not quarantine it here. The warden decides whether the new
         // process may vote.
@@ -279,7 +275,7 @@ impl<C: StatementCodec> Guardian<C> {
 
         peer.quarantined = newest.max(Some(proven.incarnation));
         self.distrust(&proven.persona, true);
-        out.push(GuardianEffect::Event(GuardianEvent::Equivocated {
+        out.push(AgentEffect::Event(AgentEvent::Equivocated {
             persona: proven.persona,
             first: proven.first,
             second: proven.second,
@@ -391,6 +387,6 @@ fn faults(heartbeat: &Heartbeat) -> impl Iterator<Item = (&SubjectName, FaultCla
     heartbeat.attestations.iter().filter_map(|verdict| Some((&verdict.subject, verdict.repairable_fault()?)))
 }
 
-pub(super) fn reject(reason: Rejection, from: Option<&PersonaId>, out: &mut Vec<GuardianEffect>) {
-    out.push(GuardianEffect::Event(GuardianEvent::Rejected { reason, from: from.cloned() }));
+pub(super) fn reject(reason: Rejection, from: Option<&PersonaId>, out: &mut Vec<AgentEffect>) {
+    out.push(AgentEffect::Event(AgentEvent::Rejected { reason, from: from.cloned() }));
 }
