@@ -25,7 +25,7 @@ pub use crate::commands::error;
 
 released! {
     keys = zeta_bft_net::keys::{KeyFileError, generate, load, place, save};
-    ownership = zeta_bft_host::ownership::{Kind, Look, Node, Unread, Weakness, Writer, weaknesses};
+    ownership = zeta_bft_host::ownership::{FileInfo as Look, Kind, Node, Unread, Weakness, Writer, weaknesses};
     page = zeta_bft_backend::page::{Page};
     suspend = zeta_bft_backend::suspend::{SuspendWatch};
 }

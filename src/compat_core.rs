@@ -18,7 +18,8 @@ pub mod clock {
 }
 
 released! {
-    files = zeta_bft_host::files::{create, make_anew, open_plain, open_plain_for, remove, replace, sync_folder};
+    files = zeta_bft_host::files::{create, make_anew, open_plain, open_plain_for, remove, replace,
+        sync_parent as sync_folder};
 }
 
 pub mod rate {

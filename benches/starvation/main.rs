@@ -57,14 +57,14 @@ fn main() -> ExitCode {
         }
     }
     let (record, log) = measure(Duration::from_secs(60 * number("ZETA_BFT_MINUTES", 30)), number("ZETA_BFT_SEED", 1));
-    let folder = std::env::var_os("ZETA_BFT_RECORD")
+    let directory = std::env::var_os("ZETA_BFT_RECORD")
         .map_or_else(|| testkit::repository().join("target/starvation"), PathBuf::from);
-    std::fs::create_dir_all(&folder).expect("the output directory");
-    std::fs::write(folder.join("starvation.json"), record.json()).expect("the record");
-    std::fs::write(folder.join("committee.log"), log).expect("the committee's log");
-    plot::draw(&record, &folder.join("starvation.svg")).expect("the plot");
+    std::fs::create_dir_all(&directory).expect("the output directory");
+    std::fs::write(directory.join("starvation.json"), record.json()).expect("the record");
+    std::fs::write(directory.join("committee.log"), log).expect("the committee's log");
+    plot::draw(&record, &directory.join("starvation.svg")).expect("the plot");
     println!("{record}");
-    println!("record: {}", folder.display());
+    println!("record: {}", directory.display());
     if record.wrong.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

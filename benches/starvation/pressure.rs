@@ -60,19 +60,19 @@ impl Pressure {
     }
 
     /// Applies the pressure until the returned value is dropped.
-    pub fn begin(self, folder: &Path, sockets: &[Socket]) -> Starving {
+    pub fn begin(self, directory: &Path, sockets: &[Socket]) -> Starving {
         let crowd = matches!(self, Self::Files | Self::Everything).then(|| crowd(sockets.to_vec()));
-        Starving { stress: self.stress(folder), _crowd: crowd }
+        Starving { stress: self.stress(directory), _crowd: crowd }
     }
 
-    fn stress(self, folder: &Path) -> Option<Child> {
+    fn stress(self, directory: &Path) -> Option<Child> {
         let arguments = self.arguments();
         if arguments.is_empty() {
             return None;
         }
         let mut stress = Command::new("stress-ng");
         // Some stressors ignore `--temp-path` and write to the working directory.
-        stress.current_dir(folder).args(["--quiet", "--temp-path"]).arg(folder).args(arguments);
+        stress.current_dir(directory).args(["--quiet", "--temp-path"]).arg(directory).args(arguments);
         stress.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         Some(stress.spawn().expect("stress-ng is installed"))
     }

@@ -170,19 +170,19 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Prepares to query a remote node at `address`, a host and port. `folder` holds the client's key and certificate,
+    /// Prepares to query a remote node at `address`, a host and port. `directory` holds the client's key and certificate,
     /// as created by `zeta-bft certify --inspector`.
-    pub async fn new(address: &str, folder: &Path) -> Result<Self, Failure> {
+    pub async fn new(address: &str, directory: &Path) -> Result<Self, Failure> {
         let mut found = tokio::net::lookup_host(address).await.map_err(|error| {
             Failure::new(format!("{address}: {error}")).hint("give a host and port, such as 10.0.0.1:9484").code(3)
         })?;
         let nowhere = || Failure::new(format!("{address} does not resolve to an IP address")).code(3);
         let address = found.next().ok_or_else(nowhere)?;
-        let place = Place::of_inspector(folder);
+        let place = Place::of_inspector(directory);
         let unfit = |error: MaterialError| {
             Failure::new(error).hint("--identity must be a directory created by `zeta-bft certify --inspector`").code(3)
         };
-        let key = keys::load(&folder.join("inspector.pem")).map_err(|error| Failure::new(error).code(3))?;
+        let key = keys::load(&directory.join("inspector.pem")).map_err(|error| Failure::new(error).code(3))?;
         Material::read(&place).and_then(|made| made.check_own(&key.public(), &place)).map_err(unfit)?;
         Ok(Self { identity: Identity::new(place, &key)?, address })
     }

@@ -151,7 +151,7 @@ async fn explain(
     let listed = Listed { view: &view, problems: &warnings, subject: &subject };
     let report = Report::collect(Reader::Operator, paths, listed, PATIENCE).await;
     let response = &report.response;
-    explanation.looks.clone_from(&report.looks);
+    explanation.looks.clone_from(&report.samples);
     warnings.retain(|problem| {
         let is_in_headline = response.stated.as_ref() == Some(problem);
         let is_warning = problem.kind.is_node_warning()
@@ -417,7 +417,7 @@ mod tests {
         };
         let response = respond(situation, Some(&Details { ticks: Some(ticks), ..Details::default() }));
         let report =
-            Report { node: "node-1".into(), response, changes: None, looks: Vec::new(), node_facts: Vec::new() };
+            Report { node: "node-1".into(), response, changes: None, samples: Vec::new(), node_facts: Vec::new() };
         let wanted = "\
 lior: failing.
   Node:      node-1

@@ -47,9 +47,9 @@ pub(super) fn unverified(agent: &Holder, mut view: QuorumView) -> Overview {
 
 /// The personas whose agents have a socket on this node.
 pub(super) fn agents(paths: &Paths) -> BTreeSet<PersonaId> {
-    let folders = std::fs::read_dir(paths.run()).into_iter().flatten().flatten();
-    folders
-        .filter_map(|folder| PersonaId::new(folder.file_name().to_str()?.strip_prefix("agent-")?).ok())
+    let directories = std::fs::read_dir(paths.run()).into_iter().flatten().flatten();
+    directories
+        .filter_map(|directory| PersonaId::new(directory.file_name().to_str()?.strip_prefix("agent-")?).ok())
         .filter(|persona| paths.agent_socket(persona).exists())
         .collect()
 }

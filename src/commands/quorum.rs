@@ -62,7 +62,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let mut request = QuorumRequest { subject, ..QuorumRequest::default() };
     block_on(async {
         let whom = match (&args.connect, &args.identity) {
-            (Some(address), Some(folder)) => Whom::There(Remote::new(address, folder).await?),
+            (Some(address), Some(directory)) => Whom::There(Remote::new(address, directory).await?),
             _ => Whom::Here(paths),
         };
         if let (Whom::There(_), Some(typed)) = (&whom, &args.subject) {

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use zeta_bft_config::fallback;
 use zeta_bft_host::paths::{Paths, with_fallback};
 use zeta_bft_root::policy::keep_saving;
-use zeta_bft_up::folder::{self, Options};
+use zeta_bft_up::directory::{self, Options};
 use zeta_bft_up::{self as up, UpError, Verbosity};
 
 /// Run a whole committee in the foreground, without root or systemd.
@@ -51,15 +51,15 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let options = Options { drill: args.drill, vendor_clis: args.vendor_clis, config: args.config };
 
     super::ask::block_on(async {
-        let mut folder = folder::take(&paths, &options).await.map_err(explained)?;
-        folder.paths = with_fallback(paths.clone());
+        let mut directory = directory::take(&paths, &options).await.map_err(explained)?;
+        directory.paths = with_fallback(paths.clone());
         // Daemons fall back to a saved copy of the last valid configuration. Refresh it before they start, because it
         // may hold the settings of an earlier `up --drill`. Ignore an error here: `keep_saving` below retries and
         // reports it.
         let _ = fallback::save(&paths);
 
         tokio::select! {
-            ended = up::run(folder, &dir, verbosity, say) => ended.map_err(explained),
+            ended = up::run(directory, &dir, verbosity, say) => ended.map_err(explained),
             never = keep_saving(paths, |_| false, fallback::save_when_settled) => match never {},
         }
     })?;

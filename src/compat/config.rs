@@ -23,7 +23,7 @@ pub mod faults {
     pub use zeta_bft_k3s::compat::read_rules as read;
 }
 pub mod k3s {
-    pub use zeta_bft_k3s::settings::config::{FAILED_LOOKS, GRACE, K3sConfig};
+    pub use zeta_bft_k3s::settings::config::{FAILED_SAMPLES as FAILED_LOOKS, GRACE, K3sConfig};
     pub use zeta_bft_k3s::settings::schedule::{Turn, Window};
 }
 pub mod never {

@@ -80,12 +80,12 @@ pub mod k3s {
 }
 
 pub mod lookout {
-    pub use zeta_bft_doctor::lookout::check;
+    pub use zeta_bft_doctor::collector::check;
 
     use super::{Settings, doctor};
 
     pub fn of(settings: &Settings) -> Vec<(crate::protocol::types::SubjectName, crate::k3s::lookout::Lookout)> {
-        doctor::lookout::of(&settings.current())
+        doctor::collector::of(&settings.current())
     }
 }
 

@@ -1,6 +1,8 @@
 //! Keeps the public API `zeta_bft::lookout` of earlier releases working.
 
-pub use zeta_bft_k3s::collector::{CollectorError, CollectorError as LookoutError, LOOK_EVERY, Watched};
+pub use zeta_bft_k3s::collector::{
+    CollectorError, CollectorError as LookoutError, FILE_CHECK_INTERVAL as LOOK_EVERY, Watched,
+};
 
 /// Collects and publishes reports until `shutdown` completes, or until the collector needs a new start.
 pub async fn run(watched: Vec<Watched>, shutdown: impl Future<Output = ()>) -> Result<(), CollectorError> {

@@ -15,7 +15,7 @@ released! {
 }
 
 pub mod folder {
-    pub use zeta_bft_up::folder::Options;
+    pub use zeta_bft_up::directory::Options;
 
     use crate::config::{Settings, paths::Paths};
 
@@ -26,7 +26,7 @@ pub mod folder {
         pub settings: Settings,
         pub first_run: bool,
         pub vendor_clis: bool,
-        pub(super) taken: super::up::folder::Folder,
+        pub(super) taken: super::up::directory::Directory,
     }
 
     impl Folder {
@@ -38,7 +38,7 @@ pub mod folder {
 
     /// Locks the directory, and sets it up on the first run.
     pub async fn take(paths: &Paths, options: &Options) -> Result<Folder, super::UpError> {
-        let taken = super::up::folder::take(paths, options).await?;
+        let taken = super::up::directory::take(paths, options).await?;
         let paths = taken.paths.clone();
         let settings = Settings::of(taken.settings.clone());
         Ok(Folder { paths, settings, first_run: taken.first_run, vendor_clis: taken.vendor_clis, taken })

@@ -26,9 +26,10 @@ pub(super) fn verdicts(subject: &SubjectView, is_verbose: bool) -> Vec<String> {
 }
 
 /// The results of a service's probe, or of the checks of k3s.
-pub(super) fn checks(looks: &[LookView], is_verbose: bool) -> Vec<String> {
-    let said = |look: &LookView| Said { agent: look.persona.clone(), age_ms: look.age_ms, lines: check_lines(look) };
-    merge(looks.iter().map(said), is_verbose)
+pub(super) fn checks(samples: &[LookView], is_verbose: bool) -> Vec<String> {
+    let said =
+        |sample: &LookView| Said { agent: sample.persona.clone(), age_ms: sample.age_ms, lines: check_lines(sample) };
+    merge(samples.iter().map(said), is_verbose)
 }
 
 /// A merged report has the age of its oldest part.
@@ -62,12 +63,12 @@ fn verdict_line(subject: &SubjectView, said: &VerdictView) -> String {
     format!("{}{class}, {reason}", said.verdict)
 }
 
-fn check_lines(look: &LookView) -> Vec<String> {
-    let class = look.fault_class.as_deref().unwrap_or("UP");
-    let mut lines = vec![format!("{} ({class}): {}", look.row, look.says)];
-    lines.extend(Some(&look.seen).filter(|seen| !seen.is_empty()).map(|seen| format!("    {seen}")));
-    lines.extend(look.held_back.iter().map(|why| format!("    no action: {why}")));
-    lines.extend(look.unseen.iter().map(|what| format!("    not checked: {what}")));
+fn check_lines(sample: &LookView) -> Vec<String> {
+    let class = sample.fault_class.as_deref().unwrap_or("UP");
+    let mut lines = vec![format!("{} ({class}): {}", sample.row, sample.says)];
+    lines.extend(Some(&sample.seen).filter(|seen| !seen.is_empty()).map(|seen| format!("    {seen}")));
+    lines.extend(sample.held_back.iter().map(|why| format!("    no action: {why}")));
+    lines.extend(sample.unseen.iter().map(|what| format!("    not checked: {what}")));
     lines
 }
 

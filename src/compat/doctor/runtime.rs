@@ -28,7 +28,7 @@ pub struct Daemon {
 
 impl Daemon {
     fn released(current: runtime::Daemon) -> Self {
-        let runtime::Daemon { role, unit, folder, socket, connected, scrape, port } = current;
+        let runtime::Daemon { role, unit, directory: folder, socket, connected, scrape, port } = current;
         let scrape = (scrape.0, scrape.1.map_err(|error| error.to_string()));
         Self { role, unit, folder, socket, connected, scrape, port: port.map(Port::released) }
     }
@@ -38,7 +38,15 @@ impl Daemon {
         let typed =
             |why: String| if why == ScrapeError::PortTaken.to_string() { ScrapeError::PortTaken } else { why.into() };
         let scrape = (scrape.0, scrape.1.map_err(typed));
-        runtime::Daemon { role, unit, folder, socket, connected, scrape, port: port.as_ref().map(Port::current) }
+        runtime::Daemon {
+            role,
+            unit,
+            directory: folder,
+            socket,
+            connected,
+            scrape,
+            port: port.as_ref().map(Port::current),
+        }
     }
 }
 

@@ -93,9 +93,9 @@ fn read_all(node: &Node, found: &mut SudoRights) -> Result<Vec<Line>, Unread> {
 
         for line in logical_lines(&text) {
             match include(&line) {
-                Some((folder, target)) => {
+                Some((is_directory, target)) => {
                     let target = path.parent().unwrap_or(Path::new("/")).join(target);
-                    if !folder {
+                    if !is_directory {
                         open.push(target);
                         continue;
                     }
@@ -117,10 +117,10 @@ fn read_all(node: &Node, found: &mut SudoRights) -> Result<Vec<Line>, Unread> {
 
 fn include(line: &str) -> Option<(bool, String)> {
     let words = [("@includedir", true), ("#includedir", true), ("@include", false), ("#include", false)];
-    words.into_iter().find_map(|(word, folder)| {
+    words.into_iter().find_map(|(word, is_directory)| {
         let rest = line.strip_prefix(word)?;
         let target = rest.trim().trim_matches('"');
-        (rest.starts_with(char::is_whitespace) && !target.is_empty()).then(|| (folder, target.to_owned()))
+        (rest.starts_with(char::is_whitespace) && !target.is_empty()).then(|| (is_directory, target.to_owned()))
     })
 }
 

@@ -1,6 +1,6 @@
 //! Fuzzes untrusted input from k3s or another process on its ports: HTTP responses, journal entries and samples.
 
-use super::lookout::NOW;
+use super::collector::NOW;
 use super::world::RUN;
 use super::{Reader, is_plain};
 use std::path::PathBuf;
@@ -151,7 +151,7 @@ fn run(number: u8) -> Incarnation {
 }
 
 /// Fuzzes the k3s fault rules. The input encodes up to sixteen consecutive samples of one k3s.
-pub(crate) fn look(data: &[u8]) {
+pub(crate) fn sample(data: &[u8]) {
     let mut data = Reader(data);
     let judge = judge(if data.byte() & 1 == 0 { Role::Server } else { Role::Agent });
     let mut history = History::default();

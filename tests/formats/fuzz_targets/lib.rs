@@ -7,13 +7,13 @@
 //! * A target is deterministic and uses no clock, network or file.
 
 mod certificates;
+mod collector;
 mod config;
 mod deed;
 mod diagnosis;
 mod journal;
 mod k3s;
 mod lines;
-mod lookout;
 pub mod mutation;
 pub mod seeds;
 mod statements;
@@ -36,8 +36,8 @@ pub const TARGETS: &[(&str, Body)] = &[
     ("journal", journal::journal),
     ("k3s_http", k3s::http),
     ("k3s_journal", k3s::journal),
-    ("k3s_look", k3s::look),
-    ("lookout", lookout::lookout),
+    ("k3s_sample", k3s::sample),
+    ("collector", collector::collector),
     ("pid1_line", lines::pid1_line),
     ("proof", certificates::proof),
     ("statement", statements::statement),

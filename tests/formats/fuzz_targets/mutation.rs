@@ -39,7 +39,7 @@ pub fn in_form(target: &str, input: &[u8], dice: &mut Dice, blind: Blind) -> Opt
         ("certificate" | "envelope" | "proof", _) => (0, message(input, dice, blind)?),
         ("statement", _) | ("verify", 0) => (1, message(&input[1..], dice, blind)?),
         ("verify", _) => (1, records(&input[1..], 0, dice, blind)?),
-        ("journal", 0) | ("k3s_look", _) => return None,
+        ("journal", 0) | ("k3s_sample", _) => return None,
         ("journal", _) => (6, records(input.get(6..)?, 1, dice, blind)?),
         ("config", _) if dice.below(3) > 0 => (1, line(str::from_utf8(&input[1..]).ok()?, dice, blind)?),
         _ => (0, number(input, dice)?),

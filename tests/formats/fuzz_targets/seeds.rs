@@ -3,9 +3,9 @@
 //! `BLESS=1 cargo test --workspace --test recordings corpus` writes the seeds to `fuzz/corpus`. Inputs found by the fuzzer are kept
 //! there as `found-…`.
 
+use super::collector::{BOOT, NOW};
 use super::config::SEPARATOR;
 use super::journal::{OTHER_SALT, empty, script};
-use super::lookout::{BOOT, NOW};
 use super::world::{
     RUN, episode, heartbeat, intent, key, outcome, proof, request, roster_statement, sealed_roster, session,
     session_key, vote,
@@ -260,7 +260,7 @@ fn vendors(root: &Path) -> Vec<Seed> {
         stdout: String,
         stderr: String,
     }
-    let folder = root.join("tests/fixtures/vendor");
+    let directory = root.join("tests/fixtures/vendor");
     let recordings = [
         (0, "claude-2.1.330/vendor_quota"),
         (0, "claude-2.1.330/not_logged_in"),
@@ -279,7 +279,7 @@ fn vendors(root: &Path) -> Vec<Seed> {
     let mut seeds: Vec<Seed> = recordings
         .iter()
         .map(|(vendor, name)| {
-            let text = std::fs::read_to_string(folder.join(format!("{name}.toml"))).expect("a recording");
+            let text = std::fs::read_to_string(directory.join(format!("{name}.toml"))).expect("a recording");
             let Recording { ended, exit, stdout, stderr } = toml::from_str(&text).expect("a recording");
             let how = u8::from(ended == "timed_out") * 2;
             let errors = u16::try_from(stderr.len()).expect("a short one").to_le_bytes();
@@ -348,7 +348,7 @@ fn k3s(root: &Path) -> Vec<Seed> {
             look.extend_from_slice(&framed(text.as_bytes()));
             look.push(0);
         }
-        seeds.push(seed("k3s_look", &format!("line-{number}"), &look));
+        seeds.push(seed("k3s_sample", &format!("line-{number}"), &look));
     }
 
     let in_order = r#"time="2026-01-05T10:30:00Z" level=error msg="Shutdown request received: \"etcd exited\"""#;
@@ -365,7 +365,7 @@ fn k3s(root: &Path) -> Vec<Seed> {
         look.extend_from_slice(&framed(failing.as_bytes()));
         look.extend_from_slice(&[5, 5, 0, 0, 0, 0, 0]);
     }
-    seeds.push(seed("k3s_look", "unready", &look));
+    seeds.push(seed("k3s_sample", "unready", &look));
     seeds
 }
 
@@ -409,7 +409,7 @@ fn lines() -> Vec<Seed> {
         seed("deed", "done", &[&[1], done.as_bytes()].concat()),
         seed("deed", "untouched", &[&[1], untouched.as_bytes()].concat()),
         seed("deed", "unwilling", &[&[1], unwilling.as_bytes()].concat()),
-        seed("lookout", "published", &serde_json::to_vec(&published).expect("a text")),
+        seed("collector", "published", &serde_json::to_vec(&published).expect("a text")),
         seed("pid1_line", "requests", &[&[0], act.as_bytes()].concat()),
         seed("pid1_line", "answers", &[&[1], unit.as_bytes()].concat()),
     ]

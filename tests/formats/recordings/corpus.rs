@@ -13,7 +13,7 @@ use zeta_bft::wire::Proto;
 /// The maximum total size of the corpora, in bytes.
 const SIZE: u64 = 1 << 20;
 /// The fuzz targets whose seeds are derived from the project's configuration, recordings and tables.
-const FROM_FILES: [&str; 4] = ["config", "k3s_journal", "k3s_look", "ticks"];
+const FROM_FILES: [&str; 4] = ["config", "k3s_journal", "k3s_sample", "ticks"];
 
 fn corpus() -> PathBuf {
     repository().join("fuzz/corpus")
@@ -23,11 +23,11 @@ fn corpus() -> PathBuf {
 fn inputs() -> BTreeMap<(String, String), Vec<u8>> {
     let mut found = BTreeMap::new();
     let name = |entry: &std::fs::DirEntry| entry.file_name().into_string().unwrap();
-    for folder in std::fs::read_dir(corpus()).unwrap() {
-        let folder = folder.unwrap();
-        for file in std::fs::read_dir(folder.path()).unwrap() {
+    for directory in std::fs::read_dir(corpus()).unwrap() {
+        let directory = directory.unwrap();
+        for file in std::fs::read_dir(directory.path()).unwrap() {
             let file = file.unwrap();
-            found.insert((name(&folder), name(&file)), std::fs::read(file.path()).unwrap());
+            found.insert((name(&directory), name(&file)), std::fs::read(file.path()).unwrap());
         }
     }
     found

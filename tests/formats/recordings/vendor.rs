@@ -92,13 +92,13 @@ impl Cli {
     }
 }
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     testkit::repository().join("tests/fixtures/vendor")
 }
 
 fn clis() -> Vec<Cli> {
     let mut clis = Vec::new();
-    for entry in std::fs::read_dir(folder()).unwrap() {
+    for entry in std::fs::read_dir(directory()).unwrap() {
         let path = entry.unwrap().path();
         if !path.is_dir() {
             continue;
@@ -121,7 +121,7 @@ fn clis() -> Vec<Cli> {
 
 #[test]
 fn every_recorded_cli_output_is_classified_as_expected() {
-    let text = std::fs::read_to_string(folder().join("expected.toml")).unwrap();
+    let text = std::fs::read_to_string(directory().join("expected.toml")).unwrap();
     let expected: BTreeMap<String, BTreeMap<String, String>> = toml::from_str(&text).unwrap();
     let clis = clis();
     assert_eq!(clis.iter().map(|cli| &cli.name).collect::<BTreeSet<_>>(), expected.keys().collect::<BTreeSet<_>>());

@@ -151,7 +151,7 @@ impl TestDir {
         Node {
             up: Up::start(self.dir.path(), &all, &self.variables),
             paths: Paths::below(self.dir.path()),
-            folder: self,
+            directory: self,
         }
     }
 }
@@ -159,17 +159,17 @@ impl TestDir {
 pub struct Node {
     up: Up,
     pub paths: Paths,
-    folder: TestDir,
+    directory: TestDir,
 }
 
 impl Node {
     pub fn file(&self, name: &str) -> String {
-        self.folder.file(name)
+        self.directory.file(name)
     }
 
     /// Runs a `zeta-bft` command on this directory and waits for it to exit.
     pub fn run(&self, args: &[&str]) -> Output {
-        command(self.folder.dir.path()).args(args).stdin(Stdio::null()).output().unwrap()
+        command(self.directory.dir.path()).args(args).stdin(Stdio::null()).output().unwrap()
     }
 
     /// Runs a command that must succeed, and returns its stdout.
@@ -338,12 +338,12 @@ impl Node {
     pub fn stop(mut self, signal: Signal) -> (ExitStatus, TestDir) {
         kill(self.up.pid(), signal);
         let status = self.up.end(PATIENCE).expect("`up` ends");
-        (status, self.folder)
+        (status, self.directory)
     }
 
     /// The committee's directory. Every process of the committee has it in its arguments or environment.
     pub fn path(&self) -> &Path {
-        self.folder.path()
+        self.directory.path()
     }
 
     /// Sends SIGKILL to `up`. Surviving children are cleaned up when the `Node` is dropped.

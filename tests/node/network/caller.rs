@@ -40,12 +40,12 @@ impl<'a> Caller<'a> {
 
     /// Connects with `certificate` and claims to be `as_whom`. Returns the persona that answers, or the error.
     pub fn greet(&self, certificate: &str, as_whom: &str) -> Result<String, String> {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("inspector.crt"), certificate).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("inspector.crt"), certificate).unwrap();
         for (from, to) in [(self.committee.paths.tls_ca(), "ca.crt"), (self.committee.paths.roster(), "roster")] {
-            std::fs::copy(from, folder.path().join(to)).unwrap();
+            std::fs::copy(from, directory.path().join(to)).unwrap();
         }
-        let identity = Identity::new(Place::of_inspector(folder.path()), &self.key).unwrap();
+        let identity = Identity::new(Place::of_inspector(directory.path()), &self.key).unwrap();
         let greeting = async {
             let wanted = Wanted::Agent(PersonaId::new(CALLED).unwrap());
             let (channel, _) = identity.connect(net::found(CALLED), wanted).await.map_err(|error| error.to_string())?;

@@ -177,8 +177,8 @@ fn certificates_are_renewed_under_a_running_committee(committee: &Committee) {
 }
 
 fn a_remote_inspector_has_access_until_its_certificate_is_removed(committee: &Committee) {
-    let folder = committee.dir.path().join("laptop");
-    let into = folder.to_str().unwrap();
+    let directory = committee.dir.path().join("laptop");
+    let into = directory.to_str().unwrap();
     let made = committee.command(&["certify", "--inspector", "laptop", "--into", into]);
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let address = crate::net::found("otto").to_string();

@@ -66,10 +66,10 @@ impl TestDir {
 
     /// A directory after `init`.
     fn ready() -> Self {
-        let folder = Self::configured(NODE);
-        let output = folder.run(&["init"]);
+        let directory = Self::configured(NODE);
+        let output = directory.run(&["init"]);
         assert!(output.status.success(), "{}", text(&output));
-        folder
+        directory
     }
 
     fn change_config(&self, from: &str, to: &str) {
@@ -104,12 +104,12 @@ impl TestDir {
     /// The contents of all persistent files: configuration, keys, roster and journal.
     fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let mut found = BTreeMap::new();
-        let mut folders = vec![self.paths.config().to_owned(), self.paths.state().to_owned()];
-        while let Some(folder) = folders.pop() {
-            for entry in std::fs::read_dir(folder).into_iter().flatten() {
+        let mut directories = vec![self.paths.config().to_owned(), self.paths.state().to_owned()];
+        while let Some(directory) = directories.pop() {
+            for entry in std::fs::read_dir(directory).into_iter().flatten() {
                 let path = entry.unwrap().path();
                 if path.is_dir() {
-                    folders.push(path);
+                    directories.push(path);
                 } else if path.extension().is_none_or(|kind| kind != "lock") {
                     // Read only regular files below 1 GiB, because some tests replace a file with a pipe, a device or a
                     // huge sparse file.
@@ -198,10 +198,10 @@ fn assert_contains(said: &str, parts: &[&str]) {
 
 #[test]
 fn a_config_typo_is_shown_with_its_position_and_a_suggestion() {
-    let folder = TestDir::ready();
-    folder.change_config("vendor = \"openai\"", "vendr = \"openai\"");
+    let directory = TestDir::ready();
+    directory.change_config("vendor = \"openai\"", "vendr = \"openai\"");
     for words in [&["check-config"][..], &["up"], &["warden"], &["agent", "--persona", "otto"]] {
-        let said = folder.refused(words);
+        let said = directory.refused(words);
         assert_contains(
             &said,
             &["node.toml:16:1: unknown field `vendr`\n  16 | vendr = \"openai\"\n     | ^^^^^ did you mean `vendor`?"],
@@ -211,31 +211,33 @@ fn a_config_typo_is_shown_with_its_position_and_a_suggestion() {
 
 #[test]
 fn an_f_that_is_too_high_is_refused_with_the_required_vendor_count() {
-    let folder = TestDir::configured(&NODE.replace("f = 1\nq = 2", "f = 2\nq = 3"));
+    let directory = TestDir::configured(&NODE.replace("f = 1\nq = 2", "f = 2\nq = 3"));
     for words in [["check-config"], ["init"], ["up"]] {
-        let said = folder.refused(&words);
+        let said = directory.refused(&words);
         assert_contains(
             &said,
             &["node.toml:4:5: f = 2 needs at least 5 distinct vendors, but there are 3", "4 | f = 2"],
         );
     }
-    assert!(!folder.paths.roster().exists() && !folder.paths.journal().exists() && !folder.paths.keys().exists());
+    assert!(
+        !directory.paths.roster().exists() && !directory.paths.journal().exists() && !directory.paths.keys().exists()
+    );
 }
 
 #[test]
 fn an_unknown_persona_is_refused_with_the_configured_names() {
-    let folder = TestDir::ready();
+    let directory = TestDir::ready();
     assert_contains(
-        &folder.refused(&["wrap", "--persona", "oto"]),
+        &directory.refused(&["wrap", "--persona", "oto"]),
         &["persona `oto` is not configured", "lior, otto, vera"],
     );
-    assert_contains(&folder.refused(&["agent", "--persona", "oto"]), &["oto"]);
+    assert_contains(&directory.refused(&["agent", "--persona", "oto"]), &["oto"]);
 }
 
 #[test]
 fn a_directory_too_long_for_a_socket_path_is_refused_with_a_hint() {
-    let folder = TestDir::ready();
-    let deep = folder.dir.path().join("x".repeat(100));
+    let directory = TestDir::ready();
+    let deep = directory.dir.path().join("x".repeat(100));
     let mut command = Command::new(testkit::program());
     let output = command.arg("--dir").arg(&deep).arg("up").env_remove("ZETA_BFT_DIR").output().unwrap();
     let said = text(&output);
@@ -246,15 +248,15 @@ fn a_directory_too_long_for_a_socket_path_is_refused_with_a_hint() {
 
 #[test]
 fn a_huge_file_a_pipe_or_a_device_in_place_of_any_input_is_refused() {
-    let folder = TestDir::ready();
-    std::fs::create_dir_all(folder.paths.conf_d()).unwrap();
-    let fragment = folder.paths.conf_d().join("x.toml");
-    let offsets = folder.paths.config().join("port-offsets.toml");
+    let directory = TestDir::ready();
+    std::fs::create_dir_all(directory.paths.conf_d()).unwrap();
+    let fragment = directory.paths.conf_d().join("x.toml");
+    let offsets = directory.paths.config().join("port-offsets.toml");
     for empty in [&fragment, &offsets] {
         std::fs::write(empty, "").unwrap();
     }
 
-    let paths = &folder.paths;
+    let paths = &directory.paths;
     for (path, limit) in [
         (paths.node_toml(), 4 << 20),
         (fragment, 4 << 20),
@@ -263,10 +265,10 @@ fn a_huge_file_a_pipe_or_a_device_in_place_of_any_input_is_refused() {
         (paths.warden_key(), 4096),
     ] {
         let name = path.to_str().unwrap();
-        let saved = folder.dir.path().join("saved");
+        let saved = directory.dir.path().join("saved");
         let refused_with = |reason: &str| {
             for words in [["check-config"], ["up"], ["warden"]] {
-                assert_contains(&folder.refused(&words), &[name, reason]);
+                assert_contains(&directory.refused(&words), &[name, reason]);
             }
             std::fs::remove_file(&path).unwrap();
         };
@@ -288,16 +290,16 @@ fn a_huge_file_a_pipe_or_a_device_in_place_of_any_input_is_refused() {
 
 /// Puts a huge file, a pipe and a device at `path` in turn. The command must refuse each, and name the file and the
 /// reason.
-fn refuses_unbounded_files(folder: &TestDir, path: &Path, words: &[&str], limit: u64) {
+fn refuses_unbounded_files(directory: &TestDir, path: &Path, words: &[&str], limit: u64) {
     let refused_with = |reason: &str| {
-        let output = folder.run(words);
+        let output = directory.run(words);
         assert!(!output.status.success(), "{words:?}: {}", text(&output));
         assert_contains(&text(&output), &[path.file_name().unwrap().to_str().unwrap(), reason]);
         std::fs::remove_file(path).unwrap();
     };
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::File::create(path).unwrap().set_len(limit).unwrap();
-    assert!(!text(&folder.run(words)).contains("larger than the limit"), "{words:?}");
+    assert!(!text(&directory.run(words)).contains("larger than the limit"), "{words:?}");
     for size in [limit + 1, 3 << 30] {
         std::fs::File::create(path).unwrap().set_len(size).unwrap();
         refused_with(&format!("larger than the limit of {limit} bytes"));
@@ -310,23 +312,24 @@ fn refuses_unbounded_files(folder: &TestDir, path: &Path, words: &[&str], limit:
 
 #[test]
 fn verify_apply_and_fleet_enroll_refuse_huge_or_endless_input_files() {
-    let folder = TestDir::ready();
-    let given = folder.dir.path().join("given");
-    let roster = folder.paths.roster();
+    let directory = TestDir::ready();
+    let given = directory.dir.path().join("given");
+    let roster = directory.paths.roster();
     let name = given.to_str().unwrap();
-    let journal = folder.paths.journal();
-    refuses_unbounded_files(&folder, &given, &["verify", "--roster", name, journal.to_str().unwrap()], 128 * 1024);
-    let pending = folder.paths.keys().join("pending-change.json");
-    refuses_unbounded_files(&folder, &pending, &["apply"], 64 << 20);
+    let journal = directory.paths.journal();
+    refuses_unbounded_files(&directory, &given, &["verify", "--roster", name, journal.to_str().unwrap()], 128 * 1024);
+    let pending = directory.paths.keys().join("pending-change.json");
+    refuses_unbounded_files(&directory, &pending, &["apply"], 64 << 20);
 
-    let nodes = folder.paths.config().join("fleet/nodes");
+    let nodes = directory.paths.config().join("fleet/nodes");
     let key = keys::generate().public().to_string();
-    std::fs::write(folder.paths.node_toml(), format!("{NODE}[fleet]\nendpoints = [\"http://127.0.0.1:1\"]\n")).unwrap();
-    refuses_unbounded_files(&folder, &nodes, &["fleet", "enroll", "other", &key], 1 << 20);
+    std::fs::write(directory.paths.node_toml(), format!("{NODE}[fleet]\nendpoints = [\"http://127.0.0.1:1\"]\n"))
+        .unwrap();
+    refuses_unbounded_files(&directory, &nodes, &["fleet", "enroll", "other", &key], 1 << 20);
 
     assert!(Command::new("mkfifo").arg(&given).status().unwrap().success());
     for (file, reason) in [(name, "empty"), ("/dev/zero", "not a regular file")] {
-        let output = folder.run(&["verify", "--roster", roster.to_str().unwrap(), file]);
+        let output = directory.run(&["verify", "--roster", roster.to_str().unwrap(), file]);
         assert!(!output.status.success());
         assert_contains(&text(&output), &[reason]);
     }
@@ -334,39 +337,39 @@ fn verify_apply_and_fleet_enroll_refuse_huge_or_endless_input_files() {
 
 #[test]
 fn a_config_can_be_read_from_a_pipe_unless_the_pipe_is_endless_or_has_no_writer() {
-    let folder = TestDir::ready();
-    let fifo = folder.dir.path().join("fifo");
+    let directory = TestDir::ready();
+    let fifo = directory.dir.path().join("fifo");
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     for (file, reason) in [(fifo.to_str().unwrap(), "nothing was written"), ("/dev/zero", "not a regular file")] {
-        assert_contains(&folder.refused(&["check-config", file]), &[reason]);
-        assert_contains(&folder.refused(&["up", "--config", file]), &[reason]);
+        assert_contains(&directory.refused(&["check-config", file]), &[reason]);
+        assert_contains(&directory.refused(&["up", "--config", file]), &[reason]);
     }
     for (writer, expected) in [("cat etc/node.toml", "OK: node"), ("yes", "larger than the limit")] {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("{writer} | \"$0\" --dir . check-config /dev/stdin"), testkit::program()]);
-        assert_contains(&text(&shell.current_dir(folder.paths.dir().unwrap()).output().unwrap()), &[expected]);
+        assert_contains(&text(&shell.current_dir(directory.paths.dir().unwrap()).output().unwrap()), &[expected]);
     }
 }
 
 #[test]
 fn two_personas_with_one_key_are_refused_by_name() {
-    let folder = TestDir::configured(NODE);
-    std::fs::create_dir_all(folder.paths.keys()).unwrap();
-    let file = folder.paths.persona_key(&PersonaId::new("otto").unwrap());
-    assert!(folder.run(&["keygen", file.to_str().unwrap()]).status.success());
-    std::fs::copy(&file, folder.paths.persona_key(&PersonaId::new("lior").unwrap())).unwrap();
-    let output = folder.run(&["init"]);
+    let directory = TestDir::configured(NODE);
+    std::fs::create_dir_all(directory.paths.keys()).unwrap();
+    let file = directory.paths.persona_key(&PersonaId::new("otto").unwrap());
+    assert!(directory.run(&["keygen", file.to_str().unwrap()]).status.success());
+    std::fs::copy(&file, directory.paths.persona_key(&PersonaId::new("lior").unwrap())).unwrap();
+    let output = directory.run(&["init"]);
     let said = text(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert_contains(&said, &["error: invalid roster: lior and otto share a key; each needs its own"]);
     assert!(!said.contains("because:"), "it says so once: {said}");
-    assert!(!folder.paths.roster().exists(), "nothing was signed");
+    assert!(!directory.paths.roster().exists(), "nothing was signed");
 
     // Sign a roster with a duplicate key anyway. Every command that reads this roster must refuse it.
-    let folder = TestDir::ready();
-    folder.sign_roster(|roster| roster.members[0].key = roster.members[1].key);
+    let directory = TestDir::ready();
+    directory.sign_roster(|roster| roster.members[0].key = roster.members[1].key);
     for words in [["check-config"], ["up"], ["warden"]] {
-        assert_contains(&folder.refused(&words), &["share a key"]);
+        assert_contains(&directory.refused(&words), &["share a key"]);
     }
 }
 
@@ -374,50 +377,50 @@ fn two_personas_with_one_key_are_refused_by_name() {
 /// key is stored offline.
 #[test]
 fn init_works_again_without_the_ca_key_and_reports_a_mismatched_certificate() {
-    let folder = TestDir::configured(&format!("{NODE}\n[tcp.otto]\nlisten = \"127.0.0.1:9484\"\n"));
-    assert!(folder.run(&["init"]).status.success());
-    std::fs::remove_file(folder.paths.ca_key()).unwrap();
+    let directory = TestDir::configured(&format!("{NODE}\n[tcp.otto]\nlisten = \"127.0.0.1:9484\"\n"));
+    assert!(directory.run(&["init"]).status.success());
+    std::fs::remove_file(directory.paths.ca_key()).unwrap();
     let again = |key: PathBuf| {
-        for path in [folder.paths.roster(), folder.paths.journal(), key] {
+        for path in [directory.paths.roster(), directory.paths.journal(), key] {
             std::fs::remove_file(path).unwrap();
         }
-        folder.run(&["init"])
+        directory.run(&["init"])
     };
-    let output = again(folder.paths.warden_key());
+    let output = again(directory.paths.warden_key());
     assert!(output.status.success(), "{}", text(&output));
 
-    let output = again(folder.paths.persona_key(&PersonaId::new("vera").unwrap()));
+    let output = again(directory.paths.persona_key(&PersonaId::new("vera").unwrap()));
     let said = text(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert_contains(
         &said,
         &["error: certificate ", "vera.crt does not match its owner's key", "hint: `zeta-bft certify --ca-key FILE`"],
     );
-    assert!(folder.paths.roster().exists() && said.contains("next:"), "the rest is done: {said}");
+    assert!(directory.paths.roster().exists() && said.contains("next:"), "the rest is done: {said}");
 }
 
 #[test]
 fn a_weak_key_in_a_roster_is_refused_by_name() {
-    let folder = TestDir::ready();
+    let directory = TestDir::ready();
     // Use the curve's neutral element as a key. Anyone can forge signatures for this key.
     let weak = PublicKey(std::array::from_fn(|at| u8::from(at == 0)));
-    folder.sign_roster(|roster| roster.members[0].key = weak);
+    directory.sign_roster(|roster| roster.members[0].key = weak);
     for words in [["check-config"], ["up"], ["warden"]] {
-        assert_contains(&folder.refused(&words), &["error: invalid roster: ", "lior", "weak"]);
+        assert_contains(&directory.refused(&words), &["error: invalid roster: ", "lior", "weak"]);
     }
 }
 
 #[test]
 fn a_key_file_that_others_can_read_is_refused_with_its_mode_and_the_remedy() {
-    let folder = TestDir::ready();
-    let file = folder.paths.persona_key(&PersonaId::new("lior").unwrap());
+    let directory = TestDir::ready();
+    let file = directory.paths.persona_key(&PersonaId::new("lior").unwrap());
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
     let wanted = format!(
         "other users can access key file {0} (mode 0644): if only its owner needs it, run `chmod 600 {0}`",
         file.display()
     );
     for words in [&["check-config"][..], &["up"], &["agent", "--persona", "lior"]] {
-        let said = folder.refused(words);
+        let said = directory.refused(words);
         assert_contains(&said, &[&format!("error: {wanted}")]);
         assert!(!said.contains("exited with status"), "nothing was started for it: {said}");
     }
@@ -425,14 +428,14 @@ fn a_key_file_that_others_can_read_is_refused_with_its_mode_and_the_remedy() {
 
 #[test]
 fn a_persona_missing_from_the_roster_is_refused_by_name() {
-    let folder = TestDir::ready();
-    folder.change_config(
+    let directory = TestDir::ready();
+    directory.change_config(
         "[metrics]",
         "[personas.alexa]\nvendor = \"alibaba-qwen\"\ncommand = [\"echo\", \"done\"]\n\n[metrics]",
     );
     for words in [["check-config"], ["up"], ["warden"]] {
         assert_contains(
-            &folder.refused(&words),
+            &directory.refused(&words),
             &["persona alexa is in node.toml but not in the roster: sign a new roster"],
         );
     }
@@ -440,48 +443,48 @@ fn a_persona_missing_from_the_roster_is_refused_by_name() {
 
 #[test]
 fn a_malformed_or_tampered_roster_is_refused() {
-    let folder = TestDir::ready();
-    let good = std::fs::read(folder.paths.roster()).unwrap();
-    std::fs::write(folder.paths.roster(), "members = [\"otto\"]\n").unwrap();
+    let directory = TestDir::ready();
+    let good = std::fs::read(directory.paths.roster()).unwrap();
+    std::fs::write(directory.paths.roster(), "members = [\"otto\"]\n").unwrap();
     for words in [["check-config"], ["up"], ["warden"]] {
-        assert_contains(&folder.refused(&words), &["etc/roster is not a valid roster: malformed message"]);
+        assert_contains(&directory.refused(&words), &["etc/roster is not a valid roster: malformed message"]);
     }
     let at = good.windows(6).position(|bytes| bytes == b"openai").unwrap();
     let mut changed = good;
     changed[at] ^= 1;
-    std::fs::write(folder.paths.roster(), changed).unwrap();
+    std::fs::write(directory.paths.roster(), changed).unwrap();
     for words in [["check-config"], ["up"], ["warden"]] {
-        assert_contains(&folder.refused(&words), &["the roster was changed after it was signed"]);
+        assert_contains(&directory.refused(&words), &["the roster was changed after it was signed"]);
     }
 }
 
 #[test]
 fn a_lost_journal_is_not_replaced_by_an_empty_one() {
-    let folder = TestDir::ready();
-    std::fs::remove_file(folder.paths.journal()).unwrap();
+    let directory = TestDir::ready();
+    std::fs::remove_file(directory.paths.journal()).unwrap();
     for words in [["up"], ["warden"]] {
-        let said = folder.refused(&words);
+        let said = directory.refused(&words);
         assert_contains(&said, &["error: the journal ", "state/warden/warden.journal is missing", "restore it"]);
     }
-    assert!(!folder.paths.journal().exists());
+    assert!(!directory.paths.journal().exists());
 }
 
 #[test]
 fn a_damaged_journal_pauses_repairs_with_advice_and_is_not_modified() {
-    let folder = TestDir::ready();
+    let directory = TestDir::ready();
     for _ in 0..2 {
-        let mut up = folder.up();
+        let mut up = directory.up();
         up.until_ready();
         up.stop();
     }
-    let mut file = std::fs::OpenOptions::new().write(true).open(folder.paths.journal()).unwrap();
+    let mut file = std::fs::OpenOptions::new().write(true).open(directory.paths.journal()).unwrap();
     // Damage the first record. Valid records then follow it, so the damage cannot be mistaken for a torn final write.
     file.seek(SeekFrom::Start(64)).unwrap();
     file.write_all(&[0xff; 4]).unwrap();
     drop(file);
-    let damaged = std::fs::read(folder.paths.journal()).unwrap();
+    let damaged = std::fs::read(directory.paths.journal()).unwrap();
 
-    let mut up = folder.up();
+    let mut up = directory.up();
     let otto = |view: &serde_json::Value| {
         let subjects = view["subjects"].as_array().unwrap();
         subjects.iter().find(|subject| subject["name"] == "otto").unwrap().clone()
@@ -491,91 +494,91 @@ fn a_damaged_journal_pauses_repairs_with_advice_and_is_not_modified() {
         view["verified"] == true && subjects.iter().all(|subject| subject["held_by"] == "journal")
     };
     until("all is held, and otto runs", || {
-        folder.quorum().is_some_and(|(_, view)| held(&view) && otto(&view)["pid"].is_number())
+        directory.quorum().is_some_and(|(_, view)| held(&view) && otto(&view)["pid"].is_number())
     });
-    let (code, view) = folder.quorum().unwrap();
+    let (code, view) = directory.quorum().unwrap();
     assert!(matches!(code, Some(1 | 2)), "{code:?}");
     assert_contains(&view["notes"].to_string(), &["the journal is damaged", "at byte ", "restore"]);
     let pid = otto(&view)["pid"].as_u64().unwrap();
     kill(u32::try_from(pid).unwrap(), Signal::KILL);
-    until("otto is dead", || otto(&folder.quorum().unwrap().1)["pid"].is_null());
+    until("otto is dead", || otto(&directory.quorum().unwrap().1)["pid"].is_null());
     let end = clock::now() + Duration::from_secs(3);
     while clock::now() < end {
-        assert!(otto(&folder.quorum().unwrap().1)["pid"].is_null(), "nothing acts");
+        assert!(otto(&directory.quorum().unwrap().1)["pid"].is_null(), "nothing acts");
         std::thread::sleep(PAUSE * 5);
     }
-    let order = folder.run(&["hold", "otto", "--reason", "to see"]);
+    let order = directory.run(&["hold", "otto", "--reason", "to see"]);
     assert!(!order.status.success(), "an order that cannot be kept is not taken");
     up.stop();
-    assert_eq!(std::fs::read(folder.paths.journal()).unwrap(), damaged);
+    assert_eq!(std::fs::read(directory.paths.journal()).unwrap(), damaged);
 }
 
 #[test]
 fn a_second_up_or_daemon_on_the_same_directory_is_refused() {
-    let folder = TestDir::ready();
-    let mut up = folder.up();
+    let directory = TestDir::ready();
+    let mut up = directory.up();
     up.until_ready();
     assert_contains(
-        &folder.refused(&["up"]),
+        &directory.refused(&["up"]),
         &["error: another `zeta-bft up` is running in this directory", "hint: stop the other `up`"],
     );
     assert_contains(
-        &folder.refused(&["warden"]),
+        &directory.refused(&["warden"]),
         &["warden.journal is locked by another warden", "hint: stop the other warden"],
     );
     assert_contains(
-        &folder.refused(&["agent", "--persona", "otto"]),
+        &directory.refused(&["agent", "--persona", "otto"]),
         &["agent-otto/agent.sock is in use by a running process (pid ", "hint: stop the other agent"],
     );
     assert_contains(
-        &folder.refused(&["wrap", "--persona", "otto"]),
+        &directory.refused(&["wrap", "--persona", "otto"]),
         &["wrap-otto/wrap.sock is in use by a running process (pid ", "hint: "],
     );
-    let (code, view) = folder.quorum().unwrap();
+    let (code, view) = directory.quorum().unwrap();
     assert_eq!((code, &view["status"]), (Some(0), &"healthy".into()), "{view}");
 }
 
 #[test]
 fn a_scrape_port_in_use_is_named_and_nothing_is_left_running() {
-    let folder = TestDir::ready();
+    let directory = TestDir::ready();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    folder.change_config("warden = \"127.0.0.1:0\"", &format!("warden = \"{address}\""));
-    let said = folder.refused(&["warden"]);
+    directory.change_config("warden = \"127.0.0.1:0\"", &format!("warden = \"{address}\""));
+    let said = directory.refused(&["warden"]);
     assert_contains(&said, &["error: ", &address, "in use"]);
-    let output = folder.run(&["up"]);
+    let output = directory.run(&["up"]);
     let said = text(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert_contains(&said, &[&address, "`warden` exited with status 1 during start-up"]);
-    let left = std::fs::read_dir(folder.paths.run()).unwrap().map(|entry| entry.unwrap().path());
+    let left = std::fs::read_dir(directory.paths.run()).unwrap().map(|entry| entry.unwrap().path());
     let left: Vec<_> = left.filter(|path| !path.is_dir() || path.read_dir().unwrap().next().is_some()).collect();
     assert!(left.is_empty(), "{left:?} is left");
 }
 
 #[test]
 fn a_socket_in_use_is_refused_and_a_stale_one_is_replaced() {
-    let folder = TestDir::ready();
-    let socket = folder.paths.warden_socket();
+    let directory = TestDir::ready();
+    let socket = directory.paths.warden_socket();
     std::fs::create_dir_all(socket.parent().unwrap()).unwrap();
     let stranger = UnixListener::bind(&socket).unwrap();
-    let said = folder.refused(&["up"]);
+    let said = directory.refused(&["up"]);
     assert_contains(&said, &["error: socket ", "warden.sock is still in use", "hint: stop that process"]);
-    let said = folder.refused(&["warden"]);
+    let said = directory.refused(&["warden"]);
     assert_contains(&said, &["warden.sock is in use by a running process (pid "]);
     drop(stranger);
     assert!(socket.exists(), "left behind");
-    let mut up = folder.up();
+    let mut up = directory.up();
     assert_contains(&up.until_ready(), &["ready: 3 vendors"]);
 }
 
 #[test]
 fn a_file_where_a_socket_should_be_is_not_removed() {
-    let folder = TestDir::ready();
-    let place = folder.paths.agent_socket(&PersonaId::new("otto").unwrap());
+    let directory = TestDir::ready();
+    let place = directory.paths.agent_socket(&PersonaId::new("otto").unwrap());
     std::fs::create_dir_all(place.parent().unwrap()).unwrap();
     std::fs::write(&place, "somebody's").unwrap();
     assert_contains(
-        &folder.refused(&["agent", "--persona", "otto"]),
+        &directory.refused(&["agent", "--persona", "otto"]),
         &["agent-otto/agent.sock exists and is not a socket"],
     );
     assert_eq!(read(&place), "somebody's");

@@ -16,21 +16,21 @@ struct Finished {
 impl TestDir {
     /// A directory after `init`, with the operator's key removed as recommended.
     fn ready() -> Self {
-        let folder = Self { dir: tempfile::tempdir().unwrap() };
-        let said = folder.run(&["init", "--node", "test"]);
+        let directory = Self { dir: tempfile::tempdir().unwrap() };
+        let said = directory.run(&["init", "--node", "test"]);
         assert_eq!(said.code, Some(0), "{}", said.text);
-        std::fs::remove_file(folder.at("etc/keys/operator.pem")).unwrap();
+        std::fs::remove_file(directory.at("etc/keys/operator.pem")).unwrap();
         for dir in ["bin", "etc/conf.d"] {
-            std::fs::create_dir_all(folder.at(dir)).unwrap();
+            std::fs::create_dir_all(directory.at(dir)).unwrap();
         }
         let any_port = "[metrics]\nwarden = '127.0.0.1:0'\nagents = '127.0.0.1:0'\nwrappers = '127.0.0.1:0'\n";
-        std::fs::write(folder.at("etc/conf.d/metrics.toml"), any_port).unwrap();
+        std::fs::write(directory.at("etc/conf.d/metrics.toml"), any_port).unwrap();
         for cli in ["claude", "gemini", "codex", "renamed"] {
-            let file = folder.at("bin").join(cli);
-            std::fs::write(&file, format!("#!/bin/sh\n: >{}\n", folder.at("ran").display())).unwrap();
+            let file = directory.at("bin").join(cli);
+            std::fs::write(&file, format!("#!/bin/sh\n: >{}\n", directory.at("ran").display())).unwrap();
             std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o755)).unwrap();
         }
-        folder
+        directory
     }
 
     fn at(&self, path: &str) -> PathBuf {
@@ -64,16 +64,16 @@ impl TestDir {
 
 #[test]
 fn a_fresh_directory_has_no_errors_and_a_not_running_warning() {
-    let folder = TestDir::ready();
-    assert_eq!(folder.ids("error"), [""; 0]);
-    assert_eq!(folder.ids("warning"), ["not-running"]);
-    assert!(folder.ids("ok").contains(&"configuration".to_owned()));
+    let directory = TestDir::ready();
+    assert_eq!(directory.ids("error"), [""; 0]);
+    assert_eq!(directory.ids("warning"), ["not-running"]);
+    assert!(directory.ids("ok").contains(&"configuration".to_owned()));
 }
 
 #[test]
 fn checks_that_need_systemd_are_skipped_with_a_reason() {
-    let folder = TestDir::ready();
-    let (_, findings) = folder.report();
+    let directory = TestDir::ready();
+    let (_, findings) = directory.report();
     for group in ["users", "rights", "units", "bus"] {
         let of_group: Vec<_> = findings.iter().filter(|finding| finding["group"] == group).collect();
         let [finding] = of_group[..] else { panic!("{group}: {of_group:?}") };
@@ -84,8 +84,8 @@ fn checks_that_need_systemd_are_skipped_with_a_reason() {
 
 #[test]
 fn every_finding_is_complete_and_every_problem_has_a_fix() {
-    let folder = TestDir::ready();
-    let (_, findings) = folder.report();
+    let directory = TestDir::ready();
+    let (_, findings) = directory.report();
     for finding in findings {
         for key in ["group", "id", "level", "subject", "text"] {
             assert!(finding[key].as_str().is_some_and(|text| !text.is_empty()), "{key} of {finding}");
@@ -97,12 +97,12 @@ fn every_finding_is_complete_and_every_problem_has_a_fix() {
 
 #[test]
 fn an_error_is_explained_with_its_fix_and_exit_code_2() {
-    let folder = TestDir::ready();
-    let key = folder.at("etc/keys/otto.pem");
+    let directory = TestDir::ready();
+    let key = directory.at("etc/keys/otto.pem");
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).unwrap();
-    std::fs::remove_file(folder.at("state/warden/warden.journal")).unwrap();
-    assert_eq!(folder.ids("error"), ["key-bad", "journal-missing"]);
-    let said = folder.run(&["doctor"]);
+    std::fs::remove_file(directory.at("state/warden/warden.journal")).unwrap();
+    assert_eq!(directory.ids("error"), ["key-bad", "journal-missing"]);
+    let said = directory.run(&["doctor"]);
     assert_eq!(said.code, Some(2), "{}", said.text);
     assert!(said.text.contains("error    configuration: "), "{}", said.text);
     assert!(said.text.contains(&format!("then run `chmod 600 {}`", key.display())), "{}", said.text);
@@ -110,16 +110,16 @@ fn an_error_is_explained_with_its_fix_and_exit_code_2() {
 
 #[test]
 fn the_operators_key_on_the_node_is_a_warning() {
-    let folder = TestDir::ready();
-    std::fs::write(folder.at("etc/keys/operator.pem"), "").unwrap();
-    assert_eq!(folder.ids("warning"), ["operator-key", "not-running"]);
+    let directory = TestDir::ready();
+    std::fs::write(directory.at("etc/keys/operator.pem"), "").unwrap();
+    assert_eq!(directory.ids("warning"), ["operator-key", "not-running"]);
 }
 
 #[test]
 fn an_unreadable_configuration_marks_the_other_checks_as_not_run() {
-    let folder = TestDir::ready();
-    std::fs::write(folder.at("etc/node.toml"), "moed = \"act\"\n").unwrap();
-    let (code, findings) = folder.report();
+    let directory = TestDir::ready();
+    std::fs::write(directory.at("etc/node.toml"), "moed = \"act\"\n").unwrap();
+    let (code, findings) = directory.report();
     assert_eq!(code, Some(2));
     let ids: Vec<_> = findings.iter().map(|finding| finding["id"].as_str().unwrap()).collect();
     assert_eq!(
@@ -130,23 +130,23 @@ fn an_unreadable_configuration_marks_the_other_checks_as_not_run() {
 
 #[test]
 fn an_empty_directory_gets_the_advice_to_run_init() {
-    let folder = TestDir { dir: tempfile::tempdir().unwrap() };
-    let said = folder.run(&["doctor"]);
+    let directory = TestDir { dir: tempfile::tempdir().unwrap() };
+    let said = directory.run(&["doctor"]);
     assert_eq!(said.code, Some(2), "{}", said.text);
     assert!(said.text.contains("fix: run `zeta-bft init`"), "{}", said.text);
 }
 
 #[test]
 fn in_observe_mode_doctor_shows_how_to_switch_to_act_mode() {
-    let folder = TestDir::ready();
-    let said = folder.run(&["doctor"]);
+    let directory = TestDir::ready();
+    let said = directory.run(&["doctor"]);
     assert!(said.text.contains("run `zeta-bft mode act`"), "{}", said.text);
 }
 
 #[test]
 fn a_read_only_persona_gets_a_note_with_the_fix() {
-    let folder = TestDir::ready();
-    std::fs::create_dir_all(folder.at("etc/conf.d")).unwrap();
+    let directory = TestDir::ready();
+    std::fs::create_dir_all(directory.at("etc/conf.d")).unwrap();
     let set = Some("set permissions = \"full\" in [personas.vera]");
     for (keys, fix) in [
         ("harness = 'codex'", set),
@@ -160,8 +160,8 @@ fn a_read_only_persona_gets_a_note_with_the_fix() {
         ("command = ['codex', 'exec', '--sandbox', 'workspace-write', 'work']", None),
         ("command = ['/bin/true']", None),
     ] {
-        std::fs::write(folder.at("etc/conf.d/vera.toml"), format!("[personas.vera]\n{keys}\n")).unwrap();
-        let (_, findings) = folder.report();
+        std::fs::write(directory.at("etc/conf.d/vera.toml"), format!("[personas.vera]\n{keys}\n")).unwrap();
+        let (_, findings) = directory.report();
         assert!(findings.iter().all(|finding| finding["level"] != "error"), "{keys}: {findings:?}");
         let note = findings.iter().find(|finding| finding["id"] == "persona-read-only" && finding["subject"] == "vera");
         assert_eq!(note.is_some(), fix.is_some(), "{keys}: {note:?}");
@@ -175,7 +175,7 @@ fn a_read_only_persona_gets_a_note_with_the_fix() {
 
 #[test]
 fn doctor_and_check_config_warn_when_members_share_a_model_family() {
-    let folder = TestDir::ready();
+    let directory = TestDir::ready();
     for (keys, family) in [
         ("harness = 'agy'", None),
         ("harness = 'agy'\nmodel = 'Claude Sonnet 4.6 (Thinking)'", Some("anthropic")),
@@ -184,12 +184,12 @@ fn doctor_and_check_config_warn_when_members_share_a_model_family() {
         ("command = ['kiro-cli', 'chat', '--model=gpt-5.6-sol', 'work']", Some("openai")),
         ("harness = 'gemini'\nprompt = '--model=claude'", None),
     ] {
-        std::fs::write(folder.at("etc/conf.d/lior.toml"), format!("[personas.lior]\n{keys}\n")).unwrap();
-        let (_, findings) = folder.report();
+        std::fs::write(directory.at("etc/conf.d/lior.toml"), format!("[personas.lior]\n{keys}\n")).unwrap();
+        let (_, findings) = directory.report();
         let warning = findings.iter().find(|finding| finding["id"] == "model-family-shared");
         assert_eq!(warning.and_then(|warning| warning["subject"].as_str()), family, "{keys}");
         assert!(warning.is_none_or(|warning| warning["level"] == "warning"), "{warning:?}");
-        let checked = folder.run(&["check-config"]);
+        let checked = directory.run(&["check-config"]);
         let line = checked.text.lines().find(|line| line.contains("run models of one vendor"));
         assert_eq!((checked.code, line.is_some()), (Some(0), family.is_some()), "{keys}: {}", checked.text);
         assert!(line.is_none_or(|line| line.starts_with("warning: ") && line.contains("lior (")), "{line:?}");
@@ -199,26 +199,26 @@ fn doctor_and_check_config_warn_when_members_share_a_model_family() {
 
 #[test]
 fn a_missing_cli_is_an_error_and_an_installed_one_is_never_run() {
-    let folder = TestDir::ready();
-    std::fs::remove_file(folder.at("bin/gemini")).unwrap();
-    assert_eq!(folder.ids("error"), ["cli-missing"]);
-    let text = folder.run(&["doctor"]).text;
+    let directory = TestDir::ready();
+    std::fs::remove_file(directory.at("bin/gemini")).unwrap();
+    assert_eq!(directory.ids("error"), ["cli-missing"]);
+    let text = directory.run(&["doctor"]).text;
     assert!(text.contains("lior: `gemini` was not found in the persona's PATH"), "{text}");
-    assert!(!folder.at("ran").exists());
+    assert!(!directory.at("ran").exists());
 }
 
 #[test]
 fn a_missing_working_directory_is_an_error() {
-    let folder = TestDir::ready();
-    std::fs::write(folder.at("etc/conf.d/otto.toml"), "[personas.otto]\nworking_dir = '/no/such/dir'\n").unwrap();
-    assert_eq!(folder.ids("error"), ["working-dir-missing"]);
+    let directory = TestDir::ready();
+    std::fs::write(directory.at("etc/conf.d/otto.toml"), "[personas.otto]\nworking_dir = '/no/such/dir'\n").unwrap();
+    assert_eq!(directory.ids("error"), ["working-dir-missing"]);
 }
 
 #[test]
 fn a_metrics_port_that_another_process_holds_is_an_error() {
-    let folder = TestDir::ready();
+    let directory = TestDir::ready();
     let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let setting = format!("[personas.otto]\nagent_metrics = '{}'\n", other.local_addr().unwrap());
-    std::fs::write(folder.at("etc/conf.d/otto.toml"), setting).unwrap();
-    assert_eq!(folder.ids("error"), ["scrape-port-taken"]);
+    std::fs::write(directory.at("etc/conf.d/otto.toml"), setting).unwrap();
+    assert_eq!(directory.ids("error"), ["scrape-port-taken"]);
 }

@@ -52,9 +52,9 @@ fn with_otto_stopped(node: Node) -> Node {
 
 #[test]
 fn following_the_advice_resolves_each_kind_of_problem() {
-    let folder = TestDir::new();
-    let broken = folder.file("broken");
-    let pager = folder.file("pager-works");
+    let directory = TestDir::new();
+    let broken = directory.file("broken");
+    let pager = directory.file("pager-works");
     let lior = tick(&format!("test ! -e {broken} && date"), "200ms") + "[[personas.lior.ladder]]\naction = 'restart'\n";
     let vera = tick("date", "1s") + "[[personas.vera.ladder]]\naction = 'restart'\nconsent = 'quorum+operator'\n";
     let page = format!("[page]\ncommand = ['/bin/sh', '-c', 'test -e {pager}']\n");
@@ -62,7 +62,7 @@ fn following_the_advice_resolves_each_kind_of_problem() {
     // heartbeats. Four default heartbeats last only 1 s, which is too short under load.
     let timing = "[policy]\nheartbeat = '1s'\ncrash.vote_ttl = '4s'\nhang.vote_ttl = '4s'\nbroken.vote_ttl = '4s'\n";
     let config = Config::default().persona("lior", lior).persona("vera", vera).with(&page).with(timing);
-    let node = with_otto_stopped(folder.up(&config, &[]));
+    let node = with_otto_stopped(directory.up(&config, &[]));
 
     for target in ["lior", "--all"] {
         node.ask(&["hold", target, "--reason", "test"]);
@@ -134,10 +134,10 @@ fn a_spent_budget_shows_in_every_output_and_the_advice_resolves_it() {
 
 #[test]
 fn a_persona_waits_for_its_cli_only_until_it_has_worked_once() {
-    let folder = TestDir::new();
-    let cli = folder.file("cli");
+    let directory = TestDir::new();
+    let cli = directory.file("cli");
     let config = Config::default().persona("lior", format!("command = ['{cli}']\ntick_interval = '200ms'\n"));
-    let node = folder.up_unchecked(&config, &["--verbose"]);
+    let node = directory.up_unchecked(&config, &["--verbose"]);
     let says = |text: &str| String::from_utf8_lossy(&node.run(&["status"]).stdout).contains(text);
 
     node.wait_until(PATIENCE, "five failed ticks", || node.log().matches("tick_not_started").count() >= 5);
@@ -157,12 +157,12 @@ fn a_persona_waits_for_its_cli_only_until_it_has_worked_once() {
 
 #[test]
 fn a_persona_is_not_ok_before_its_first_good_tick() {
-    let folder = TestDir::new();
-    let cli = folder.file("cli");
-    let finish = folder.file("finish");
+    let directory = TestDir::new();
+    let cli = directory.file("cli");
+    let finish = directory.file("finish");
     let missing = format!("command = ['{cli}']\ntick_interval = '1h'\n");
     let slow = tick(&format!("until test -e {finish}; do sleep 0.1; done; date"), "1h");
-    let node = folder.up(&Config::default().persona("lior", slow), &[]);
+    let node = directory.up(&Config::default().persona("lior", slow), &[]);
     node.wait_until(PATIENCE, "lior is starting", || {
         node.run(&["status"]).stdout.starts_with(b"test: starting: 5 of 6 subjects ok")
     });

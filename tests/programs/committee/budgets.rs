@@ -8,13 +8,13 @@ use testkit::process::kill;
 #[test]
 fn an_empty_budget_stops_repairs_and_pages_and_later_refills() {
     let budget = "[personas.lior.budget]\ncapacity = 2\nrefill = \"8s\"\n";
-    let folder = TestDir::new();
-    let paged = folder.file("paged");
+    let directory = TestDir::new();
+    let paged = directory.file("paged");
     let config = Config::default()
         .persona("lior", tick("date; exec sleep 1000", "10m"))
         .with(&format!("{budget}[policy]\ncool_down = \"100ms\"\ncool_down_max = \"200ms\"\n"))
         .paging(&paged);
-    let node = folder.up(&config, &[]);
+    let node = directory.up(&config, &[]);
 
     for kills in 1..=2 {
         let old = node.unit("lior");

@@ -12,9 +12,9 @@ use testkit::committee::{Config, Node, PATIENCE, TestDir, command, lines_in, tic
 use testkit::process::kill;
 
 fn start(config: impl FnOnce(&TestDir) -> Config) -> Node {
-    let folder = TestDir::new();
-    let config = config(&folder).paging(&folder.file("pages"));
-    folder.up(&config, &[])
+    let directory = TestDir::new();
+    let config = config(&directory).paging(&directory.file("pages"));
+    directory.up(&config, &[])
 }
 
 fn files_in(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -76,10 +76,10 @@ fn mode_switches_the_running_committee_and_keeps_holds_and_personas() {
 
 #[test]
 fn apply_waits_for_a_tick_and_restarts_only_the_changed_persona() {
-    let node = start(|folder| {
-        let began = folder.file("began");
-        let go = folder.file("go");
-        let ended = folder.file("ended");
+    let node = start(|directory| {
+        let began = directory.file("began");
+        let go = directory.file("go");
+        let ended = directory.file("ended");
         let script = format!("echo >> {began}; until [ -e {go} ]; do sleep 0.1; done; date | tee -a {ended}");
         Config::default().persona("otto", tick(&script, "1h"))
     });
@@ -115,8 +115,8 @@ fn apply_waits_for_a_tick_and_restarts_only_the_changed_persona() {
 
 #[test]
 fn apply_with_interrupt_ticks_ends_a_running_tick_without_a_repair_or_page() {
-    let node = start(|folder| {
-        Config::default().persona("otto", tick(&format!("echo >> {}; sleep 600", folder.file("began")), "1h"))
+    let node = start(|directory| {
+        Config::default().persona("otto", tick(&format!("echo >> {}; sleep 600", directory.file("began")), "1h"))
     });
     node.wait_until(PATIENCE, "otto's tick runs", || lines_in(&node.file("began")) == 1);
     let progress = node.ask(&["apply", "--restart-all", "--wait", "0s", "--interrupt-ticks"]);
@@ -250,8 +250,8 @@ fn while_an_agent_is_hung_mode_act_is_refused_but_rotating_that_agents_key_works
 
 #[test]
 fn configuration_changes_reach_guard_posts() {
-    let folder = TestDir::new();
-    let node = folder.up_unchecked(&Config::default().with("[posts]\ncount = 3\n"), &[]);
+    let directory = TestDir::new();
+    let node = directory.up_unchecked(&Config::default().with("[posts]\ncount = 3\n"), &[]);
     node.wait_healthy();
     let post = node.pid("post-1");
     node.ask(&["mode", "observe"]);

@@ -8,8 +8,8 @@ use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in, tick};
 const QUOTE: &str = "the flux capacitor is";
 const REPEATS: &str = "[policy]\npage_interval = '5s'\n";
 
-fn config(folder: &TestDir) -> Config {
-    let directory = folder.path().display();
+fn config(test_dir: &TestDir) -> Config {
+    let directory = test_dir.path().display();
     let lior = format!("cd {directory}; test -e error || exec date; cat error >&2; exit 1");
     let mut config = Config::default().persona("lior", tick(&lior, "200ms"));
 
@@ -25,11 +25,11 @@ fn config(folder: &TestDir) -> Config {
 
 /// Starts an observing committee, whose pages about lior go to the file `pages`, and their updates to `pages1`.
 fn start_paging(tables: &str) -> Node {
-    let folder = TestDir::new();
+    let test_dir = TestDir::new();
     let script = r#"test "$ZETA_BFT_PAGE_SUBJECT" != lior || printf '%s\n' "$1" >>"$0$ZETA_BFT_PAGE_UPDATE""#;
-    let pager = format!("[page]\ncommand = {}\n", json!(["/bin/sh", "-c", script, folder.file("pages")]));
-    let config = config(&folder).observing().with(&pager).with(tables);
-    folder.up(&config, &[])
+    let pager = format!("[page]\ncommand = {}\n", json!(["/bin/sh", "-c", script, test_dir.file("pages")]));
+    let config = config(&test_dir).observing().with(&pager).with(tables);
+    test_dir.up(&config, &[])
 }
 
 fn say(cause: &str, quote: &str) -> String {
@@ -141,9 +141,9 @@ fn an_invented_quote_invalid_json_a_timeout_and_no_quota_leave_the_page_as_it_is
 
 #[test]
 fn with_guard_posts_and_no_page_destination_the_question_replaces_the_ticks_diagnosis() {
-    let folder = TestDir::new();
-    let config = config(&folder).with("[[personas.lior.ladder]]\naction = 'restart'\n[posts]\n[diagnosis]\n");
-    let node = folder.up(&config, &[]);
+    let test_dir = TestDir::new();
+    let config = config(&test_dir).with("[[personas.lior.ladder]]\naction = 'restart'\n[posts]\n[diagnosis]\n");
+    let node = test_dir.up(&config, &[]);
     let to_file = say("It is empty.", QUOTE) + " >\"$ZETA_BFT_DIAGNOSIS\"";
     set_answers(&node, &to_file, &to_file);
     break_lior(&node, "empty");

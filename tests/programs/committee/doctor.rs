@@ -45,10 +45,10 @@ fn doctor_and_check_config_snapshots() {
 
 #[test]
 fn doctor_finds_no_error_on_a_healthy_committee_and_one_for_each_broken_persona() {
-    let folder = TestDir::new();
-    let broken = folder.file("broken");
+    let directory = TestDir::new();
+    let broken = directory.file("broken");
     let script = format!("test ! -e {broken} && exec date; echo 'Error: Cannot find module' >&2; exit 7");
-    let node = folder.up(&Config::default().all_personas(&tick(&script, "200ms")).observing(), &[]);
+    let node = directory.up(&Config::default().all_personas(&tick(&script, "200ms")).observing(), &[]);
     node.wait_healthy();
     let found = problems(&node);
     assert!(matches!(&found[..], [only] if only.starts_with("warning operator-key")), "{found:#?}");

@@ -33,9 +33,9 @@ fn in_observe_mode_a_killed_persona_is_still_reported_as_failing() {
 
 #[test]
 fn a_long_tick_shows_its_duration_and_the_age_of_the_last_good_tick() {
-    let folder = TestDir::new();
-    let script = format!("date; mkdir {} 2>/dev/null || sleep 600", folder.file("ticked"));
-    let node = folder.up(&Config::default().persona("lior", tick(&script, "100ms")), &[]);
+    let directory = TestDir::new();
+    let script = format!("date; mkdir {} 2>/dev/null || sleep 600", directory.file("ticked"));
+    let node = directory.up(&Config::default().persona("lior", tick(&script, "100ms")), &[]);
     node.wait_until(PATIENCE, "the tick has run for 2 s", || {
         explain(&node, "lior")["running_tick_age_ms"].as_u64() > Some(2000)
     });
@@ -50,9 +50,9 @@ const SECRETS: &str = "token=§ hooks.slack.com/§ tskey-§ sk_live_§ xoxb-§ g
 
 #[test]
 fn failing_ticks_page_with_their_masked_error_and_a_later_crash_is_still_repaired() {
-    let folder = TestDir::new();
-    let broken = folder.file("broken");
-    let paged = folder.file("paged");
+    let directory = TestDir::new();
+    let broken = directory.file("broken");
+    let paged = directory.file("paged");
     let secrets = SECRETS.replace('§', "hunter2hunter2");
     let error = format!(r"\033[31mError: Cannot find module $(id) {secrets}\033[0m\n");
     let script = format!("test ! -e {broken} && exec date; printf '{error}' >&2; exit 7");
@@ -61,13 +61,13 @@ fn failing_ticks_page_with_their_masked_error_and_a_later_crash_is_still_repaire
          argv = ['/bin/sh', '-c', 'echo \"step failed: $0\"; exit 1', '{secrets}']\n"
     );
 
-    publish(folder.path(), "claude", "1.0.0", GOOD);
-    let dir = folder.path().display();
+    publish(directory.path(), "claude", "1.0.0", GOOD);
+    let dir = directory.path().display();
     let otto = format!(
         "harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '1s'\nbrief = true\n"
     );
     let config = Config::default().persona("lior", tick(&script, "200ms")).persona("otto", otto);
-    let node = folder.up(&config.with(&ladder).paging(&paged), &[]);
+    let node = directory.up(&config.with(&ladder).paging(&paged), &[]);
     std::fs::write(&broken, "").unwrap();
     node.wait_until(PATIENCE, "the ladder is spent", || lines_in(&paged) > 0);
 

@@ -62,8 +62,8 @@ fn agents_close_the_liveness_files_of_processes_that_have_exited() {
 fn an_idle_agent_fetches_a_statement_if_a_peers_liveness_file_lists_another_version() {
     const CHANGES_OFFSET: u64 = 24;
     const HEADS_OFFSET: usize = 152;
-    let folder = TestDir::new().logging("info,zeta_bft_agent::event_loop=debug");
-    let node = folder.up(&Config::default().all_personas(&tick("date", "1h")), &["--drill"]);
+    let directory = TestDir::new().logging("info,zeta_bft_agent::event_loop=debug");
+    let node = directory.up(&Config::default().all_personas(&tick("date", "1h")), &["--drill"]);
     wait_idle(&node);
     let fetches = || node.log().contains("a peer names a different statement");
     assert!(!fetches());

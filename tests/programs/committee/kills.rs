@@ -20,11 +20,11 @@ fn process_tree_tick(pids: &str, found: &str) -> String {
 
 #[test]
 fn a_killed_wrapper_is_restarted_once_after_its_ticks_processes_are_gone() {
-    let folder = TestDir::new();
-    let pids = folder.file("pids");
-    let found = folder.file("found");
+    let directory = TestDir::new();
+    let pids = directory.file("pids");
+    let found = directory.file("found");
     let config = Config::default().persona("lior", tick(&process_tree_tick(&pids, &found), "10m"));
-    let node = folder.up(&config, &[]);
+    let node = directory.up(&config, &[]);
     node.wait_until(PATIENCE, "the tick has started its processes", || pids_in(&pids).len() >= 5);
     let tree = pids_in(&pids);
     let old = node.unit("lior");
@@ -108,13 +108,13 @@ fn a_killed_warden_is_restarted_and_repairs_without_quarantining_an_agent() {
 
 #[test]
 fn a_warden_killed_between_intent_and_outcome_executes_nothing_twice() {
-    let folder = TestDir::new();
-    let ran = folder.file("ran");
+    let directory = TestDir::new();
+    let ran = directory.file("ran");
     let ladder = format!(
         "[[personas.lior.ladder]]\naction = \"run\"\nargv = [\"/bin/sh\", \"-c\", \"echo ran >> {ran}; sleep 1\"]\nlimit = \"5s\"\n\
          [[personas.lior.ladder]]\naction = \"restart\"\n"
     );
-    let node = folder.up(&Config::default().with(&ladder), &["--drill"]);
+    let node = directory.up(&Config::default().with(&ladder), &["--drill"]);
     let old = node.unit("lior");
     kill(node.pid("lior"), Signal::KILL);
     node.wait_until(PATIENCE, "the first step runs", || lines_in(&ran) == 1);

@@ -22,16 +22,16 @@ fn with_more_personas(more: usize) -> Config {
 /// `up` runs no plain units, so each of the 32 that fill the node is a problem.
 #[test]
 fn sixteen_personas_become_healthy_and_a_view_of_64_held_subjects_reaches_its_readers() {
-    let folder = TestDir::new();
-    publish(folder.path(), "claude", "1.0.0", &format!(r#"printf %s "$*" >new; mv new prompt; {GOOD}"#));
-    let dir = folder.path().display();
+    let directory = TestDir::new();
+    publish(directory.path(), "claude", "1.0.0", &format!(r#"printf %s "$*" >new; mv new prompt; {GOOD}"#));
+    let dir = directory.path().display();
     let otto = format!(
         "harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '3s'\nbrief = true\n"
     );
     let unit = |n| format!("[subjects.u{n:063}]\nkind = 'unit'\nunit = 'u{n:0200}.service'\n");
     let config = with_more_personas(13).persona("otto", otto).with(&(0..32).map(unit).collect::<String>());
 
-    let node = folder.up_unchecked(&config, &["--verbose"]);
+    let node = directory.up_unchecked(&config, &["--verbose"]);
     let subjects = || node.quorum().view["subjects"].as_array().cloned().unwrap_or_default();
     node.wait_until(PATIENCE, "the committee is healthy, and every agent reports on every unit", || {
         let is_ready = |subject: &&Value| match subject["kind"].as_str() {
@@ -98,10 +98,12 @@ fn the_last_line_of_a_failed_steps_long_output_reaches_the_receipt_masked() {
 
 #[test]
 fn seventeen_personas_are_refused() {
-    let folder = TestDir::new();
-    std::fs::write(folder.file("17.toml"), with_more_personas(14).text()).unwrap();
-    let up =
-        testkit::committee::command(folder.path()).args(["up", "--config", &folder.file("17.toml")]).output().unwrap();
+    let directory = TestDir::new();
+    std::fs::write(directory.file("17.toml"), with_more_personas(14).text()).unwrap();
+    let up = testkit::committee::command(directory.path())
+        .args(["up", "--config", &directory.file("17.toml")])
+        .output()
+        .unwrap();
     let error = String::from_utf8_lossy(&up.stderr);
     assert!(!up.status.success() && error.contains("too many personas: 17; the limit is 16"), "{error}");
 }

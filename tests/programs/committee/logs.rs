@@ -18,8 +18,8 @@ fn up_passes_the_json_log_format_to_every_daemon() {
     node.wait_until(PATIENCE, "events of `up` and of the warden", || {
         node.log().contains("killed by signal 9") && node.log().contains("page: ")
     });
-    let (_, folder) = node.stop(Signal::TERM);
-    let log = std::fs::read_to_string(folder.file("stderr")).unwrap();
+    let (_, directory) = node.stop(Signal::TERM);
+    let log = std::fs::read_to_string(directory.file("stderr")).unwrap();
     let events: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
     let page = events.iter().find(|event| event["message"].as_str().unwrap().starts_with("page: ")).unwrap();
     assert_eq!((&page["level"], &page["fields"]["process"]), (&"ERROR".into(), &"warden".into()));
@@ -53,13 +53,14 @@ fn an_unread_log_pipe_does_not_block_any_daemon() {
     while full.write(&[b'\n'; 4096]).is_ok() {}
     full.set_nonblocking(false).unwrap();
 
-    let folder = TestDir::new();
-    let config = folder.file("given.toml");
+    let directory = TestDir::new();
+    let config = directory.file("given.toml");
     std::fs::write(&config, Config::default().text()).unwrap();
-    let mut up = command(folder.path());
+    let mut up = command(directory.path());
     up.args(["up", "--verbose", "--config", &config]).stdout(Stdio::null()).stderr(OwnedFd::from(full));
     let mut up = up.spawn().unwrap();
-    let healthy = comes_true(PATIENCE, &mut || command(folder.path()).arg("status").output().unwrap().status.success());
+    let healthy =
+        comes_true(PATIENCE, &mut || command(directory.path()).arg("status").output().unwrap().status.success());
     kill(up.id(), Signal::TERM);
     let ended = comes_true(PATIENCE, &mut || up.try_wait().unwrap().is_some());
     let _ = up.kill();

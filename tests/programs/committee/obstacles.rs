@@ -23,21 +23,21 @@ fn write_program(path: &str, content: &[u8]) {
 
 /// Starts a committee in which otto's CLI runs on an interpreter named `node`.
 fn start(ladder: impl FnOnce(&str) -> String) -> Node {
-    let folder = TestDir::new();
-    let interpreter = folder.file("node");
-    let cli = folder.file("claude");
+    let directory = TestDir::new();
+    let interpreter = directory.file("node");
+    let cli = directory.file("claude");
     symlink("/bin/sh", &interpreter).unwrap();
     write_program(&cli, format!("#!{interpreter}{CLI}").as_bytes());
-    fs::create_dir(folder.file("repo")).unwrap();
+    fs::create_dir(directory.file("repo")).unwrap();
 
     let options = format!(
         "harness = 'claude'\nprogram = '{cli}'\nworking_dir = '{}'\ntick_interval = '200ms'\n\
          blocked_retry_max = '300ms'\n{}\n",
-        folder.path().display(),
+        directory.path().display(),
         ladder(&interpreter)
     );
-    let config = Config::default().persona("otto", options).paging(&folder.file("pages"));
-    folder.up(&config, &[])
+    let config = Config::default().persona("otto", options).paging(&directory.file("pages"));
+    directory.up(&config, &[])
 }
 
 fn truncate_interpreter(node: &Node) {

@@ -46,15 +46,15 @@ struct Tick {
     at_ms: u64,
 }
 
-fn config(folder: &TestDir, tables: &str) -> Config {
-    let options = format!("{}working_dir = '{}'\n", tick(SCRIPT, "700ms"), folder.path().display());
-    Config::default().all_personas(&options).paging(&folder.file("pages")).with(POSTS).with(tables)
+fn config(directory: &TestDir, tables: &str) -> Config {
+    let options = format!("{}working_dir = '{}'\n", tick(SCRIPT, "700ms"), directory.path().display());
+    Config::default().all_personas(&options).paging(&directory.file("pages")).with(POSTS).with(tables)
 }
 
 fn start(tables: &str) -> Node {
-    let folder = TestDir::new();
-    let config = config(&folder, tables);
-    let node = folder.up(&config, &["--drill"]);
+    let directory = TestDir::new();
+    let config = config(&directory, tables);
+    let node = directory.up(&config, &["--drill"]);
     for (persona, line) in PERSONAS {
         await_tick(&node, persona, line);
     }

@@ -16,23 +16,23 @@ echo '{"type":"result","subtype":"success","is_error":false,"num_turns":1,"resul
 "#;
 const POSTS: &str = "[posts]\n";
 
-fn config(folder: &TestDir, options: &str, tables: &str) -> Config {
-    let cli = folder.file("claude");
+fn config(directory: &TestDir, options: &str, tables: &str) -> Config {
+    let cli = directory.file("claude");
     fs::write(&cli, CLI).unwrap();
     fs::set_permissions(&cli, fs::Permissions::from_mode(0o755)).unwrap();
-    let dir = folder.path().display();
+    let dir = directory.path().display();
     let otto =
         format!("harness = 'claude'\nprogram = '{cli}'\nworking_dir = '{dir}'\ntick_interval = '200ms'\n{options}");
-    Config::default().persona("otto", otto).paging(&folder.file("pages")).with(tables)
+    Config::default().persona("otto", otto).paging(&directory.file("pages")).with(tables)
 }
 
 fn start(options: &str, tables: &str) -> Node {
-    let folder = TestDir::new();
-    fs::write(folder.file("head"), "1").unwrap();
+    let directory = TestDir::new();
+    fs::write(directory.file("head"), "1").unwrap();
     // After `head`, this makes it the first byte of the 16 KiB that are compared.
-    fs::write(folder.file("rest"), "x".repeat(16 * 1024 - 1)).unwrap();
-    let config = config(&folder, options, tables);
-    folder.up_unchecked(&config, &["--verbose"])
+    fs::write(directory.file("rest"), "x".repeat(16 * 1024 - 1)).unwrap();
+    let config = config(&directory, options, tables);
+    directory.up_unchecked(&config, &["--verbose"])
 }
 
 fn await_output(node: &Node, args: &[&str], text: &str) {
@@ -100,14 +100,14 @@ fn a_failing_when_command_is_reported_and_ticks_continue() {
 #[test]
 fn daily_tick_and_cost_limits_apply_without_guard_posts_and_survive_a_restart() {
     for (limits, allowed) in [("limits.ticks_per_day = 3\n", 3), ("limits.cost_usd_per_day = 0.5\n", 2)] {
-        let mut folder = TestDir::new();
+        let mut directory = TestDir::new();
         testkit::day::avoid_midnight();
-        let config = config(&folder, limits, "");
+        let config = config(&directory, limits, "");
         for _ in 0..2 {
-            let node = folder.up(&config, &[]);
+            let node = directory.up(&config, &[]);
             await_output(&node, &["status"], "its daily limit is reached");
             assert_eq!(ticks(&node), allowed, "{limits}");
-            folder = node.stop(Signal::TERM).1;
+            directory = node.stop(Signal::TERM).1;
         }
     }
 }

@@ -118,12 +118,12 @@ fn a_logout_starts_a_tick_which_decides_and_status_says_when_the_model_last_ran(
 
 #[test]
 fn a_new_login_ends_the_back_off() {
-    let folder = TestDir::new();
-    publish(folder.path(), "claude", "1.0.0", GOOD);
-    let dir = folder.path().display();
+    let directory = TestDir::new();
+    publish(directory.path(), "claude", "1.0.0", GOOD);
+    let dir = directory.path().display();
     let otto =
         format!("harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '100ms'\n");
-    let node = folder.up(&Config::default().persona("otto", otto), &[]);
+    let node = directory.up(&Config::default().persona("otto", otto), &[]);
 
     fs::write(node.file("logged-out"), "").unwrap();
     // The next wait is 6.4 s, less the jitter.
@@ -138,16 +138,16 @@ fn a_new_login_ends_the_back_off() {
 
 #[test]
 fn the_version_probe_notices_a_broken_cli_that_has_no_rollback() {
-    let folder = TestDir::new();
-    publish(folder.path(), "library", "1.0.0", GOOD);
-    let launcher = folder.file("claude");
+    let directory = TestDir::new();
+    publish(directory.path(), "library", "1.0.0", GOOD);
+    let launcher = directory.file("claude");
     fs::write(&launcher, "#!/bin/sh\necho >>starts\nexec ./library \"$@\"\n").unwrap();
     fs::set_permissions(&launcher, fs::Permissions::from_mode(0o755)).unwrap();
 
-    let dir = folder.path().display();
+    let dir = directory.path().display();
     let otto =
         format!("harness = 'claude'\nprogram = '{launcher}'\nworking_dir = '{dir}'\ntick_interval = '100ms'\n{KEYS}");
-    let node = folder.up(&Config::default().observing().persona("otto", otto), &[]);
+    let node = directory.up(&Config::default().observing().persona("otto", otto), &[]);
     await_quiet(&node);
     // One start may be that of a tick that has not counted itself yet.
     let checks = || lines_in(&node.file("starts")).saturating_sub(lines_in(&node.file("ticks")));
@@ -172,14 +172,19 @@ fn a_guest_gets_the_brief_and_is_quiet_too() {
 
 #[test]
 fn a_failed_question_makes_a_quiet_persona_tick() {
-    let folder = TestDir::new();
-    let used_up = folder.file("used-up");
-    publish(folder.path(), "claude", "1.0.0", &format!("test -e {used_up} && refuse '429 rate_limit_error'; answer"));
+    let directory = TestDir::new();
+    let used_up = directory.file("used-up");
+    publish(
+        directory.path(),
+        "claude",
+        "1.0.0",
+        &format!("test -e {used_up} && refuse '429 rate_limit_error'; answer"),
+    );
 
-    let dir = folder.path().display();
+    let dir = directory.path().display();
     let otto =
         format!("harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '200ms'\n{KEYS}");
-    let node = folder.up(&Config::default().persona("otto", otto).with("[diagnosis]\n"), &[]);
+    let node = directory.up(&Config::default().persona("otto", otto).with("[diagnosis]\n"), &[]);
     await_quiet(&node);
 
     fs::write(used_up, "").unwrap();

@@ -73,17 +73,17 @@ pub fn start(change: impl FnOnce(Config) -> Config) -> Node {
 
 /// Like [`start`], with further keys for otto.
 pub fn start_with(keys: &str, change: impl FnOnce(Config) -> Config) -> Node {
-    let folder = TestDir::new();
-    publish(folder.path(), "claude", "1.0.0", GOOD);
+    let directory = TestDir::new();
+    publish(directory.path(), "claude", "1.0.0", GOOD);
     let options = format!(
         "harness = 'claude'\nprogram = '{}'\nworking_dir = '{}'\nladder = {LADDER}\n\
          tick_interval = '1s'\ntick_limit = '3s'\nblocked_retry_max = '1s'\nsettings_files = ['{}']\n{keys}",
-        folder.file("claude"),
-        folder.path().display(),
-        folder.file("cli.json")
+        directory.file("claude"),
+        directory.path().display(),
+        directory.file("cli.json")
     );
-    let config = change(Config::default().persona("otto", options).paging(&folder.file("pages")));
-    let node = folder.up(&config, &[]);
+    let config = change(Config::default().persona("otto", options).paging(&directory.file("pages")));
+    let node = directory.up(&config, &[]);
     node.wait_until(PATIENCE, "a copy", || node.log().contains("saved a last-known-good copy"));
     node
 }
@@ -284,15 +284,15 @@ fn observe_mode_pages_with_both_versions_and_the_command_that_restores_the_cli()
 
 #[test]
 fn after_a_failed_cli_rollback_the_next_repair_step_runs_as_the_personas_user() {
-    let folder = TestDir::new();
-    let [cli, ran] = ["claude", "ran"].map(|name| folder.file(name));
-    publish(folder.path(), "claude", "1.0.0", GOOD);
+    let directory = TestDir::new();
+    let [cli, ran] = ["claude", "ran"].map(|name| directory.file(name));
+    publish(directory.path(), "claude", "1.0.0", GOOD);
     let options = format!(
         "command = ['{cli}']\nworking_dir = '{}'\ntick_interval = '200ms'\n\
          ladder = [{{ action = 'run', user = 'persona', argv = ['/bin/sh', '-c', 'echo >>{ran}'] }}, {{ action = 'rollback' }}]\n",
-        folder.path().display()
+        directory.path().display()
     );
-    let node = folder.up(&Config::default().persona("otto", options), &[]);
+    let node = directory.up(&Config::default().persona("otto", options), &[]);
     node.wait_until(PATIENCE, "a copy", || node.log().contains("saved a last-known-good copy"));
     fs::write(node.file("state/rollback/otto/copy-0/0"), "damaged").unwrap();
     publish(node.path(), "claude", "1.0.1", CRASHES);

@@ -12,8 +12,8 @@ const FIX: [&str; 3] = ["test -e lock", "mv lock lock.old", "mv lock.old lock"];
 
 /// The configuration of a runbook for lior. Its scripts run in the test's directory. Each time the `run` script starts,
 /// it appends the runbook's name to the file `ran`.
-fn runbook(folder: &TestDir, name: &str, chosen_by: &str, [check, run, undo]: [&str; 3]) -> String {
-    let sh = |script: &str| json!(["/bin/sh", "-c", format!("cd {}; {script}", folder.path().display())]);
+fn runbook(directory: &TestDir, name: &str, chosen_by: &str, [check, run, undo]: [&str; 3]) -> String {
+    let sh = |script: &str| json!(["/bin/sh", "-c", format!("cd {}; {script}", directory.path().display())]);
     let check = sh(check);
     let run = sh(&format!("echo {name} >>ran; {run}"));
     let undo = sh(undo);
@@ -23,17 +23,17 @@ fn runbook(folder: &TestDir, name: &str, chosen_by: &str, [check, run, undo]: [&
     )
 }
 
-fn config(folder: &TestDir) -> Config {
-    let lior = tick(&format!("test ! -e {} && date", folder.file("lock")), "200ms");
-    let pager = json!(["/bin/sh", "-c", r#"printf '%s\n' "$ZETA_BFT_PAGE_CAUSE $*" >>"$0""#, folder.file("pages")]);
+fn config(directory: &TestDir) -> Config {
+    let lior = tick(&format!("test ! -e {} && date", directory.file("lock")), "200ms");
+    let pager = json!(["/bin/sh", "-c", r#"printf '%s\n' "$ZETA_BFT_PAGE_CAUSE $*" >>"$0""#, directory.file("pages")]);
     Config::default().persona("lior", lior).with(&format!("[page]\ncommand = {pager}\n"))
 }
 
 /// Starts a committee with a ladder of one step and the runbook `clear-lock`.
 fn start(chosen_by: &str, scripts: [&str; 3]) -> Node {
-    let folder = TestDir::new();
-    let config = config(&folder).with(ONE_STEP).with(&runbook(&folder, "clear-lock", chosen_by, scripts));
-    folder.up(&config, &[])
+    let directory = TestDir::new();
+    let config = config(&directory).with(ONE_STEP).with(&runbook(&directory, "clear-lock", chosen_by, scripts));
+    directory.up(&config, &[])
 }
 
 fn lock(node: &Node) {
@@ -93,9 +93,9 @@ fn await_output(node: &Node, line: &str, parts: &[&str]) {
 
 #[test]
 fn a_runbook_fixes_a_fault_twice_in_a_row_after_the_default_ladder() {
-    let folder = TestDir::new();
-    let config = config(&folder).with(&runbook(&folder, "clear-lock", "check", FIX));
-    let node = folder.up(&config, &[]);
+    let directory = TestDir::new();
+    let config = config(&directory).with(&runbook(&directory, "clear-lock", "check", FIX));
+    let node = directory.up(&config, &[]);
     for count in 1..=2 {
         lock(&node);
         await_event(&node, "kept", count);
@@ -164,13 +164,13 @@ fn a_failed_undo_holds_the_subject_and_pages() {
 
 #[test]
 fn observe_mode_only_records_a_runbook_and_the_list_explains_the_others() {
-    let folder = TestDir::new();
-    let config = config(&folder)
+    let directory = TestDir::new();
+    let config = config(&directory)
         .observing()
-        .with(&runbook(&folder, "clear-lock", "check", FIX))
-        .with(&runbook(&folder, "bad-check", "check", ["exit 2", "true", "true"]))
-        .with(&runbook(&folder, "another", "check", ["false", "true", "true"]));
-    let node = folder.up(&config, &[]);
+        .with(&runbook(&directory, "clear-lock", "check", FIX))
+        .with(&runbook(&directory, "bad-check", "check", ["exit 2", "true", "true"]))
+        .with(&runbook(&directory, "another", "check", ["false", "true", "true"]));
+    let node = directory.up(&config, &[]);
     await_output(&node, "runbooks", &["lior is healthy. Agents check only during a fault"]);
     lock(&node);
     let step = await_event(&node, "step", 1);

@@ -6,12 +6,12 @@ use testkit::process::{is_alive, kill, pids_in};
 use zeta_bft::protocol::record::Record;
 
 fn shuts_down_and_resumes(signal: Signal) {
-    let folder = TestDir::new();
-    let pids = folder.file("pids");
+    let directory = TestDir::new();
+    let pids = directory.file("pids");
     let ticks =
         format!("date; setsid -f sh -c 'echo $$ >> {pids}; exec sleep 1000'; echo $$ >> {pids}; exec sleep 1000");
     let config = Config::default().all_personas(&tick(&ticks, "10m"));
-    let node = folder.up(&config, &[]);
+    let node = directory.up(&config, &[]);
     let old = node.unit("lior");
     kill(node.pid("lior"), Signal::KILL);
     node.wait_replaced("lior", &old);
@@ -26,9 +26,9 @@ fn shuts_down_and_resumes(signal: Signal) {
     assert!(spent[1].as_u64() < spent[0].as_u64(), "{spent:?}");
 
     let paths = node.paths.clone();
-    let (status, folder) = node.stop(signal);
+    let (status, directory) = node.stop(signal);
     assert_eq!(status.code(), Some(0));
-    assert_eq!(processes_naming(folder.path()), [0_u32; 0]);
+    assert_eq!(processes_naming(directory.path()), [0_u32; 0]);
     let left: Vec<_> = pids_in(&pids).into_iter().filter(|pid| is_alive(*pid)).collect();
     assert!(left.is_empty(), "ticks {left:?} outlived their committee");
     let run_files = std::fs::read_dir(paths.run()).unwrap().map(|entry| entry.unwrap().path());
@@ -36,7 +36,7 @@ fn shuts_down_and_resumes(signal: Signal) {
         run_files.filter(|path| !path.is_dir() || path.read_dir().unwrap().next().is_some()).collect();
     assert!(run_files.is_empty(), "{run_files:?}");
 
-    let node = folder.up(&config, &[]);
+    let node = directory.up(&config, &[]);
     assert_eq!(budgets(&node), spent);
     assert_eq!(node.history(), history);
     let journal = node.journal();
@@ -62,9 +62,9 @@ fn ctrl_c_leaves_no_child_and_the_next_up_keeps_the_journal_and_budgets() {
 
 #[test]
 fn killing_up_also_kills_its_repair_and_page_commands() {
-    let folder = TestDir::new();
-    let page = folder.file("page-pids");
-    let rung = folder.file("rung-pids");
+    let directory = TestDir::new();
+    let page = directory.file("page-pids");
+    let rung = directory.file("rung-pids");
     let lingers = |pids: &str| {
         format!("setsid -f sh -c 'echo $$ >> {pids}; exec sleep 1000'; sleep 1000 & echo $! >> {pids}; wait")
     };
@@ -75,7 +75,7 @@ fn killing_up_also_kills_its_repair_and_page_commands() {
         lingers(&page),
         lingers(&rung)
     ));
-    let mut node = folder.up(&config, &["--drill"]);
+    let mut node = directory.up(&config, &["--drill"]);
 
     kill(node.pid("vera"), Signal::KILL);
     node.wait_until(PATIENCE, "a page is sent", || pids_in(&page).len() >= 2);

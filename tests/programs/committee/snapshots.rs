@@ -87,11 +87,11 @@ fn await_event(node: &Node, text: &str) {
 /// Starts a committee, and returns it with a file path. Once that file exists and lior has had one good tick, lior's
 /// ticks print `error` and fail.
 fn with_failing_ticks(error: &str, options: &str) -> (Node, String) {
-    let folder = TestDir::new();
-    let ticked = folder.file("ticked");
-    let broken = folder.file("broken");
+    let directory = TestDir::new();
+    let ticked = directory.file("ticked");
+    let broken = directory.file("broken");
     let script = format!("test -e {broken} && test -e {ticked} && echo '{error}' >&2 && exit 1; date | tee {ticked}");
-    (folder.up_with(&Config::default().persona("lior", tick(&script, "200ms") + options), &[]), broken)
+    (directory.up_with(&Config::default().persona("lior", tick(&script, "200ms") + options), &[]), broken)
 }
 
 #[test]
@@ -188,12 +188,12 @@ fn a_failing_persona() {
 
 #[test]
 fn a_daemon_that_cannot_start_shows_its_error_without_verbose() {
-    let folder = TestDir::new();
+    let directory = TestDir::new();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let config = folder.file("given.toml");
+    let config = directory.file("given.toml");
     let address = format!("warden = \"{}\"", taken.local_addr().unwrap());
     std::fs::write(&config, Config::default().text().replace("warden = \"127.0.0.1:0\"", &address)).unwrap();
-    let text = run(folder.path(), &[&format!("up --config {config}")]);
+    let text = run(directory.path(), &[&format!("up --config {config}")]);
     for part in ["error: cannot listen for metrics on 127.0.0.1:", "error: `warden` exited with status 1", "[exit 1]"] {
         assert!(text.contains(part), "{text}");
     }

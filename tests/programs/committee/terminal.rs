@@ -159,10 +159,10 @@ fn the_command_that_saves_a_deleted_journal_works_when_pasted_from_80_columns() 
 
 #[test]
 fn status_does_not_advise_a_new_login_for_an_account_that_gemini_no_longer_serves() {
-    let folder = TestDir::new();
-    let broken = folder.file("broken");
+    let directory = TestDir::new();
+    let broken = directory.file("broken");
     let script = format!("test -e {broken} && echo 'Error authenticating: IneligibleTierError' >&2 && exit 1; date");
-    let node = folder.up(&Config::default().observing().persona("lior", tick(&script, "200ms")), &[]);
+    let node = directory.up(&Config::default().observing().persona("lior", tick(&script, "200ms")), &[]);
     std::fs::write(&broken, "").unwrap();
     let blocked = await_problem(&node, 1, "blocked");
     assert!(blocked["next_step"].as_str().unwrap().starts_with("Set GEMINI_API_KEY"), "{blocked}");
@@ -170,11 +170,11 @@ fn status_does_not_advise_a_new_login_for_an_account_that_gemini_no_longer_serve
 
 #[test]
 fn status_says_what_is_wrong_since_when_and_what_to_do() {
-    let folder = TestDir::new();
-    let broken = folder.file("broken");
+    let directory = TestDir::new();
+    let broken = directory.file("broken");
     let script = format!("test -e {broken} && echo 'Invalid API key. Please run /login' >&2 && exit 1; date");
     let lior = tick(&script, "200ms") + "blocked_retry_max = '300ms'\n";
-    let node = folder.up(&Config::default().observing().persona("lior", lior), &[]);
+    let node = directory.up(&Config::default().observing().persona("lior", lior), &[]);
     let healthy = "test: healthy: 6 of 6 subjects ok, 3 of 3 vendors can vote\n\
                    observe mode: faults are recorded but not repaired\n";
     node.wait_until(PATIENCE, "two lines", || node.run(&["status"]).stdout == healthy.as_bytes());
@@ -208,9 +208,9 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
         await_problem(&node, 2, "agent");
     }
 
-    let (_, folder) = node.stop(Signal::TERM);
+    let (_, directory) = node.stop(Signal::TERM);
     let empty = tempfile::tempdir().unwrap();
-    for (dir, text) in [(folder.path(), "the warden is not running"), (empty.path(), "zeta-bft is not set up")] {
+    for (dir, text) in [(directory.path(), "the warden is not running"), (empty.path(), "zeta-bft is not set up")] {
         let output = command(dir).arg("status").output().unwrap();
         assert_eq!(output.status.code(), Some(3));
         assert!(String::from_utf8_lossy(&output.stdout).contains(text), "{output:?}");
@@ -258,13 +258,13 @@ fn commands_accept_unit_names_and_episodes_survive_a_warden_restart() {
     );
 
     node.wait_until(PATIENCE, "the result is saved", || node.ask(&["history", "--offline"]).contains("and helped"));
-    let (_, folder) = node.stop(Signal::TERM);
+    let (_, directory) = node.stop(Signal::TERM);
     for about in ["Lior", &episode] {
-        let output = command(folder.path()).args(["explain", about, "--verbose"]).output().unwrap();
+        let output = command(directory.path()).args(["explain", about, "--verbose"]).output().unwrap();
         assert_eq!(output.status.code(), Some(3));
         assert_rebuilt(&String::from_utf8_lossy(&output.stdout));
     }
-    let node = folder.up(&Config::default(), &[]);
+    let node = directory.up(&Config::default(), &[]);
     assert_rebuilt(&node.ask(&["explain", "lior", "--verbose"]));
     let text = node.ask(&["explain", &episode, "--verbose"]);
     println!("{text}");

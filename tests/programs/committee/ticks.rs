@@ -7,10 +7,10 @@ use testkit::process::kill;
 
 #[test]
 fn failing_ticks_use_up_the_repair_steps_and_page_without_blocking_other_repairs() {
-    let folder = TestDir::new();
-    let broken = folder.file("broken");
-    let ran = folder.file("ran");
-    let paged = folder.file("paged");
+    let directory = TestDir::new();
+    let broken = directory.file("broken");
+    let ran = directory.file("ran");
+    let paged = directory.file("paged");
     let ladder = format!(
         "[[personas.lior.ladder]]\naction = \"restart\"\n\
          [[personas.lior.ladder]]\naction = \"run\"\nargv = [\"/bin/sh\", \"-c\", \"echo ran >> {ran}\"]\nlimit = \"5s\"\n"
@@ -19,7 +19,7 @@ fn failing_ticks_use_up_the_repair_steps_and_page_without_blocking_other_repairs
         .persona("lior", tick(&format!("test ! -e {broken} && date"), "200ms"))
         .with(&format!("{ladder}[policy]\ncool_down = \"100ms\"\ncool_down_max = \"500ms\"\n"))
         .paging(&paged);
-    let node = folder.up(&config, &[]);
+    let node = directory.up(&config, &[]);
     std::fs::write(&broken, "").unwrap();
     node.wait_until(PATIENCE, "lior's ladder begins", || !node.intents("lior").is_empty());
     let old = node.unit("vera");
@@ -51,14 +51,14 @@ fn failing_ticks_use_up_the_repair_steps_and_page_without_blocking_other_repairs
 
 #[test]
 fn ticks_that_failed_before_a_repair_command_ran_do_not_trigger_another_repair() {
-    let folder = TestDir::new();
-    let broken = folder.file("broken");
+    let directory = TestDir::new();
+    let broken = directory.file("broken");
     let ladder = format!(
         "[[personas.lior.ladder]]\naction = \"run\"\nargv = [\"/bin/rm\", \"{broken}\"]\nlimit = \"5s\"\n\
          [[personas.lior.ladder]]\naction = \"restart\"\n"
     );
     let config = Config::default().persona("lior", tick(&format!("test ! -e {broken} && date"), "500ms")).with(&ladder);
-    let node = folder.up(&config, &[]);
+    let node = directory.up(&config, &[]);
     let old = node.unit("lior").incarnation;
     std::fs::write(&broken, "").unwrap();
     node.wait_until(PATIENCE, "the command has run", || !node.history().is_empty());
@@ -71,14 +71,14 @@ fn ticks_that_failed_before_a_repair_command_ran_do_not_trigger_another_repair()
 
 #[test]
 fn a_persona_out_of_quota_shows_its_resume_time_and_is_not_restarted() {
-    let folder = TestDir::new();
-    let empty = folder.file("empty");
-    let ticks = folder.file("ticks");
+    let directory = TestDir::new();
+    let empty = directory.file("empty");
+    let ticks = directory.file("ticks");
     let script = format!(
         "echo tick >> {ticks}; if test -e {empty}; then echo 'quota exceeded, try again at 3pm'; exit 1; fi; date"
     );
-    let node =
-        folder.up(&Config::default().persona("lior", tick(&script, "100ms") + "blocked_retry_max = \"150ms\"\n"), &[]);
+    let node = directory
+        .up(&Config::default().persona("lior", tick(&script, "100ms") + "blocked_retry_max = \"150ms\"\n"), &[]);
     let old = node.unit("lior").incarnation;
 
     std::fs::write(&empty, "").unwrap();
@@ -105,9 +105,9 @@ fn a_persona_out_of_quota_shows_its_resume_time_and_is_not_restarted() {
 
 #[test]
 fn a_persona_asleep_between_two_ticks_is_healthy() {
-    let folder = TestDir::new();
-    let ticks = folder.file("ticks");
-    let node = folder.up(&Config::default().all_personas(&tick(&format!("date | tee -a {ticks}"), "10m")), &[]);
+    let directory = TestDir::new();
+    let ticks = directory.file("ticks");
+    let node = directory.up(&Config::default().all_personas(&tick(&format!("date | tee -a {ticks}"), "10m")), &[]);
     // A long pause between ticks is not a fault. Check that the committee stays healthy for 15 s, which is sixty
     // heartbeats.
     node.holds_for(Duration::from_secs(15), "everything is healthy", || node.quorum().code == 0);
@@ -119,13 +119,13 @@ fn a_persona_asleep_between_two_ticks_is_healthy() {
 #[test]
 fn two_failures_in_every_three_ticks_are_an_error_until_the_ticks_work_again() {
     for tables in ["", "[posts]\n"] {
-        let folder = TestDir::new();
-        let flaky = folder.file("flaky");
-        let ticks = folder.file("ticks");
+        let directory = TestDir::new();
+        let flaky = directory.file("flaky");
+        let ticks = directory.file("ticks");
         let script = format!(
             "echo >>{ticks}; if test -e {flaky} -a $(($(wc -l <{ticks}) % 3)) -ne 0; then echo bad luck >&2; exit 1; fi; date"
         );
-        let node = folder.up(&Config::default().persona("lior", tick(&script, "100ms")).with(tables), &[]);
+        let node = directory.up(&Config::default().persona("lior", tick(&script, "100ms")).with(tables), &[]);
         let problem = || {
             let status: serde_json::Value = serde_json::from_slice(&node.run(&["status", "--json"]).stdout).ok()?;
             status["problems"].as_array()?.iter().find(|problem| problem["kind"] == "ticks_fail").cloned()

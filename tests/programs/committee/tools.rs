@@ -97,13 +97,13 @@ fn one_refusal_or_a_command_that_fails_after_an_edit_is_not_repaired_or_paged() 
 
 #[test]
 fn calls_that_are_all_denied_page_a_warning_that_names_the_setting() {
-    let folder = TestDir::new();
-    publish(folder.path(), "claude", "1.0.0", "answer");
-    let dir = folder.path().display();
+    let directory = TestDir::new();
+    publish(directory.path(), "claude", "1.0.0", "answer");
+    let dir = directory.path().display();
     let otto =
         format!("harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '200ms'\n");
-    let config = Config::default().persona("otto", otto).paging(&folder.file("pages"));
-    let node = folder.up(&config, &[]);
+    let config = Config::default().persona("otto", otto).paging(&directory.file("pages"));
+    let node = directory.up(&config, &[]);
 
     // The ticks so far have made no call.
     fs::write(node.file("denied"), "").unwrap();
@@ -123,13 +123,13 @@ fn a_huge_instruction_file_is_named_and_left_in_place() {
 
 #[test]
 fn a_bad_release_is_confirmed_and_its_rollback_tested_without_waiting_for_the_next_tick() {
-    let folder = TestDir::new();
-    publish(folder.path(), "claude", "1.0.0", GOOD);
-    let dir = folder.path().display();
+    let directory = TestDir::new();
+    publish(directory.path(), "claude", "1.0.0", GOOD);
+    let dir = directory.path().display();
     let otto = format!(
         "harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\nladder = {LADDER}\ntick_interval = '1h'\n"
     );
-    let node = folder.up(&Config::default().persona("otto", otto), &[]);
+    let node = directory.up(&Config::default().persona("otto", otto), &[]);
     node.wait_until(PATIENCE, "a copy", || node.log().contains("saved a last-known-good copy"));
 
     // A new wrapper ticks at once.

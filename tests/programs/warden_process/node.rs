@@ -27,13 +27,13 @@ pub struct Node {
 
 impl Node {
     pub fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let paths = Paths::below(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let paths = Paths::below(directory.path());
         let text = default_up_toml(false);
         let (head, _) = text.split_once("[metrics]").unwrap();
         let free = ["warden", "agents", "wrappers"].map(|part| format!("{part} = \"127.0.0.1:0\"\n")).concat();
         initialise(&paths, &format!("{head}[metrics]\n{free}")).unwrap();
-        Self { _folder: folder, paths }
+        Self { _folder: directory, paths }
     }
 
     /// A node whose first journal record is damaged and followed by a valid one.

@@ -16,11 +16,11 @@ struct Source {
     code: String,
 }
 
-/// Every Rust file below `folder`, without comments.
-fn sources(folder: &str) -> Vec<Source> {
+/// Every Rust file below `directory`, without comments.
+fn sources(directory: &str) -> Vec<Source> {
     let root = testkit::repository();
     let mut found = Vec::new();
-    let mut open = vec![root.join(folder)];
+    let mut open = vec![root.join(directory)];
     while let Some(path) = open.pop() {
         if path.is_dir() {
             open.extend(std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
@@ -29,7 +29,7 @@ fn sources(folder: &str) -> Vec<Source> {
             found.push(Source { name, code: without_comments(&std::fs::read_to_string(&path).unwrap()) });
         }
     }
-    assert!(!found.is_empty(), "no sources below {folder}");
+    assert!(!found.is_empty(), "no sources below {directory}");
     found.sort_by(|a, b| a.name.cmp(&b.name));
     found
 }

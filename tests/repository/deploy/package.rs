@@ -18,13 +18,13 @@ const SOURCES: [&str; 7] = ["src/", "crates/", "tests/", "benches/", "fuzz/", "p
 /// Asserts that the manual's relative links and the units' `Documentation=` lead to shipped files.
 fn assert_links_resolve(unpacked: &Path) {
     let doc = unpacked.join("usr/share/doc/zeta-bft");
-    let mut folders = vec![doc.clone()];
+    let mut directories = vec![doc.clone()];
     let mut links = 0;
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(&folder).unwrap() {
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(&directory).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
                 continue;
             }
             if path.extension().is_none_or(|kind| kind != "md") {
@@ -36,7 +36,7 @@ fn assert_links_resolve(unpacked: &Path) {
             for target in targets.filter(|target| !target.is_empty() && !target.contains("://")) {
                 links += 1;
                 let source = SOURCES.iter().any(|source| target.trim_start_matches("../").starts_with(source));
-                assert!(source || folder.join(target).exists(), "{}: {target}", path.display());
+                assert!(source || directory.join(target).exists(), "{}: {target}", path.display());
             }
         }
     }

@@ -397,7 +397,7 @@ fn every_persona_and_agent_has_a_small_private_tmpfs_in_run() {
     assert!(mount.contains(",nr_blocks=64,nr_inodes=64,") && mount.ends_with(" /run/zeta-bft/%i"), "{mount}");
 
     for unit in Unit::services() {
-        let Some(folder) = unit.value("RuntimeDirectory") else { continue };
+        let Some(directory) = unit.value("RuntimeDirectory") else { continue };
         let trusted = [
             "zeta-bft-warden",
             "zeta-bft-lookout",
@@ -408,7 +408,7 @@ fn every_persona_and_agent_has_a_small_private_tmpfs_in_run() {
             "zeta-guard-post-",
         ];
         if !trusted.iter().any(|name| unit.name.starts_with(name)) {
-            let room = format!("zeta-bft-room@{}.service", folder.strip_prefix("zeta-bft/").unwrap());
+            let room = format!("zeta-bft-room@{}.service", directory.strip_prefix("zeta-bft/").unwrap());
             for relation in ["Wants", "After"] {
                 let targets = unit.value(relation).unwrap_or_default();
                 assert!(words(&targets).contains(&room.as_str()), "{}: {relation}={targets}", unit.name);

@@ -317,12 +317,12 @@ fn one_option_turns_on_the_catalogues_safe_runbooks() {
 
 #[test]
 fn check_config_accepts_the_generated_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("node.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("node.toml");
     std::fs::write(&file, node(EVERYTHING).node_toml()).unwrap();
     let check = |file: &Path| {
         let mut command = std::process::Command::new(testkit::program());
-        command.arg("--dir").arg(folder.path().join("zeta-bft")).arg("check-config").arg(file).output().unwrap()
+        command.arg("--dir").arg(directory.path().join("zeta-bft")).arg("check-config").arg(file).output().unwrap()
     };
     let output = check(&file);
     assert!(output.status.success(), "{output:?}");

@@ -99,9 +99,9 @@ pub fn strings(list: &Value) -> Vec<&str> {
 
 /// Every nix file of the checkout.
 pub fn nix_files() -> Vec<PathBuf> {
-    let folders = ["", "deploy/nixos", "deploy/nixos/examples", "tests/services/nixos", "tests/services/nixos/vm"]
-        .map(|folder| repository().join(folder));
-    let entries = folders.iter().flat_map(|folder| std::fs::read_dir(folder).unwrap());
+    let directories = ["", "deploy/nixos", "deploy/nixos/examples", "tests/services/nixos", "tests/services/nixos/vm"]
+        .map(|directory| repository().join(directory));
+    let entries = directories.iter().flat_map(|directory| std::fs::read_dir(directory).unwrap());
     let files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     files.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "nix")).collect()
 }

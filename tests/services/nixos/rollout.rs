@@ -491,9 +491,9 @@ fn a_unit_that_fails_during_the_rollout_is_left_alone() {
 #[test]
 fn a_hostile_metrics_file_is_neither_read_nor_waited_for() {
     let node = Node::new();
-    let folder = node.path().join("run/wrap-otto");
-    std::fs::create_dir_all(&folder).unwrap();
-    let metrics = folder.join("metrics");
+    let directory = node.path().join("run/wrap-otto");
+    std::fs::create_dir_all(&directory).unwrap();
+    let metrics = directory.join("metrics");
     node.write("secret", "this-is-a-key");
 
     for hostile in ["symlink", "fifo"] {

@@ -76,7 +76,7 @@ fn every_unit_of_the_package_is_there_with_the_same_settings() {
     for entry in std::fs::read_dir(repository().join("deploy/systemd")).unwrap() {
         let file = entry.unwrap().file_name().into_string().unwrap();
         let (name, kind) = file.rsplit_once('.').unwrap();
-        let (folder, config, section) = match kind {
+        let (directory, config, section) = match kind {
             "service" => ("services", "serviceConfig", "Service"),
             "socket" => ("sockets", "socketConfig", "Socket"),
             "timer" => ("timers", "timerConfig", "Timer"),
@@ -90,7 +90,7 @@ fn every_unit_of_the_package_is_there_with_the_same_settings() {
         };
         files += 1;
 
-        let ours = &node.0[folder][name];
+        let ours = &node.0[directory][name];
         assert!(ours.is_object(), "{file} is missing in the module");
         let theirs = read(&file);
         compare_settings(&file, theirs.get(section), &table(&ours[config]), &table(&ours["unitConfig"]));
@@ -216,11 +216,11 @@ fn users_and_directories_match_the_package() {
         assert_eq!(user["home"], if persona { home.as_str() } else { "/var/empty" }, "{line:?}");
     }
 
-    let folder = |words: &[String]| words[..5].join(" ");
+    let directory = |words: &[String]| words[..5].join(" ");
     let rules = strings(&node.0["tmpfiles"]);
     let ours: BTreeSet<_> =
-        rules.iter().map(|rule| folder(&rule.split(' ').map(str::to_owned).collect::<Vec<_>>())).collect();
-    let theirs: BTreeSet<_> = lines("tmpfiles.d/zeta-bft.conf").iter().map(|line| folder(line)).collect();
+        rules.iter().map(|rule| directory(&rule.split(' ').map(str::to_owned).collect::<Vec<_>>())).collect();
+    let theirs: BTreeSet<_> = lines("tmpfiles.d/zeta-bft.conf").iter().map(|line| directory(line)).collect();
     assert_eq!(ours, theirs);
 }
 

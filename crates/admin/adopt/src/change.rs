@@ -245,7 +245,7 @@ impl<'a> Changer<'a> {
             fs::rename(path, &saved).map_err(AdoptError::io(path))?;
             (self.say)(&format!("{} was edited; kept as {}", path.display(), saved.display()));
         }
-        files::sync_folder(path).map_err(AdoptError::io(path))
+        files::sync_parent(path).map_err(AdoptError::io(path))
     }
 
     fn remove_files(&self, record: &Record) -> Result<(), AdoptError> {

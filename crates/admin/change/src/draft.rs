@@ -134,7 +134,7 @@ impl Draft {
         let mut writes = Vec::new();
         for (old, new) in before.iter().zip(&sources).filter(|(old, new)| old.text != new.text) {
             let path = Path::new(&old.name);
-            if Manager::of(paths) == Manager::Up && path.ends_with(zeta_bft_up::folder::RUN_OVERRIDE) {
+            if Manager::of(paths) == Manager::Up && path.ends_with(zeta_bft_up::directory::RUN_OVERRIDE) {
                 return Err(refusal(
                     "this setting comes from `up --config`, so the next start would undo the change. Nothing was changed",
                     "edit that file and restart `up`, or start `up` without --config",

@@ -10,7 +10,7 @@ use std::path::Path;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::ownership::{Kind, Look, Node, Unread};
+use zeta_bft_host::ownership::{FileInfo, Kind, Node, Unread};
 use zeta_bft_host::users::{PAGE, WARDEN};
 
 /// An entry of `/etc/passwd`.
@@ -140,24 +140,25 @@ impl Accounts {
     }
 
     /// Whether the permission bits give a user these rights (4 read, 2 write, 1 enter).
-    pub fn may(&self, account: &Account, look: &Look, rights: u32) -> bool {
+    pub fn may(&self, account: &Account, info: &FileInfo, rights: u32) -> bool {
         let shift = if account.uid == 0 {
             return true;
-        } else if look.uid == account.uid {
+        } else if info.uid == account.uid {
             6
-        } else if look.gid == account.gid || self.groups_of(account).any(|group| group.gid == look.gid) {
+        } else if info.gid == account.gid || self.groups_of(account).any(|group| group.gid == info.gid) {
             3
         } else {
             0
         };
-        (look.mode >> shift) & rights == rights
+        (info.mode >> shift) & rights == rights
     }
 
     /// Whether the user can access a path: it needs `rights` on the path itself, and must be able to enter every parent
     /// directory. `steps` describes the path's components in order.
-    pub fn reaches(&self, account: &Account, steps: &[Look], rights: u32) -> bool {
+    pub fn reaches(&self, account: &Account, steps: &[FileInfo], rights: u32) -> bool {
         let Some((end, way)) = steps.split_last() else { return false };
-        let through = way.iter().filter(|step| step.kind == Kind::Folder).all(|folder| self.may(account, folder, 1));
+        let through =
+            way.iter().filter(|step| step.kind == Kind::Folder).all(|directory| self.may(account, directory, 1));
         through && self.may(account, end, rights)
     }
 }
@@ -278,11 +279,11 @@ mod tests {
     fn the_owner_bits_apply_to_the_owner_even_if_others_have_more_rights() {
         let accounts = Accounts::parse(PASSWD, GROUP);
         let otto = accounts.user("zeta-otto").unwrap();
-        let look = |uid, gid, mode| Look { path: "/f".into(), kind: Kind::File, uid, gid, mode, size: 0 };
-        assert!(!accounts.may(otto, &look(901, 0, 0o077), 4));
-        assert!(accounts.may(otto, &look(0, 998, 0o060), 2));
-        assert!(!accounts.may(otto, &look(0, 998, 0o006), 2));
-        assert!(accounts.may(otto, &look(0, 0, 0o006), 2));
+        let info = |uid, gid, mode| FileInfo { path: "/f".into(), kind: Kind::File, uid, gid, mode, size: 0 };
+        assert!(!accounts.may(otto, &info(901, 0, 0o077), 4));
+        assert!(accounts.may(otto, &info(0, 998, 0o060), 2));
+        assert!(!accounts.may(otto, &info(0, 998, 0o006), 2));
+        assert!(accounts.may(otto, &info(0, 0, 0o006), 2));
     }
 
     #[test]

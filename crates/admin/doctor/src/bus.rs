@@ -51,7 +51,7 @@ pub fn check(node: &Node, answers: &Answers, rule: Option<&str>) -> Section {
 }
 
 pub fn is_pid_1(node: &Node) -> bool {
-    node.look(Path::new("/run/systemd/system")).is_ok_and(|look| look.kind == Kind::Folder)
+    node.look(Path::new("/run/systemd/system")).is_ok_and(|info| info.kind == Kind::Folder)
 }
 
 fn systemd(output: &Result<String, Unread>, section: &mut Section) {
@@ -120,8 +120,8 @@ fn polkit(answers: &Answers, section: &mut Section) {
 
 fn compare(node: &Node, rule: &str, section: &mut Section) {
     let write = platform().write_polkit_rule();
-    for folder in RULE_DIRECTORIES {
-        let path = format!("{folder}/{OUR_RULE}");
+    for directory in RULE_DIRECTORIES {
+        let path = format!("{directory}/{OUR_RULE}");
         match node.read(&path) {
             Ok(text) if text.trim() == rule.trim() => return,
             Ok(_) => {
@@ -154,7 +154,7 @@ mod tests {
 
     fn node() -> Tree {
         Tree::new()
-            .folder("/run/systemd/system")
+            .directory("/run/systemd/system")
             .file(SOCKET, "")
             .file("/etc/polkit-1/rules.d/49-zeta-bft.rules", "rule\n")
     }

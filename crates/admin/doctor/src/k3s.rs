@@ -14,7 +14,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::dates::rfc3339_s;
-use zeta_bft_host::ownership::{Look, Node, Unread, Writer, weaknesses_to_report};
+use zeta_bft_host::ownership::{FileInfo, Node, Unread, Writer, weaknesses_to_report};
 use zeta_bft_k3s::advice::pods;
 use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_k3s::settings::discovery::servers_read_by;
@@ -261,7 +261,7 @@ impl Check<'_> {
     }
 
     /// Checks that all agents can read a file and only root can change it. Returns its path components if it exists.
-    fn readable(&mut self, path: &Path, file: File) -> Option<Vec<Look>> {
+    fn readable(&mut self, path: &Path, file: File) -> Option<Vec<FileInfo>> {
         let place = path.display().to_string();
         let steps = self.facts.node.steps(path);
         if matches!(steps, Err(Unread::Absent)) {
@@ -303,7 +303,7 @@ impl Check<'_> {
 
     /// Whether an agent can read a file. `steps` describes each component of the file's path. `None` if the agent's
     /// user or its unit's groups are unknown.
-    fn reads(&self, agent: &Agent<'_>, steps: &[Look]) -> Option<bool> {
+    fn reads(&self, agent: &Agent<'_>, steps: &[FileInfo]) -> Option<bool> {
         let accounts = self.facts.accounts;
         // A missing user is reported by the `users` check.
         let account = agent.account?;
@@ -315,7 +315,7 @@ impl Check<'_> {
         Some(joined.reaches(account, steps, 4))
     }
 
-    fn only_root_can_write(&mut self, place: &str, steps: &[Look]) {
+    fn only_root_can_write(&mut self, place: &str, steps: &[FileInfo]) {
         let accounts = self.facts.accounts;
         for weak in weaknesses_to_report(steps) {
             let who = match weak.writer {
@@ -341,9 +341,9 @@ impl Check<'_> {
                     "the unit's IP filter blocks {blocked} (listed in `others`). If half of `others` seem down, a \
                      local k3s failure counts as a cluster outage and k3s is not restarted"
                 );
-                let folder = "/etc/systemd/system/zeta-bft-agent@.service.d";
+                let directory = "/etc/systemd/system/zeta-bft-agent@.service.d";
                 let fix = format!(
-                    "mkdir -p {folder} && printf '[Service]\\nIPAddressAllow={blocked}\\n' > {folder}/k3s.conf, \
+                    "mkdir -p {directory} && printf '[Service]\\nIPAddressAllow={blocked}\\n' > {directory}/k3s.conf, \
                      then run `systemctl daemon-reload` and restart the agents"
                 );
                 let fix = platform().allow_addresses(fix, "k3s.otherServers");
@@ -355,7 +355,7 @@ impl Check<'_> {
     /// On a k3s worker, checks that the agents' IP filters allow the API servers that the worker's load balancer lists.
     fn servers(&mut self, data: &Path) {
         const ID: &str = "k3s-servers-blocked";
-        const FOLDER: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
+        const DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
 
         let node = self.facts.node;
         let mut unread = None;
@@ -384,7 +384,7 @@ impl Check<'_> {
                     blocked.join(" ")
                 );
                 let fix = format!(
-                    "mkdir -p {FOLDER} && printf '[Service]\\nIPAddressAllow={all}\\n' > {FOLDER}/k3s-servers.conf && \
+                    "mkdir -p {DIRECTORY} && printf '[Service]\\nIPAddressAllow={all}\\n' > {DIRECTORY}/k3s-servers.conf && \
                      systemctl daemon-reload, then restart the agents one at a time"
                 );
                 let fix = platform().allow_addresses(fix, "k3s.otherServers");

@@ -9,6 +9,7 @@
 pub mod accounts;
 pub mod bus;
 pub mod clis;
+pub mod collector;
 mod cpu_share;
 pub mod filter;
 pub mod finding;
@@ -16,7 +17,6 @@ mod fleet;
 mod health;
 pub mod host;
 pub mod k3s;
-pub mod lookout;
 pub mod metrics;
 pub mod mode;
 mod offline_key;
@@ -135,7 +135,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
             let mut section = runtime::check_with(&node, paths, &daemons, &asked.view, known, &start);
 
             if on_node {
-                lookout::check(&lookout::of(settings), clock::now(), &mut section);
+                collector::check(&collector::of(settings), clock::now(), &mut section);
             }
             if let Ok(view) = &asked.view {
                 health::check(paths, view, problems, &mut section).await;

@@ -110,9 +110,9 @@ mod tests {
         let _agent = std::os::unix::net::UnixListener::bind(&path).unwrap();
         let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = tcp.local_addr().unwrap();
-        let look = async || Port::of(address, Some(peer(&path).await.unwrap()));
-        assert_eq!(look().await, Port { address, holders: Ok(vec![me]), served_by: Some(me) });
+        let info = async || Port::of(address, Some(peer(&path).await.unwrap()));
+        assert_eq!(info().await, Port { address, holders: Ok(vec![me]), served_by: Some(me) });
         drop(tcp);
-        assert_eq!(look().await, Port { address, holders: Ok(vec![]), served_by: Some(me) });
+        assert_eq!(info().await, Port { address, holders: Ok(vec![]), served_by: Some(me) });
     }
 }

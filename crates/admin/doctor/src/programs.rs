@@ -118,7 +118,7 @@ fn of_unit(node: &Node, unit: &UnitFacts) -> Result<(String, PathBuf), Unread> {
 impl Context<'_> {
     fn check(&self, id: &PersonaId, persona: &PersonaSettings, section: &mut Section) {
         if let Some(dir) = &persona.working_dir
-            && self.node.look(dir).map_or_else(|error| error == Unread::Absent, |look| look.kind != Kind::Folder)
+            && self.node.look(dir).map_or_else(|error| error == Unread::Absent, |info| info.kind != Kind::Folder)
         {
             let text = format!("working_dir {} is not a directory, so every tick fails", dir.display());
             section.error(

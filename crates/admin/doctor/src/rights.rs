@@ -212,10 +212,10 @@ fn sockets(node: &Node, account: &Account, accounts: &Accounts, section: &mut Se
 fn polkit(node: &Node, account: &Account, accounts: &Accounts, section: &mut Section) {
     let groups = accounts.groups_of(account).filter(|group| group.gid != account.gid).map(|group| group.name.as_str());
     let names: Vec<_> = std::iter::once(account.name.as_str()).chain(groups).collect();
-    for folder in POLKIT_RULES {
-        let files = section.if_present("polkit-rules", folder, node.names(folder)).unwrap_or_default();
+    for directory in POLKIT_RULES {
+        let files = section.if_present("polkit-rules", directory, node.names(directory)).unwrap_or_default();
         for file in files.iter().filter(|file| file.ends_with(".rules") && *file != OUR_RULE) {
-            let path = format!("{folder}/{file}");
+            let path = format!("{directory}/{file}");
             let Some(rule) = section.if_present("polkit-rules", &path, node.read(&path)) else { continue };
             let is_quoted =
                 |name: &&&str| ['"', '\''].iter().any(|quote| rule.contains(&format!("{quote}{name}{quote}")));
@@ -279,8 +279,8 @@ pub fn check_files(
         trust("the zeta-bft-root binary", &root_program.display().to_string(), "program-writable", false);
     }
 
-    for folder in UNIT_DIRECTORIES {
-        trust("the unit directory", folder, "unit-writable", false);
+    for directory in UNIT_DIRECTORIES {
+        trust("the unit directory", directory, "unit-writable", false);
     }
     for file in unit_files {
         trust("this unit file", file, "unit-writable", false);
@@ -311,7 +311,7 @@ pub fn check_files(
         for (at, word) in argv.iter().enumerate().filter(|(_, word)| word.starts_with('/')) {
             // Besides the program, check each argument that names an existing file, such as a script or a package to
             // install.
-            let is_file = || node.look(Path::new(word)).is_ok_and(|look| look.kind == Kind::File);
+            let is_file = || node.look(Path::new(word)).is_ok_and(|info| info.kind == Kind::File);
             if at == 0 || is_file() {
                 let what = if at == 0 { "the command" } else { "a file" };
                 trust(&format!("{what} of {step}"), word, "rung-writable", at == 0);

@@ -33,7 +33,7 @@ pub struct Daemon {
     pub role: Role,
     pub unit: String,
     /// The daemon's runtime directory.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     pub socket: PathBuf,
     pub connected: Result<(), Unread>,
     /// The daemon's metrics address and the result of checking it. A running daemon is scraped; for a stopped one, the
@@ -55,14 +55,14 @@ pub async fn ask(settings: &Settings) -> Vec<Daemon> {
 
     let mut daemons = Vec::new();
     for (role, configured) in wanted {
-        let (unit, folder, socket) = match &role {
+        let (unit, directory, socket) = match &role {
             Role::Agent(id) => (unit(SubjectName::agent(id)), format!("agent-{id}"), paths.agent_socket(id)),
             Role::Wrapper(id) => (unit(SubjectName::wrapper(id)), format!("wrap-{id}"), paths.wrapper_socket(id)),
             _ => ("zeta-bft-warden.service".to_owned(), "warden".to_owned(), paths.warden_socket()),
         };
 
         let peer = peer(&socket).await;
-        let announced = announced(&paths.metrics_address(&folder), configured).filter(|_| peer.is_ok());
+        let announced = announced(&paths.metrics_address(&directory), configured).filter(|_| peer.is_ok());
         let address = announced.unwrap_or(configured);
 
         let listens = match &role {
@@ -78,8 +78,8 @@ pub async fn ask(settings: &Settings) -> Vec<Daemon> {
             Err(_) => Ok(()),
         };
 
-        let folder = paths.run().join(folder);
-        daemons.push(Daemon { role, unit, folder, socket, connected, scrape: (address, scrape), port });
+        let directory = paths.run().join(directory);
+        daemons.push(Daemon { role, unit, directory, socket, connected, scrape: (address, scrape), port });
     }
     daemons
 }
@@ -183,24 +183,24 @@ fn directories(
 ) {
     let of_daemons = daemons.iter().map(|daemon| {
         let fix = format!("run `systemctl try-restart {}` to recreate the directory", daemon.unit);
-        (daemon.folder.clone(), cast.account(&daemon.role, accounts), fix)
+        (daemon.directory.clone(), cast.account(&daemon.role, accounts), fix)
     });
     let of_root = permissions::advice(paths.run(), ONLY_OURS, &["chown root", "chmod go-w"]);
 
     for (path, owner, fix) in [(paths.run().to_owned(), accounts.user_of(0), of_root)].into_iter().chain(of_daemons) {
         let place = path.display().to_string();
         // Ignore a missing runtime directory, which is normal for a stopped daemon.
-        let Some(look) = section.if_present("run-folder", &place, node.look(&path)) else { continue };
+        let Some(info) = section.if_present("run-folder", &place, node.look(&path)) else { continue };
 
-        if let Some(owner) = owner.filter(|owner| owner.uid != look.uid) {
-            let is = accounts.name_of(look.uid);
+        if let Some(owner) = owner.filter(|owner| owner.uid != info.uid) {
+            let is = accounts.name_of(info.uid);
             let should = &owner.name;
             let text = format!("owned by {is} instead of {should}; the owner can replace the daemon's socket");
             section.error("run-owner", &place, text, fix.clone());
         }
 
-        if look.mode & 0o022 != 0 {
-            let text = format!("mode {:04o} lets other users replace the daemon's socket", look.mode);
+        if info.mode & 0o022 != 0 {
+            let text = format!("mode {:04o} lets other users replace the daemon's socket", info.mode);
             section.error("run-mode", &place, text, fix);
         }
     }
@@ -211,17 +211,17 @@ fn separate_mounts(node: &Node, daemons: &[Daemon], section: &mut Section) {
     let place = "/proc/self/mountinfo";
     let Some(mounts) = section.or_skipped("run-shared", place, node.read(place)) else { return };
     let mounts: Vec<_> = mounts.lines().filter_map(|line| MountInfo::from_line(line).ok()).collect();
-    let is_mount_point = |daemon: &Daemon| mounts.iter().any(|mount| mount.mount_point == daemon.folder);
+    let is_mount_point = |daemon: &Daemon| mounts.iter().any(|mount| mount.mount_point == daemon.directory);
     for daemon in daemons.iter().filter(|daemon| daemon.role != Role::Warden && !is_mount_point(daemon)) {
         // Skip a stopped daemon, which has no runtime directory.
-        if node.look(&daemon.folder).is_err() {
+        if node.look(&daemon.directory).is_err() {
             continue;
         }
         let unit = &daemon.unit;
-        let name = daemon.folder.file_name().unwrap_or_default().to_string_lossy();
+        let name = daemon.directory.file_name().unwrap_or_default().to_string_lossy();
         section.warning(
             "run-shared",
-            &daemon.folder.display().to_string(),
+            &daemon.directory.display().to_string(),
             "not a separate file system: its user could fill /run and prevent all units from starting",
             format!("systemctl stop {unit} zeta-bft-room@{name}.service && systemctl start {unit}"),
         );
@@ -297,7 +297,7 @@ mod tests {
         Daemon {
             role,
             unit: format!("{name}.service"),
-            folder: format!("/run/zeta-bft/{name}").into(),
+            directory: format!("/run/zeta-bft/{name}").into(),
             socket: format!("/run/zeta-bft/{name}/x.sock").into(),
             connected: Ok(()),
             scrape: (SocketAddr::from(([127, 0, 0, 1], 9464)), Ok(())),
@@ -327,8 +327,8 @@ mod tests {
 
     fn tree() -> Tree {
         Tree::new()
-            .folder("/run/zeta-bft/warden")
-            .folder("/run/zeta-bft/agent-otto")
+            .directory("/run/zeta-bft/warden")
+            .directory("/run/zeta-bft/agent-otto")
             .file("/proc/self/mountinfo", "30 24 0:26 / /run/zeta-bft/agent-otto rw,nosuid - tmpfs zeta-bft rw\n")
             .owner("/run/zeta-bft/warden", 900, 900)
             .owner("/run/zeta-bft/agent-otto", 901, 901)

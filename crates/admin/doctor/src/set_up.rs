@@ -138,13 +138,13 @@ fn check_readable(node: &Node, paths: &Paths, section: &mut Section) {
     places.extend(fragments.filter(|path| config::is_fragment(path)));
     for path in places {
         // Skip a missing or inaccessible file, because other checks report it.
-        let Ok(look) = node.look(&path) else { continue };
-        let (open, grant) = if look.kind == Kind::Folder { (0o005, "o+rx") } else { (0o004, "o+r") };
-        if look.mode & open != open {
+        let Ok(info) = node.look(&path) else { continue };
+        let (open, grant) = if info.kind == Kind::Folder { (0o005, "o+rx") } else { (0o004, "o+r") };
+        if info.mode & open != open {
             let place = path.display().to_string();
             let text = format!(
                 "{place} has mode {:04o}: the daemons do not run as root, so they cannot read it and will not start",
-                look.mode
+                info.mode
             );
             let fix = permissions::advice(&path, "it holds no secret", &[&format!("chmod {grant}")]);
             section.error("unreadable", &place, text, fix);
@@ -243,32 +243,32 @@ pub fn check_owners(node: &Node, paths: &Paths, cast: &Cast, accounts: &Accounts
     let mut places = vec![(paths.config().to_owned(), Some(0), 0o022), (paths.keys(), Some(0), 0o077)];
     places.push((paths.state().to_owned(), Some(0), 0o022));
     // The owner of the journal and its directory is checked only if the warden's user exists.
-    places.extend(journal.parent().map(|folder| (folder.to_owned(), warden, 0o077)));
+    places.extend(journal.parent().map(|directory| (directory.to_owned(), warden, 0o077)));
     places.push((journal.clone(), warden, 0o077));
 
     // `env` holds the environment files of the personas' CLIs, which are as secret as the keys.
-    for folder in [paths.keys(), paths.config().join("env")] {
-        let names = section.if_present("owners", &folder.display().to_string(), node.names(&folder));
-        places.extend(names.iter().flatten().map(|name| (folder.join(name), Some(0), 0o077)));
+    for directory in [paths.keys(), paths.config().join("env")] {
+        let names = section.if_present("owners", &directory.display().to_string(), node.names(&directory));
+        places.extend(names.iter().flatten().map(|name| (directory.join(name), Some(0), 0o077)));
     }
 
     for (path, owner, closed) in places {
         let place = path.display().to_string();
         // Other checks report missing files.
-        let Some(look) = section.if_present("owners", &place, node.look(&path)) else { continue };
+        let Some(info) = section.if_present("owners", &place, node.look(&path)) else { continue };
 
-        if let Some(owner) = owner.filter(|owner| *owner != look.uid) {
-            let is = accounts.name_of(look.uid);
+        if let Some(owner) = owner.filter(|owner| *owner != info.uid) {
+            let is = accounts.name_of(info.uid);
             let should = accounts.name_of(owner);
             let text = format!("owned by {is} instead of {should}: {}", harm(&path, paths));
             let fix = permissions::advice(&path, UNALTERED, &[&format!("chown {should}")]);
             section.error("owner", &place, text, fix);
         }
 
-        if look.mode & closed != 0 {
-            let may = if look.mode & closed & 0o022 != 0 { "write" } else { "read" };
-            let text = format!("mode {:04o} lets other users {may} it: {}", look.mode, harm(&path, paths));
-            let mode = match (closed, look.kind) {
+        if info.mode & closed != 0 {
+            let may = if info.mode & closed & 0o022 != 0 { "write" } else { "read" };
+            let text = format!("mode {:04o} lets other users {may} it: {}", info.mode, harm(&path, paths));
+            let mode = match (closed, info.kind) {
                 (0o022, _) => "755",
                 (_, Kind::Folder) => "700",
                 _ => "600",
@@ -380,7 +380,7 @@ mod tests {
                 .collect()
         };
 
-        let folder = "/etc/zeta-bft/conf.d";
+        let directory = "/etc/zeta-bft/conf.d";
         let fragment = "/etc/zeta-bft/conf.d/x.toml";
         // A hidden file, such as an editor's, is not part of the configuration.
         let tree = node().file(fragment, "").file("/etc/zeta-bft/conf.d/.x.toml", "");
@@ -390,10 +390,10 @@ mod tests {
         let tree = tree.mode(fragment, 0o640);
         assert_eq!(fixes(&tree), [(Level::Error, format!("chmod o+r {fragment}"))]);
 
-        let tree = tree.mode(fragment, 0o644).mode(folder, 0o750);
-        assert_eq!(fixes(&tree), [(Level::Error, format!("chmod o+rx {folder}"))]);
+        let tree = tree.mode(fragment, 0o644).mode(directory, 0o750);
+        assert_eq!(fixes(&tree), [(Level::Error, format!("chmod o+rx {directory}"))]);
 
-        let tree = tree.mode(folder, 0o755).file("/etc/zeta-bft/roster", "").mode("/etc/zeta-bft/roster", 0o600);
+        let tree = tree.mode(directory, 0o755).file("/etc/zeta-bft/roster", "").mode("/etc/zeta-bft/roster", 0o600);
         let tree = tree.mode("/etc/zeta-bft/node.toml", 0o640);
         let files = ["node.toml", "roster"].map(|name| (Level::Error, format!("chmod o+r /etc/zeta-bft/{name}")));
         assert_eq!(fixes(&tree), files);
@@ -404,7 +404,7 @@ mod tests {
     fn node() -> Tree {
         Tree::new()
             .file("/etc/zeta-bft/node.toml", "")
-            .folder("/etc/zeta-bft/keys")
+            .directory("/etc/zeta-bft/keys")
             .mode("/etc/zeta-bft/keys", 0o700)
             .file("/etc/zeta-bft/keys/otto.pem", "")
             .mode("/etc/zeta-bft/keys/otto.pem", 0o600)
@@ -444,8 +444,11 @@ mod tests {
         let journal = "/var/lib/zeta-bft/warden/warden.journal";
         let found = owners(&node().owner(journal, 0, 0));
         assert_eq!(found, [("owner", journal.into(), Some(format!("chown zeta-bft-warden {journal}")))]);
-        let folder = "/var/lib/zeta-bft/warden";
-        assert_eq!(owners(&node().mode(folder, 0o755)), [("mode", folder.into(), Some(format!("chmod 700 {folder}")))]);
+        let directory = "/var/lib/zeta-bft/warden";
+        assert_eq!(
+            owners(&node().mode(directory, 0o755)),
+            [("mode", directory.into(), Some(format!("chmod 700 {directory}")))]
+        );
     }
 
     #[test]

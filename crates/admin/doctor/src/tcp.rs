@@ -263,10 +263,10 @@ mod tests {
     #[test]
     fn an_invalid_inspector_file_is_only_a_warning() {
         let (_dir, settings, roster) = certified(OTTO, LEAF_LIFE);
-        let folder = settings.paths.tls_inspectors();
-        std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join("bob.crt"), "").unwrap();
-        std::fs::copy(settings.paths.tls_certificate("otto"), folder.join("eve.crt")).unwrap();
+        let directory = settings.paths.tls_inspectors();
+        std::fs::create_dir_all(&directory).unwrap();
+        std::fs::write(directory.join("bob.crt"), "").unwrap();
+        std::fs::copy(settings.paths.tls_certificate("otto"), directory.join("eve.crt")).unwrap();
         let of = |name: &str| ("inspector-bad", Level::Warning, name.to_owned());
         assert_eq!(found(&settings, &roster, NOW), ["bob.crt", "eve.crt"].map(of));
     }

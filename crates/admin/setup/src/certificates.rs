@@ -56,7 +56,7 @@ impl Ca {
     pub fn of(paths: &Paths, roster: &Roster, key_file: &Path) -> Result<(Self, Written), CertifyError> {
         let certificate = paths.tls_ca();
         let mut written = Vec::new();
-        folder(&paths.tls(), 0o755)?;
+        create_directory(&paths.tls(), 0o755)?;
         let key = if certificate.exists() { keys::load(key_file)? } else { load_or_generate(key_file, &mut written)? };
         let ca = Self { key };
         let exists = certificate.exists();
@@ -97,7 +97,7 @@ impl Ca {
         into: &Path,
         life: Duration,
     ) -> Result<Written, CertifyError> {
-        folder(into, 0o700)?;
+        create_directory(into, 0o700)?;
         let mut written = Vec::new();
         let key = load_or_generate(&into.join("inspector.pem"), &mut written)?;
         let pem = self.authority(roster).inspector(name, key.public(), Validity::lasting(life))?;
@@ -116,7 +116,7 @@ impl Ca {
 
         // Registering the certificate on this node grants the inspector access. Do it last, once all of the inspector's
         // files are written.
-        folder(&paths.tls_inspectors(), 0o755)?;
+        create_directory(&paths.tls_inspectors(), 0o755)?;
         write(paths.tls_inspectors().join(format!("{name}.crt")), pem.as_bytes(), &mut written)?;
         Ok(written)
     }
@@ -135,7 +135,7 @@ fn check(material: &Material, key: &PublicKey, place: &Place, paths: &Paths) -> 
     material.check_vouched().map_err(|source| CertifyError::NotVouched { certificate: paths.tls_ca(), source })
 }
 
-fn folder(path: &Path, mode: u32) -> Result<(), CertifyError> {
+fn create_directory(path: &Path, mode: u32) -> Result<(), CertifyError> {
     let made = DirBuilder::new().recursive(true).mode(mode).create(path);
     made.map_err(|source| CertifyError::Io { path: path.to_owned(), source })
 }

@@ -94,22 +94,22 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
     let file = paths.node_toml();
     if !file.exists() {
         config::parse(node_toml, &file.display().to_string(), paths)?;
-        folder(paths.config(), 0o755)?;
+        create_directory(paths.config(), 0o755)?;
         files::create(&file, node_toml.as_bytes(), 0o644).map_err(SetupError::io(&file))?;
         written.push(file);
     }
 
     let settings = config::load(paths)?;
     for path in [paths.config(), paths.state(), paths.run()] {
-        folder(path, 0o755)?;
+        create_directory(path, 0o755)?;
     }
     let journal = paths.journal();
     let journal_directory = journal.parent().map(Path::to_owned);
     if let Some(of_warden) = &journal_directory {
-        folder(of_warden, 0o700)?;
+        create_directory(of_warden, 0o700)?;
     }
 
-    folder(&paths.keys(), 0o700)?;
+    create_directory(&paths.keys(), 0o700)?;
     for persona in settings.personas.keys().filter(|persona| !paths.persona_key(persona).exists()) {
         let marker = tracked_persona(paths, persona);
         files::replace(&marker, b"", 0o644).map_err(SetupError::io(&marker))?;
@@ -126,8 +126,8 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
     let created = Journal::create(&journal, Salt::random()?);
     // Change the owner even if `create` failed, because it still leaves a lock file that the warden must be able to
     // open.
-    if let (Some(account), Some(folder)) = (owner, journal_directory.as_deref()) {
-        chown_all(folder, account)?;
+    if let (Some(account), Some(directory)) = (owner, journal_directory.as_deref()) {
+        chown_all(directory, account)?;
     }
     match created {
         Ok(_) => written.push(journal),
@@ -168,14 +168,14 @@ fn load_or_generate(path: &Path, written: &mut Vec<PathBuf>) -> Result<SigningKe
     Ok(key)
 }
 
-fn folder(path: &Path, mode: u32) -> Result<(), SetupError> {
+fn create_directory(path: &Path, mode: u32) -> Result<(), SetupError> {
     DirBuilder::new().recursive(true).mode(mode).create(path).map_err(SetupError::io(path))
 }
 
-fn chown_all(folder: &Path, Account { uid, gid }: Account) -> Result<(), SetupError> {
-    for entry in std::fs::read_dir(folder).map_err(SetupError::io(folder))? {
-        let path = entry.map_err(SetupError::io(folder))?.path();
+fn chown_all(directory: &Path, Account { uid, gid }: Account) -> Result<(), SetupError> {
+    for entry in std::fs::read_dir(directory).map_err(SetupError::io(directory))? {
+        let path = entry.map_err(SetupError::io(directory))?.path();
         lchown(&path, Some(uid), Some(gid)).map_err(SetupError::io(&path))?;
     }
-    lchown(folder, Some(uid), Some(gid)).map_err(SetupError::io(folder))
+    lchown(directory, Some(uid), Some(gid)).map_err(SetupError::io(directory))
 }

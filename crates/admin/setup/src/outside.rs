@@ -29,12 +29,12 @@ pub enum RuleFile {
     NoPolkit,
 }
 
-/// Writes the polkit rule into `folder` unless it is up to date. An error includes the file's path.
-pub fn write_rule(folder: &Path) -> Result<RuleFile, (PathBuf, io::Error)> {
-    if !folder.is_dir() {
+/// Writes the polkit rule into `directory` unless it is up to date. An error includes the file's path.
+pub fn write_rule(directory: &Path) -> Result<RuleFile, (PathBuf, io::Error)> {
+    if !directory.is_dir() {
         return Ok(RuleFile::NoPolkit);
     }
-    let path = folder.join(RULE);
+    let path = directory.join(RULE);
     let text = polkit::rule();
     if files::read_regular(&path, files::SMALL_FILE).is_ok_and(|existing| existing == text.as_bytes()) {
         return Ok(RuleFile::Unchanged(path));
@@ -56,8 +56,8 @@ pub fn units(policy: &Policy) -> Vec<String> {
     let ours = ["zeta-bft-hand.socket", "zeta-bft-hand.service", "zeta-bft-warden.socket", "zeta-bft-warden.service"];
     // The collector is needed only for k3s.
     let watches_k3s = policy.subjects.values().any(|subject| subject.kind == SubjectKind::K3s);
-    let lookout = watches_k3s.then_some("zeta-bft-lookout.service");
-    let ours = ours.into_iter().chain(lookout).map(str::to_owned);
+    let collector = watches_k3s.then_some("zeta-bft-lookout.service");
+    let ours = ours.into_iter().chain(collector).map(str::to_owned);
     let personas = policy
         .subjects
         .values()

@@ -1,7 +1,7 @@
 //! The banner that `up` prints after start-up: the `ready:` line, notes on this run, and commands to try.
 
 use super::READY_LIMIT;
-use super::folder::Folder;
+use super::directory::Directory;
 use std::collections::BTreeMap;
 use std::path::Path;
 use zeta_bft_config::{self as config, Settings, default_up_toml};
@@ -15,10 +15,11 @@ use zeta_bft_net::v1::QuorumView;
 use zeta_bft_status::Status;
 
 /// The banner. `view` is the warden's last answer, if it gave one.
-pub(super) fn lines(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> Vec<String> {
-    let settings = &folder.settings;
-    let mut lines = vec![ready_line(folder, dir, view), format!("  ticks: {}", ticks(settings, folder.vendor_clis))];
-    lines.extend(status_page(folder).map(|url| format!("  status page: {url}")));
+pub(super) fn lines(directory: &Directory, dir: &Path, view: Option<&QuorumView>) -> Vec<String> {
+    let settings = &directory.settings;
+    let mut lines =
+        vec![ready_line(directory, dir, view), format!("  ticks: {}", ticks(settings, directory.vendor_clis))];
+    lines.extend(status_page(directory).map(|url| format!("  status page: {url}")));
     if !settings.isolation {
         lines.push("  isolation off: all personas run as one user".into());
     }
@@ -36,10 +37,11 @@ pub(super) fn lines(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> V
 }
 
 /// Builds the `ready:` line. Scripts wait for this line and read the metrics address from it.
-fn ready_line(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> String {
-    let announced = files::read_text(&folder.paths.metrics_address("warden"), files::SMALL_FILE);
-    let metrics = announced.map_or_else(|_| folder.settings.warden_metrics.to_string(), |text| text.trim().to_owned());
-    let q = folder.settings.q;
+fn ready_line(directory: &Directory, dir: &Path, view: Option<&QuorumView>) -> String {
+    let announced = files::read_text(&directory.paths.metrics_address("warden"), files::SMALL_FILE);
+    let metrics =
+        announced.map_or_else(|_| directory.settings.warden_metrics.to_string(), |text| text.trim().to_owned());
+    let q = directory.settings.q;
     let limit = READY_LIMIT.as_secs();
     let vendors = match view {
         Some(view) if view.status == Status::Healthy => format!("{} vendors", view.vendors_live),
@@ -55,11 +57,11 @@ fn ready_line(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> String 
 }
 
 /// The status page URL of the first agent that is listening.
-fn status_page(folder: &Folder) -> Option<String> {
-    folder.settings.status_page.enabled.then_some(())?;
-    folder.settings.personas.keys().find_map(|persona| {
+fn status_page(directory: &Directory) -> Option<String> {
+    directory.settings.status_page.enabled.then_some(())?;
+    directory.settings.personas.keys().find_map(|persona| {
         let announced =
-            files::read_text(&folder.paths.metrics_address(&format!("agent-{persona}")), files::SMALL_FILE).ok()?;
+            files::read_text(&directory.paths.metrics_address(&format!("agent-{persona}")), files::SMALL_FILE).ok()?;
         Some(format!("http://{}/", zeta_bft_net::http::on_loopback(announced.trim().parse().ok()?)))
     })
 }

@@ -1,6 +1,6 @@
 //! `zeta-bft up`: runs the whole committee as child processes, with this process as their service manager.
 //!
-//! * [`folder`] locks and initialises the state directory, [`pid1`] supervises the units, and [`act`] runs the repairs
+//! * [`directory`] locks and initialises the state directory, [`pid1`] supervises the units, and [`act`] runs the repairs
 //!   that the warden authorises. [`server`] is the socket through which the warden and agents query units and request
 //!   repairs.
 //! * [`parent`] and [`parent_guard`] make sure that no child outlives `up`.
@@ -14,8 +14,8 @@ pub mod act;
 mod banner;
 pub mod control;
 mod delivery;
+pub mod directory;
 pub mod events;
-pub mod folder;
 pub mod parent;
 pub mod parent_guard;
 pub mod pid1;
@@ -24,7 +24,7 @@ pub mod server;
 mod tree;
 mod warden_watch;
 
-use folder::Folder;
+use directory::Directory;
 use pid1::{Change, Pid1, Pid1Error, Restart, UnitName, UnitSpec};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -87,42 +87,42 @@ pub enum Verbosity {
 /// Runs the committee until it is asked to stop or fails during start-up. No child outlives the call.
 ///
 /// `dir` is the absolute state directory. `say` gets each line that is meant for the operator.
-pub async fn run(folder: Folder, dir: &Path, verbosity: Verbosity, say: impl Fn(&str)) -> Result<(), UpError> {
+pub async fn run(directory: Directory, dir: &Path, verbosity: Verbosity, say: impl Fn(&str)) -> Result<(), UpError> {
     let stop = StopSignals::catch()?;
     let program = std::env::current_exe().map_err(UpError::io(Path::new("/proc/self/exe")))?;
     let pid1 = Pid1::new(&program)?;
 
-    let socket = folder.paths.pid1_socket();
+    let socket = directory.paths.pid1_socket();
     let listener = server::bind(&socket).map_err(UpError::io(&socket))?;
-    let page = folder.settings.page.command.clone();
+    let page = directory.settings.page.command.clone();
     let served = server::Served { pid1: pid1.clone(), dir: dir.to_owned(), page };
     let server = tokio::spawn(server::serve(listener, served));
 
-    let socket = control::socket(&folder.paths);
+    let socket = control::socket(&directory.paths);
     let control = server::bind(&socket).map_err(UpError::io(&socket))?;
-    let configured = || Ok(units(&config::load(&folder.paths)?, &program, dir, verbosity));
+    let configured = || Ok(units(&config::load(&directory.paths)?, &program, dir, verbosity));
     let control = control::serve(control, &pid1, configured);
 
-    let units = units(&folder.settings, &program, dir, verbosity);
+    let units = units(&directory.settings, &program, dir, verbosity);
     let run = tokio::select! {
         // Poll the event reporter first, so that it subscribes before any unit starts.
         biased;
-        never = events::report(&pid1, &folder.paths), if verbosity == Verbosity::Events => match never {},
-        run = committee(&pid1, units, &folder, dir, stop, say) => run,
+        never = events::report(&pid1, &directory.paths), if verbosity == Verbosity::Events => match never {},
+        run = committee(&pid1, units, &directory, dir, stop, say) => run,
         never = control => match never {},
-        never = warden_watch::run(&pid1, &folder.settings, dir) => match never {},
+        never = warden_watch::run(&pid1, &directory.settings, dir) => match never {},
     };
 
     let drained = pid1.drain().await;
     server.abort();
-    folder.clear();
+    directory.clear();
     run.and(drained.map_err(UpError::from))
 }
 
 async fn committee(
     pid1: &Pid1,
     units: Vec<(UnitName, UnitSpec)>,
-    folder: &Folder,
+    directory: &Directory,
     dir: &Path,
     mut stop: StopSignals,
     say: impl Fn(&str),
@@ -133,11 +133,11 @@ async fn committee(
         pid1.start(&unit)?;
     }
     let view = tokio::select! {
-        view = readiness(folder) => view,
+        view = readiness(directory) => view,
         error = first_failure(&mut changes) => return Err(error),
         () = stop.received() => return Ok(()),
     };
-    banner::lines(folder, dir, view.as_ref()).iter().for_each(|line| say(line));
+    banner::lines(directory, dir, view.as_ref()).iter().for_each(|line| say(line));
     stop.received().await;
     say("stopping");
     Ok(())
@@ -187,15 +187,15 @@ fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) 
 
 /// Waits until the committee is healthy and any guard posts are staffed, for at most [`READY_LIMIT`]. Returns the
 /// warden's last view.
-async fn readiness(folder: &Folder) -> Option<QuorumView> {
+async fn readiness(directory: &Directory) -> Option<QuorumView> {
     let mut last = None;
     let watch = async {
         loop {
-            if let Some(view) = zeta_bft_report::client::quorum(&folder.paths).await {
+            if let Some(view) = zeta_bft_report::client::quorum(&directory.paths).await {
                 let healthy = view.status == Status::Healthy;
                 last = Some(view);
-                let count = posts::layout::count(&folder.settings.policy);
-                if healthy && (count == 0 || !posts::status::summary(&folder.paths, count).is_understaffed()) {
+                let count = posts::layout::count(&directory.settings.policy);
+                if healthy && (count == 0 || !posts::status::summary(&directory.paths, count).is_understaffed()) {
                     return;
                 }
             }

@@ -43,7 +43,7 @@ pub enum End {
     Staffed,
 }
 
-/// A row of the table.
+/// When a cause pages, repeats and resolves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rule {
     pub severity: Severity,
@@ -55,7 +55,7 @@ pub struct Rule {
     pub calm: Duration,
 }
 
-/// A cause, and the circumstances that select its row.
+/// A cause, and the circumstances that select its rule.
 #[derive(Clone, Copy, Debug)]
 pub struct Case<'a> {
     pub cause: PageCause,
@@ -74,7 +74,7 @@ enum Repeat {
     Daily,
 }
 
-struct Row(Severity, Duration, Repeat, End);
+struct BaseRule(Severity, Duration, Repeat, End);
 
 impl Topic {
     /// The subject, if the alert is about its outage. All such alerts of one subject are one problem.
@@ -89,12 +89,14 @@ impl Case<'_> {
         Self { cause, has_subject, is_persona: false, detail: None, is_error: false }
     }
 
-    /// Whatever its row says, an error is critical, waits at most [`ERROR_WAIT`], and is repeated hourly. A first page
+    /// Whatever its base rule says, an error is critical, waits at most [`ERROR_WAIT`], and is repeated hourly. A first page
     /// about a fault never takes longer than a repeat.
     pub fn rule(self, settings: &Settings) -> Rule {
-        let Row(severity, wait, repeat, end) = match self.row(settings.fleet_wait) {
-            Row(_, wait, _, end) if self.is_error => Row(Severity::Critical, wait.min(ERROR_WAIT), Repeat::Hourly, end),
-            row => row,
+        let BaseRule(severity, wait, repeat, end) = match self.base_rule(settings.fleet_wait) {
+            BaseRule(_, wait, _, end) if self.is_error => {
+                BaseRule(Severity::Critical, wait.min(ERROR_WAIT), Repeat::Hourly, end)
+            }
+            rule => rule,
         };
 
         let interval = settings.timing.page_interval;
@@ -104,7 +106,7 @@ impl Case<'_> {
     }
 
     pub fn end(self) -> End {
-        self.row(Duration::ZERO).3
+        self.base_rule(Duration::ZERO).3
     }
 
     const fn calm(self) -> Duration {
@@ -121,7 +123,7 @@ impl Case<'_> {
         self.is_persona && self.detail.and_then(Reason::from_word).is_some_and(|it| reasons.contains(&it))
     }
 
-    fn row(self, fleet_wait: Duration) -> Row {
+    fn base_rule(self, fleet_wait: Duration) -> BaseRule {
         use End::{Checked, Staffed, SubjectWorks, Unlisted, Warden};
         use Repeat::{Daily, Hourly};
         use Severity::{Critical, Warning};
@@ -130,47 +132,49 @@ impl Case<'_> {
         const PASSING: &[Reason] = &[Reason::VendorDown, Reason::VendorSilent, Reason::TickHollow, Reason::TickTimeout];
         let seconds = Duration::from_secs;
         let minutes = Duration::from_mins;
-        let of_subject = |severity, wait| Row(severity, wait, Hourly, SubjectWorks);
+        let of_subject = |severity, wait| BaseRule(severity, wait, Hourly, SubjectWorks);
 
         match self.cause {
             // The node.
             PageCause::ConfigInvalid if self.detail == Some(AWAITS_APPLY) => {
-                Row(Warning, minutes(10), Hourly, Unlisted)
+                BaseRule(Warning, minutes(10), Hourly, Unlisted)
             }
-            PageCause::ConfigInvalid => Row(Warning, seconds(10), Hourly, Unlisted),
-            PageCause::DiskFull | PageCause::JournalLost => Row(Critical, seconds(10), Hourly, Unlisted),
+            PageCause::ConfigInvalid => BaseRule(Warning, seconds(10), Hourly, Unlisted),
+            PageCause::DiskFull | PageCause::JournalLost => BaseRule(Critical, seconds(10), Hourly, Unlisted),
             // The warden is checked once a minute, so this takes three failed checks in a row.
-            PageCause::WardenDown => Row(Critical, seconds(90), Hourly, Unlisted),
-            PageCause::ExecutorDown | PageCause::CollectorDown => Row(Critical, minutes(2), Hourly, Unlisted),
-            PageCause::NoQuorum if !self.has_subject => Row(Critical, ERROR_WAIT, Hourly, Unlisted),
-            PageCause::PagesUndelivered | PageCause::Other => Row(Critical, ERROR_WAIT, Hourly, Unlisted),
-            PageCause::TooSlow => Row(Warning, minutes(3), Daily, Unlisted),
-            PageCause::Journal | PageCause::JournalWaits => Row(Critical, AT_ONCE, Hourly, Warden),
-            PageCause::MassAccusation | PageCause::MutualAccusation => Row(Warning, FREEZE_WAIT, Hourly, Warden),
-            PageCause::Dissent => Row(Warning, MAX_DISAGREEMENT, Daily, Warden),
+            PageCause::WardenDown => BaseRule(Critical, seconds(90), Hourly, Unlisted),
+            PageCause::ExecutorDown | PageCause::CollectorDown => BaseRule(Critical, minutes(2), Hourly, Unlisted),
+            PageCause::NoQuorum if !self.has_subject => BaseRule(Critical, ERROR_WAIT, Hourly, Unlisted),
+            PageCause::PagesUndelivered | PageCause::Other => BaseRule(Critical, ERROR_WAIT, Hourly, Unlisted),
+            PageCause::TooSlow => BaseRule(Warning, minutes(3), Daily, Unlisted),
+            PageCause::Journal | PageCause::JournalWaits => BaseRule(Critical, AT_ONCE, Hourly, Warden),
+            PageCause::MassAccusation | PageCause::MutualAccusation => BaseRule(Warning, FREEZE_WAIT, Hourly, Warden),
+            PageCause::Dissent => BaseRule(Warning, MAX_DISAGREEMENT, Daily, Warden),
 
             // What the agents find on a node that still works.
-            PageCause::Credential | PageCause::K3sConfig => Row(Warning, minutes(1), Daily, Checked),
-            PageCause::CheckFails => Row(Warning, ERROR_WAIT, Daily, Checked),
-            PageCause::NodeCondition => Row(Critical, AT_ONCE, Daily, Checked),
+            PageCause::Credential | PageCause::K3sConfig => BaseRule(Warning, minutes(1), Daily, Checked),
+            PageCause::CheckFails => BaseRule(Warning, ERROR_WAIT, Daily, Checked),
+            PageCause::NodeCondition => BaseRule(Critical, AT_ONCE, Daily, Checked),
             PageCause::EvictionNear | PageCause::Workload | PageCause::PodsUnreadable => {
-                Row(Warning, AT_ONCE, Daily, Checked)
+                BaseRule(Warning, AT_ONCE, Daily, Checked)
             }
 
             // Personas and guard posts.
-            PageCause::TicksFail => Row(Critical, ERROR_WAIT, Hourly, Unlisted),
+            PageCause::TicksFail => BaseRule(Critical, ERROR_WAIT, Hourly, Unlisted),
             // If the damage blocks the persona, that page comes first and says all of this.
-            PageCause::Settings if self.detail == Some(DAMAGED) => Row(Warning, seconds(10), Daily, Unlisted),
-            PageCause::Stalled | PageCause::Settings | PageCause::CostLimit => Row(Warning, AT_ONCE, Daily, Unlisted),
-            PageCause::PostsUnstaffed if self.is_error => Row(Critical, seconds(10), Hourly, Staffed),
-            PageCause::PostsUnstaffed => Row(Warning, VENDOR_WAIT, Hourly, Staffed),
+            PageCause::Settings if self.detail == Some(DAMAGED) => BaseRule(Warning, seconds(10), Daily, Unlisted),
+            PageCause::Stalled | PageCause::Settings | PageCause::CostLimit => {
+                BaseRule(Warning, AT_ONCE, Daily, Unlisted)
+            }
+            PageCause::PostsUnstaffed if self.is_error => BaseRule(Critical, seconds(10), Hourly, Staffed),
+            PageCause::PostsUnstaffed => BaseRule(Warning, VENDOR_WAIT, Hourly, Staffed),
             // After even a brief outage, a persona stays with the other vendor for `min_stay`.
-            PageCause::FewVendors => Row(Warning, minutes(15), Daily, Staffed),
+            PageCause::FewVendors => BaseRule(Warning, minutes(15), Daily, Staffed),
             PageCause::Environment if self.is_persona_blocked_by(PASSING) => of_subject(Warning, VENDOR_WAIT),
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::Quota]) => of_subject(Warning, AT_ONCE),
             // It has never worked, and an installer may be about to bring its CLI.
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::TickNotStarted]) => {
-                Row(Warning, minutes(2), Daily, SubjectWorks)
+                BaseRule(Warning, minutes(2), Daily, SubjectWorks)
             }
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::NetworkDown]) => {
                 of_subject(Critical, VENDOR_WAIT)
@@ -209,14 +213,14 @@ impl Case<'_> {
             PageCause::NoVote => of_subject(Critical, ERROR_WAIT),
             // The agents cannot see any unit while systemd reloads.
             PageCause::Unconfirmed => of_subject(Warning, minutes(1)),
-            PageCause::CrashesOften => Row(Warning, AT_ONCE, Daily, Unlisted),
-            PageCause::StillStopped => Row(Warning, STOP_LIFE, Daily, Warden),
+            PageCause::CrashesOften => BaseRule(Warning, AT_ONCE, Daily, Unlisted),
+            PageCause::StillStopped => BaseRule(Warning, STOP_LIFE, Daily, Warden),
 
             // Runbooks.
             PageCause::RunbookApproval | PageCause::RunbookFailed | PageCause::RunbookUndoFailed => {
                 of_subject(Critical, AT_ONCE)
             }
-            PageCause::K3sConfigRolledBack => Row(Warning, AT_ONCE, Daily, Unlisted),
+            PageCause::K3sConfigRolledBack => BaseRule(Warning, AT_ONCE, Daily, Unlisted),
 
             // The fleet.
             PageCause::FleetWait => of_subject(Critical, fleet_wait),
@@ -226,9 +230,9 @@ impl Case<'_> {
             | PageCause::FleetSlotStuck
             | PageCause::FleetEtcdAlarm
             | PageCause::FleetProcess
-            | PageCause::FleetUnreachable => Row(Critical, AT_ONCE, Hourly, Warden),
-            PageCause::FleetEtcdMember => Row(Warning, AT_ONCE, Hourly, Warden),
-            PageCause::FleetCredential => Row(Warning, AT_ONCE, Daily, Warden),
+            | PageCause::FleetUnreachable => BaseRule(Critical, AT_ONCE, Hourly, Warden),
+            PageCause::FleetEtcdMember => BaseRule(Warning, AT_ONCE, Hourly, Warden),
+            PageCause::FleetCredential => BaseRule(Warning, AT_ONCE, Daily, Warden),
         }
     }
 }

@@ -51,7 +51,7 @@ impl Waits {
             wait.left += passed;
             wait.steady_since = None;
 
-            // A listed problem that is gone may be back at the next look. The end of any other is certain.
+            // A listed problem that is gone may be back at the next check. The end of any other is certain.
             let has_ended =
                 matches!(wait.end, End::SubjectWorks | End::Warden) && conditions::has_ended(context, topic);
             wait.left < wait.whole && !has_ended

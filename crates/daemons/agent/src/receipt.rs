@@ -45,8 +45,8 @@ pub(super) fn keeper(path: PathBuf) -> watch::Sender<Option<Envelope>> {
 
 /// Replaces the file atomically and syncs it.
 fn keep(path: &Path, receipt: &Envelope) -> std::io::Result<()> {
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)?;
     }
     files::replace(path, &encode_envelope(receipt), 0o644)
 }

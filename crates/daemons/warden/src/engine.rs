@@ -491,10 +491,10 @@ impl<B: Backend> Engine<B> {
                 self.waiting.insert(to, answer);
                 return Some(input);
             }
-            Call::Query(look) => {
+            Call::Query(query) => {
                 self.parts.tracker.set_facts(self.core.facts_with(self.parts.forecasts.latest()));
                 let now = clock::now();
-                look(&Facts {
+                query(&Facts {
                     view: self.core.view(now),
                     now,
                     receipts: &self.parts.receipts,

@@ -153,12 +153,12 @@ impl InspectSocket {
         Routes::new(InspectServiceServer::new(self).max_decoding_message_size(MAX_MESSAGE))
     }
 
-    async fn look<T: Send + 'static>(
+    async fn query<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Committee, &Facts<'_>) -> T + Send + 'static,
+        query: impl FnOnce(&Committee, &Facts<'_>) -> T + Send + 'static,
     ) -> Result<T, Status> {
         let committee = Arc::clone(&self.committee);
-        Ok(self.mailbox.look(move |facts| look(&committee, facts)).await?)
+        Ok(self.mailbox.look(move |facts| query(&committee, facts)).await?)
     }
 
     fn wanted(&self, request: &v1::QuorumRequest) -> Result<Option<SubjectName>, Status> {
@@ -172,7 +172,8 @@ impl InspectService for InspectSocket {
         let subject = self.wanted(request.get_ref())?;
         let tracker = self.mailbox.tracker.clone();
         let form = ListForm::wanted_by(&request);
-        let overview = self.look(move |committee, facts| committee.overview(facts, &tracker, subject.as_ref())).await?;
+        let overview =
+            self.query(move |committee, facts| committee.overview(facts, &tracker, subject.as_ref())).await?;
         Ok(form.response(overview.encode()))
     }
 
@@ -189,13 +190,13 @@ impl InspectService for InspectSocket {
 
     async fn subject(&self, request: Request<v1::SubjectRequest>) -> Result<Response<v1::SubjectView>, Status> {
         let subject = self.committee.subject(&request.get_ref().subject)?;
-        let view = self.look(move |committee, facts| committee.subject_view(facts, &subject)).await?;
+        let view = self.query(move |committee, facts| committee.subject_view(facts, &subject)).await?;
         view.map(Response::new).ok_or_else(|| Status::not_found("no state is known for this subject yet"))
     }
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Response<v1::Explanation>, Status> {
         let about = request.into_inner().about;
-        self.look(move |committee, facts| committee.explain(facts, &about)).await?.map(Response::new)
+        self.query(move |committee, facts| committee.explain(facts, &about)).await?.map(Response::new)
     }
 
     type HistoryStream = Replies<v1::HistoryEntry>;
@@ -210,11 +211,11 @@ impl InspectService for InspectSocket {
 
 /// Runs a query, or cancels it and returns `None` if the client disconnects. The task that calls this outlives its gRPC
 /// call, so an abandoned query would otherwise stay in the queue.
-async fn unless_closed<R, T>(replies: &mpsc::Sender<R>, look: impl Future<Output = T>) -> Option<T> {
+async fn unless_closed<R, T>(replies: &mpsc::Sender<R>, query: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
         () = replies.closed() => None,
-        seen = look => Some(seen),
+        seen = query => Some(seen),
     }
 }
 
@@ -229,7 +230,7 @@ async fn stream_history(
     let mut end = None;
     loop {
         let wanted = subject.clone();
-        let looked = mailbox.look(move |facts| {
+        let queried = mailbox.look(move |facts| {
             let end = end.unwrap_or(facts.durable);
             let ended = receipts::ended(facts.receipts, after, end, |receipt| {
                 wanted.as_ref().is_none_or(|it| *it == receipt.subject)
@@ -237,7 +238,7 @@ async fn stream_history(
             (end, ended.take(PAGE).collect::<Vec<_>>())
         });
 
-        let page = match unless_closed(&entries, looked).await {
+        let page = match unless_closed(&entries, queried).await {
             None => return,
             Some(Ok((durable, page))) => {
                 end = Some(durable);
@@ -276,8 +277,8 @@ async fn stream_views(
         let committee = Arc::clone(&committee);
         let tracker = mailbox.tracker.clone();
         let wanted = subject.clone();
-        let looked = mailbox.look(move |facts| committee.overview(facts, &tracker, wanted.as_ref()));
-        let Some(Ok(overview)) = unless_closed(&views, looked).await else { return };
+        let queried = mailbox.look(move |facts| committee.overview(facts, &tracker, wanted.as_ref()));
+        let Some(Ok(overview)) = unless_closed(&views, queried).await else { return };
 
         let kinds: Vec<_> = overview.problems.iter().map(|problem| problem.kind).collect();
         let ageless = (inspect::without_ages(&overview.view), kinds, overview.results.newest_runbook_receipt);

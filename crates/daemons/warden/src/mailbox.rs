@@ -134,19 +134,19 @@ impl Mailbox {
     /// Runs a read-only query inside the engine. Keep it short: the engine handles deadlines only between queries.
     pub async fn look<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Facts<'_>) -> T + Send + 'static,
+        query: impl FnOnce(&Facts<'_>) -> T + Send + 'static,
     ) -> Result<T, Stopping> {
         let (seen, answered) = oneshot::channel();
         let visit = self.visitors.enter().await;
-        let look = Box::new(move |facts: &Facts<'_>| {
+        let query = Box::new(move |facts: &Facts<'_>| {
             // `visit` is a permit that limits the number of queued queries. Hold it until the query leaves the queue,
             // even if the client has gone. Otherwise clients could overfill the queue by asking and disconnecting.
             drop(visit);
             if !seen.is_closed() {
-                drop(seen.send(look(facts)));
+                drop(seen.send(query(facts)));
             }
         });
-        self.calls.send(Call::Query(look)).await.map_err(|_| Stopping)?;
+        self.calls.send(Call::Query(query)).await.map_err(|_| Stopping)?;
         answered.await.map_err(|_| Stopping)
     }
 
@@ -210,19 +210,19 @@ mod tests {
     #[tokio::test]
     async fn queued_queries_are_limited_even_if_clients_disconnect() {
         let (mailbox, mut inbox) = Mailbox::open(Default::default());
-        let look = || {
+        let query = || {
             tokio::spawn({
                 let mailbox = mailbox.clone();
                 async move { mailbox.look(|facts| facts.durable).await }
             })
         };
-        let crowd: Vec<_> = (0..64).map(|_| look()).collect();
+        let crowd: Vec<_> = (0..64).map(|_| query()).collect();
         settle().await;
         assert_eq!(inbox.calls.len(), Visitors::AT_ONCE);
         for visitor in crowd {
             visitor.abort();
         }
-        let _second_crowd: Vec<_> = (0..64).map(|_| look()).collect();
+        let _second_crowd: Vec<_> = (0..64).map(|_| query()).collect();
         settle().await;
         assert_eq!(inbox.calls.len(), Visitors::AT_ONCE, "cancelled queries still hold their permits");
         drop(inbox.calls.recv().await);

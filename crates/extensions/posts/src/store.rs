@@ -124,7 +124,7 @@ impl Store {
         if !self.marker().exists() {
             File::create(self.marker())?;
         }
-        files::sync_folder(&self.file())?;
+        files::sync_parent(&self.file())?;
         Ok(Some((state, result)))
     }
 

@@ -187,7 +187,7 @@ pub fn write(file: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         open.write_all(bytes)?;
         open.sync_all()?;
         fs::rename(&new, file)?;
-        files::sync_folder(file)
+        files::sync_parent(file)
     };
     replace().map_err(|error| {
         let _ = files::remove(&new);

@@ -267,7 +267,7 @@ impl<'a> Subject<'a> {
             errors.extend(cluster.and_then(|cluster| cluster.containerd.as_ref().ok()?.errors().next()));
         }
         if let Some(Findings { report, .. }) = findings.filter(|_| errors.is_empty()) {
-            errors.extend(self.k3s.and(report.looks.first()).map(|look| look.row.as_str()));
+            errors.extend(self.k3s.and(report.samples.first()).map(|sample| sample.row.as_str()));
             errors.extend(report.response.evidence.error_line.as_deref());
         }
         errors

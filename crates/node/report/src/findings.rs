@@ -27,39 +27,39 @@ const MAX_SENTENCES: usize = 8;
 
 /// What a quorum finds, made safe to show. By the convention of the k3s rules, the first sentence is the observation. Each
 /// sentence has its own length limit, so that a command with a long path stays whole.
-pub(super) fn finding(view: &QuorumView, looks: &[LookView]) -> Option<Finding> {
-    let look = agreed(view, looks, |one, other| one.says == other.says)?;
-    let mut sentences = look.says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::line);
+pub(super) fn finding(view: &QuorumView, samples: &[LookView]) -> Option<Finding> {
+    let sample = agreed(view, samples, |one, other| one.says == other.says)?;
+    let mut sentences = sample.says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::line);
 
     Some(Finding {
         cause: sentences.next()?.trim_end_matches('.').to_owned(),
         advice: sentences.reduce(|all, next| format!("{all} {next}")),
-        seen: (!look.seen.is_empty()).then(|| untrusted::line(&look.seen)),
-        is_fault: look.fault_class.is_some() && look.row != CANNOT_RUN,
-        has_rule: look.row != NO_RULE,
+        seen: (!sample.seen.is_empty()).then(|| untrusted::line(&sample.seen)),
+        is_fault: sample.fault_class.is_some() && sample.row != CANNOT_RUN,
+        has_rule: sample.row != NO_RULE,
     })
 }
 
 /// Whether a quorum reports a damaged datastore. It still does after k3s was stopped for that.
-pub(super) fn is_datastore_damaged(view: &QuorumView, looks: &[LookView]) -> bool {
-    agreed(view, looks, |one, other| one.row == other.row).is_some_and(|look| rules::is_damage(&look.row))
+pub(super) fn is_datastore_damaged(view: &QuorumView, samples: &[LookView]) -> bool {
+    agreed(view, samples, |one, other| one.row == other.row).is_some_and(|sample| rules::is_damage(&sample.row))
 }
 
 /// Whether a quorum finds that every probe of k3s passes. It counts as crash-looping for some minutes more.
-pub(super) fn is_k3s_well(view: &QuorumView, looks: &[LookView]) -> bool {
-    agreed(view, looks, |one, other| one.row == other.row).is_some_and(|look| look.row == WELL)
+pub(super) fn is_k3s_well(view: &QuorumView, samples: &[LookView]) -> bool {
+    agreed(view, samples, |one, other| one.row == other.row).is_some_and(|sample| sample.row == WELL)
 }
 
 /// One of the reports that are `alike` and come from a quorum. It is the one whose evidence most vendors share.
 pub(super) fn agreed<'a>(
     view: &QuorumView,
-    looks: &'a [LookView],
+    samples: &'a [LookView],
     alike: impl Fn(&LookView, &LookView) -> bool,
 ) -> Option<&'a LookView> {
-    let reports: Vec<_> = looks.iter().filter_map(|look| Some((vendor_of(view, look)?, look))).collect();
+    let reports: Vec<_> = samples.iter().filter_map(|sample| Some((vendor_of(view, sample)?, sample))).collect();
 
     let group = agreement::agreed(&reports, view.threshold as usize, alike)?;
-    agreement::largest_group(&group, |one, other| one.seen == other.seen).last().map(|(_, look)| *look)
+    agreement::largest_group(&group, |one, other| one.seen == other.seen).last().map(|(_, sample)| *sample)
 }
 
 /// The vendor of a finding's author. `None` if that agent is unknown or quarantined.
@@ -69,11 +69,11 @@ fn vendor_of<'a>(view: &'a QuorumView, finding: &LookView) -> Option<&'a str> {
 }
 
 /// Whether undoing a change could help. It cannot if k3s answers, or if the host's clock, network or disk is at fault.
-pub(super) fn may_go_back(view: &QuorumView, found: Assessment, looks: &[LookView]) -> bool {
-    let look = agreed(view, looks, |one, other| one.row == other.row);
+pub(super) fn may_go_back(view: &QuorumView, found: Assessment, samples: &[LookView]) -> bool {
+    let sample = agreed(view, samples, |one, other| one.row == other.row);
     found.health != Health::Ok
         && !matches!(found.reason, Some(Reason::HostInDoubt | Reason::DiskFull))
-        && look.is_none_or(|look| look.row != CLOCK_BEHIND && look.fault_class.is_some())
+        && sample.is_none_or(|sample| sample.row != CLOCK_BEHIND && sample.fault_class.is_some())
 }
 
 /// What changed in k3s since it was last stable, and how to undo it.
@@ -95,12 +95,13 @@ mod tests {
     #[test]
     fn k3s_is_well_only_if_a_quorum_finds_that_rule() {
         let agent = |name: &str| PersonaView { persona: name.into(), vendor: name.into(), ..PersonaView::default() };
-        let look = |name: &str, row: &str| LookView { persona: name.into(), row: row.into(), ..LookView::default() };
+        let sample =
+            |name: &str, rule: &str| LookView { persona: name.into(), row: rule.into(), ..LookView::default() };
         let view = QuorumView { threshold: 2, personas: vec![agent("a"), agent("b")], ..QuorumView::default() };
 
-        assert!(is_k3s_well(&view, &[look("a", WELL), look("b", WELL)]));
-        assert!(!is_k3s_well(&view, &[look("a", WELL), look("b", CLOCK_BEHIND)]));
-        assert!(!is_k3s_well(&view, &[look("a", CLOCK_BEHIND), look("b", CLOCK_BEHIND)]));
+        assert!(is_k3s_well(&view, &[sample("a", WELL), sample("b", WELL)]));
+        assert!(!is_k3s_well(&view, &[sample("a", WELL), sample("b", CLOCK_BEHIND)]));
+        assert!(!is_k3s_well(&view, &[sample("a", CLOCK_BEHIND), sample("b", CLOCK_BEHIND)]));
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub(crate) struct Gathered {
     pub(crate) site: Site,
     pub(crate) details: Details,
     pub(crate) changes: Option<Changes>,
-    pub(crate) looks: Vec<LookView>,
+    pub(crate) samples: Vec<LookView>,
     pub(crate) node_facts: Vec<String>,
 }
 
@@ -74,9 +74,9 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
         down_since
     );
 
-    let looks: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
-    let finding = findings::finding(view, &looks);
-    let changes = findings::changes(view, &observations).filter(|_| findings::may_go_back(view, found, &looks));
+    let samples: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
+    let finding = findings::finding(view, &samples);
+    let changes = findings::changes(view, &observations).filter(|_| findings::may_go_back(view, found, &samples));
     let node_facts = observations.iter().take(1).flat_map(|seen| &seen.facts);
 
     let fails_probe = subject.kind == KindName::Unit && finding.as_ref().is_some_and(|finding| finding.is_fault);
@@ -103,8 +103,8 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
         is_frozen,
         down_since_ms,
         finding,
-        is_k3s_well: findings::is_k3s_well(view, &looks),
-        is_datastore_damaged: findings::is_datastore_damaged(view, &looks),
+        is_k3s_well: findings::is_k3s_well(view, &samples),
+        is_datastore_damaged: findings::is_datastore_damaged(view, &samples),
         change: changes.clone().map(|Changes { what, way_back, .. }| Change { what, way_back }),
         receipts,
     };
@@ -113,7 +113,7 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
         details,
         changes,
         node_facts: node_facts.map(|fact| zeta_bft_untrusted::line(fact)).collect(),
-        looks,
+        samples,
     }
 }
 

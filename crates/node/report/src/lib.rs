@@ -55,7 +55,7 @@ pub struct Report {
     /// For k3s: the changes since it was last stable, and how to undo them.
     pub changes: Option<Changes>,
     /// Each agent's latest k3s finding or unit probe result.
-    pub looks: Vec<LookView>,
+    pub samples: Vec<LookView>,
     /// For k3s: lines that describe the Node conditions, containerd's state and the file systems. They come from the
     /// first agent in `looks`.
     pub node_facts: Vec<String>,
@@ -86,12 +86,12 @@ impl Report {
 
     fn of(listed: Listed<'_>, gathered: Gathered, span: Option<Span>, page: Option<Paged<'_>>) -> Self {
         let Listed { view, problems, subject } = listed;
-        let Gathered { site, details, changes, looks, node_facts } = gathered;
+        let Gathered { site, details, changes, samples, node_facts } = gathered;
         let prospect = &prospect(listed, &site);
 
         let situation =
             Situation { view, subject, prospect, problems, site: &site, span, page, now_ms: clock::unix_ms() };
-        Self { node: view.node.clone(), response: respond(situation, Some(&details)), changes, looks, node_facts }
+        Self { node: view.node.clone(), response: respond(situation, Some(&details)), changes, samples, node_facts }
     }
 }
 
@@ -106,9 +106,9 @@ pub async fn k3s_changes(paths: &Paths, limit: Duration) -> Result<Option<Change
     let view = client::within(limit, client::quorum(paths)).await.ok_or("the warden does not answer")?;
     let k3s = view.subjects.iter().find(|subject| subject.kind == KindName::K3s).ok_or("it guards no k3s")?;
     let observations = sources::observations(paths, k3s, limit).await;
-    let looks: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
+    let samples: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
 
-    if findings::agreed(&view, &looks, |_, _| true).is_none() {
+    if findings::agreed(&view, &samples, |_, _| true).is_none() {
         Err("too few agents answer")
     } else {
         Ok(findings::changes(&view, &observations))

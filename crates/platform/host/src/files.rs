@@ -16,13 +16,13 @@ pub fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let linked = std::fs::hard_link(&new, path);
     std::fs::remove_file(&new)?;
     linked?;
-    sync_folder(path)
+    sync_parent(path)
 }
 
 /// Atomically creates or replaces a file. If the write fails, the old file is unchanged.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     std::fs::rename(write_temporary(path, bytes, mode)?, path)?;
-    sync_folder(path)
+    sync_parent(path)
 }
 
 /// Removes a file. A missing file is not an error.
@@ -115,9 +115,9 @@ pub fn read_limited(file: File, limit: u64) -> io::Result<Vec<u8>> {
 }
 
 /// Syncs the parent directory of `path`, which makes the file's name durable.
-pub fn sync_folder(path: &Path) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder)?.sync_all()
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    File::open(directory)?.sync_all()
 }
 
 /// Creates an empty file, first removing any leftover or symlink at that path.

@@ -66,7 +66,7 @@ pub enum Kind {
 
 /// The metadata of one file, without following a symlink.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Look {
+pub struct FileInfo {
     /// The absolute path on the node.
     pub path: PathBuf,
     pub kind: Kind,
@@ -170,7 +170,7 @@ impl Node {
     }
 
     /// Resolves a path. Returns the metadata of every directory and symlink on the way, and finally of the target.
-    pub fn steps(&self, path: &Path) -> Result<Vec<Look>, Unread> {
+    pub fn steps(&self, path: &Path) -> Result<Vec<FileInfo>, Unread> {
         let parts = |path: &Path| path.components().map(|part| part.as_os_str().to_owned()).collect::<Vec<OsString>>();
         let mut todo: VecDeque<_> = parts(path).into();
         let mut at = PathBuf::from("/");
@@ -209,13 +209,13 @@ impl Node {
     }
 
     /// The metadata of a path's target, following symlinks.
-    pub fn look(&self, path: &Path) -> Result<Look, Unread> {
+    pub fn look(&self, path: &Path) -> Result<FileInfo, Unread> {
         // `steps` lists each entry visited while resolving the path. A symlink is followed by its target, so the last
         // entry is the one wanted.
         self.steps(path)?.pop().ok_or(Unread::Absent)
     }
 
-    fn stat(&self, path: &Path) -> Result<Look, Unread> {
+    fn stat(&self, path: &Path) -> Result<FileInfo, Unread> {
         let meta = std::fs::symlink_metadata(self.real(path))?;
         let kind = meta.file_type();
         let file = meta.uid();
@@ -229,7 +229,7 @@ impl Node {
             kind if kind.is_socket() => Kind::Socket,
             _ => Kind::Other,
         };
-        Ok(Look { path: path.to_owned(), kind, uid, gid, mode: meta.mode() & 0o7777, size: meta.len() })
+        Ok(FileInfo { path: path.to_owned(), kind, uid, gid, mode: meta.mode() & 0o7777, size: meta.len() })
     }
 
     /// Reads the first 4 MiB of a regular file, replacing invalid UTF-8.
@@ -258,7 +258,7 @@ impl Node {
 }
 
 /// The components of a resolved path (see [`Node::steps`]) that let a non-root user modify or replace its target.
-pub fn weaknesses(steps: &[Look]) -> Vec<Weakness> {
+pub fn weaknesses(steps: &[FileInfo]) -> Vec<Weakness> {
     let mut found = Vec::new();
     let mut sticky = false;
     for step in steps {
@@ -292,7 +292,7 @@ pub fn weaknesses(steps: &[Look]) -> Vec<Weakness> {
 
 /// Selects the [`weaknesses`] to report. If the path leads through a non-root user's own directory, such as a home
 /// directory, only that one is reported. The fix is then to move the file out, so the others do not matter.
-pub fn weaknesses_to_report(steps: &[Look]) -> Vec<Weakness> {
+pub fn weaknesses_to_report(steps: &[FileInfo]) -> Vec<Weakness> {
     let all = weaknesses(steps);
     all.iter().find(|weak| is_users_own(weak)).cloned().map_or(all, |own| vec![own])
 }

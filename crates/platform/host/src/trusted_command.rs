@@ -31,7 +31,7 @@ pub fn check(node: &Node, program: &str, arguments: &[String]) -> Result<(), Unt
     check_program(node, program.as_ref())?;
     let paths = arguments.iter().map(Path::new).filter(|path| path.is_absolute());
     paths
-        .filter(|path| node.look(path).is_ok_and(|look| look.kind == Kind::File))
+        .filter(|path| node.look(path).is_ok_and(|info| info.kind == Kind::File))
         .try_for_each(|path| check_program(node, path))
 }
 

@@ -54,14 +54,14 @@ impl Archive {
     /// synced the journal, and `head` must be its last record.
     pub fn link(&self, head: JournalHead) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        files::sync_folder(&self.dir)?;
+        files::sync_parent(&self.dir)?;
         self.remove_unfinished()?;
         let path = self.dir.join(file_name(head));
         // A segment with this name may already exist, for example from a backup. It holds the same records, so
         // replacing it loses nothing.
         files::remove(&path)?;
         fs::hard_link(&self.journal, &path)?;
-        files::sync_folder(&path)
+        files::sync_parent(&path)
     }
 
     /// Removes links left by unfinished compactions, then the oldest segments beyond `retention` bytes.

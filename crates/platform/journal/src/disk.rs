@@ -130,7 +130,7 @@ impl Disk for FileDisk {
     }
 
     fn sync_folder(&mut self) -> io::Result<()> {
-        files::sync_folder(&self.path)
+        files::sync_parent(&self.path)
     }
 }
 

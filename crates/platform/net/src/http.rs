@@ -232,8 +232,8 @@ pub fn serve_on(
 /// Writes the listening address to `path` atomically. A failure is only logged, because any user can fill a shared
 /// tmpfs, and that must not stop the daemon.
 fn write_address(path: &Path, addr: SocketAddr) {
-    let folder = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    let written = folder.and_then(|()| files::replace(path, format!("{addr}\n").as_bytes(), 0o644));
+    let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    let written = directory.and_then(|()| files::replace(path, format!("{addr}\n").as_bytes(), 0o644));
     if let Err(error) = written {
         // Remove the old file: a stale address is worse than none.
         let _ = std::fs::remove_file(path);

@@ -62,8 +62,8 @@ pub fn place(paths: &Paths, file: PathBuf) -> PathBuf {
 fn place_among(paths: &Paths, file: PathBuf, credentials: Option<PathBuf>) -> PathBuf {
     // Use systemd credentials only on an installed node. With `--dir`, keys are always in that directory, even if
     // `zeta-bft up` runs as a service with credentials.
-    let credentials = credentials.filter(|folder| Manager::of(paths) == Manager::Systemd && folder.is_absolute());
-    credentials.map_or(file, |folder| folder.join("key"))
+    let credentials = credentials.filter(|directory| Manager::of(paths) == Manager::Systemd && directory.is_absolute());
+    credentials.map_or(file, |directory| directory.join("key"))
 }
 
 /// Reads a key file, and refuses one that other users can access.
@@ -120,7 +120,7 @@ pub fn save(path: &Path, key: &SigningKey) -> Result<(), KeyFileError> {
     let pem = encode(key).map_err(error("encode"))?;
 
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(error("create"))?;
-    let written = file.write_all(pem.as_bytes()).and_then(|()| file.sync_all()).and_then(|()| files::sync_folder(path));
+    let written = file.write_all(pem.as_bytes()).and_then(|()| file.sync_all()).and_then(|()| files::sync_parent(path));
     written.map_err(|source| {
         // Remove the partial file that was just created.
         let _ = std::fs::remove_file(path);
@@ -138,7 +138,7 @@ pub fn encode(key: &SigningKey) -> io::Result<Zeroizing<String>> {
 
 fn is_private(meta: &Metadata, path: &Path, credentials: Option<&Path>) -> bool {
     let open_to_others = meta.mode() & 0o077;
-    let credential = credentials.is_some_and(|folder| path.parent() == Some(folder)) && meta.uid() == 0;
+    let credential = credentials.is_some_and(|directory| path.parent() == Some(directory)) && meta.uid() == 0;
     open_to_others == 0 || (credential && open_to_others == 0o040)
 }
 
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt as _;
 
-    fn folder() -> tempfile::TempDir {
+    fn directory() -> tempfile::TempDir {
         tempfile::tempdir().unwrap()
     }
 
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_saved_key_loads_and_only_its_owner_can_read_it() {
-        let dir = folder();
+        let dir = directory();
         let path = dir.path().join("otto.pem");
         let key = generate();
         save(&path, &key).unwrap();
@@ -170,7 +170,7 @@ mod tests {
     fn a_key_file_is_pkcs8_version_1_as_openssl_writes_it() {
         // The saved key must match the format of `openssl genpkey -algorithm ed25519`: 48 bytes of DER, version field 0
         // (v1), no public key.
-        let dir = folder();
+        let dir = directory();
         let path = dir.path().join("k.pem");
         save(&path, &SigningKey::from_seed(&[7; 32])).unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_key_file_reformatted_by_an_editor_still_loads() {
-        let dir = folder();
+        let dir = directory();
         let path = dir.path().join("k.pem");
         let key = generate();
         save(&path, &key).unwrap();
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_key_file_is_never_overwritten() {
-        let dir = folder();
+        let dir = directory();
         let path = dir.path().join("k.pem");
         let key = generate();
         save(&path, &key).unwrap();
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn a_key_file_that_others_can_read_is_refused_with_its_mode_and_the_fix() {
-        let dir = folder();
+        let dir = directory();
         let path = dir.path().join("k.pem");
         save(&path, &generate()).unwrap();
         for mode in [0o640, 0o604, 0o660, 0o622, 0o601] {
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn mode_0440_is_accepted_only_for_a_root_owned_systemd_credential() {
-        let dir = folder();
+        let dir = directory();
         let path = dir.path().join("warden.pem");
         save(&path, &generate()).unwrap();
         let ours = std::fs::metadata(&path).unwrap().uid();
@@ -237,18 +237,18 @@ mod tests {
     #[test]
     fn the_systemd_credential_is_used_only_on_an_installed_node() {
         let node = Paths::system();
-        let folder = Paths::below(Path::new("/srv/x"));
+        let directory = Paths::below(Path::new("/srv/x"));
         let credentials = Some(PathBuf::from("/run/credentials/zeta-bft-warden.service"));
         let place = |paths: &Paths, credentials| place_among(paths, paths.warden_key(), credentials);
         assert_eq!(place(&node, credentials.clone()), Path::new("/run/credentials/zeta-bft-warden.service/key"));
         assert_eq!(place(&node, None), Path::new("/etc/zeta-bft/keys/warden.pem"));
         assert_eq!(place(&node, Some(PathBuf::new())), Path::new("/etc/zeta-bft/keys/warden.pem"));
-        assert_eq!(place(&folder, credentials), Path::new("/srv/x/etc/keys/warden.pem"));
+        assert_eq!(place(&directory, credentials), Path::new("/srv/x/etc/keys/warden.pem"));
     }
 
     #[test]
     fn a_missing_or_malformed_key_file_gets_a_specific_error() {
-        let dir = folder();
+        let dir = directory();
         assert!(matches!(load(&dir.path().join("none.pem")), Err(KeyFileError::Missing { .. })));
         assert!(matches!(load(dir.path()), Err(KeyFileError::Malformed { .. })));
         let path = dir.path().join("k.pem");

@@ -175,7 +175,7 @@ pub fn check_normal(path: &str) -> Result<(), Never> {
 /// forbidden.
 pub fn check_path(path: &str, aside: Aside, grounds: Grounds<'_>) -> Result<(), Never> {
     check_normal(path)?;
-    let below = |folder: &Path| Path::new(path) != folder && Path::new(path).starts_with(folder);
+    let below = |directory: &Path| Path::new(path) != directory && Path::new(path).starts_with(directory);
     if aside == Aside::Copy && Path::new(path).starts_with(grounds.datastore()) {
         return Ok(());
     }

@@ -4,7 +4,7 @@
 //! capabilities, and publishes a world-readable report ([`crate::collector::report`]).
 //!
 //! * It classifies nothing, takes no requests, and writes only its report.
-//! * k3s's files are checked every [`LOOK_EVERY`], and when k3s starts or exits. If a disk hangs, their state is
+//! * k3s's files are checked every [`FILE_CHECK_INTERVAL`], and when k3s starts or exits. If a disk hangs, their state is
 //!   reported as unknown and the collector continues.
 //! * systemd's journal is searched for a fatal line whenever k3s starts or exits. The first search runs at once,
 //!   because agents are about to classify the exit. Two more follow, because journald can lag. A failed query is
@@ -58,7 +58,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::rate::Sparing;
 
 /// Time between file checks. It equals the agents' sampling interval.
-pub const LOOK_EVERY: Duration = Duration::from_secs(5);
+pub const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum time between checks for whether k3s has started or exited.
 const RUN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit for one check of k3s's files, and for one query of the systemd journal.

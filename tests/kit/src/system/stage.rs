@@ -131,9 +131,9 @@ impl Stage {
         }
         let units = ["otto", "lior", "vera"]
             .map(|persona| [format!("zeta-{persona}.service.d"), format!("zeta-bft-agent@{persona}.service.d")]);
-        for folder in units.concat() {
-            fs::create_dir_all(machine.file(&format!("/etc/systemd/system/{folder}")))?;
-            fs::write(machine.file(&format!("/etc/systemd/system/{folder}/counted.conf")), COUNTED)?;
+        for directory in units.concat() {
+            fs::create_dir_all(machine.file(&format!("/etc/systemd/system/{directory}")))?;
+            fs::write(machine.file(&format!("/etc/systemd/system/{directory}/counted.conf")), COUNTED)?;
         }
         for words in [&["systemctl", "disable", "zeta-bft.target"][..], &["rm", PACKAGE]] {
             let done = machine.exec(words);

@@ -126,10 +126,10 @@ fn is_sandboxed(kube: &Kube) {
 
     // In the collector's mount namespace, even root can write only to its output directory.
     let there = |path: &str| format!("/proc/{pid}/root{path}");
-    let write = |folder: &str| kube.exec(&["touch", &there(&format!("{folder}/x"))]);
+    let write = |directory: &str| kube.exec(&["touch", &there(&format!("{directory}/x"))]);
     write("/run/zeta-bft/lookout").expect_ok();
     kube.ask(&["rm", &there("/run/zeta-bft/lookout/x")]);
-    for folder in [
+    for directory in [
         "/etc",
         "/etc/zeta-bft",
         "/usr",
@@ -146,10 +146,10 @@ fn is_sandboxed(kube: &Kube) {
         "/run/systemd/system",
         "/dev/shm",
     ] {
-        let touched = write(folder);
+        let touched = write(directory);
         assert!(
             touched.err.contains("Read-only file system") || touched.err.contains("No such"),
-            "{folder}: {touched}"
+            "{directory}: {touched}"
         );
     }
 

@@ -210,9 +210,9 @@ fn a_persona_that_fills_its_runtime_directory_blocks_no_repair(stage: &'static S
     // of which counts as an inode on tmpfs.
     let greedy = "chdir shift; $| = 1; open F, q(>), q(x); while (1) { $n++ while link q(x), qq(y$n); \
                   1 while syswrite F, q(.) x 65536; print qq($n\\n); select undef, undef, undef, 0.001 }";
-    for (user, folder) in [("zeta-lior", "wrap-lior"), ("zeta-bft-lior", "agent-lior")] {
+    for (user, directory) in [("zeta-lior", "wrap-lior"), ("zeta-bft-lior", "agent-lior")] {
         let command = format!("setsid setpriv --reuid={user} --regid={user} --clear-groups perl -e '{greedy}'");
-        node.sh(&format!("{command} /run/zeta-bft/{folder} </dev/null >/root/{user} 2>&1 &")).expect_ok();
+        node.sh(&format!("{command} /run/zeta-bft/{directory} </dev/null >/root/{user} 2>&1 &")).expect_ok();
         node.await_until("the directory is full", || node.sh(&format!("test $(wc -l </root/{user}) -gt 2")).ok());
         println!("{user}: {} names", node.ask(&["tail", "-n1", &format!("/root/{user}")]));
     }
@@ -239,11 +239,11 @@ fn a_runtime_directory_is_not_mounted_or_unmounted_while_its_daemon_runs(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
     let node = Node::healthy_with(stage, &Config::acting())?;
-    let is_mounted = |folder: &str| node.exec(&["mountpoint", "-q", &format!("/run/zeta-bft/{folder}")]).ok();
-    for folder in ["wrap-otto", "agent-otto"] {
-        assert!(is_mounted(folder), "{folder}");
-        let stopped = node.exec(&["systemctl", "stop", &format!("zeta-bft-room@{folder}.service")]);
-        assert!(is_mounted(folder), "{folder}: {stopped}");
+    let is_mounted = |directory: &str| node.exec(&["mountpoint", "-q", &format!("/run/zeta-bft/{directory}")]).ok();
+    for directory in ["wrap-otto", "agent-otto"] {
+        assert!(is_mounted(directory), "{directory}");
+        let stopped = node.exec(&["systemctl", "stop", &format!("zeta-bft-room@{directory}.service")]);
+        assert!(is_mounted(directory), "{directory}: {stopped}");
     }
 
     // Simulate an upgrade from a package that did not mount the runtime directories: run otto's wrapper in a plain

@@ -31,7 +31,7 @@ fn tcp_probe(bytes: usize) -> String {
 }
 
 /// Answers as the service manager: all subjects run, and every caller is otto's agent.
-fn report_running(folder: &TestDir, agent_pid: u32) {
+fn report_running(directory: &TestDir, agent_pid: u32) {
     let boot = zeta_bft::clock::boot_id().unwrap().to_string();
     let owner = json!({ "subject": "otto/agent", "main_pid": agent_pid, "invocation": boot });
     let unit = move |subject: &str| {
@@ -41,7 +41,7 @@ fn report_running(folder: &TestDir, agent_pid: u32) {
         })
     };
 
-    let socket = folder.paths.pid1_socket();
+    let socket = directory.paths.pid1_socket();
     std::fs::create_dir_all(socket.parent().unwrap()).unwrap();
     let listener = UnixListener::bind(socket).unwrap();
     std::thread::spawn(move || {
@@ -62,25 +62,26 @@ fn report_running(folder: &TestDir, agent_pid: u32) {
 
 #[test]
 fn a_probe_searches_4_kib_of_a_reply_and_explain_shows_300_masked_characters_of_its_output() {
-    let folder = TestDir::ready();
-    let script = folder.dir.path().join("probe");
+    let directory = TestDir::ready();
+    let script = directory.dir.path().join("probe");
     std::fs::write(&script, format!("seq 100000; echo session=swordfish {}; exit 1", "🔥".repeat(1000))).unwrap();
     let exec = format!("exec = ['/bin/sh', '{}']", script.display());
 
     let subjects = [("fits", tcp_probe(4096)), ("over", tcp_probe(4097)), ("loud", exec)].map(|(name, target)| {
         format!("[subjects.{name}]\nkind = 'unit'\nunit = '{name}.service'\nprobe = {{ {target}, grace = '0s' }}\n")
     });
-    std::fs::write(folder.paths.node_toml(), NODE.to_owned() + &subjects.concat()).unwrap();
+    std::fs::write(directory.paths.node_toml(), NODE.to_owned() + &subjects.concat()).unwrap();
 
-    let start = |words: &[&str]| Daemon(folder.command(words).stderr(Stdio::null()).spawn().unwrap());
+    let start = |words: &[&str]| Daemon(directory.command(words).stderr(Stdio::null()).spawn().unwrap());
     let agent = start(&["agent", "--persona", "otto"]);
-    report_running(&folder, agent.0.id());
+    report_running(&directory, agent.0.id());
     let _warden = start(&["warden"]);
 
     let result = |subject: &str| {
         let mut explained = Value::Null;
         until(&format!("{subject} is probed"), || {
-            explained = serde_json::from_slice(&folder.run(&["explain", subject, "--json"]).stdout).unwrap_or_default();
+            explained =
+                serde_json::from_slice(&directory.run(&["explain", subject, "--json"]).stdout).unwrap_or_default();
             explained["looks"][0].is_object()
         });
         explained["looks"][0].take()
@@ -92,5 +93,5 @@ fn a_probe_searches_4_kib_of_a_reply_and_explain_shows_300_masked_characters_of_
         assert_eq!(seen.chars().count(), 300, "{seen}");
         assert_contains(&seen, &[part]);
     }
-    assert_contains(&text(&folder.run(&["explain", "loud"])), &["session=[masked]"]);
+    assert_contains(&text(&directory.run(&["explain", "loud"])), &["session=[masked]"]);
 }

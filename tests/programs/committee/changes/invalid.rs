@@ -25,11 +25,11 @@ fn text_of(node: &Node, args: &[&str], code: i32) -> String {
 
 #[test]
 fn a_config_typo_pages_once_while_ticks_and_repairs_continue() {
-    let folder = TestDir::new();
-    let ticks = folder.file("ticks");
-    let pages = folder.file("pages");
+    let directory = TestDir::new();
+    let ticks = directory.file("ticks");
+    let pages = directory.file("pages");
     let config = Config::default().persona("otto", tick(&format!("date | tee -a {ticks}"), "200ms")).with("[posts]\n");
-    let node = folder.up(&config, &[]);
+    let node = directory.up(&config, &[]);
 
     // Make a valid edit without `apply`. Pages use the new setting at once, and must keep using it after a later
     // invalid edit.

@@ -6,15 +6,15 @@ use testkit::committee::{Frozen, lines_in};
 
 #[test]
 fn a_persona_fails_over_with_its_memory_and_identity_and_comes_back() {
-    let folder = TestDir::new();
-    std::fs::write(folder.file("token"), "ottos-token\n").unwrap();
+    let directory = TestDir::new();
+    std::fs::write(directory.file("token"), "ottos-token\n").unwrap();
     let tables = format!(
         "[model_lines.openai.tiers]\nhigh = {{ model = 'large' }}\n[personas.otto.identity]\ngit_email = 'otto@example.org'\n\
          token = {{ file = '{}', env = 'OTTO_TOKEN', model_lines = ['anthropic'] }}\n",
-        folder.file("token")
+        directory.file("token")
     );
-    let config = config(&folder, &tables);
-    let node = folder.up(&config, &[]);
+    let config = config(&directory, &tables);
+    let node = directory.up(&config, &[]);
     await_tick(&node, "otto", "anthropic");
     assert!(read(&node, "env-otto-anthropic").contains("OTTO_TOKEN=ottos-token\n"));
 
@@ -48,12 +48,12 @@ fn a_persona_fails_over_with_its_memory_and_identity_and_comes_back() {
 
 #[test]
 fn a_wrapper_stays_healthy_while_idle_or_while_running_another_personas_failing_ticks() {
-    let folder = TestDir::new();
+    let directory = TestDir::new();
     // Make lior run its ticks in vera's wrapper, and leave lior's own wrapper idle. vera ticks only once, so no
     // successful tick interrupts lior's series of failures in vera's wrapper.
-    let rarely = format!("{}working_dir = '{}'\n", tick(SCRIPT, "1h"), folder.path().display());
-    let config = config(&folder, "[personas.lior.preferences]\nmodel_lines = ['openai']\n").persona("vera", rarely);
-    let node = folder.up(&config, &[]);
+    let rarely = format!("{}working_dir = '{}'\n", tick(SCRIPT, "1h"), directory.path().display());
+    let config = config(&directory, "[personas.lior.preferences]\nmodel_lines = ['openai']\n").persona("vera", rarely);
+    let node = directory.up(&config, &[]);
     set(&node, "bad-lior-openai");
     let failures = || ticks(&node, "lior").iter().filter(|tick| tick.result == "bad").count();
     node.wait_until(PATIENCE, "the guest has failed five times", || failures() >= 5);
@@ -101,9 +101,9 @@ fn a_model_of_another_vendor_diagnoses_a_persona_whose_repairs_all_failed() {
 
 #[test]
 fn a_post_is_staffed_again_before_its_next_tick_once_its_wrapper_recovers() {
-    let folder = TestDir::new();
-    let options = format!("{}working_dir = '{}'\n", tick(SCRIPT, "1h"), folder.path().display());
-    let node = folder.up(&Config::default().all_personas(&options).observing().with("[posts]\n"), &[]);
+    let directory = TestDir::new();
+    let options = format!("{}working_dir = '{}'\n", tick(SCRIPT, "1h"), directory.path().display());
+    let node = directory.up(&Config::default().all_personas(&options).observing().with("[posts]\n"), &[]);
     let await_staffed = |count: usize| {
         let staffed = || board(&node)["posts"].as_array().unwrap().iter().filter(|row| row["staffed"] == true).count();
         node.wait_until(PATIENCE, &format!("{count} posts are staffed"), || staffed() == count);

@@ -96,9 +96,9 @@ fn the_hold_command_waits_for_running_ticks_to_end() {
 
 #[test]
 fn hold_warns_if_a_tick_cannot_be_ended() {
-    let folder = TestDir::new();
-    let config = config(&folder, "").observing();
-    let node = folder.up(&config, &["--drill"]);
+    let directory = TestDir::new();
+    let config = config(&directory, "").observing();
+    let node = directory.up(&config, &["--drill"]);
     await_tick(&node, "otto", "anthropic");
     await_long_tick(&node, "otto");
     let frozen = testkit::committee::Frozen::new(&[node.pid("otto")]);
@@ -127,8 +127,8 @@ fn a_stopped_persona_does_not_fail_over_and_a_reserve_persona_can_be_held() {
 
 #[test]
 fn with_the_example_posts_toml_a_persona_moves_to_another_vendor_and_back() {
-    let folder = TestDir::new();
-    let node = folder.up_from_file(&testkit::in_repository("deploy/examples/posts.toml"), &[]);
+    let directory = TestDir::new();
+    let node = directory.up_from_file(&testkit::in_repository("deploy/examples/posts.toml"), &[]);
     node.wait_until(PATIENCE, "otto has a memory", || !memory_versions(&node, "otto").is_empty());
     set(&node, "state/wrap-otto/down");
     await_row(&node, "otto", "model_line", "openai");
@@ -162,10 +162,10 @@ fn a_held_persona_does_not_tick_after_a_restart_that_lost_the_guard_posts_state(
     node.ask(&["hold", "otto", "--reason", "test"]);
     assert_stops(&node, "otto");
     let before = ticks(&node, "otto").len();
-    let (_, folder) = node.stop(Signal::TERM);
-    std::fs::remove_dir_all(folder.file("state/posts")).unwrap();
-    let config = config(&folder, "");
-    let node = folder.up_unchecked(&config, &["--drill"]);
+    let (_, directory) = node.stop(Signal::TERM);
+    std::fs::remove_dir_all(directory.file("state/posts")).unwrap();
+    let config = config(&directory, "");
+    let node = directory.up_unchecked(&config, &["--drill"]);
     assert_stops(&node, "otto");
     assert_eq!(ticks(&node, "otto").len(), before);
 }

@@ -13,19 +13,19 @@ fn awkward(bytes: usize) -> String {
 
 #[test]
 fn a_full_memory_the_longest_rules_and_the_largest_token_reach_the_next_tick() {
-    let folder = TestDir::new();
+    let directory = TestDir::new();
     let rules = "🔥\"\\@$".repeat(16 * KIB / 8);
     let token = "é\"\\".repeat(8 * KIB / 4);
-    fs::write(folder.file("token"), &token).unwrap();
-    fs::set_permissions(folder.file("token"), std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    fs::write(directory.file("token"), &token).unwrap();
+    fs::set_permissions(directory.file("token"), std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
 
     // 64 files of 128 KiB in all, one of them of 64 KiB, and each with the longest name.
     let sizes = [64 * KIB, 2 * KIB].into_iter().chain([KIB; 62]);
     let files: Vec<_> =
         sizes.enumerate().map(|(n, bytes)| (format!("{n:02}{}", "é".repeat(79)), awkward(bytes))).collect();
-    fs::create_dir(folder.file("full")).unwrap();
+    fs::create_dir(directory.file("full")).unwrap();
     for (name, text) in &files {
-        fs::write(folder.file(&format!("full/{name}")), text).unwrap();
+        fs::write(directory.file(&format!("full/{name}")), text).unwrap();
     }
 
     let script = r#"
@@ -35,11 +35,11 @@ fn a_full_memory_the_longest_rules_and_the_largest_token_reach_the_next_tick() {
     let options = format!(
         "{}working_dir = '{}'\nidentity.rules = {}\nidentity.token = {{ file = '{}', env = 'OWN_TOKEN', model_lines = ['anthropic'] }}\n",
         tick(script, "700ms"),
-        folder.path().display(),
+        directory.path().display(),
         json!(rules),
-        folder.file("token")
+        directory.file("token")
     );
-    let node = folder.up(&Config::default().persona("otto", options).with("[posts]\n"), &[]);
+    let node = directory.up(&Config::default().persona("otto", options).with("[posts]\n"), &[]);
 
     node.wait_until(PATIENCE, "a tick gets the memory", || !read(&node, "brief").is_empty());
     assert!(read(&node, "brief").contains(&rules));

@@ -18,33 +18,33 @@ fn start_with_models(tables: &str) -> Node {
     start_in(TestDir::new(), tables)
 }
 
-fn start_in(folder: TestDir, tables: &str) -> Node {
-    let mut config = config(&folder)
+fn start_in(directory: TestDir, tables: &str) -> Node {
+    let mut config = config(&directory)
         .with(ONE_STEP)
-        .with(&runbook(&folder, "clear-lock", "models", FIX))
-        .with(&runbook(&folder, "another", "models", ["true"; 3]))
-        .with(&runbook(&folder, "unfit", "models", ["false", "true", "true"]))
+        .with(&runbook(&directory, "clear-lock", "models", FIX))
+        .with(&runbook(&directory, "another", "models", ["true"; 3]))
+        .with(&runbook(&directory, "unfit", "models", ["false", "true", "true"]))
         .with(tables);
     for persona in ["otto", "vera"] {
         let script = format!(
             "test -n \"$ZETA_BFT_QUESTION\" || exec date; cd {}; cat \"$ZETA_BFT_QUESTION\" >question-{persona}; \
              echo {persona} >>asked; . ./answer-{persona}",
-            folder.path().display()
+            directory.path().display()
         );
         config = config.persona(persona, tick(&script, "1s"));
     }
-    let node = folder.up(&config, &[]);
+    let node = directory.up(&config, &[]);
     set_answer(&node, "otto", &choose("clear-lock", "It is stale."));
     node
 }
 
 #[test]
 fn the_demonstration_in_the_guide_shows_the_question_the_answers_and_the_fix() {
-    let folder = TestDir::new();
+    let directory = TestDir::new();
     let example = include_str!("../../../../deploy/examples/runbooks.toml");
-    let given = folder.file("given.toml");
-    std::fs::write(&given, example.replace("/tmp/runbook-demo", folder.path().to_str().unwrap())).unwrap();
-    let node = folder.up_from_file(&given, &[]);
+    let given = directory.file("given.toml");
+    std::fs::write(&given, example.replace("/tmp/runbook-demo", directory.path().to_str().unwrap())).unwrap();
+    let node = directory.up_from_file(&given, &[]);
     lock(&node);
     let story = [
         "Offered: clear-lock: Move a stale lock file aside.",
@@ -82,15 +82,15 @@ fn with_guard_posts_each_model_is_asked_the_same_question_once() {
 /// The description, the undo command, the answers and the operator's reason all have their largest size.
 #[test]
 fn a_runbook_with_the_longest_texts_is_chosen_kept_and_undone() {
-    let folder = TestDir::new();
+    let directory = TestDir::new();
     let description = "🔥\"\\".repeat(50);
-    let mut undo = json!(["/bin/sh", "-c", format!("touch {}", folder.file("undone")), "🔥\"\\".repeat(200), ""]);
+    let mut undo = json!(["/bin/sh", "-c", format!("touch {}", directory.file("undone")), "🔥\"\\".repeat(200), ""]);
     undo[4] = "x".repeat(2048 - undo.to_string().len()).into();
-    let table = runbook(&folder, "longest", "models", [FIX[0], FIX[1], "true"]);
+    let table = runbook(&directory, "longest", "models", [FIX[0], FIX[1], "true"]);
     let table = table.replace("'A test.'", &json!(description).to_string());
     let table = format!("{}undo = {undo}\n", &table[..table.find("undo = ").unwrap()]);
 
-    let node = start_in(folder, &table);
+    let node = start_in(directory, &table);
     set_answer(&node, "otto", &choose("longest", &"🔥".repeat(4000)));
     set_answer(&node, "vera", &choose("longest", &"\"\\".repeat(4000)));
     lock(&node);
@@ -154,17 +154,17 @@ fn nothing_runs_if_both_choose_a_runbook_whose_precondition_is_false() {
 #[test]
 fn a_question_turns_the_clis_self_update_off() {
     let clis = [("otto", "kiro-cli", "KIRO_NO_AUTO_UPDATE=1"), ("vera", "agy", "AGY_CLI_DISABLE_AUTO_UPDATE=true")];
-    let folder = TestDir::new();
-    let mut config = config(&folder).with(ONE_STEP).with(&runbook(&folder, "clear-lock", "models", FIX));
+    let directory = TestDir::new();
+    let mut config = config(&directory).with(ONE_STEP).with(&runbook(&directory, "clear-lock", "models", FIX));
     for (persona, name, _) in clis {
-        let program = folder.file(name);
+        let program = directory.file(name);
         let script = "#!/bin/sh\ntest -n \"$ZETA_BFT_QUESTION\" || exec date\nenv | grep UPDATE >\"$0.env\"\n";
         std::fs::write(&program, script).unwrap();
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
         config = config.persona(persona, format!("command = ['{program}']\ntick_interval = '1s'\n"));
     }
 
-    let node = folder.up(&config, &[]);
+    let node = directory.up(&config, &[]);
     lock(&node);
     for (_, name, switch) in clis {
         let env = node.file(&format!("{name}.env"));
@@ -174,14 +174,15 @@ fn a_question_turns_the_clis_self_update_off() {
 
 /// One tick uses up vera's limit, and one question otto's. Ticks are free until `claude.PERSONA` exists.
 fn questions_share_the_daily_limits_with_ticks(tables: &str) {
-    let folder = TestDir::new();
+    let directory = TestDir::new();
     testkit::day::avoid_midnight();
-    let mut config = config(&folder).with(ONE_STEP).with(&runbook(&folder, "clear-lock", "models", FIX)).with(tables);
+    let mut config =
+        config(&directory).with(ONE_STEP).with(&runbook(&directory, "clear-lock", "models", FIX)).with(tables);
     let result = json!({
         "type": "result", "subtype": "success", "is_error": false, "total_cost_usd": 2,
         "usage": { "input_tokens": 700, "output_tokens": 9 }, "structured_output": { "runbook": "none", "why": "" },
     });
-    let program = folder.file("claude");
+    let program = directory.file("claude");
     let script = format!(
         "#!/bin/sh\nif test \"$ZETA_BFT_QUESTION\"; then echo >>$0.asked; else test -e $0.$ZETA_BFT_PERSONA || exec date; fi\n\
          echo '{result}'\n"
@@ -193,7 +194,7 @@ fn questions_share_the_daily_limits_with_ticks(tables: &str) {
             .persona(persona, format!("command = ['{program}']\ntick_interval = '1s'\nlimits.cost_usd_per_day = 1\n"));
     }
 
-    let node = folder.up(&config, &[]);
+    let node = directory.up(&config, &[]);
     let await_limit = |persona: &str| {
         if tables.is_empty() {
             await_output(&node, &format!("explain {persona}"), &["its daily limit is reached"]);

@@ -90,7 +90,7 @@ fn sharing_problems(node: &Node, checkout: &Path, place: &Workplace) -> Option<V
     let accounts = accounts.joined(&user.name, groups.flat_map(str::split_whitespace));
     let top = node.look(checkout).ok()?;
     let git = [".git", ".git/objects", ".git/refs"].into_iter().filter_map(|dir| node.look(&checkout.join(dir)).ok());
-    let dirs: Vec<_> = [top].into_iter().chain(git.filter(|look| look.kind == Kind::Folder)).collect();
+    let dirs: Vec<_> = [top].into_iter().chain(git.filter(|info| info.kind == Kind::Folder)).collect();
 
     let mut problems = Vec::new();
     if let Some(dir) = dirs.iter().find(|dir| !accounts.reaches(user, &node.steps(&dir.path).unwrap_or_default(), 7)) {

@@ -116,7 +116,7 @@ fn a_copy_of_the_admin_kubeconfig_in_the_home_is_a_warning() {
     }
     assert_eq!(of_user(&home().file(COPY, &yaml(&admin)).mode(COPY, 0o600).owner(COPY, 0, 0), ""), []);
     assert_eq!(of_user(&home().file(KUBECONFIG, &yaml(&admin)).link(COPY, KUBECONFIG), ""), warning);
-    assert_eq!(of_user(&home().folder(COPY), ""), [("kubeconfig-readable", Level::Skipped)]);
+    assert_eq!(of_user(&home().directory(COPY), ""), [("kubeconfig-readable", Level::Skipped)]);
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn a_missing_step_command_is_reported() {
 #[test]
 fn a_writable_binary_unit_directory_or_page_command_is_an_error() {
     let tree =
-        rungs().mode("/usr/bin/zeta-bft", 0o757).folder("/etc/systemd/system").mode("/etc/systemd/system", 0o777);
+        rungs().mode("/usr/bin/zeta-bft", 0o757).directory("/etc/systemd/system").mode("/etc/systemd/system", 0o777);
     let tree = tree.file("/opt/page", "").mode("/opt/page", 0o757);
     let found = of_files(&tree, "[page]\ncommand = [\"/opt/page\"]\n");
     let ids: Vec<_> = found.iter().map(|(id, ..)| *id).collect();

@@ -388,8 +388,8 @@ async fn certificate_expiry_closes_connections_and_renewal_needs_no_restart() {
 #[tokio::test]
 async fn a_removed_inspector_is_disconnected_and_refused_without_a_restart() {
     let node = Node::new();
-    let folder = tempfile::tempdir().unwrap();
-    let laptop = inspector_identity(&node, folder.path(), &node.inspector("laptop", true));
+    let directory = tempfile::tempdir().unwrap();
+    let laptop = inspector_identity(&node, directory.path(), &node.inspector("laptop", true));
     let mut otto = node.serve("otto").await;
     let (channel, who) = laptop.connect(otto.address, Wanted::AnyAgent).await.unwrap();
     assert_eq!((who, call(&channel).await.unwrap()), (Holder::Agent(persona("otto")), 2));
@@ -444,22 +444,22 @@ async fn invalid_tls_files_block_incoming_and_outgoing_connections() {
     node.identity("lior").connect(otto.address, Wanted::AnyAgent).await.unwrap();
 }
 
-fn inspector_identity(node: &Node, folder: &Path, (key, pem): &(SigningKey, String)) -> Identity {
-    std::fs::create_dir_all(folder).unwrap();
-    std::fs::write(folder.join("inspector.crt"), pem).unwrap();
+fn inspector_identity(node: &Node, directory: &Path, (key, pem): &(SigningKey, String)) -> Identity {
+    std::fs::create_dir_all(directory).unwrap();
+    std::fs::write(directory.join("inspector.crt"), pem).unwrap();
     for (from, to) in [(node.paths.tls_ca(), "ca.crt"), (node.paths.roster(), "roster")] {
-        std::fs::copy(from, folder.join(to)).unwrap();
+        std::fs::copy(from, directory.join(to)).unwrap();
     }
-    Identity::new(Place::of_inspector(folder), key).unwrap()
+    Identity::new(Place::of_inspector(directory), key).unwrap()
 }
 
 #[tokio::test]
 async fn emptying_a_pinned_certificate_file_disconnects_only_that_inspector() {
     let node = Node::new();
     let pins = node.paths.tls_inspectors();
-    let folder = tempfile::tempdir().unwrap();
-    let [alice, bob] =
-        ["alice", "bob"].map(|name| inspector_identity(&node, &folder.path().join(name), &node.inspector(name, true)));
+    let directory = tempfile::tempdir().unwrap();
+    let [alice, bob] = ["alice", "bob"]
+        .map(|name| inspector_identity(&node, &directory.path().join(name), &node.inspector(name, true)));
     let otto = node.serve("otto").await;
     let lior = node.identity("lior");
 

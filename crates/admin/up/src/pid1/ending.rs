@@ -122,7 +122,7 @@ impl Pid1 {
         }
     }
 
-    /// Kills every child that belongs to no running unit or command. Returns their pids, and those that need another look.
+    /// Kills every child that belongs to no running unit or command. Returns their pids, and those that need another check.
     fn kill_strays(&self) -> Result<Vec<u32>, Pid1Error> {
         let table = self.table();
         let running = table.units.values().filter(|unit| unit.state.main_pid.is_some() && !table.stopping);

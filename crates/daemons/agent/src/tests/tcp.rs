@@ -15,8 +15,8 @@ use zeta_bft_setup::certificates::Ca;
 fn node() -> (Node, Ca) {
     let mut node = Node::new();
     let paths = node.settings.paths.clone();
-    for folder in [paths.config().to_owned(), paths.keys()] {
-        std::fs::create_dir_all(folder).unwrap();
+    for directory in [paths.config().to_owned(), paths.keys()] {
+        std::fs::create_dir_all(directory).unwrap();
     }
     let envelope = Envelope::seal(node.roster.statement(), &key("operator"), &Proto);
     std::fs::write(paths.roster(), encode_envelope(&envelope)).unwrap();
@@ -110,13 +110,13 @@ async fn a_certificate_is_accepted_only_for_its_own_persona() {
 #[tokio::test]
 async fn an_inspector_is_read_only_and_its_handshake_is_counted() {
     let (node, ca) = node();
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let paths = &node.settings.paths;
     let laptop = InspectorName::new("laptop").unwrap();
-    ca.certify_inspector(paths, &node.roster, &laptop, folder.path(), LEAF_LIFE).unwrap();
+    ca.certify_inspector(paths, &node.roster, &laptop, directory.path(), LEAF_LIFE).unwrap();
     let vera = node.start("vera");
-    let key = keys::load(&folder.path().join("inspector.pem")).unwrap();
-    let identity = Identity::new(Place::of_inspector(folder.path()), &key).unwrap();
+    let key = keys::load(&directory.path().join("inspector.pem")).unwrap();
+    let identity = Identity::new(Place::of_inspector(directory.path()), &key).unwrap();
     let channel = dial(&identity, address(&node, "vera")).await;
     let everything = v1::QuorumRequest::default();
     let view = InspectServiceClient::new(channel.clone()).quorum(everything).await.unwrap().into_inner();

@@ -29,24 +29,24 @@ const WRITING: OFlags =
 pub type Put = fn(BorrowedFd<'_>, &OsStr, &OsStr) -> io::Result<()>;
 
 /// Renames a file or directory. Refuses a symbolic link.
-pub fn move_file(folder: BorrowedFd<'_>, from: &OsStr, to: &OsStr) -> io::Result<()> {
-    let stat = fs::statat(folder, from, AtFlags::SYMLINK_NOFOLLOW)?;
+pub fn move_file(directory: BorrowedFd<'_>, from: &OsStr, to: &OsStr) -> io::Result<()> {
+    let stat = fs::statat(directory, from, AtFlags::SYMLINK_NOFOLLOW)?;
     if FileType::from_raw_mode(stat.st_mode).is_symlink() {
         return Err(io::Error::other("it is a symbolic link"));
     }
     // A link that is swapped in after the check is harmless, because a rename moves the link and not its target.
-    Ok(fs::renameat(folder, from, folder, to)?)
+    Ok(fs::renameat(directory, from, directory, to)?)
 }
 
 /// Copies a regular file to a new name. Refuses other file types, and never overwrites.
-pub fn copy_file(folder: BorrowedFd<'_>, from: &OsStr, to: &OsStr) -> io::Result<()> {
-    let mut source = File::from(fs::openat(folder, from, READING, Mode::empty()).map_err(named)?);
+pub fn copy_file(directory: BorrowedFd<'_>, from: &OsStr, to: &OsStr) -> io::Result<()> {
+    let mut source = File::from(fs::openat(directory, from, READING, Mode::empty()).map_err(named)?);
     let meta = source.metadata()?;
     if !meta.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
     let mode = Mode::from_raw_mode(meta.mode() & 0o777);
-    let mut target = File::from(fs::openat(folder, to, WRITING, mode)?);
+    let mut target = File::from(fs::openat(directory, to, WRITING, mode)?);
     io::copy(&mut source, &mut target)?;
     target.sync_all()
 }
@@ -65,7 +65,7 @@ fn named(error: rustix::io::Errno) -> io::Error {
 /// following links, its real path is read from the kernel, and all operations use that descriptor.
 #[derive(Debug)]
 pub struct Place {
-    folder: OwnedFd,
+    directory: OwnedFd,
     name: OsString,
     /// The resolved path.
     real: PathBuf,
@@ -77,28 +77,29 @@ impl Place {
     /// # Errors
     /// [`RungError::Aside`] if the path cannot be opened or contains a link, or [`RungError::Outside`] if it is not
     /// below one of `folders`.
-    pub fn open(folders: &[PathBuf], path: &Path) -> Result<Self, RungError> {
-        Self::open_or_whole(folders, None, path)
+    pub fn open(directories: &[PathBuf], path: &Path) -> Result<Self, RungError> {
+        Self::open_or_whole(directories, None, path)
     }
 
     /// Like [`Self::open`], but also accepts a `path` that equals `whole`, a directory that may itself be the target.
-    fn open_or_whole(folders: &[PathBuf], whole: Option<&Path>, path: &Path) -> Result<Self, RungError> {
+    fn open_or_whole(directories: &[PathBuf], whole: Option<&Path>, path: &Path) -> Result<Self, RungError> {
         let failed = |source| RungError::Aside { path: path.to_owned(), source };
         let outside = || {
-            let allowed = folders.iter().map(|folder| folder.display().to_string()).collect::<Vec<_>>().join(", ");
+            let allowed =
+                directories.iter().map(|directory| directory.display().to_string()).collect::<Vec<_>>().join(", ");
             RungError::Outside { path: path.to_owned(), allowed }
         };
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Err(outside()) };
         let links = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
         let opening = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let folder =
+        let directory =
             fs::openat2(fs::CWD, parent, opening, Mode::empty(), links).map_err(|error| failed(named(error)))?;
-        let real = std::fs::read_link(format!("/proc/self/fd/{}", folder.as_raw_fd())).map_err(failed)?.join(name);
-        let below = folders.iter().any(|folder| real.starts_with(folder) && real != *folder);
+        let real = std::fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())).map_err(failed)?.join(name);
+        let below = directories.iter().any(|directory| real.starts_with(directory) && real != *directory);
         if !below && whole != Some(&*real) {
             return Err(outside());
         }
-        Ok(Self { folder, name: name.to_owned(), real })
+        Ok(Self { directory, name: name.to_owned(), real })
     }
 
     /// The resolved path.
@@ -109,12 +110,12 @@ impl Place {
     /// Moves or copies the file to its `.aside-` name. Returns `OLD -> NEW`.
     pub fn put(&self, put: Put) -> Result<String, RungError> {
         let name = aside(&self.name);
-        put(self.folder.as_fd(), &self.name, &name).map_err(|source| self.failed(source))?;
+        put(self.directory.as_fd(), &self.name, &name).map_err(|source| self.failed(source))?;
         Ok(format!("{} -> {}", self.real.display(), self.real.with_file_name(name).display()))
     }
 
-    fn is_folder(&self) -> Result<bool, RungError> {
-        let stat = fs::statat(&self.folder, &self.name, AtFlags::SYMLINK_NOFOLLOW);
+    fn is_directory(&self) -> Result<bool, RungError> {
+        let stat = fs::statat(&self.directory, &self.name, AtFlags::SYMLINK_NOFOLLOW);
         let stat = stat.map_err(|error| self.failed(error.into()))?;
         Ok(FileType::from_raw_mode(stat.st_mode).is_dir())
     }
@@ -135,7 +136,7 @@ fn aside(name: &OsStr) -> OsString {
 /// path in the configuration.
 pub(super) fn put_aside(grounds: Grounds<'_>, path: &str, how: Aside) -> Result<String, RungError> {
     let place = allowed(grounds, path, how)?;
-    match (how, place.is_folder()?) {
+    match (how, place.is_directory()?) {
         (Aside::Copy, true) => directory::copy(&place),
         (Aside::Copy, false) => place.put(copy_file),
         (Aside::Move, true) if place.real().starts_with(grounds.whole(how)) => directory::move_empty(&place),
@@ -185,8 +186,8 @@ mod tests {
             [Aside::Copy, Aside::Move].map(|how| put_aside(grounds, &path, how)).into()
         }
 
-        fn names(folder: &Path) -> Vec<String> {
-            let names = std::fs::read_dir(folder).unwrap();
+        fn names(directory: &Path) -> Vec<String> {
+            let names = std::fs::read_dir(directory).unwrap();
             names.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
         }
 
@@ -223,7 +224,7 @@ mod tests {
         }
         assert!(matches!(open(None, &files.state), Err(RungError::Outside { .. })));
         assert!(matches!(open(Some(&files.elsewhere), &files.state), Err(RungError::Outside { .. })));
-        assert!(open(Some(&files.elsewhere), &files.elsewhere).unwrap().is_folder().unwrap());
+        assert!(open(Some(&files.elsewhere), &files.elsewhere).unwrap().is_directory().unwrap());
         let inside = files.elsewhere.join("file");
         assert!(matches!(open(Some(&files.elsewhere), &inside), Err(RungError::Outside { .. })));
     }

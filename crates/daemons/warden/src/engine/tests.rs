@@ -138,8 +138,8 @@ async fn a_stream_of_queries_does_not_delay_a_deadline() {
     let recovered = Recovered { holds: vec![hold], ..Recovered::default() };
     let (engine, inbox, ends) = engine(recovered);
     let (released, heard) = oneshot::channel();
-    let look = repeating_query(ends.calls.clone(), released, clock::now() + Duration::from_secs(4));
-    assert!(ends.calls.try_send(look).is_ok());
+    let query = repeating_query(ends.calls.clone(), released, clock::now() + Duration::from_secs(4));
+    assert!(ends.calls.try_send(query).is_ok());
     let mut over = false;
     engine.run(inbox, async { over = heard.await.unwrap() }).await.unwrap();
     assert!(over, "the hold did not expire");

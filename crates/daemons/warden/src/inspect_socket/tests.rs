@@ -37,8 +37,8 @@ fn receipts(last: u64) -> Receipts {
 }
 
 /// Answers one query, as the engine would.
-async fn look(inbox: &mut Inbox, receipts: &Receipts, durable: u64) {
-    let Some(Call::Query(look)) = inbox.calls.recv().await else { panic!("expected a query") };
+async fn answer_query(inbox: &mut Inbox, receipts: &Receipts, durable: u64) {
+    let Some(Call::Query(query)) = inbox.calls.recv().await else { panic!("expected a query") };
     let view = WardenView {
         instance: WardenInstance(1),
         subjects: Vec::new(),
@@ -48,7 +48,7 @@ async fn look(inbox: &mut Inbox, receipts: &Receipts, durable: u64) {
         frozen_until: None,
         personas: Vec::new(),
     };
-    look(&Facts { view, now: Timestamp::ZERO, receipts, durable, timelines: &Timelines::new([]) });
+    query(&Facts { view, now: Timestamp::ZERO, receipts, durable, timelines: &Timelines::new([]) });
 }
 
 async fn history(socket: &InspectSocket) -> Replies<v1::HistoryEntry> {
@@ -59,7 +59,7 @@ async fn history(socket: &InspectSocket) -> Replies<v1::HistoryEntry> {
 async fn history_is_fetched_in_batches_as_the_client_reads() {
     let (socket, mut inbox) = socket();
     let receipts = receipts(30);
-    let (mut entries, ()) = tokio::join!(history(&socket), look(&mut inbox, &receipts, 30));
+    let (mut entries, ()) = tokio::join!(history(&socket), answer_query(&mut inbox, &receipts, 30));
     let mut told = Vec::new();
     // The test, playing the warden's event loop, has supplied only the first batch. So this loop gets only the entries
     // that were already buffered for this reader.
@@ -76,7 +76,7 @@ async fn history_is_fetched_in_batches_as_the_client_reads() {
     // Answer all further queries while the client reads the remaining entries.
     let looking = async {
         loop {
-            look(&mut inbox, &receipts, 30).await;
+            answer_query(&mut inbox, &receipts, 30).await;
         }
     };
     tokio::select! {
@@ -90,7 +90,7 @@ async fn history_is_fetched_in_batches_as_the_client_reads() {
 async fn an_unread_history_stream_makes_no_further_queries() {
     let (socket, mut inbox) = socket();
     let receipts = receipts(30);
-    let (_unread, ()) = tokio::join!(history(&socket), look(&mut inbox, &receipts, 30));
+    let (_unread, ()) = tokio::join!(history(&socket), answer_query(&mut inbox, &receipts, 30));
     let more = tokio::time::timeout(SETTLE, inbox.calls.recv()).await;
     assert!(more.is_err(), "queried for a client that does not read");
 }
@@ -99,10 +99,10 @@ async fn an_unread_history_stream_makes_no_further_queries() {
 async fn a_history_stream_omits_records_synced_after_it_began() {
     let (socket, mut inbox) = socket();
     let receipts = receipts(30);
-    let (entries, ()) = tokio::join!(history(&socket), look(&mut inbox, &receipts, 10));
+    let (entries, ()) = tokio::join!(history(&socket), answer_query(&mut inbox, &receipts, 10));
     let looking = async {
         loop {
-            look(&mut inbox, &receipts, 30).await;
+            answer_query(&mut inbox, &receipts, 30).await;
         }
     };
     let told: Vec<_> = tokio::select! {
@@ -116,7 +116,7 @@ async fn a_history_stream_omits_records_synced_after_it_began() {
 async fn a_history_cut_short_by_shutdown_ends_with_an_error() {
     let (socket, mut inbox) = socket();
     let receipts = receipts(30);
-    let (entries, ()) = tokio::join!(history(&socket), look(&mut inbox, &receipts, 30));
+    let (entries, ()) = tokio::join!(history(&socket), answer_query(&mut inbox, &receipts, 30));
     drop(inbox);
     let told: Vec<_> = entries.collect().await;
     assert_eq!(told.last().unwrap().as_ref().unwrap_err().code(), tonic::Code::Unavailable);
@@ -137,7 +137,7 @@ async fn a_waiting_query_is_dropped_when_its_client_disconnects() {
     let mut taken = 0;
     let looking = async {
         loop {
-            look(&mut inbox, &receipts, 0).await;
+            answer_query(&mut inbox, &receipts, 0).await;
             taken += 1;
         }
     };

@@ -136,7 +136,7 @@ impl History {
             files::remove(&draft)?;
             match linked {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists && version.number < u64::MAX => {}
-                linked => return linked.and_then(|()| files::sync_folder(&path)).and_then(|()| self.prune(&numbers)),
+                linked => return linked.and_then(|()| files::sync_parent(&path)).and_then(|()| self.prune(&numbers)),
             }
         }
     }

@@ -21,7 +21,7 @@ fn config(lines: &str) -> K3sConfig {
     settings.k3s[&SubjectName::new("k3s").unwrap()].clone()
 }
 
-fn row(changes: &[(&str, &str)]) -> String {
+fn rule(changes: &[(&str, &str)]) -> String {
     let mut lines: std::collections::BTreeMap<&str, &str> =
         [("name", "\"ours\""), ("when", "{ livez = \"fails\" }"), ("class", "\"BROKEN\""), ("says", "\"Ours.\"")]
             .into();
@@ -132,7 +132,7 @@ fn k3s_only_keys_are_rejected_on_other_subjects() {
         assert!(found.contains(&format!("`{name}` belongs to a subject with kind = \"k3s\"")), "{found}");
     }
 
-    let found = complaint(&(unit("") + &row(&[]).replace("k3s", "t")));
+    let found = complaint(&(unit("") + &rule(&[]).replace("k3s", "t")));
     assert!(found.contains("`faults` belongs to a subject with kind = \"k3s\""), "{found}");
 }
 
@@ -217,21 +217,21 @@ fn an_invalid_or_contradictory_fault_rule_is_rejected() {
         (&[("when", "{ free_bytes_below = \"64\" }")], "invalid size `64`"),
         (&[("when", "{ checks_unnamed = true, checks_any = [\"x\"] }")], "only one of `checks_only`"),
     ] {
-        let found = complaint(&(k3s("") + &row(changes)));
+        let found = complaint(&(k3s("") + &rule(changes)));
         assert!(found.starts_with("node.toml:") && found.contains(says), "{changes:?}: {found}");
     }
 
-    let found = complaint(&(k3s("") + &row(&[]) + &row(&[])));
+    let found = complaint(&(k3s("") + &rule(&[]) + &rule(&[])));
     assert!(found.contains("two rules are named `ours`"), "{found}");
 }
 
 #[test]
 fn configured_fault_rules_keep_their_order() {
-    let second = row(&[("name", "\"a-second\""), ("act", "\"restart\"")]);
-    let text = k3s("") + &row(&[]) + &second;
+    let second = rule(&[("name", "\"a-second\""), ("act", "\"restart\"")]);
+    let text = k3s("") + &rule(&[]) + &second;
     let settings = parse(&text, "node.toml", &paths()).unwrap();
     let faults = &settings.k3s[&SubjectName::new("k3s").unwrap()].faults;
-    let found: Vec<_> = faults.iter().map(|row| (row.name.as_str(), row.act)).collect();
+    let found: Vec<_> = faults.iter().map(|rule| (rule.name.as_str(), rule.act)).collect();
     assert_eq!(found, [("ours", Act::None), ("a-second", Act::Restart)]);
 }
 

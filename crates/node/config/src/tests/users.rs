@@ -21,9 +21,9 @@ fn wrappers_and_agents_default_to_their_own_users_and_other_units_to_any_user() 
     );
     assert_eq!((uid("tunnel"), uid("k3s")), (None, Some(901)));
     assert!(settings.isolation);
-    let below_a_folder =
+    let below_a_directory =
         parse(&with("[subjects.\"otto/agent\"]\nuser = \"nobody-of-this-name\"\n"), "node.toml", &paths()).unwrap();
-    assert!(below_a_folder.policy.subjects.values().all(|subject| subject.uid.is_none()));
+    assert!(below_a_directory.policy.subjects.values().all(|subject| subject.uid.is_none()));
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_missing_user_or_both_user_and_uid_give_an_error_with_location_and_fix() {
             .unwrap_err()
             .starts_with("node.toml:8:8: both user = \"zeta-otto\" and uid = 1 are set: remove one of them")
     );
-    assert!(complaint(&otto("uid = 1\nuser = \"x\"\n")).contains("remove one of them"), "below a folder as well");
+    assert!(complaint(&otto("uid = 1\nuser = \"x\"\n")).contains("remove one of them"), "below a directory as well");
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn sharing_a_wrapper_or_agent_uid_needs_allow_shared_uid() {
 
         let allowed = on_a_node(&format!("allow_shared_uid = true\n{text}")).unwrap();
         assert!(!allowed.isolation, "{text}");
-        assert!(parse(&text, "node.toml", &paths()).is_ok(), "below a folder nothing is looked up");
+        assert!(parse(&text, "node.toml", &paths()).is_ok(), "below a directory nothing is looked up");
     }
 
     assert!(on_a_node(&format!("allow_shared_uid = false\n{GOOD}")).unwrap().isolation);

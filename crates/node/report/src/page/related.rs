@@ -26,9 +26,9 @@ pub(super) fn runbook_hint(
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == notice.topic.subject.as_ref());
     let has_k3s_finding = subject.is_some_and(|it| it.kind == KindName::K3s && health::assess(view, it).has_fault());
     if let Some(report) = report.filter(|_| has_k3s_finding) {
-        let look = findings::agreed(view, &report.looks, |one, other| one.row == other.row)?;
+        let sample = findings::agreed(view, &report.samples, |one, other| one.row == other.row)?;
         let has_new_binary = report.changes.as_ref().is_some_and(|changes| changes.has_new_binary);
-        return hints::hint_for_fault(&look.row, has_new_binary, runbooks);
+        return hints::hint_for_fault(&sample.row, has_new_binary, runbooks);
     }
 
     let key = notice.topic.reason.as_deref()?;

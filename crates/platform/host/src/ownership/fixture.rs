@@ -37,7 +37,7 @@ impl Tree {
         self.mode(path, 0o644)
     }
 
-    pub fn folder(self, path: &str) -> Self {
+    pub fn directory(self, path: &str) -> Self {
         let real = self.at(path);
         if !real.exists() {
             std::fs::create_dir(real).unwrap();

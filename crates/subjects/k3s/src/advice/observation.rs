@@ -6,8 +6,8 @@
 use super::changes::Changes;
 use zeta_bft_core::wire::v1::LookView;
 
-const CHANGES_ROW: &str = "(changes)";
-const FACT_ROW: &str = "node-fact";
+const CHANGES_RULE: &str = "(changes)";
+const FACT_RULE: &str = "node-fact";
 
 /// [`Changes::has_new_binary`], in the entry's `held_back` field. Older clients ignore it.
 const NEW_BINARY: &str = "new-binary";
@@ -27,10 +27,10 @@ pub struct Observation {
 
 impl Observation {
     pub fn encode(self) -> Vec<LookView> {
-        let entry = |row: &str, says| LookView {
+        let entry = |rule: &str, says| LookView {
             persona: self.finding.persona.clone(),
             age_ms: self.finding.age_ms,
-            row: row.to_owned(),
+            row: rule.to_owned(),
             says,
             ..LookView::default()
         };
@@ -38,9 +38,9 @@ impl Observation {
         let mut entries = Vec::new();
         if let Some(Changes { what, way_back, has_new_binary }) = self.changes {
             let binary = if has_new_binary { NEW_BINARY } else { SAME_BINARY };
-            entries.push(LookView { seen: way_back, held_back: Some(binary.to_owned()), ..entry(CHANGES_ROW, what) });
+            entries.push(LookView { seen: way_back, held_back: Some(binary.to_owned()), ..entry(CHANGES_RULE, what) });
         }
-        entries.extend(self.facts.into_iter().map(|fact| entry(FACT_ROW, fact)));
+        entries.extend(self.facts.into_iter().map(|fact| entry(FACT_RULE, fact)));
 
         // The finding must be last, because older clients read only the last entry.
         entries.push(self.finding);
@@ -50,8 +50,8 @@ impl Observation {
     /// `None` if the agent has no finding. All text is untrusted.
     pub fn decode(mut entries: Vec<LookView>) -> Option<Self> {
         let finding = entries.pop()?;
-        let changes = entries.iter().find(|entry| entry.row == CHANGES_ROW).map(decode_changes);
-        let facts = entries.into_iter().filter(|entry| entry.row == FACT_ROW).map(|entry| entry.says).collect();
+        let changes = entries.iter().find(|entry| entry.row == CHANGES_RULE).map(decode_changes);
+        let facts = entries.into_iter().filter(|entry| entry.row == FACT_RULE).map(|entry| entry.says).collect();
         Some(Self { finding, changes, facts })
     }
 }

@@ -183,10 +183,10 @@ fn unseen(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.display())
 }
 
-/// The key and certificate files directly in `folder`, with their sizes. Symbolic links are not followed.
-fn keys_and_certificates(folder: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
+/// The key and certificate files directly in `directory`, with their sizes. Symbolic links are not followed.
+fn keys_and_certificates(directory: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder)?.take(ENTRIES) {
+    for entry in std::fs::read_dir(directory)?.take(ENTRIES) {
         let entry = entry?;
         let path = entry.path();
         if !is_key_or_certificate(&path) {
@@ -202,7 +202,7 @@ fn keys_and_certificates(folder: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
     }
     // Also check the embedded registry's key (k3s `pkg/spegel/spegel.go`). The rest of `containerd/` is skipped,
     // because it holds container data.
-    let peer_key = folder.join("containerd/peer.key");
+    let peer_key = directory.join("containerd/peer.key");
     if let Some(metadata) = std::fs::symlink_metadata(&peer_key).ok().filter(std::fs::Metadata::is_file) {
         found.push((peer_key, metadata.len()));
     }
@@ -215,10 +215,10 @@ mod tests {
     use crate::probes::tests::authority::{Authority, END};
     use crate::settings::{K3sSettings, Role};
 
-    fn looking_at(folder: &Path) -> Files {
+    fn looking_at(directory: &Path) -> Files {
         let mut settings = K3sSettings::new(Role::Server);
-        settings.agent_folder = folder.into();
-        settings.mounts = vec![folder.into(), "/proc".into(), folder.into(), "/nowhere/at/all".into()];
+        settings.agent_folder = directory.into();
+        settings.mounts = vec![directory.into(), "/proc".into(), directory.into(), "/nowhere/at/all".into()];
         Files::new(&settings)
     }
 

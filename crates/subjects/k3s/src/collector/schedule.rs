@@ -1,6 +1,6 @@
 //! Schedules the collector's file checks and journal queries.
 
-use super::LOOK_EVERY;
+use super::FILE_CHECK_INTERVAL;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{InvocationId, Timestamp};
 use zeta_bft_host::backoff::doubled;
@@ -9,7 +9,7 @@ use zeta_bft_host::backoff::doubled;
 const REPEAT_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 /// Minimum time between journald queries. This limits the load when k3s is in a fast crash loop.
 const MIN_QUERY_GAP: Duration = Duration::from_millis(500);
-/// Maximum delay before a failed query is retried. The delay starts at [`LOOK_EVERY`] and doubles.
+/// Maximum delay before a failed query is retried. The delay starts at [`FILE_CHECK_INTERVAL`] and doubles.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The checks that are due now.
@@ -55,7 +55,7 @@ impl Schedule {
         }
 
         // The report names the run that the query found, so its files must be equally new.
-        let files = journal || passed(self.checked, LOOK_EVERY);
+        let files = journal || passed(self.checked, FILE_CHECK_INTERVAL);
         if files {
             self.checked = Some(now);
         }
@@ -67,7 +67,7 @@ impl Schedule {
     pub(super) fn idle_time(&self, now: Timestamp, present: Option<InvocationId>) -> Option<Duration> {
         let has_repeated = self.changed.is_some_and(|(_, repeats)| repeats >= REPEAT_AFTER.len());
         let is_idle = has_repeated && present == self.run && !self.may_have_run && self.failures == 0;
-        is_idle.then_some(LOOK_EVERY.saturating_sub(now.saturating_since(self.checked?)))
+        is_idle.then_some(FILE_CHECK_INTERVAL.saturating_sub(now.saturating_since(self.checked?)))
     }
 
     /// Schedules a read of systemd's journal, because k3s may have started and exited between two checks.
@@ -82,7 +82,7 @@ impl Schedule {
 
     /// The delay before retrying, if the last query failed.
     fn wait(&self) -> Option<Duration> {
-        Some(doubled(LOOK_EVERY, self.failures.checked_sub(1)?, MAX_RETRY_DELAY))
+        Some(doubled(FILE_CHECK_INTERVAL, self.failures.checked_sub(1)?, MAX_RETRY_DELAY))
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub const GRACE: Duration = Duration::from_secs(120);
 
 /// The default number of consecutive samples that must show a fault before the agent reports it.
-pub const FAILED_LOOKS: u32 = 3;
+pub const FAILED_SAMPLES: u32 = 3;
 
 /// The entry of `pod_namespaces` that stands for every namespace.
 pub(crate) const ALL_NAMESPACES: &str = "*";
@@ -64,7 +64,7 @@ impl K3sConfig {
             mounts: None,
             others: Vec::new(),
             grace: GRACE,
-            failed_looks: FAILED_LOOKS,
+            failed_looks: FAILED_SAMPLES,
             window: None,
             turn: Turn::FIRST,
             faults: Vec::new(),

@@ -1,6 +1,6 @@
 //! Checks the k3s-only keys of `[subjects.NAME]` in `node.toml`, and turns them into a [`K3sConfig`].
 
-use super::config::{ALL_NAMESPACES, FAILED_LOOKS, GRACE, K3sConfig};
+use super::config::{ALL_NAMESPACES, FAILED_SAMPLES, GRACE, K3sConfig};
 use super::pods::{Ignored, PodSettings, is_namespace};
 use super::rules::Rule;
 use super::rules::parse::{self, FaultFragment, RoleWord};
@@ -105,7 +105,7 @@ pub fn read(
         mounts: keys.get(|keys| keys.mounts).map(|at| each(at, absolute)).transpose()?,
         others: keys.get(|keys| keys.others).map_or(Ok(Vec::new()), |at| each(at, address))?,
         grace: merged::duration(keys.get(|keys| keys.grace), GRACE, Duration::ZERO..=Duration::from_secs(DAY))?,
-        failed_looks: merged::count("failed_looks", keys.get(|keys| keys.failed_looks), FAILED_LOOKS, 100)?,
+        failed_looks: merged::count("failed_looks", keys.get(|keys| keys.failed_looks), FAILED_SAMPLES, 100)?,
         window: keys.get(|keys| keys.window).map(window).transpose()?,
         faults: keys.last_list(|keys| keys.faults.as_ref()).map_or(Ok(Vec::new()), rules)?,
         ignored: keys.last_list(|keys| keys.ignored_faults.as_ref()).map_or(Ok(Vec::new()), ignored)?,

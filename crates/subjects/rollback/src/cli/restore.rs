@@ -214,5 +214,5 @@ fn swap(root: &Path) -> Result<(), RollbackError> {
         }
         exchanged => exchanged.at(root)?,
     }
-    files::sync_folder(root).at(root)
+    files::sync_parent(root).at(root)
 }

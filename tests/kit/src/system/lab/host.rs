@@ -18,7 +18,7 @@ const NAME: &str = "zeta-bft-lab";
 pub struct Lab {
     id: String,
     cache: PathBuf,
-    folder: PathBuf,
+    directory: PathBuf,
     cgroup: PathBuf,
     is_frugal: bool,
     _lock: File,
@@ -59,16 +59,16 @@ impl Lab {
         fs::create_dir_all(&runs)?;
         clear_dead_runs(&runs, &cgroups)?;
         let id: String = fs::read_to_string("/proc/sys/kernel/random/uuid")?.chars().take(6).collect();
-        let folder = runs.join(&id);
-        fs::create_dir(&folder)?;
-        let lock = File::create(folder.join("lock"))?;
+        let directory = runs.join(&id);
+        fs::create_dir(&directory)?;
+        let lock = File::create(directory.join("lock"))?;
         lock.lock()?;
         let cgroup = cgroups.join(format!("{NAME}-{id}"));
         if let Err(error) = fs::create_dir(&cgroup) {
-            fs::remove_dir_all(&folder)?;
+            fs::remove_dir_all(&directory)?;
             return Err(Unavailable(format!("no cgroup can be made below {}: {error}", cgroups.display())));
         }
-        Ok(Self { id, cache, folder, cgroup, is_frugal: false, _lock: lock })
+        Ok(Self { id, cache, directory, cgroup, is_frugal: false, _lock: lock })
     }
 
     /// Lets machines differ from a default installation in ways that only save CPU time. Not for benchmarks.
@@ -103,16 +103,16 @@ impl Lab {
 
     /// A directory that is removed at the end of the test run.
     pub fn place(&self) -> String {
-        self.folder.display().to_string()
+        self.directory.display().to_string()
     }
 
     /// Kills all machines and removes this test run's files. The cache is kept.
     pub fn close(&self) {
-        clear(&self.folder, &self.cgroup, &self.id);
+        clear(&self.directory, &self.cgroup, &self.id);
     }
 
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
     }
     pub(super) fn cgroup(&self) -> &Path {
         &self.cgroup
@@ -145,12 +145,12 @@ fn cache_folder() -> Result<PathBuf, Unavailable> {
 
 fn clear_dead_runs(runs: &Path, cgroups: &Path) -> Result<(), Unavailable> {
     for entry in fs::read_dir(runs)? {
-        let folder = entry?.path();
-        let Some(id) = folder.file_name().and_then(|name| name.to_str()) else { continue };
+        let directory = entry?.path();
+        let Some(id) = directory.file_name().and_then(|name| name.to_str()) else { continue };
         // Skip a directory without a lock file: its test run is just starting.
-        let Ok(lock) = File::open(folder.join("lock")) else { continue };
+        let Ok(lock) = File::open(directory.join("lock")) else { continue };
         match Lock::try_take(lock) {
-            Ok(_held) => clear(&folder, &cgroups.join(format!("{NAME}-{id}")), id),
+            Ok(_held) => clear(&directory, &cgroups.join(format!("{NAME}-{id}")), id),
             Err(TryLockError::WouldBlock) => {}
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }
@@ -158,7 +158,7 @@ fn clear_dead_runs(runs: &Path, cgroups: &Path) -> Result<(), Unavailable> {
     Ok(())
 }
 
-fn clear(folder: &Path, cgroup: &Path, id: &str) {
+fn clear(directory: &Path, cgroup: &Path, id: &str) {
     remove_cgroup(cgroup);
     let spaces = must(&["ip", "netns", "list"]).unwrap_or_default();
     let mine = format!("{NAME}-{id}-");
@@ -172,8 +172,8 @@ fn clear(folder: &Path, cgroup: &Path, id: &str) {
             }
         }
     }
-    if let Err(error) = fs::remove_dir_all(folder) {
-        eprintln!("system tests: cannot remove {}: {error}", folder.display());
+    if let Err(error) = fs::remove_dir_all(directory) {
+        eprintln!("system tests: cannot remove {}: {error}", directory.display());
     }
 }
 
@@ -187,13 +187,13 @@ pub(super) fn remove_cgroup(cgroup: &Path) {
     if !await_true(Duration::from_secs(20), || !populated()) {
         eprintln!("system tests: {} still has processes", cgroup.display());
     }
-    fn remove(folder: &Path) {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    fn remove(directory: &Path) {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 remove(&entry.path());
             }
         }
-        let _ = fs::remove_dir(folder);
+        let _ = fs::remove_dir(directory);
     }
     remove(cgroup);
 }

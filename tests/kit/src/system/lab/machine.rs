@@ -50,7 +50,7 @@ exec ip netns add "$1"
 pub struct Machine<'lab> {
     lab: &'lab Lab,
     name: String,
-    folder: PathBuf,
+    directory: PathBuf,
     layers: Vec<PathBuf>,
     runs_containers: bool,
     running: Mutex<Option<Running>>,
@@ -65,14 +65,14 @@ struct Running {
 
 impl<'lab> Machine<'lab> {
     pub(super) fn new(lab: &'lab Lab, name: &str, layers: &[&Layer]) -> Result<Self, Unavailable> {
-        let folder = lab.folder().join(name);
+        let directory = lab.directory().join(name);
         let layers = layers.iter().map(|layer| layer.path().to_owned()).collect();
         for part in ["upper", "work", "root"] {
-            fs::create_dir_all(folder.join(part))?;
-            fs::set_permissions(folder.join(part), fs::Permissions::from_mode(0o755))?;
+            fs::create_dir_all(directory.join(part))?;
+            fs::set_permissions(directory.join(part), fs::Permissions::from_mode(0o755))?;
         }
         let machine =
-            Self { lab, name: name.to_owned(), folder, layers, runs_containers: false, running: Mutex::new(None) };
+            Self { lab, name: name.to_owned(), directory, layers, runs_containers: false, running: Mutex::new(None) };
         let space = lab.own_name(name);
         if lab.is_frugal() {
             must(&["unshare", "--net", "sh", "-c", ADD_SMALL_NETWORK, "sh", &space])?;
@@ -94,7 +94,7 @@ impl<'lab> Machine<'lab> {
     /// Writes a file to the disk before the machine boots. Parent directories keep their owner and mode.
     pub fn prepare(&self, path: &str, text: &str) -> Result<(), Unavailable> {
         let inside = Path::new(path.trim_start_matches('/'));
-        let upper = self.folder.join("upper");
+        let upper = self.directory.join("upper");
         let above: Vec<_> = inside.ancestors().skip(1).filter(|part| !part.as_os_str().is_empty()).collect();
         for part in above.into_iter().rev() {
             let here = upper.join(part);
@@ -126,15 +126,15 @@ impl<'lab> Machine<'lab> {
         let own_name = self.lab.own_name(&self.name);
         let mut boot = Command::new("unshare");
         boot.args(["--mount", "--propagation", "private", "sh", "-c", BOOT, "sh"]);
-        boot.arg(&cgroup).arg(layers.join(":")).arg(&self.folder);
+        boot.arg(&cgroup).arg(layers.join(":")).arg(&self.directory);
         boot.args(["--quiet", "--register=no", "--keep-unit", "--boot", "--console=read-only", "--resolv-conf=off"]);
         boot.args(["--timezone=off", "--link-journal=no", "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK,CAP_WAKE_ALARM"]);
         boot.args(self.runs_containers.then_some("--system-call-filter=bpf @keyring"));
-        boot.arg(format!("--directory={}/root", self.folder.display()));
+        boot.arg(format!("--directory={}/root", self.directory.display()));
         boot.arg(format!("--machine={own_name}")).arg(format!("--hostname={}", self.name));
         boot.arg(format!("--network-namespace-path=/run/netns/{own_name}"));
 
-        let console = File::create(self.folder.join("console"))?;
+        let console = File::create(self.directory.join("console"))?;
         let mut supervisor = boot.stdin(Stdio::null()).stdout(console.try_clone()?).stderr(console).spawn()?;
 
         let mut leader = None;
@@ -159,7 +159,7 @@ impl<'lab> Machine<'lab> {
     }
 
     fn broken(&self, what: &str) -> Unavailable {
-        let console = fs::read_to_string(self.folder.join("console")).unwrap_or_default();
+        let console = fs::read_to_string(self.directory.join("console")).unwrap_or_default();
         let lines: Vec<_> = console.lines().collect();
         let mut message = format!("the machine {} {what}; its console ends:", self.name);
         for line in &lines[lines.len().saturating_sub(15)..] {
@@ -237,14 +237,14 @@ impl<'lab> Machine<'lab> {
     /// Shuts down and turns the disk into a layer, without the host name, machine ID and logs.
     pub fn into_layer(self) -> Result<Layer, Unavailable> {
         self.off()?;
-        let path = self.lab.folder().join(format!("{}.layer", self.name));
-        fs::rename(self.folder.join("upper"), &path)?;
+        let path = self.lab.directory().join(format!("{}.layer", self.name));
+        fs::rename(self.directory.join("upper"), &path)?;
         for name in ["etc/machine-id", "etc/hostname"] {
             fs::remove_file(path.join(name))?;
         }
-        for folder in ["var/log/journal", "tmp", "var/tmp"] {
-            if path.join(folder).exists() {
-                fs::remove_dir_all(path.join(folder))?;
+        for directory in ["var/log/journal", "tmp", "var/tmp"] {
+            if path.join(directory).exists() {
+                fs::remove_dir_all(path.join(directory))?;
             }
         }
         Ok(Layer::at(path))
@@ -261,8 +261,8 @@ impl Drop for Machine<'_> {
         let own_name = self.lab.own_name(&self.name);
         let _ = must(&["ip", "netns", "del", &own_name]);
         let _ = fs::remove_dir(Path::new("/run/systemd/nspawn/propagate").join(&own_name));
-        if let Err(error) = fs::remove_dir_all(&self.folder) {
-            eprintln!("system tests: cannot remove {}: {error}", self.folder.display());
+        if let Err(error) = fs::remove_dir_all(&self.directory) {
+            eprintln!("system tests: cannot remove {}: {error}", self.directory.display());
         }
     }
 }

@@ -25,8 +25,8 @@ const DEPTH: usize = 32;
 /// After an error, files already moved stay moved, and the message lists them.
 pub(super) fn move_empty(place: &Place) -> Result<String, RungError> {
     let mut moved = Vec::new();
-    let done =
-        open(&place.folder, &place.name).and_then(|folder| move_empty_in(&folder, &place.real, true, &mut moved));
+    let done = open(&place.directory, &place.name)
+        .and_then(|directory| move_empty_in(&directory, &place.real, true, &mut moved));
     let said = moved.join(", ");
     match done {
         Ok(()) if moved.is_empty() => {
@@ -38,20 +38,20 @@ pub(super) fn move_empty(place: &Place) -> Result<String, RungError> {
     }
 }
 
-fn move_empty_in(folder: &OwnedFd, path: &Path, deeper: bool, moved: &mut Vec<String>) -> io::Result<()> {
-    for name in names(folder)? {
+fn move_empty_in(directory: &OwnedFd, path: &Path, deeper: bool, moved: &mut Vec<String>) -> io::Result<()> {
+    for name in names(directory)? {
         let path = path.join(&name);
-        let stat = match fs::statat(folder, &name, AtFlags::SYMLINK_NOFOLLOW) {
+        let stat = match fs::statat(directory, &name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => stat,
             Err(rustix::io::Errno::NOENT) => continue,
             Err(error) => return Err(error.into()),
         };
         let kind = FileType::from_raw_mode(stat.st_mode);
         if deeper && kind.is_dir() {
-            move_empty_in(&open(folder, &name)?, &path, false, moved)?;
+            move_empty_in(&open(directory, &name)?, &path, false, moved)?;
         } else if kind.is_file() && stat.st_size == 0 && is_key_or_certificate(Path::new(&name)) {
             let to = aside(&name);
-            fs::renameat(folder, &name, folder, &to)?;
+            fs::renameat(directory, &name, directory, &to)?;
             moved.push(format!("{} -> {}", path.display(), path.with_file_name(to).display()));
         }
     }
@@ -79,19 +79,19 @@ pub(super) fn copy(place: &Place) -> Result<String, RungError> {
     copy_with(place, free)
 }
 
-fn free(folder: &OwnedFd) -> io::Result<u64> {
-    let stats = fs::fstatvfs(folder)?;
+fn free(directory: &OwnedFd) -> io::Result<u64> {
+    let stats = fs::fstatvfs(directory)?;
     Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
 }
 
 /// Opens the directory and measures its contents. Fails if a copy would use more than half of the free disk space.
 fn fits(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Result<(OwnedFd, Content), RungError> {
     let failed = |error| place.failed(error);
-    let source = open(&place.folder, &place.name).map_err(failed)?;
+    let source = open(&place.directory, &place.name).map_err(failed)?;
     let mut content = Content::default();
     measure(&source, DEPTH, &mut content).map_err(failed)?;
     let bytes = content.bytes;
-    let free = free(&place.folder).map_err(failed)?;
+    let free = free(&place.directory).map_err(failed)?;
     if free / 2 < bytes {
         return Err(RungError::NoRoom { path: place.real.clone(), bytes, free });
     }
@@ -103,12 +103,12 @@ fn copy_with(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Resul
     let name = aside(&place.name);
     let mut unfinished = name.clone();
     unfinished.push(".unfinished");
-    let copied = copy_below(&source, &place.folder, &unfinished, DEPTH)
-        .and_then(|()| Ok(fs::renameat(&place.folder, &unfinished, &place.folder, &name)?));
+    let copied = copy_below(&source, &place.directory, &unfinished, DEPTH)
+        .and_then(|()| Ok(fs::renameat(&place.directory, &unfinished, &place.directory, &name)?));
     if let Err(error) = copied {
         // Remove the partial copy without following symbolic links. The path goes through the parent directory's open
         // descriptor, and `remove_dir_all` does not follow links below it.
-        let half = Path::new("/proc/self/fd").join(place.folder.as_raw_fd().to_string()).join(&unfinished);
+        let half = Path::new("/proc/self/fd").join(place.directory.as_raw_fd().to_string()).join(&unfinished);
         let _ = std::fs::remove_dir_all(half);
         return Err(place.failed(error));
     }
@@ -123,15 +123,15 @@ fn copy_with(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Resul
     Ok(format!("{from} -> {} ({files} files, {bytes} bytes{left_out}){not_whole}", to.display()))
 }
 
-fn measure(folder: &OwnedFd, depth: usize, content: &mut Content) -> io::Result<()> {
-    for name in names(folder)? {
-        let stat = match fs::statat(folder, &name, AtFlags::SYMLINK_NOFOLLOW) {
+fn measure(directory: &OwnedFd, depth: usize, content: &mut Content) -> io::Result<()> {
+    for name in names(directory)? {
+        let stat = match fs::statat(directory, &name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => stat,
             Err(rustix::io::Errno::NOENT) => continue,
             Err(error) => return Err(error.into()),
         };
         match FileType::from_raw_mode(stat.st_mode) {
-            FileType::Directory => measure(&open(folder, &name)?, deeper(depth)?, content)?,
+            FileType::Directory => measure(&open(directory, &name)?, deeper(depth)?, content)?,
             FileType::RegularFile => {
                 content.files += 1;
                 content.bytes = content.bytes.saturating_add(u64::try_from(stat.st_size).unwrap_or_default());
@@ -182,15 +182,15 @@ fn copy_file(source: &OwnedFd, target: &OwnedFd, name: &OsStr) -> io::Result<()>
     to.sync_all()
 }
 
-fn open(folder: impl AsFd, name: &OsStr) -> io::Result<OwnedFd> {
+fn open(directory: impl AsFd, name: &OsStr) -> io::Result<OwnedFd> {
     let opening = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    fs::openat(folder, name, opening, Mode::empty()).map_err(named)
+    fs::openat(directory, name, opening, Mode::empty()).map_err(named)
 }
 
 /// The sorted names in a directory.
-fn names(folder: &OwnedFd) -> io::Result<Vec<OsString>> {
+fn names(directory: &OwnedFd) -> io::Result<Vec<OsString>> {
     let mut names = Vec::new();
-    for entry in Dir::read_from(folder)? {
+    for entry in Dir::read_from(directory)? {
         let entry = entry?;
         let name = OsStr::from_bytes(entry.file_name().to_bytes());
         if name != "." && name != ".." {
@@ -221,7 +221,7 @@ mod tests {
     /// A directory to move or copy, and a file outside it.
     struct Bench {
         _dir: tempfile::TempDir,
-        folder: PathBuf,
+        directory: PathBuf,
         outside: PathBuf,
     }
 
@@ -229,32 +229,32 @@ mod tests {
         fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
             let real = dir.path().canonicalize().unwrap();
-            let folder = real.join("folder");
+            let directory = real.join("folder");
             let outside = real.join("outside");
-            std::fs::create_dir(&folder).unwrap();
+            std::fs::create_dir(&directory).unwrap();
             std::fs::write(&outside, "not ours").unwrap();
-            Self { _dir: dir, folder, outside }
+            Self { _dir: dir, directory, outside }
         }
 
         fn write(&self, name: &str, text: &str) {
-            let path = self.folder.join(name);
+            let path = self.directory.join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
 
         fn place(&self) -> Place {
-            Place::open(&[self.folder.parent().unwrap().into()], &self.folder).unwrap()
+            Place::open(&[self.directory.parent().unwrap().into()], &self.directory).unwrap()
         }
 
-        /// Every file below `folder`, with its content.
-        fn all(folder: &Path) -> Vec<(String, String)> {
+        /// Every file below `directory`, with its content.
+        fn all(directory: &Path) -> Vec<(String, String)> {
             let mut all = Vec::new();
-            let mut open = vec![folder.to_owned()];
+            let mut open = vec![directory.to_owned()];
             while let Some(next) = open.pop() {
                 for entry in std::fs::read_dir(next).unwrap().map(Result::unwrap) {
                     let path = entry.path();
                     let kind = entry.file_type().unwrap();
-                    let name = path.strip_prefix(folder).unwrap().display().to_string();
+                    let name = path.strip_prefix(directory).unwrap().display().to_string();
                     match () {
                         () if kind.is_dir() => open.push(path),
                         () if kind.is_file() => all.push((name, std::fs::read_to_string(&path).unwrap())),
@@ -268,8 +268,9 @@ mod tests {
 
         /// The copies made next to the directory.
         fn copies(&self) -> Vec<PathBuf> {
-            let entries = std::fs::read_dir(self.folder.parent().unwrap()).unwrap().map(|entry| entry.unwrap().path());
-            entries.filter(|path| *path != self.folder && *path != self.outside).collect()
+            let entries =
+                std::fs::read_dir(self.directory.parent().unwrap()).unwrap().map(|entry| entry.unwrap().path());
+            entries.filter(|path| *path != self.directory && *path != self.outside).collect()
         }
     }
 
@@ -284,16 +285,16 @@ mod tests {
         {
             bench.write(kept, text);
         }
-        std::fs::create_dir(bench.folder.join("folder.key")).unwrap();
-        symlink(&bench.outside, bench.folder.join("link.key")).unwrap();
+        std::fs::create_dir(bench.directory.join("folder.key")).unwrap();
+        symlink(&bench.outside, bench.directory.join("link.key")).unwrap();
         let said = move_empty(&bench.place()).unwrap();
         assert_eq!(said.matches(" -> ").count(), 4, "{said}");
         assert!(said.contains("/folder/etc/deeper.key -> "), "{said}");
         let (moved, kept): (Vec<_>, Vec<_>) =
-            Bench::all(&bench.folder).into_iter().map(|(name, _)| name).partition(|name| name.contains(".aside-"));
+            Bench::all(&bench.directory).into_iter().map(|(name, _)| name).partition(|name| name.contains(".aside-"));
         assert_eq!(moved.len(), 4, "{moved:?}");
         assert_eq!(kept, ["a/b/too-deep.key", "empty.db-wal", "empty.lock", "full.key", "key", "link.key"]);
-        assert!(bench.folder.join("folder.key").is_dir());
+        assert!(bench.directory.join("folder.key").is_dir());
     }
 
     #[test]
@@ -303,7 +304,7 @@ mod tests {
         bench.write("full.crt", "c");
         let said = move_empty(&bench.place()).unwrap();
         assert!(said.starts_with("no empty key, certificate or kubeconfig in "), "{said}");
-        assert_eq!(Bench::all(&bench.folder).len(), 2);
+        assert_eq!(Bench::all(&bench.directory).len(), 2);
         // Add an empty key and run the step twice. The second run must not move the renamed file again.
         bench.write("client.key", "");
         assert!(move_empty(&bench.place()).unwrap().contains("client.key -> "));
@@ -313,16 +314,16 @@ mod tests {
     #[test]
     fn a_link_to_a_directory_is_not_followed() {
         let bench = Bench::new();
-        let elsewhere = bench.folder.parent().unwrap().join("elsewhere");
+        let elsewhere = bench.directory.parent().unwrap().join("elsewhere");
         std::fs::create_dir(&elsewhere).unwrap();
         std::fs::write(elsewhere.join("theirs.key"), "").unwrap();
-        symlink(&elsewhere, bench.folder.join("inside")).unwrap();
+        symlink(&elsewhere, bench.directory.join("inside")).unwrap();
         assert!(move_empty(&bench.place()).unwrap().starts_with("no empty key, certificate or kubeconfig in "));
-        let link = bench.folder.parent().unwrap().join("link");
+        let link = bench.directory.parent().unwrap().join("link");
         symlink(&elsewhere, &link).unwrap();
-        let place = Place::open(&[bench.folder.parent().unwrap().into()], &link).unwrap();
+        let place = Place::open(&[bench.directory.parent().unwrap().into()], &link).unwrap();
         for refused in [move_empty(&place), copy(&place)] {
-            assert!(refused.unwrap_err().to_string().contains("link"), "the folder itself is a link");
+            assert!(refused.unwrap_err().to_string().contains("link"), "the directory itself is a link");
         }
         assert_eq!(Bench::all(&elsewhere), [("theirs.key".to_owned(), String::new())]);
     }
@@ -332,11 +333,11 @@ mod tests {
         let bench = Bench::new();
         bench.write("state.db", "rows");
         bench.write("etcd/member/snap/db", "pages");
-        std::fs::set_permissions(bench.folder.join("state.db"), std::fs::Permissions::from_mode(0o644)).unwrap();
+        std::fs::set_permissions(bench.directory.join("state.db"), std::fs::Permissions::from_mode(0o644)).unwrap();
         let said = copy(&bench.place()).unwrap();
         assert!(said.ends_with("(2 files, 9 bytes)"), "{said}");
         let [copied] = &bench.copies()[..] else { panic!("{:?}", bench.copies()) };
-        assert_eq!(Bench::all(copied), Bench::all(&bench.folder));
+        assert_eq!(Bench::all(copied), Bench::all(&bench.directory));
         assert!(copied.file_name().unwrap().to_str().unwrap().starts_with("folder.aside-"));
         let mode = |path: &Path| path.metadata().unwrap().mode() & 0o7777;
         assert_eq!((mode(copied), mode(&copied.join("etcd/member"))), (0o700, 0o700));
@@ -347,10 +348,10 @@ mod tests {
     fn links_sockets_and_pipes_are_left_out_of_a_copy() {
         let bench = Bench::new();
         bench.write("state.db", "rows");
-        symlink(&bench.outside, bench.folder.join("link")).unwrap();
-        symlink("/", bench.folder.join("root")).unwrap();
-        let _kine = std::os::unix::net::UnixListener::bind(bench.folder.join("kine.sock")).unwrap();
-        fs::mknodat(fs::CWD, bench.folder.join("pipe"), FileType::Fifo, Mode::RWXU, 0).unwrap();
+        symlink(&bench.outside, bench.directory.join("link")).unwrap();
+        symlink("/", bench.directory.join("root")).unwrap();
+        let _kine = std::os::unix::net::UnixListener::bind(bench.directory.join("kine.sock")).unwrap();
+        fs::mknodat(fs::CWD, bench.directory.join("pipe"), FileType::Fifo, Mode::RWXU, 0).unwrap();
         let said = copy(&bench.place()).unwrap();
         let not_whole = "INCOMPLETE: 2 symbolic links and their targets were skipped";
         assert!(said.ends_with(&format!("(1 files, 4 bytes, 2 special files skipped). {not_whole}")), "{said}");
@@ -374,14 +375,14 @@ mod tests {
     fn free_space_is_checked_at_the_destination() {
         let bench = Bench::new();
         bench.write("a", "12345");
-        let beside = bench.folder.parent().unwrap().metadata().unwrap().ino();
+        let beside = bench.directory.parent().unwrap().metadata().unwrap().ino();
         copy_with(&bench.place(), |asked| {
             assert_eq!(fs::fstat(asked)?.st_ino, beside);
             Ok(u64::MAX)
         })
         .unwrap();
         // Check that the real free-space query (`fstatvfs`) works on an `O_PATH` descriptor.
-        assert!(free(&bench.place().folder).unwrap() > 0);
+        assert!(free(&bench.place().directory).unwrap() > 0);
     }
 
     #[test]
@@ -393,7 +394,7 @@ mod tests {
         let place = bench.place();
         // Add too many directory levels after the tree was measured, so that the copy fails midway.
         let refused = copy_with(&place, |_| {
-            std::fs::create_dir_all(bench.folder.join(&deep))?;
+            std::fs::create_dir_all(bench.directory.join(&deep))?;
             Ok(u64::MAX)
         });
         assert!(refused.unwrap_err().to_string().contains("nested more than"));

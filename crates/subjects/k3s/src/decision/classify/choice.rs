@@ -142,7 +142,8 @@ impl Table {
         quote: Quote<'a>,
         errors: &'a [ErrorLine],
     ) -> Option<(&Rule, Quote<'a>)> {
-        let recognises = |row: &Rule, line: &str| row.when.fatal.as_ref().is_some_and(|pattern| pattern.is_match(line));
+        let recognises =
+            |rule: &Rule, line: &str| rule.when.fatal.as_ref().is_some_and(|pattern| pattern.is_match(line));
         let others = errors.iter().filter(|error| error.is_current() && recognises(general, &error.line));
         [quote]
             .into_iter()

@@ -86,7 +86,7 @@ async fn a_healthy_node_is_fully_sampled_over_one_connection_per_port() {
         assert_eq!((sample.run, sample.age), (Some(run(1).run), run(1).age));
 
         let certificates: Vec<_> = sample.certificates.iter().map(|certificate| certificate.is_ca).collect();
-        assert_eq!(certificates, [true, true, false], "in the folder, pinned, and shown by the port");
+        assert_eq!(certificates, [true, true, false], "in the directory, pinned, and shown by the port");
         assert_eq!(sample.mounts.len(), 1);
         assert_eq!((&sample.fatal, observer.is_behind()), (&None, false));
         assert_eq!((sample.others, sample.clock_synchronised), ((0, 0), None));

@@ -122,7 +122,7 @@ mod tests {
     use crate::settings::rules::{BUILT_IN, Rule, parse};
 
     fn patterns<T>(rules: impl IntoIterator<Item = (Rule, T)>) -> Vec<Pattern> {
-        let pairs = rules.into_iter().filter_map(|(row, _)| row.when.fatal);
+        let pairs = rules.into_iter().filter_map(|(rule, _)| rule.when.fatal);
         pairs.flat_map(|pair| [pair.exit, pair.log]).flatten().collect()
     }
 

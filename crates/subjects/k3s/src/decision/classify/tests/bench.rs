@@ -110,8 +110,9 @@ pub(super) fn judge_of(role: Role) -> Arc<Judge> {
 }
 
 /// A classifier for a k3s server, with the operator rules in `rows` added.
-pub(super) fn judge_with(rows: &str) -> Judge {
-    let faults = crate::settings::rules::parse::file(rows, "rows").unwrap().into_iter().map(|(rule, _)| rule).collect();
+pub(super) fn judge_with(rules: &str) -> Judge {
+    let faults =
+        crate::settings::rules::parse::file(rules, "rows").unwrap().into_iter().map(|(rule, _)| rule).collect();
     Judge::new(&K3sConfig { faults, ..K3sConfig::new(Role::Server) })
 }
 

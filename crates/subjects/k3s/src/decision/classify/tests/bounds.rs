@@ -7,9 +7,9 @@ use crate::collector::files::Mount;
 
 /// Classifies `sample` with one extra operator rule, which pages if the condition `when` holds.
 fn found_with(when: &str, sample: &Sample) -> Finding {
-    let row =
+    let rule =
         format!("[[faults]]\nname = \"ours\"\nwhen = {when}\nclass = \"ENVIRONMENT\"\npage = true\nsays = \"Ours.\"");
-    Driver::new(judge_with(&row)).samples(4, sample, &unit(UnitWord::Active))
+    Driver::new(judge_with(&rule)).samples(4, sample, &unit(UnitWord::Active))
 }
 
 fn holds(when: &str, sample: &Sample) -> bool {
@@ -54,15 +54,15 @@ fn conditions_switch_exactly_at_their_thresholds() {
 #[test]
 fn a_small_file_system_is_full_only_below_5_percent_free() {
     // Simulate a small in-memory `/var/log`, such as log2ram creates.
-    let row = |free_bytes, free_inodes| {
+    let rule = |free_bytes, free_inodes| {
         let mut sample = well();
         let memory = Mount { path: "/var/log".into(), bytes: 40 << 20, inodes: 10_000, ..sample.mounts[0].clone() };
         sample.mounts.push(Mount { free_bytes, free_inodes, ..memory });
         found(&sample).row
     };
-    assert_eq!(row(2 << 20, 500), "well");
-    assert_eq!(row((2 << 20) - 1, 500), "disk-full");
-    assert_eq!(row(2 << 20, 499), "inodes-used-up");
+    assert_eq!(rule(2 << 20, 500), "well");
+    assert_eq!(rule((2 << 20) - 1, 500), "disk-full");
+    assert_eq!(rule(2 << 20, 499), "inodes-used-up");
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn fatal() -> impl Strategy<Value = Option<String>> {
 }
 
 prop_compose! {
-    fn any_look()(
+    fn any_sample()(
         ping in probe(), livez in probe(), readyz in probe(), kubelet in probe(), kube_proxy in probe(),
         age in proptest::option::of(0u64..4000),
         node_ready in any::<Option<bool>>(),
@@ -94,7 +94,7 @@ proptest! {
 
     #[test]
     fn no_sequence_of_samples_causes_an_unsafe_vote(
-        samples in proptest::collection::vec((any_look(), any_state(), 1u32..5), 1..5),
+        samples in proptest::collection::vec((any_sample(), any_state(), 1u32..5), 1..5),
         bold in any::<bool>(),
     ) {
         let mut driver = Driver::new(if bold { reckless() } else { judge() });
@@ -124,7 +124,7 @@ proptest! {
     }
 
     #[test]
-    fn a_full_disk_vetoes_every_repair(sample in any_look(), state in any_state(), free in 0u64..64 << 20) {
+    fn a_full_disk_vetoes_every_repair(sample in any_sample(), state in any_state(), free in 0u64..64 << 20) {
         let mut sample = sample;
         sample.mounts.push(Mount { path: "/full".into(), free_bytes: free, bytes: 1 << 40, free_inodes: 1 << 20, inodes: 1 << 20, read_only: false });
         for judge in [judge(), reckless()] {

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_core::protocol::cpu::Kept;
 
-const SAMPLES: &str = include_str!("../../../../../../../tests/fixtures/k3s/looks.toml");
+const SAMPLES: &str = include_str!("../../../../../../../tests/fixtures/k3s/samples.toml");
 const LINES: &str = include_str!("../../../../../../../tests/fixtures/k3s/fatal-lines.toml");
 
 #[derive(Deserialize)]
@@ -158,7 +158,7 @@ struct Line {
 #[test]
 fn every_fatal_line_fixture_matches_its_rule() {
     let Lines { line: lines } = toml::from_str(LINES).unwrap();
-    for Line { row, reason, origin, from, text } in lines {
+    for Line { row: rule, reason, origin, from, text } in lines {
         assert!(["recorded", "constructed", "unconfirmed"].contains(&&*origin), "{text}");
         let mut driver = Driver::new(judge());
         let ended = |number: u8, fatal: &str| {
@@ -171,7 +171,7 @@ fn every_fatal_line_fixture_matches_its_rule() {
             last = Some(driver.sample(&sample, &state));
         }
         let last = last.unwrap();
-        assert_eq!(last.row, row, "{from}: {text}\n{last}");
+        assert_eq!(last.row, rule, "{from}: {text}\n{last}");
         assert!(reason.is_none_or(|reason| last.reason.as_str() == reason), "{last}: {}", last.reason);
         assert!(last.page && !last.is_votable(), "{last}");
         let sample = Sample { run: Some(run(3)), fatal: words(2, text), ..well() };
@@ -211,18 +211,18 @@ fn a_known_fatal_line_vetoes_every_restart_rule() {
     let Lines { line: lines } = toml::from_str(LINES).unwrap();
     let restarting = "[[faults]]\nname = \"ours\"\nwhen = { unit = [\"failed\", \"auto-restart\"] }\nclass = \"CRASH\"\nact = \"restart\"\nsays = \"Ours.\"";
     let bold = std::sync::Arc::new(judge_with(restarting));
-    for Line { row, text, .. } in lines {
+    for Line { row: rule, text, .. } in lines {
         let sample = Sample { age: None, fatal: words(1, &text), ..silent() };
         let [ours, theirs] =
             [judge(), bold.clone()].map(|judge| Driver::new(judge).sample(&sample, &unit(UnitWord::AutoRestart)));
-        if TWICE.contains(&row.as_str()) {
+        if TWICE.contains(&rule.as_str()) {
             assert_eq!((ours.row.as_str(), ours.page), ("systemd-restarts-it", false), "{text}\n{ours}");
             assert_eq!(theirs.row, "ours", "{text}");
             continue;
         }
-        let act = if COPIED.contains(&row.as_str()) { Act::CopyAside } else { Act::None };
+        let act = if COPIED.contains(&rule.as_str()) { Act::CopyAside } else { Act::None };
         for found in [ours, theirs] {
-            assert_eq!((&found.row, found.act, found.page), (&row, act, true), "{text}\n{found}");
+            assert_eq!((&found.row, found.act, found.page), (&rule, act, true), "{text}\n{found}");
             assert_eq!((found.class, found.withheld.as_ref()), (Some(FaultClass::Environment), None), "{text}");
         }
     }
@@ -231,8 +231,8 @@ fn a_known_fatal_line_vetoes_every_restart_rule() {
 /// Classifies `sample` with an extra operator rule that restarts whenever `/ping` fails. Returns the winning rule's
 /// name.
 fn yielded(sample: &Sample, word: UnitWord) -> String {
-    let rows = "[[faults]]\nname = \"ours\"\nwhen = { ping = [\"fails\", \"stranger\"] }\nclass = \"BROKEN\"\nact = \"restart\"\nsays = \"x\"";
-    Driver::new(judge_with(rows)).samples(4, sample, &unit(word)).row
+    let rules = "[[faults]]\nname = \"ours\"\nwhen = { ping = [\"fails\", \"stranger\"] }\nclass = \"BROKEN\"\nact = \"restart\"\nsays = \"x\"";
+    Driver::new(judge_with(rules)).samples(4, sample, &unit(word)).row
 }
 
 #[test]
@@ -279,16 +279,16 @@ fn an_operators_stop_does_not_page_but_a_failed_preflight_does() {
 
 #[test]
 fn a_start_is_restarted_after_15_minutes_only_if_the_datastore_is_healthy() {
-    let row = |sample: Sample| Driver::new(judge()).samples(4, &sample, &unit(UnitWord::Activating)).row;
+    let rule = |sample: Sample| Driver::new(judge()).samples(4, &sample, &unit(UnitWord::Activating)).row;
     let aged = |seconds, others| Sample { age: Some(Duration::from_secs(seconds)), others, ..silent() };
-    assert_eq!((row(aged(899, (2, 0))), row(aged(900, (2, 0)))), ("starting".into(), "starts-for-ever".into()));
+    assert_eq!((rule(aged(899, (2, 0))), rule(aged(900, (2, 0)))), ("starting".into(), "starts-for-ever".into()));
     // A k3s that is slow to start is not restarted unless its datastore is known to be healthy. After a power cut, for
     // example, the first of three servers must wait for the second.
-    assert_eq!(row(aged(100_000, (0, 0))), "starts-long");
-    assert_eq!(row(aged(900, (2, 1))), "others-fail-too");
+    assert_eq!(rule(aged(100_000, (0, 0))), "starts-long");
+    assert_eq!(rule(aged(900, (2, 1))), "others-fail-too");
     let says = |code, said: &str, others| {
         let readyz = Probe::Status { code, said: said.into() };
-        row(Sample { readyz, ..aged(900, others) })
+        rule(Sample { readyz, ..aged(900, others) })
     };
     assert_eq!(says(500, "[-]poststarthook/x failed: reason withheld", (0, 0)), "starts-for-ever");
     assert_eq!(says(200, "ok", (0, 0)), "starts-for-ever");
@@ -299,13 +299,13 @@ fn a_start_is_restarted_after_15_minutes_only_if_the_datastore_is_healthy() {
         assert_eq!(says(code, said, (0, 0)), "starts-long", "{said}");
     }
     let livez = Probe::Status { code: 500, said: "[-]poststarthook/x failed: reason withheld".into() };
-    assert_eq!(row(Sample { livez, ..aged(900, (0, 0)) }), "starts-long", "livez is asked without its datastore");
+    assert_eq!(rule(Sample { livez, ..aged(900, (0, 0)) }), "starts-long", "livez is asked without its datastore");
 }
 
 #[test]
 fn every_built_in_rule_is_valid_and_covered_by_a_test() {
-    let rows = crate::settings::rules::parse::file(BUILT_IN, "faults.toml").unwrap_or_else(|error| panic!("{error}"));
-    assert!(rows.len() > 30);
+    let rules = crate::settings::rules::parse::file(BUILT_IN, "faults.toml").unwrap_or_else(|error| panic!("{error}"));
+    assert!(rules.len() > 30);
 
     let Samples { sample: samples } = toml::from_str(SAMPLES).unwrap();
     let Lines { line: lines } = toml::from_str(LINES).unwrap();
@@ -338,14 +338,14 @@ fn every_built_in_rule_is_valid_and_covered_by_a_test() {
         "services-unreachable-without-kube-proxy",
     ];
 
-    for (row, _) in &rows {
-        let in_logs = logs.contains(&format!("rule = \"{}\"", row.name));
+    for (rule, _) in &rules {
+        let in_logs = logs.contains(&format!("rule = \"{}\"", rule.name));
         assert!(
-            reached.contains(&row.name) || in_logs || elsewhere.contains(&row.name.as_str()),
+            reached.contains(&rule.name) || in_logs || elsewhere.contains(&rule.name.as_str()),
             "nothing reaches {}",
-            row.name
+            rule.name
         );
-        assert!(row.act == Act::None || !row.page || row.class == Some(FaultClass::Environment), "{}", row.name);
+        assert!(rule.act == Act::None || !rule.page || rule.class == Some(FaultClass::Environment), "{}", rule.name);
     }
 }
 
@@ -388,16 +388,16 @@ fn refusal(code: u16, said: &str) -> Probe {
 #[test]
 fn a_livez_failure_that_names_no_check_pages() {
     let disabled = r#"{"kind":"Status","status":"Failure","message":"apiserver disabled","reason":"ServiceUnavailable","code":503}"#;
-    let row = "api-not-alive-unexplained";
+    let rule = "api-not-alive-unexplained";
     for refused in [refusal(503, disabled), refusal(500, "internal error"), refusal(502, "")] {
         for readyz in [refused.clone(), Probe::TimedOut, ok()] {
             let finding = found(&Sample { livez: refused.clone(), readyz, ..well() });
             let class = Some(FaultClass::Unknown);
-            assert_eq!((finding.row.as_str(), finding.class, finding.page), (row, class, true), "{finding}");
+            assert_eq!((finding.row.as_str(), finding.class, finding.page), (rule, class, true), "{finding}");
             assert_eq!((finding.act, finding.withheld.as_ref()), (Act::None, None), "{finding}");
         }
     }
-    assert!(!judge().table().row(row).unwrap().ignorable, "without it the member would be restarted");
+    assert!(!judge().table().row(rule).unwrap().ignorable, "without it the member would be restarted");
     let named = refusal(500, "[-]poststarthook/x failed: reason withheld\nlivez check failed");
     assert_eq!(found(&Sample { livez: named, ..well() }).row, "api-not-alive");
 }

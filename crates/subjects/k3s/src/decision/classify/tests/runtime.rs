@@ -46,14 +46,14 @@ fn another_failure_of_containerd_gets_one_restart_and_then_a_page_with_its_reaso
 
 #[test]
 fn a_silent_containerd_is_restarted_only_if_it_worked_before_and_the_kubelet_does_not_disagree() {
-    let row = |node_ready, was_ready, seconds| {
+    let rule = |node_ready, was_ready, seconds| {
         found(&with_runtime(Sample { node_ready, ..well() }, State::TimedOut, was_ready, seconds, None))
     };
-    assert_eq!(outcome(&row(Some(false), true, 120)), ("containerd-silent", Act::Restart, false));
-    assert_eq!(row(None, true, 120).act, Act::Restart);
-    assert_eq!(outcome(&row(None, true, 119)), ("containerd-not-answering", Act::None, true));
-    assert_eq!(row(None, false, 9999).act, Act::None);
-    assert_eq!(row(Some(true), true, 9999).act, Act::None);
+    assert_eq!(outcome(&rule(Some(false), true, 120)), ("containerd-silent", Act::Restart, false));
+    assert_eq!(rule(None, true, 120).act, Act::Restart);
+    assert_eq!(outcome(&rule(None, true, 119)), ("containerd-not-answering", Act::None, true));
+    assert_eq!(rule(None, false, 9999).act, Act::None);
+    assert_eq!(rule(Some(true), true, 9999).act, Act::None);
     let unknown = with_runtime(well(), State::Unknown("permission denied".into()), true, 9999, None);
     assert_eq!(found(&unknown).row, "well");
     let hung = with_runtime(silent(), State::TimedOut, true, 10, None);

@@ -27,7 +27,7 @@ fn a_vote_needs_enough_consecutive_failed_samples() {
 #[test]
 fn a_probe_that_could_not_run_makes_the_verdict_unknown_and_is_named_as_the_reason() {
     // If a probe could not run, no restart may follow, even with an operator rule that restarts on any failure.
-    let rows = "[[faults]]\nname = \"ours\"\nwhen = { any = \"fails\" }\nclass = \"BROKEN\"\nact = \"restart\"\nsays = \"Ours.\"";
+    let rules = "[[faults]]\nname = \"ours\"\nwhen = { any = \"fails\" }\nclass = \"BROKEN\"\nact = \"restart\"\nsays = \"Ours.\"";
     for port in Port::ALL {
         let mut sample = silent();
         let probe = match port {
@@ -38,7 +38,7 @@ fn a_probe_that_could_not_run_makes_the_verdict_unknown_and_is_named_as_the_reas
             Port::KubeProxy => &mut sample.kube_proxy,
         };
         *probe = Probe::Unable("no CA file".into());
-        let finding = Driver::new(judge_with(rows)).samples(5, &sample, &unit(UnitWord::Active));
+        let finding = Driver::new(judge_with(rules)).samples(5, &sample, &unit(UnitWord::Active));
         assert_eq!(finding.withheld, Some(Withheld::Doubt(format!("{port} cannot be probed: no CA file"))));
         assert_eq!(
             (finding.verdict, finding.class, finding.page),
@@ -361,18 +361,18 @@ fn a_fatal_line_from_before_the_last_k3s_start_is_not_blamed_for_a_later_exit() 
 
 #[test]
 fn a_fatal_line_from_an_earlier_k3s_invocation_is_shown_during_start_up_but_gets_no_vote() {
-    let rows = "[[faults]]\nname = \"ours\"\nwhen = { unit = \"activating\", fatal = 'lost' }\nclass = \"BROKEN\"\nact = \"restart\"\nsays = \"Ours.\"";
+    let rules = "[[faults]]\nname = \"ours\"\nwhen = { unit = \"activating\", fatal = 'lost' }\nclass = \"BROKEN\"\nact = \"restart\"\nsays = \"Ours.\"";
     let found = |number: u8, seconds, line| {
         let age = Some(Duration::from_secs(seconds));
         let sample = Sample { run: Some(run(2)), age, fatal: words(number, line), ..silent() };
         let state = UnitState { incarnation: run(2), ..unit(UnitWord::Activating) };
-        Driver::new(judge_with(rows)).samples(4, &sample, &state)
+        Driver::new(judge_with(rules)).samples(4, &sample, &state)
     };
     for seconds in [5, 600] {
         let finding = found(1, seconds, MALFORMED);
-        let row = finding.row.as_str();
+        let rule = finding.row.as_str();
         let class = finding.class;
-        assert_eq!((row, class, finding.is_votable()), ("sqlite-damaged", Some(FaultClass::Environment), false));
+        assert_eq!((rule, class, finding.is_votable()), ("sqlite-damaged", Some(FaultClass::Environment), false));
         let ours = found(1, seconds, "panic: lost");
         assert_eq!((ours.row.as_str(), ours.verdict), ("ours", Verdict::Unknown), "{ours}");
     }
@@ -436,9 +436,9 @@ fn an_unsynchronised_clock_marks_the_host_as_unreliable_even_during_the_grace_pe
 
 #[test]
 fn a_rule_that_marks_the_host_as_unreliable_does_not_hide_a_crash() {
-    let rows = "[[faults]]\nname = \"ours\"\nwhen = { clock = \"unsynchronised\" }\nclass = \"UNKNOWN\"\nfrozen = true\nveto = true\nsays = \"Ours.\"";
+    let rules = "[[faults]]\nname = \"ours\"\nwhen = { clock = \"unsynchronised\" }\nclass = \"UNKNOWN\"\nfrozen = true\nveto = true\nsays = \"Ours.\"";
     let sample = Sample { clock_synchronised: Some(false), ..silent() };
-    let judged = |word| Driver::new(judge_with(rows)).samples(4, &sample, &unit(word));
+    let judged = |word| Driver::new(judge_with(rules)).samples(4, &sample, &unit(word));
     assert_eq!((judged(UnitWord::Active).row.as_str(), judged(UnitWord::Active).frozen), ("ours", true));
     let ended = judged(UnitWord::Failed);
     assert_eq!((ended.row.as_str(), ended.class, ended.frozen), ("ended", Some(FaultClass::Crash), false), "{ended}");
@@ -446,12 +446,12 @@ fn a_rule_that_marks_the_host_as_unreliable_does_not_hide_a_crash() {
 
 #[test]
 fn a_full_disk_overrides_even_a_rule_that_reports_broken_without_a_repair() {
-    let rows = "[[faults]]\nname = \"ours\"\nwhen = { livez = \"fails\" }\nclass = \"BROKEN\"\nsays = \"Ours.\"";
+    let rules = "[[faults]]\nname = \"ours\"\nwhen = { livez = \"fails\" }\nclass = \"BROKEN\"\nsays = \"Ours.\"";
     let mut sample = silent();
     sample.mounts[0].free_bytes = 0;
-    let finding = Driver::new(judge_with(rows)).samples(4, &sample, &unit(UnitWord::Active));
+    let finding = Driver::new(judge_with(rules)).samples(4, &sample, &unit(UnitWord::Active));
     assert_eq!((finding.row.as_str(), finding.page), ("disk-full", true), "{finding}");
-    let quiet = Driver::new(judge_with(rows)).samples(4, &silent(), &unit(UnitWord::Active));
+    let quiet = Driver::new(judge_with(rules)).samples(4, &silent(), &unit(UnitWord::Active));
     assert_eq!((quiet.row.as_str(), quiet.is_votable()), ("ours", false), "it asks for nothing");
 }
 
@@ -506,8 +506,8 @@ fn workers_renew_their_certificates_after_the_servers() {
 
 #[test]
 fn an_operators_rule_wins_over_built_in_rules_except_those_that_forbid_repairs() {
-    let rows = "[[faults]]\nname = \"ours\"\nwhen = { livez = \"fails\" }\nclass = \"BROKEN\"\nact = \"restart\"\nsays = \"Ours.\"";
-    let found = |sample: &Sample| Driver::new(judge_with(rows)).samples(4, sample, &unit(UnitWord::Active));
+    let rules = "[[faults]]\nname = \"ours\"\nwhen = { livez = \"fails\" }\nclass = \"BROKEN\"\nact = \"restart\"\nsays = \"Ours.\"";
+    let found = |sample: &Sample| Driver::new(judge_with(rules)).samples(4, sample, &unit(UnitWord::Active));
     let said = "[-]etcd failed: reason withheld\nreadyz check failed";
     let datastore = Sample { readyz: Probe::Status { code: 500, said: said.into() }, livez: Probe::TimedOut, ..well() };
     assert_eq!((found(&silent()).row.as_str(), found(&silent()).act), ("ours", Act::Restart));
@@ -515,7 +515,7 @@ fn an_operators_rule_wins_over_built_in_rules_except_those_that_forbid_repairs()
     let mut full = silent();
     full.mounts[0].free_bytes = 0;
     assert_eq!(found(&full).row, "disk-full");
-    let stopped = Driver::new(judge_with(rows)).samples(4, &silent(), &unit(UnitWord::Stopped));
+    let stopped = Driver::new(judge_with(rules)).samples(4, &silent(), &unit(UnitWord::Stopped));
     assert_eq!(stopped.row, "left-alone", "no rule restarts a unit that the operator stopped");
 }
 

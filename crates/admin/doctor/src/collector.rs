@@ -15,15 +15,15 @@ pub fn of(settings: &Settings) -> Vec<(SubjectName, CollectedFile)> {
 
 /// Reads each of the collector's k3s report files as an agent would. Adds a finding if a report is incomplete, or if an
 /// agent would reject it.
-pub fn check(lookouts: &[(SubjectName, CollectedFile)], now: Timestamp, section: &mut Section) {
+pub fn check(reports: &[(SubjectName, CollectedFile)], now: Timestamp, section: &mut Section) {
     // If no daemon is running, that has already been reported, so add no finding for the collector.
     if section.findings.iter().any(|finding| finding.id == "not-running") {
         return;
     }
 
-    for (subject, lookout) in lookouts {
+    for (subject, report) in reports {
         let subject = subject.as_str();
-        match lookout.believed(now) {
+        match report.believed(now) {
             Ok(facts) if facts.files.unseen.is_empty() => {}
             Ok(facts) => section.skipped("lookout-unseen", subject, facts.files.unseen.join("; ")),
             // A boot ID mismatch is inconclusive, because in a container `doctor` may see a different boot ID from the
@@ -53,9 +53,9 @@ mod tests {
     use zeta_bft_k3s::FileFacts;
     use zeta_bft_k3s::collector::report::{FRESH, RootFacts, owned_by, publish};
 
-    fn found(lookout: &CollectedFile, subject: &SubjectName, now: Timestamp) -> Vec<(&'static str, Level)> {
+    fn found(report: &CollectedFile, subject: &SubjectName, now: Timestamp) -> Vec<(&'static str, Level)> {
         let mut section = Section::new(Group::Runtime);
-        check(&[(subject.clone(), lookout.clone())], now, &mut section);
+        check(&[(subject.clone(), report.clone())], now, &mut section);
         section.findings.iter().map(|finding| (finding.id, finding.level)).collect()
     }
 
@@ -65,24 +65,24 @@ mod tests {
         let path = dir.path().join("k3s.json");
         let subject = SubjectName::new("k3s").unwrap();
         let me = rustix::process::getuid().as_raw();
-        let lookout = owned_by(CollectedFile::new(path.clone(), subject.clone()), me);
+        let report = owned_by(CollectedFile::new(path.clone(), subject.clone()), me);
         let now = clock::now();
-        assert_eq!(found(&lookout, &subject, now), [("lookout-silent", Level::Warning)]);
+        assert_eq!(found(&report, &subject, now), [("lookout-silent", Level::Warning)]);
         let publish_sample = |unseen: &[&str]| {
             let files = FileFacts { unseen: unseen.iter().map(ToString::to_string).collect(), ..FileFacts::default() };
             let facts = RootFacts { files, ..RootFacts::default() };
             publish(&path, &subject, clock::boot_id().unwrap(), now, &facts).unwrap();
         };
         publish_sample(&[]);
-        assert_eq!(found(&lookout, &subject, now), []);
+        assert_eq!(found(&report, &subject, now), []);
         let late = now + FRESH + Duration::from_secs(1);
-        assert_eq!(found(&lookout, &subject, late), [("lookout-silent", Level::Warning)]);
-        assert_eq!(found(&owned_by(lookout.clone(), me + 1), &subject, now), [("lookout-forged", Level::Error)]);
+        assert_eq!(found(&report, &subject, late), [("lookout-silent", Level::Warning)]);
+        assert_eq!(found(&owned_by(report.clone(), me + 1), &subject, now), [("lookout-forged", Level::Error)]);
         let facts = RootFacts::default();
         publish(&path, &subject, zeta_bft_core::protocol::types::BootId([1; 16]), now, &facts).unwrap();
-        assert_eq!(found(&lookout, &subject, now), [("lookout-unread", Level::Skipped)]);
+        assert_eq!(found(&report, &subject, now), [("lookout-unread", Level::Skipped)]);
         publish_sample(&["/var/lib/kubelet: gone"]);
-        assert_eq!(found(&lookout, &subject, now), [("lookout-unseen", Level::Skipped)]);
+        assert_eq!(found(&report, &subject, now), [("lookout-unseen", Level::Skipped)]);
     }
 
     #[test]
@@ -90,8 +90,8 @@ mod tests {
         let mut section = Section::new(Group::Runtime);
         section.error("not-running", "committee", "x", "y");
         let subject = SubjectName::new("k3s").unwrap();
-        let lookout = CollectedFile::new("/nowhere/at/all".into(), subject.clone());
-        check(&[(subject, lookout)], clock::now(), &mut section);
+        let report = CollectedFile::new("/nowhere/at/all".into(), subject.clone());
+        check(&[(subject, report)], clock::now(), &mut section);
         assert_eq!(section.findings.len(), 1);
     }
 }

@@ -9,10 +9,10 @@ use zeta_bft::protocol::types::{BootId, SubjectName, Timestamp};
 pub(crate) const BOOT: BootId = BootId([1; 16]);
 pub(crate) const NOW: Timestamp = Timestamp::from_nanos(1_000_000_000_000);
 
-pub(crate) fn lookout(data: &[u8]) {
+pub(crate) fn collector(data: &[u8]) {
     let subject = SubjectName::new("k3s").expect("a subject");
-    let lookout = Lookout::new(PathBuf::from("/run/k3s.json"), subject);
-    let read = |now, boot| lookout.understood(data, || Ok(boot), now);
+    let collector = Lookout::new(PathBuf::from("/run/k3s.json"), subject);
+    let read = |now, boot| collector.understood(data, || Ok(boot), now);
     let facts = match read(NOW, BOOT) {
         Ok(facts) => facts,
         Err(disbelief) => {

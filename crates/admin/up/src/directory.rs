@@ -35,7 +35,7 @@ pub struct Options {
 
 /// The state directory, locked until this value is dropped.
 #[derive(Debug)]
-pub struct Folder {
+pub struct Directory {
     pub paths: Paths,
     pub settings: Settings,
     pub first_run: bool,
@@ -53,7 +53,7 @@ const DRILL: &str = "# Written by `zeta-bft up --drill`, and removed by the next
 const EXIT_LIMIT: Duration = Duration::from_secs(8);
 
 /// Locks the state directory, initialises it if necessary, and applies this run's options.
-pub async fn take(paths: &Paths, options: &Options) -> Result<Folder, UpError> {
+pub async fn take(paths: &Paths, options: &Options) -> Result<Directory, UpError> {
     // Check the socket path's length first, so that nothing is created in a directory whose path is too long.
     fits(&paths.operator_socket())?;
 
@@ -98,10 +98,10 @@ pub async fn take(paths: &Paths, options: &Options) -> Result<Folder, UpError> {
     std::fs::set_permissions(paths.run(), Permissions::from_mode(0o700)).map_err(UpError::io(paths.run()))?;
     fits_sockets(paths, &settings)?;
     clear_leftovers(paths).await?;
-    Ok(Folder { paths: paths.clone(), settings, first_run, vendor_clis: options.vendor_clis, _lock: lock })
+    Ok(Directory { paths: paths.clone(), settings, first_run, vendor_clis: options.vendor_clis, _lock: lock })
 }
 
-impl Folder {
+impl Directory {
     /// Removes the sockets and the daemons' other runtime files.
     pub fn clear(&self) {
         for path in leftovers(&self.paths).unwrap_or_default() {
@@ -217,7 +217,8 @@ mod tests {
     async fn drill_and_vendor_clis_apply_to_one_run_only() {
         let (_dir, paths) = paths();
         let quiet = take(&paths, &Options::default()).await.unwrap();
-        let ticks = |folder: &Folder| folder.settings.personas.values().map(|p| p.command.clone()).collect::<Vec<_>>();
+        let ticks =
+            |directory: &Directory| directory.settings.personas.values().map(|p| p.command.clone()).collect::<Vec<_>>();
         let usual = ticks(&quiet);
         let journal = std::fs::read(paths.journal()).unwrap();
         drop(quiet);
