@@ -24,7 +24,7 @@
 //! use zeta_bft::protocol::certificate::check_receipt;
 //! use zeta_bft::wire::{Proto, decode_envelope};
 //!
-//! # std::env::set_current_dir("tests/fixtures/released")?;
+//! # std::env::set_current_dir("tests/fixtures/released/0.1.0-first")?;
 //! let roster = zeta_bft::config::roster::load("etc/roster".as_ref(), &Proto)?;
 //! let history = std::fs::read_to_string("history.jsonl")?;
 //! let repair: serde_json::Value = serde_json::from_str(history.lines().next().ok_or("no repair")?)?;

@@ -1,6 +1,6 @@
 //! Tests what the fourth release can store but its recording lacks. These fixtures are constructed from its source.
 
-use crate::FOURTH;
+use crate::V0_3;
 use crate::node::{JOURNAL, Node, copy_private, json_lines};
 use data_encoding::BASE64;
 use serde_json::json;
@@ -23,7 +23,7 @@ fn append(node: &Node, record: &[u8]) {
 /// The recorded node, after a runbook has failed on the crash loop of `worker`. That unit is no longer configured.
 fn node() -> Node {
     let node = Node::with_diagnosis();
-    for line in FOURTH.read("constructed/records.txt").lines() {
+    for line in V0_3.read("constructed/records.txt").lines() {
         append(&node, &BASE64.decode(line.as_bytes()).unwrap());
     }
     node
@@ -76,7 +76,7 @@ fn secrets_in_a_stored_receipt_and_hold_are_masked_when_shown() {
 #[test]
 fn an_override_of_a_nixos_unit_still_applies_and_can_be_removed() {
     let root = tempfile::tempdir().unwrap();
-    copy_private(&FOURTH.path("constructed/nixos"), root.path());
+    copy_private(&V0_3.path("constructed/nixos"), root.path());
     let run = |script: &str, unit: &str, command: &str| {
         let text = fs::read_to_string(repository().join("deploy/k3s/runbooks").join(script)).unwrap();
         let text = text.replace("/run/zeta-bft-", "run/zeta-bft-").replace("\"$directory/", "\".$directory/");
@@ -87,7 +87,7 @@ fn an_override_of_a_nixos_unit_still_applies_and_can_be_removed() {
 
     for (unit, name) in [("k3s.service", "roll-back"), ("k3s-agent.service", "roll-back-config")] {
         let overrides = format!("run/zeta-bft-overrides/{unit}");
-        let released = FOURTH.read(&format!("constructed/nixos/{overrides}/zz-zeta-bft-{name}.conf"));
+        let released = V0_3.read(&format!("constructed/nixos/{overrides}/zz-zeta-bft-{name}.conf"));
         run("override-generator.sh", unit, "");
         let drop_in = root.path().join(format!("generated/{unit}.d/zz-zeta-bft-{name}.conf"));
         assert_eq!(fs::read_to_string(drop_in).unwrap(), released);

@@ -1,7 +1,7 @@
 //! Tests that the fourth release's diagnosis, its pages and its counts open without loss, and that its open runbooks are
 //! carried to their end.
 
-use crate::FOURTH;
+use crate::V0_3;
 use crate::node::{JOURNAL, Node, items, subject};
 use crate::state::new_history;
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ fn without(mut object: Value, fields: &[&str]) -> Value {
 
 /// Stops the node, and verifies the old and the new receipts together.
 fn verify(mut node: Node) {
-    new_history(&node, FOURTH);
+    new_history(&node, V0_3);
     fs::write(node.path("today.jsonl"), node.stdout("history --json")).unwrap();
     node.stop();
     node.stdout(&format!("verify {JOURNAL} today.jsonl"));
@@ -40,7 +40,7 @@ fn verify(mut node: Node) {
 #[test]
 fn released_receipts_of_several_runbooks_verify_offline() {
     let node = Node::with_diagnosis();
-    fs::write(node.path("history.jsonl"), FOURTH.read("history.jsonl")).unwrap();
+    fs::write(node.path("history.jsonl"), V0_3.read("history.jsonl")).unwrap();
     node.stdout(&format!("verify {JOURNAL} history.jsonl state/agent-vera/last.receipt"));
 }
 
@@ -65,7 +65,7 @@ fn an_upgraded_node_keeps_its_diagnosis_its_counts_and_its_undelivered_update() 
             .map(|file| json(&node.read(&format!("state/{file}"))));
     fs::write(node.path("pager-up"), "").unwrap();
     node.start_agents();
-    assert_contains(&node.quorum(), &json(&FOURTH.read("quorum.json")));
+    assert_contains(&node.quorum(), &json(&V0_3.read("quorum.json")));
 
     assert_ledger_is_kept(&node, &ledger);
     assert_notices_are_delivered(&node, &spool);
@@ -88,7 +88,7 @@ fn assert_ledger_is_kept(node: &Node, released: &Value) {
     assert_contains(&ledger["inquiries"][0], &inquiry);
 
     let explained = json(&String::from_utf8_lossy(&node.run("explain lior --json").stdout));
-    let answers = &json(&FOURTH.read("diagnoses.json"))[0]["answers"];
+    let answers = &json(&V0_3.read("diagnoses.json"))[0]["answers"];
     assert!(items(&explained["diagnoses"]).iter().any(|it| contains(&it["answers"], answers)), "{explained}");
 }
 

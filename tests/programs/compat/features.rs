@@ -1,6 +1,6 @@
 //! Tests that state written by the second release, with every optional feature in use, opens without loss.
 
-use crate::SECOND;
+use crate::V0_1_SECOND;
 use crate::node::{JOURNAL, Node, items};
 use crate::state::new_history;
 use serde_json::Value;
@@ -16,7 +16,7 @@ fn json(text: &str) -> Value {
 #[test]
 fn the_released_journal_and_its_archive_verify_as_one_chain() {
     let node = Node::with_features();
-    fs::write(node.path("history.jsonl"), SECOND.read("history.jsonl")).unwrap();
+    fs::write(node.path("history.jsonl"), V0_1_SECOND.read("history.jsonl")).unwrap();
     let output = node.stdout("verify state/warden history.jsonl state/agent-vera/last.receipt");
     assert!(!output.contains("incomplete"), "{output}");
 
@@ -31,7 +31,7 @@ fn the_released_journal_and_its_archive_verify_as_one_chain() {
 fn every_version_of_a_personas_memory_is_readable() {
     let node = Node::with_features();
     let versions = json(&node.stdout("posts memory otto --json"));
-    assert!(contains(&versions, &json(&SECOND.read("memory.json"))), "{versions}");
+    assert!(contains(&versions, &json(&V0_1_SECOND.read("memory.json"))), "{versions}");
     let first = node.stdout("posts memory otto --show 1");
     assert!(first.contains("otto ran on anthropic") && !first.contains("otto ran on openai"), "{first}");
     assert!(node.stdout("posts memory otto --show 2").contains(NOTES));
@@ -73,7 +73,7 @@ fn personas_keep_their_metrics_ports_after_an_upgrade() {
 #[test]
 fn the_fleet_directory_keeps_its_keys_and_nodes_when_it_is_renewed() {
     let node = Node::with_features();
-    assert_eq!(node.stdout("fleet key"), SECOND.read("fleet-key.txt"));
+    assert_eq!(node.stdout("fleet key"), V0_1_SECOND.read("fleet-key.txt"));
     let kept = ["authority/ca.key", "authority/ca.crt", "nodes/node-2/status.pem", "nodes/node-2/client.key"];
     let read = || kept.map(|file| fs::read(node.path("fleet-init").join(file)).unwrap());
     let before = read();
@@ -92,9 +92,9 @@ fn an_upgraded_node_keeps_its_holds_pages_and_memory_and_continues_to_repair() {
     let fleet = node.read("state/fleet/state.json");
     fs::write(node.path("pager-up"), "").unwrap();
     node.start();
-    new_history(&node, SECOND);
+    new_history(&node, V0_1_SECOND);
     let view = node.quorum();
-    let released = json(&SECOND.read("quorum.json"));
+    let released = json(&V0_1_SECOND.read("quorum.json"));
     assert!(contains(&view, &released), "released: {released}\nnow: {view}");
     node.wait_for("the posts know both holds", |_| {
         let held = json(&String::from_utf8_lossy(&node.run("posts --json").stdout))["on_hold"].to_string();
@@ -131,7 +131,7 @@ fn an_upgraded_node_keeps_its_holds_pages_and_memory_and_continues_to_repair() {
     node.wait_for("a tick of otto gets its memory", |_| node.read("seen-otto") == NOTES);
     node.stdout("release vera --reason upgraded");
     node.kill_and_await_repair("vera");
-    assert!(new_history(&node, SECOND).iter().any(|entry| entry["subject"] == "vera" && entry["outcome"] == "ok"));
+    assert!(new_history(&node, V0_1_SECOND).iter().any(|entry| entry["subject"] == "vera" && entry["outcome"] == "ok"));
     node.stop();
     node.stdout(&format!("verify {JOURNAL}"));
     let state = fs::read_dir(node.path("state/posts")).unwrap().map(|entry| entry.unwrap().file_name());

@@ -21,24 +21,24 @@ mod state;
 use std::path::PathBuf;
 use testkit::repository;
 
-/// An earlier release, identified by the directory in `tests/fixtures` that holds its recorded state and interfaces.
+/// An earlier release, identified by the directory in `tests/fixtures/released` that holds its state and interfaces.
 #[derive(Clone, Copy, Debug)]
 struct Release(&'static str);
 
-/// The first release, commit `c119645`.
-const FIRST: Release = Release("released");
-const SECOND: Release = Release("released-33b396c");
-const THIRD: Release = Release("released-229dd16");
-const FOURTH: Release = Release("released-c23d3bf6");
-const FIFTH: Release = Release("released-46003824");
-const SIXTH: Release = Release("released-bb7163ff");
-const SEVENTH: Release = Release("released-f1019ae6");
+/// Two builds have the version 0.1.0.
+const V0_1_FIRST: Release = Release("0.1.0-first");
+const V0_1_SECOND: Release = Release("0.1.0-second");
+const V0_2: Release = Release("0.2.0");
+const V0_3: Release = Release("0.3.0");
+const V0_4: Release = Release("0.4.0");
+const V0_5: Release = Release("0.5.0");
+const V0_6: Release = Release("0.6.0");
 /// All releases, oldest first.
-const RELEASES: [Release; 7] = [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH];
+const RELEASES: [Release; 7] = [V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6];
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
-        repository().join("tests/fixtures").join(self.0).join(name)
+        repository().join("tests/fixtures/released").join(self.0).join(name)
     }
 
     fn read(self, name: &str) -> String {

@@ -1,6 +1,6 @@
 //! Runs the current binary on a private copy of the state that an earlier release wrote.
 
-use crate::{FIRST, FOURTH, Release, SECOND, SEVENTH, THIRD};
+use crate::{Release, V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_6};
 use rustix::process::Signal;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -28,7 +28,7 @@ impl Node {
     /// A copy of the first release's node, not yet started.
     pub fn stopped() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        copy_private(&FIRST.path(""), dir.path());
+        copy_private(&V0_1_FIRST.path(""), dir.path());
         restore_padding(&dir.path().join(JOURNAL));
         Self { dir, up: None, _etcd: None }
     }
@@ -36,7 +36,7 @@ impl Node {
     /// A copy of the node fixture recorded with zeta-bft's second release. That node uses guard posts and belongs to a
     /// fleet.
     pub fn with_features() -> Self {
-        let dir = unpack(SECOND);
+        let dir = unpack(V0_1_SECOND);
         let etcd = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = etcd.local_addr().unwrap().to_string();
         let node = Self { dir, up: None, _etcd: Some(etcd) };
@@ -49,7 +49,7 @@ impl Node {
 
     /// A copy of the third release's node, whose runbook `unlock-otto` is in `phase`: `running` or `verifying`.
     pub fn with_open_runbook(phase: &str) -> Self {
-        let node = Self { dir: unpack(THIRD), up: None, _etcd: None };
+        let node = Self { dir: unpack(V0_2), up: None, _etcd: None };
         for part in ["state", "faults"] {
             fs::rename(node.path(&format!("phases/{phase}/{part}")), node.path(part)).unwrap();
         }
@@ -61,12 +61,12 @@ impl Node {
     pub fn with_diagnosis() -> Self {
         let etcd = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = etcd.local_addr().unwrap().to_string();
-        let node = Self { dir: unpack(FOURTH), up: None, _etcd: Some(etcd) };
+        let node = Self { dir: unpack(V0_3), up: None, _etcd: Some(etcd) };
         node.replace("etc/conf.d/50-fleet.toml", r#"24790", "http://127.0.0.1:24792"#, "24790");
         node.replace("etc/conf.d/50-fleet.toml", "127.0.0.1:24790", &address);
 
         // A diagnosis is kept for a day, and the counts are those of one day.
-        let stopped_ms: u64 = FOURTH.read("stopped-at-ms.txt").trim().parse().unwrap();
+        let stopped_ms: u64 = V0_3.read("stopped-at-ms.txt").trim().parse().unwrap();
         for file in ["warden/diagnosis-ledger", "wrap-otto/work.questions", "wrap-vera/work.questions", "posts/state"] {
             let file = format!("state/{file}.json");
             let mut stored = serde_json::from_str(&node.read(&file)).unwrap();
@@ -85,9 +85,9 @@ impl Node {
 
     /// The seventh release's node with the undelivered pages of `files/pages-news.json`, which include a resolved notice.
     pub fn with_news() -> Self {
-        let node = Self { dir: unpack(SEVENTH), up: None, _etcd: None };
+        let node = Self { dir: unpack(V0_6), up: None, _etcd: None };
         node.replace("etc/node.toml", "[page]\n", "[page]\ncommand_resolved = true\n");
-        node.set_pages(&SEVENTH.read("files/pages-news.json"));
+        node.set_pages(&V0_6.read("files/pages-news.json"));
         node
     }
 
@@ -245,7 +245,7 @@ pub fn items(array: &Value) -> &[Value] {
 
 /// Appends the preallocated zeros that the recorded journal omits, and checks the result against the recorded checksum.
 fn restore_padding(path: &Path) {
-    let recorded = FIRST.read("journal-size-sha256.txt");
+    let recorded = V0_1_FIRST.read("journal-size-sha256.txt");
     let (size, checksum) = recorded.trim().split_once(' ').unwrap();
     let mut journal = fs::read(path).unwrap();
     journal.resize(size.parse().unwrap(), 0);

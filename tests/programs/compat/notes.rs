@@ -1,7 +1,7 @@
 //! Tests that the notes of earlier releases' wrappers open without loss. A wrapper keeps running until its tick ends, so a
 //! newer warden reads them.
 
-use crate::{Release, SEVENTH, SIXTH};
+use crate::{Release, V0_5, V0_6};
 use std::fs;
 use testkit::whole::assert_whole;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -23,24 +23,24 @@ fn read(release: Release, case: &str) -> Notes {
 
 #[test]
 fn a_note_on_denied_calls_is_read_whole() {
-    assert!(read(SIXTH, "denied").calls.unwrap().lacks_permission);
+    assert!(read(V0_5, "denied").calls.unwrap().lacks_permission);
 }
 
 #[test]
 fn notes_on_lost_restrictions_are_read_whole() {
-    let loosened = &read(SIXTH, "loosened").settings[0];
+    let loosened = &read(V0_5, "loosened").settings[0];
     assert_eq!(loosened.stage, SettingsStage::Loosened { keys: "permissions.deny".into() });
 
-    let halted = &read(SIXTH, "halted").settings[0];
+    let halted = &read(V0_5, "halted").settings[0];
     assert_eq!((halted.damage, halted.exposure), (Damage::Deleted, Some(Exposure::Halted)));
 }
 
 #[test]
 fn notes_on_rules_that_are_not_in_force_and_on_the_end_of_a_login_are_read_whole() {
-    let notes = read(SEVENTH, "unloaded");
+    let notes = read(V0_6, "unloaded");
     assert!(notes.has_only_own_rules && notes.login_ends_ms.is_some());
     assert!(notes.unloaded_rules.unwrap().contains("managed-settings.json"));
 
-    let restored = &read(SEVENTH, "exposed").settings[0];
+    let restored = &read(V0_6, "exposed").settings[0];
     assert!(matches!(restored.stage, SettingsStage::Restored { was_exposed: true, .. }));
 }

@@ -2,7 +2,7 @@
 
 use crate::node::{JOURNAL, Node, PAGES, items};
 use crate::state::new_history;
-use crate::{FIFTH, Release, SEVENTH, SIXTH};
+use crate::{Release, V0_4, V0_5, V0_6};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,12 +22,12 @@ fn json(text: &str) -> Value {
 
 /// The JSON text of one field of a recorded file.
 fn field(file: &str, name: &str) -> String {
-    json(&FIFTH.read(&format!("files/{file}.json")))[name].to_string()
+    json(&V0_4.read(&format!("files/{file}.json")))[name].to_string()
 }
 
 #[test]
 fn an_upgraded_node_delivers_the_page_about_an_outage_and_keeps_its_history() {
-    for release in [FIFTH, SIXTH, SEVENTH] {
+    for release in [V0_4, V0_5, V0_6] {
         assert_outage_is_kept(release);
     }
 }
@@ -89,7 +89,7 @@ fn an_upgraded_node_delivers_every_kind_of_queued_notice_and_resolves_the_open_p
 
 #[test]
 fn an_upgraded_node_still_knows_which_repairs_helped() {
-    let mut node = Node::with_outage(SIXTH);
+    let mut node = Node::with_outage(V0_5);
     let paths = Paths::below(&node.path(""));
     let file = "state/warden/repair-results.json";
     let released = node.read(file);
@@ -125,7 +125,7 @@ fn the_last_stable_run_of_k3s_and_its_probe_settings_are_read_whole() {
 
 #[test]
 fn the_hosts_of_an_external_datastore_are_read_whole() {
-    let released = json(&SIXTH.read("files/k3s-setup.json"))["setup"].to_string();
+    let released = json(&V0_5.read("files/k3s-setup.json"))["setup"].to_string();
     let setup: Setup = read_whole(&released);
     assert_eq!(serde_json::json!(setup)["etcd"]["external_hosts"], "127.0.0.1:5432");
 }
@@ -134,7 +134,7 @@ fn the_hosts_of_an_external_datastore_are_read_whole() {
 fn the_wardens_last_error_is_read_whole() {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::below(dir.path());
-    let released = FIFTH.read("files/last-error.json");
+    let released = V0_4.read("files/last-error.json");
     fs::create_dir_all(paths.run().join("warden")).unwrap();
     fs::write(paths.run().join("warden/last-error.json"), &released).unwrap();
 
@@ -145,6 +145,6 @@ fn the_wardens_last_error_is_read_whole() {
 
 #[test]
 fn the_growth_of_a_personas_files_is_read_whole() {
-    let growth: Growth = read_whole(&FIFTH.read("files/disk-growth.json"));
+    let growth: Growth = read_whole(&V0_4.read("files/disk-growth.json"));
     assert_eq!((growth.bytes, growth.mostly_in.as_str()), (32 << 20, "/var/tmp/dump"));
 }

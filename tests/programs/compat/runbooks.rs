@@ -1,6 +1,6 @@
 //! Tests that the third release's runbook receipts verify, and that its open transaction is carried to its end.
 
-use crate::THIRD;
+use crate::V0_2;
 use crate::node::{JOURNAL, Node, subject};
 use crate::state::new_history;
 use std::fs;
@@ -27,7 +27,7 @@ fn await_kept(node: &Node) {
 fn released_runbook_receipts_verify_offline() {
     for phase in PHASES {
         let node = Node::with_open_runbook(phase);
-        fs::write(node.path("history.jsonl"), THIRD.read("history.jsonl")).unwrap();
+        fs::write(node.path("history.jsonl"), V0_2.read("history.jsonl")).unwrap();
         node.stdout(&format!("verify {JOURNAL} history.jsonl state/agent-vera/last.receipt"));
     }
 }
@@ -40,9 +40,9 @@ fn an_open_runbook_that_helped_is_kept_and_not_repeated() {
         await_kept(&node);
         assert_eq!(node.read("commands"), "", "{phase}");
 
-        new_history(&node, THIRD);
+        new_history(&node, V0_2);
         let view = node.quorum();
-        let released = serde_json::from_str(&THIRD.read("quorum.json")).unwrap();
+        let released = serde_json::from_str(&V0_2.read("quorum.json")).unwrap();
         assert!(contains(&view, &released), "released: {released}\nnow: {view}");
         verify(node);
     }

@@ -1,7 +1,7 @@
 //! Tests that state written by the first release opens without loss.
 
 use crate::node::{JOURNAL, Node, json_lines};
-use crate::{FIFTH, FIRST, FOURTH, Release, SECOND, SEVENTH, SIXTH, THIRD};
+use crate::{Release, V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6};
 use serde_json::Value;
 use std::fs;
 use testkit::whole::contains;
@@ -21,13 +21,13 @@ pub fn new_history(node: &Node, release: Release) -> Vec<Value> {
 #[test]
 fn released_configurations_keep_their_policy_digests() {
     let nodes = [
-        (FIRST, Node::stopped()),
-        (SECOND, Node::with_features()),
-        (THIRD, Node::with_open_runbook("running")),
-        (FOURTH, Node::with_diagnosis()),
-        (FIFTH, Node::with_outage(FIFTH)),
-        (SIXTH, Node::with_outage(SIXTH)),
-        (SEVENTH, Node::with_outage(SEVENTH)),
+        (V0_1_FIRST, Node::stopped()),
+        (V0_1_SECOND, Node::with_features()),
+        (V0_2, Node::with_open_runbook("running")),
+        (V0_3, Node::with_diagnosis()),
+        (V0_4, Node::with_outage(V0_4)),
+        (V0_5, Node::with_outage(V0_5)),
+        (V0_6, Node::with_outage(V0_6)),
     ];
     for (release, node) in nodes {
         let _ = fs::remove_file(node.path("etc/port-offsets.toml"));
@@ -51,7 +51,7 @@ fn released_keys_roster_journal_and_receipts_verify_offline() {
 
     let path = node.path(JOURNAL);
     let mut journal = fs::read(&path).unwrap();
-    let middle = fs::read(FIRST.path(JOURNAL)).unwrap().len() / 2;
+    let middle = fs::read(V0_1_FIRST.path(JOURNAL)).unwrap().len() / 2;
     journal[middle] ^= 1;
     fs::write(path, journal).unwrap();
     assert_eq!(node.run(VERIFY).status.code(), Some(1), "a flipped bit must be detected");
@@ -70,9 +70,9 @@ fn the_released_operator_key_signs_the_next_roster() {
 fn an_upgraded_node_keeps_its_history_and_hold_and_continues_to_repair() {
     let mut node = Node::stopped();
     node.start();
-    new_history(&node, FIRST);
+    new_history(&node, V0_1_FIRST);
     let view = node.quorum();
-    let released = serde_json::from_str(&FIRST.read("quorum.json")).unwrap();
+    let released = serde_json::from_str(&V0_1_FIRST.read("quorum.json")).unwrap();
     assert!(contains(&view, &released), "released: {released}\nnow: {view}");
 
     // In the recorded state, lior's hold was lifted and vera's hold is still in force.
@@ -83,7 +83,7 @@ fn an_upgraded_node_keeps_its_history_and_hold_and_continues_to_repair() {
     node.stop();
     node.start();
     assert_eq!(node.quorum()["holds"], serde_json::json!([]));
-    let repairs = new_history(&node, FIRST);
+    let repairs = new_history(&node, V0_1_FIRST);
     for name in ["lior", "vera"] {
         assert!(repairs.iter().any(|entry| entry["subject"] == name && entry["outcome"] == "ok"), "{repairs:?}");
     }
@@ -91,6 +91,6 @@ fn an_upgraded_node_keeps_its_history_and_hold_and_continues_to_repair() {
     node.stop();
     node.stdout(&format!("{VERIFY} today.jsonl"));
     for file in ["etc/node.toml", "etc/roster", "etc/keys/warden.pem"] {
-        assert!(fs::read(node.path(file)).unwrap() == fs::read(FIRST.path(file)).unwrap(), "{file} was rewritten");
+        assert!(fs::read(node.path(file)).unwrap() == fs::read(V0_1_FIRST.path(file)).unwrap(), "{file} was rewritten");
     }
 }

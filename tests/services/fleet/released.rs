@@ -9,7 +9,7 @@ use zeta_bft_fleet::status::Status;
 
 #[test]
 fn the_previous_releases_status_and_hold_are_read_from_etcd() {
-    for release in ["released-33b396c", "released-c23d3bf6"] {
+    for release in ["released/0.1.0-second", "released/0.3.0"] {
         read_from_etcd(release);
     }
 }

@@ -59,7 +59,7 @@ fn a_critical_page_mutes_no_other_nodes_warning_with_debians_files_or_the_guides
 #[test]
 fn the_alerts_that_release_0_6_0_opened_are_resolved_and_not_opened_again() {
     let recorded = |name: &str| {
-        fs::read_to_string(testkit::in_repository(&format!("tests/fixtures/released-f1019ae6/files/{name}"))).unwrap()
+        fs::read_to_string(testkit::in_repository(&format!("tests/fixtures/released/0.6.0/files/{name}"))).unwrap()
     };
     let receiver = Webhook::new(None);
     let alertmanager = Server::alertmanager_with(from_package(DEBIANS_FILE), &receiver.url("/"));

@@ -17,13 +17,13 @@ super::tests! {
     a_node_without_personas_of_the_previous_release_keeps_its_subjects_and_its_alerts,
 }
 
-const RECORDING: &[u8] = include_bytes!("../../../fixtures/released-33b396c/adoption.tar.gz");
-const INSTALLED: &[u8] = include_bytes!("../../../fixtures/released-229dd16/installed.tar.gz");
-const KEPT: &[u8] = include_bytes!("../../../fixtures/released-c23d3bf6/kept.tar.gz");
-const PERSONAS: &[u8] = include_bytes!("../../../fixtures/released-46003824/personas.tar.gz");
-const OUTAGES: &[u8] = include_bytes!("../../../fixtures/released-46003824/outages.tar.gz");
-const RESTRICTIONS: &[u8] = include_bytes!("../../../fixtures/released-bb7163ff/restrictions.tar.gz");
-const SERVICES: &[u8] = include_bytes!("../../../fixtures/released-bb7163ff/services.tar.gz");
+const RECORDING: &[u8] = include_bytes!("../../../fixtures/released/0.1.0-second/adoption.tar.gz");
+const INSTALLED: &[u8] = include_bytes!("../../../fixtures/released/0.2.0/installed.tar.gz");
+const KEPT: &[u8] = include_bytes!("../../../fixtures/released/0.3.0/kept.tar.gz");
+const PERSONAS: &[u8] = include_bytes!("../../../fixtures/released/0.4.0/personas.tar.gz");
+const OUTAGES: &[u8] = include_bytes!("../../../fixtures/released/0.4.0/outages.tar.gz");
+const RESTRICTIONS: &[u8] = include_bytes!("../../../fixtures/released/0.5.0/restrictions.tar.gz");
+const SERVICES: &[u8] = include_bytes!("../../../fixtures/released/0.5.0/services.tar.gz");
 
 fn units_adopted_by_the_previous_release_still_run_and_can_be_restored(
     stage: &'static Stage,
@@ -325,7 +325,7 @@ fn lost_restrictions_and_denied_calls_of_the_previous_release_are_known(
     // vera's calls are still denied. With another digest of its task, their series would begin again.
     let calls = || json(&node, "/run/zeta-bft/wrap-vera/notes.json")["calls"].clone();
     let released: Value =
-        serde_json::from_str(include_str!("../../../fixtures/released-bb7163ff/files/notes-denied.json")).unwrap();
+        serde_json::from_str(include_str!("../../../fixtures/released/0.5.0/files/notes-denied.json")).unwrap();
     node.await_state("vera", "healthy");
     node.await_until("the warning keeps its start", || calls()["since_ms"] == released["calls"]["since_ms"]);
 

@@ -62,7 +62,7 @@ fn a_prompt_rules_and_a_probes_text_are_refused_above_their_limits() {
 #[test]
 fn a_line_of_an_export_has_up_to_one_mebibyte() {
     let directory = TestDir::configured(NODE);
-    let recorded = testkit::in_repository("tests/fixtures/released");
+    let recorded = testkit::in_repository("tests/fixtures/released/0.1.0-first");
     let history = fs::read_to_string(format!("{recorded}/history.jsonl")).unwrap();
     let line = history.lines().next().unwrap();
     let export = directory.dir.path().join("history.jsonl");

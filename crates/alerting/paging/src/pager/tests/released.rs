@@ -15,8 +15,8 @@ const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixt
 
 /// Reads the file from the first release that has a recording of this name.
 pub(in crate::pager) fn recorded(name: &str) -> String {
-    let read = |commit| fs::read_to_string(format!("{FIXTURES}/released-{commit}/files/{name}.json"));
-    ["46003824", "bb7163ff", "f1019ae6"].into_iter().find_map(|commit| read(commit).ok()).unwrap()
+    let read = |version| fs::read_to_string(format!("{FIXTURES}/released/{version}/files/{name}.json"));
+    ["0.4.0", "0.5.0", "0.6.0"].into_iter().find_map(|version| read(version).ok()).unwrap()
 }
 
 #[test]

@@ -406,7 +406,7 @@ fn a_k3s_upgrade_and_an_unclean_reboot_are_detected_in_the_log() {
 /// Release 0.5.0 wrote the file; see `tests/fixtures/released/README.md`.
 #[test]
 fn a_released_record_is_read_whole_and_still_names_its_change() {
-    let released = include_str!("../../../../../../tests/fixtures/released-bb7163ff/files/k3s-stable.json");
+    let released = include_str!("../../../../../../tests/fixtures/released/0.5.0/files/k3s-stable.json");
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("k3s.json");
     std::fs::write(&path, released).unwrap();

@@ -14,8 +14,8 @@ const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixt
 
 /// Reads the file from the first release that has a recording of this name.
 fn recorded(name: &str) -> String {
-    let read = |commit| fs::read_to_string(format!("{FIXTURES}/released-{commit}/files/{name}.json"));
-    ["46003824", "bb7163ff", "f1019ae6"].into_iter().find_map(|commit| read(commit).ok()).unwrap()
+    let read = |version| fs::read_to_string(format!("{FIXTURES}/released/{version}/files/{name}.json"));
+    ["0.4.0", "0.5.0", "0.6.0"].into_iter().find_map(|version| read(version).ok()).unwrap()
 }
 
 /// A directory in which the recording `name` is stored as `file`.
@@ -85,7 +85,7 @@ fn the_histories_of_working_and_of_denied_calls_are_read_whole() {
 fn an_update_that_was_set_aside_still_matches_its_outline() {
     let root = tempfile::tempdir().unwrap();
     let dir = "var/lib/zeta/lior/.local/state/zeta-bft-rollback/lior/replaced";
-    let archive = format!("{FIXTURES}/released-bb7163ff/restrictions.tar.gz");
+    let archive = format!("{FIXTURES}/released/0.5.0/restrictions.tar.gz");
     let tar = Command::new("tar").args(["--no-same-owner", "-xpzf", &archive, dir]).current_dir(&root).status();
     assert!(tar.unwrap().success());
 
