@@ -187,8 +187,8 @@ fn a_receipt_with_the_largest_certificate_fits_its_envelope() {
     let mut largest = |domain| Envelope { payload: vec![1; wire::max_payload(domain)].into(), ..make.envelope(domain) };
     let certificate = ActionCertificate {
         episode: largest(Domain::Episode),
-        votes: vec![largest(Domain::Vote); wire::MAX_AGENTS],
-        sessions: vec![largest(Domain::Session); wire::MAX_AGENTS],
+        votes: vec![largest(Domain::Vote); wire::MAX_GUARDIANS],
+        sessions: vec![largest(Domain::Session); wire::MAX_GUARDIANS],
     };
     let detail = "ü".repeat(Receipt::MAX_DETAIL);
     let receipt = Receipt { certificate: Some(certificate), detail, ..Maker(15).receipt() };
