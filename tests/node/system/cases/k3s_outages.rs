@@ -18,11 +18,12 @@ const LIMIT: Duration = Duration::from_mins(45);
 fn each_k3s_outage_is_paged_with_its_own_cause_and_pods_survive_every_repair(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
-    play(stage, "scenario.sh")
+    play(stage, "scenario.sh")?.verify();
+    Ok(())
 }
 
 /// Runs a script of `k3s_outages` on a node that can run pods.
-pub(super) fn play(stage: &'static Stage, script: &str) -> Result<(), Unavailable> {
+pub(super) fn play(stage: &'static Stage, script: &str) -> Result<Node, Unavailable> {
     let mut machine = stage.with_committee_under(&[&kube::layer(&stage.lab)?])?;
     machine.allow_containers();
     machine.boot()?;
@@ -33,6 +34,5 @@ pub(super) fn play(stage: &'static Stage, script: &str) -> Result<(), Unavailabl
     }
 
     println!("{}", machine.exec_within(LIMIT, &["bash", &format!("/opt/k3s_outages/{script}")]).expect_ok());
-    Node::on(machine).verify();
-    Ok(())
+    Ok(Node::on(machine))
 }

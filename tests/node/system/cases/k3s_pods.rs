@@ -111,7 +111,7 @@ fn failing_workloads_and_a_missing_right_page_once_each_and_restart_nothing(
 }
 
 fn real_pods_that_fail_on_a_ready_node_page_with_the_reason(stage: &'static Stage) -> Result<(), Unavailable> {
-    super::k3s_outages::play(stage, "workloads.sh")
+    super::k3s_outages::play(stage, "workloads.sh").map(drop)
 }
 
 /// A recorded pod, edited to look as if the scheduler could not place it on any node.
