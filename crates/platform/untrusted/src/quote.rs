@@ -18,8 +18,11 @@ const MAX_BLOCK: usize = 4;
 /// How many characters a cut may give up in order to fall between two words.
 const MAX_WORD: usize = 20;
 
+/// After a line that ends like this, klog and Rust's `anyhow` print the cause on indented lines.
+const CAUSE_HEADINGS: [&str; 2] = [" err=<", "Caused by:"];
+
 /// In lower case, as is the next list.
-const ERROR_WORDS: [&str; 16] = [
+const ERROR_WORDS: [&str; 17] = [
     "error",
     "fatal",
     "panic",
@@ -36,6 +39,7 @@ const ERROR_WORDS: [&str; 16] = [
     "could not ",
     "denied",
     "no such ",
+    "but not defined",
 ];
 /// A line with one of these is no error, whatever else it says.
 const MINOR_LEVELS: [&str; 9] =
@@ -74,13 +78,27 @@ pub fn errors(output: &str, always: Always, limit: usize) -> Option<String> {
 }
 
 /// The masked lines of `output` that are neither empty nor stack frames. If all are indented, none is a frame.
+/// An indented cause is joined to its heading.
 pub fn lines(output: &str) -> Vec<String> {
     // Mask the whole text, because a line of a private key is recognised only beside the others.
     let output = mask::mask_lines(output);
     let all = || output.split(['\n', '\r']).filter(|line| !line.trim().is_empty());
 
     let has_other_lines = !all().all(is_frame);
-    all().filter(|line| !(has_other_lines && is_frame(line))).map(str::to_owned).collect()
+    let mut lines: Vec<String> = Vec::new();
+    let mut is_in_cause = false;
+
+    for line in all() {
+        if !(has_other_lines && is_frame(line)) {
+            is_in_cause = CAUSE_HEADINGS.iter().any(|heading| line.ends_with(heading));
+            lines.push(line.to_owned());
+        } else if let Some(heading) = lines.last_mut().filter(|_| is_in_cause) {
+            // klog's further values hold a program's output or whole objects.
+            is_in_cause = !line.starts_with(" >");
+            heading.extend([" ", if is_in_cause { line.trim() } else { ">" }]);
+        }
+    }
+    lines
 }
 
 fn is_frame(line: &str) -> bool {

@@ -50,6 +50,26 @@ fn a_refused_configuration_is_quoted_with_the_line_that_names_the_option() {
 }
 
 #[test]
+fn an_indented_cause_is_quoted_and_a_usage_text_is_not() {
+    for (log, expected) in [
+        (
+            "\"command failed\" err=<\n\tyaml: errors:\n\t  line 3: password=hunter2\n > output=<\n\tprivate\n >\n",
+            "\"command failed\" err=< yaml: errors: line 3: password=[masked] >",
+        ),
+        (
+            "Error: cannot start\n\nCaused by:\n    0: open db\n    1: disk is full\n",
+            "Error: cannot start / Caused by: 0: open db 1: disk is full",
+        ),
+        (
+            "flag provided but not defined: -old\nUsage of app:\n  -new string\n",
+            "flag provided but not defined: -old / Usage of app:",
+        ),
+    ] {
+        assert_eq!(quote(log, Always::LastLine), expected);
+    }
+}
+
+#[test]
 fn a_heading_and_a_banner_do_not_displace_the_fatal_line() {
     let fatal = "FATAL: could not write lock file \"postmaster.pid\": No space left on device";
     let quote = postgres(&[
