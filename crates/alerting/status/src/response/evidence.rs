@@ -86,7 +86,12 @@ impl<'a> Case<'a> {
         let applies = if self.facts.subject.kind == KindName::Unit {
             finding.is_fault && !is_looping
         } else {
-            self.found.has_fault() && !(is_looping && self.details.is_k3s_well)
+            // A fault that may still pass has no reason of its own in the verdicts. A start or a stop has no advice.
+            let is_unconfirmed = self.found.reason == Some(Reason::CannotSee)
+                && finding.is_fault
+                && finding.has_rule
+                && finding.advice.is_some();
+            (self.found.has_fault() || is_unconfirmed) && !(is_looping && self.details.is_k3s_well)
         };
         (applies || self.details.is_datastore_damaged).then_some(finding)
     }

@@ -282,12 +282,17 @@ fn of_k3s() -> Vec<(&'static str, Example)> {
         .with(setback(SetbackKind::Copied { outcome: Outcome::Ok, detail: "server/db.aside-1".into() }))
         .with(|it| it.facts.health = Health::Stopped { is_own_stop: true });
 
+    let doubted = Example::failing("k3s", Unknown, Reason::CannotSee)
+        .with_details(blocked(RestartBlocker::Ladder).details)
+        .with(|it| it.facts.health = Health::Unproven);
+
     let slot = || Next::Slot { blocker: Some("node-2 has the slot".into()) };
     vec![
         ("A trial restart is planned", lost_services(Plan::Restart { at: in_minutes(4), is_known_fix: false })),
         ("Only the budget prevents the trial restart", blocked(RestartBlocker::Budget(budget))),
         ("The fault is back soon after its restart", blocked(RestartBlocker::Ladder)),
         ("The agents object to the trial restart", blocked(RestartBlocker::Agents(Objection::Edited))),
+        ("Services failed briefly, and each probe since is doubtful", doubted),
         ("A runbook is planned", bad_edit),
         ("The datastore was copied", copied),
         (
