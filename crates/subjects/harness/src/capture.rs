@@ -60,6 +60,8 @@ pub struct Capture {
     active_at: Option<Duration>,
     /// The number of the model's events at that time.
     events_seen: u64,
+    /// Whether grok has listed its commands. It has no other event until its vendor answers.
+    has_listed_commands: bool,
 }
 
 impl Capture {
@@ -173,8 +175,9 @@ impl Capture {
         self.work.has_final_answer() && self.pending_error.is_none() && CANCELLED.is_match(&error.text)
     }
 
+    /// Whether an event shows that the CLI has started.
     pub const fn has_event(&self) -> bool {
-        self.last_event.is_some()
+        self.last_event.is_some() || self.has_listed_commands
     }
 
     /// Whether the CLI has reported success and has no work left.
@@ -211,6 +214,8 @@ impl Capture {
     }
 
     fn record(&mut self, adapter: &Adapter, object: &Value) {
+        self.has_listed_commands |= object["type"] == "available_commands";
+
         // Decide whether this JSON is a CLI event. If the output began with plain text, the JSON is taken as part of
         // the model's answer and ignored. JSON with a session ID is always an event: the text was then only a start-up
         // notice.

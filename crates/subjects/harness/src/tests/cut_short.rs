@@ -30,6 +30,18 @@ fn result(subtype: &str, tokens: u64, cost: f64) -> Value {
 }
 
 #[test]
+fn a_grok_that_waits_for_its_vendor_is_not_silent() {
+    for notice in ["", "An update is available.\n"] {
+        let mut capture = Classifier::new(Some(crate::Harness::Grok), &[], "", &[]).capture();
+        capture.push_stdout(notice.as_bytes());
+        assert!(!capture.has_event());
+
+        capture.push_stdout(lines(&[json!({"type": "available_commands", "tools": []})]).as_bytes());
+        assert!(capture.has_event(), "{notice}");
+    }
+}
+
+#[test]
 fn a_turn_that_gemini_ends_is_no_good_tick_unless_the_model_goes_on() {
     let answer = json!({"type": "message", "role": "assistant", "content": "Trying again."});
     let ended = |status| json!({"type": "result", "status": status});
