@@ -96,6 +96,18 @@ fn a_killed_tick_is_charged_for_its_tokens_and_said_to_be_working() {
 }
 
 #[test]
+fn a_restart_does_not_give_back_what_the_interrupted_tick_has_spent() {
+    let (mut dir, config) = prepare("echo >>streamed; sleep 600", LIMIT);
+    for (start, budget) in [(1, "0.75"), (2, "0.5")] {
+        let node = dir.up_unchecked(&config, &["--verbose"]);
+        node.wait_until(PATIENCE, "a tick has streamed its tokens", || lines(&node, "streamed").len() == start);
+
+        assert_eq!(lines(&node, "budgets")[start], budget);
+        dir = node.stop(Signal::TERM).1;
+    }
+}
+
+#[test]
 fn the_operators_own_budget_stays_and_blocks_the_persona() {
     let (dir, config) = prepare(SPENDS_ALL, &format!("{LIMIT}extra_args = ['--max-budget-usd', '0.01']\n"));
     let node = dir.up_unchecked(&config, &["--verbose"]);

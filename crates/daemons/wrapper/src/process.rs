@@ -19,6 +19,7 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
+use zeta_bft_harness::budget::Spent;
 use zeta_bft_harness::relay::{Relay, Sink};
 use zeta_bft_harness::{Capture, Ended, Outcome, RetryWatch, error_line};
 
@@ -60,11 +61,13 @@ pub(super) struct Limits {
     pub after_success: Option<Duration>,
 }
 
-/// What stops a tick before its time limit.
+/// What follows a running tick, and may stop it before its time limit.
 pub(super) struct Watches {
     pub retries: RetryWatch,
     /// `None` unless the command is a preset that streams events.
     pub silence: Option<silence::SilenceWatch>,
+    /// Gets what the run has spent, even if it is interrupted.
+    pub spent: watch::Sender<Spent>,
 }
 
 /// Which processes are killed when a command ends.
@@ -189,9 +192,13 @@ impl Runner<'_> {
         // Unfinished readers are aborted when `readers` is dropped.
         let _ = tokio::time::timeout(OUTPUT_DRAIN, async { while readers.join_next().await.is_some() {} }).await;
 
+        let capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));
+        if let Some(watches) = watches {
+            watches.spent.send_replace(capture.spent());
+        }
+
         let had_oom_kill = killed_before.is_some_and(|before| cgroup::killed().is_some_and(|now| now > before));
         let ended = ended.map(|ended| if had_oom_kill { ended.without_memory(cgroup::is_taken()) } else { ended })?;
-        let capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));
         Some(Run { began_at, duration, ended, capture, spawn_error: None })
     }
 

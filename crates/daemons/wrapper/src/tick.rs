@@ -14,6 +14,7 @@ use crate::run::{self, Finished, Outcome, brief};
 use crate::schedule::{Due, Schedule, login};
 use crate::{WrapperConfig, repair_query};
 use tokio::sync::watch;
+use zeta_bft_harness::budget::Spent;
 use zeta_bft_harness::{Ended, Report, RetryWatch};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{TickResult, Verdict, conclude};
@@ -205,10 +206,14 @@ impl Parts {
         let must_be_prompt = job.harness == job.wrapper.settings.harness && self.keeper.cli.must_start_promptly();
         let (start, changes) = watch::channel(Start::Pending);
         let silence = SilenceWatch { must_be_prompt, run_dir: job.wrapper.paths.run().to_owned(), start };
-        let watches = Watches { retries, silence: job.streams_events().then_some(silence) };
+        let (spent, last_spent) = watch::channel(Spent::default());
+        let watches = Watches { retries, silence: job.streams_events().then_some(silence), spent };
 
         let (finished, ()) = tokio::join!(run::command(job, watches), self.report_silence(job, changes));
         let Some(finished) = finished else {
+            // No budget is passed, because a restart without a known price must not cost half of it.
+            let spent = *last_spent.borrow();
+            self.schedule.work.charge(self.spending.charge(job, spent, None).await).await;
             self.keeper.settings.after_tick(TickResult::Unrelated).await;
             return None;
         };

@@ -8,7 +8,7 @@ use crate::process::whole_output;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::FaultClass;
-use zeta_bft_harness::budget::{self, Price};
+use zeta_bft_harness::budget::{self, Price, Spent};
 use zeta_bft_harness::daily::today;
 use zeta_bft_harness::{Harness, question, reading, sessions};
 
@@ -58,8 +58,7 @@ impl Spending {
     /// Sets the tick's charge. A tick that ended at its `budget` has not failed.
     pub async fn settle(&mut self, job: &Job, budget: Option<u64>, finished: &mut Finished) {
         let spent = finished.run.capture.spent();
-        let price = if job.cost_left_micros.is_some() { self.latest_price(job, spent.price()).await } else { None };
-        finished.charge_micros = spent.charge(price, budget);
+        finished.charge_micros = self.charge(job, spent, budget).await;
 
         if budget.is_some_and(|budget| spent.ends_at(budget)) {
             tracing::warn!(persona = %job.persona, "the tick was cut short at the daily cost limit");
@@ -69,6 +68,12 @@ impl Spending {
         }
         // The help of a broken CLI says nothing.
         self.asked.take_if(|_| finished.report.reading.fault == Some(FaultClass::Broken));
+    }
+
+    /// What a run counts towards the limit, in millionths of a dollar.
+    pub async fn charge(&mut self, job: &Job, spent: Spent, budget: Option<u64>) -> u64 {
+        let price = if job.cost_left_micros.is_some() { self.latest_price(job, spent.price()).await } else { None };
+        spent.charge(price, budget)
     }
 
     /// Stores a `reported` price, and returns the last one.

@@ -154,12 +154,17 @@ impl Work {
         Some(has_work)
     }
 
+    /// Adds to the day's cost, and saves the counts.
+    pub async fn charge(&mut self, cost_micros: u64) {
+        self.state.used.cost_micros = self.state.used.cost_micros.saturating_add(cost_micros);
+        self.save().await;
+    }
+
     /// Records a tick that ran the model. `plain_answer` is its answer, if it called no tool.
     pub async fn end(&mut self, runner: &Runner<'_>, good: bool, cost_micros: u64, plain_answer: Option<&str>) {
         self.last_run_ms = Some(clock::unix_ms());
         self.state.last_tick_failed = !good;
-        self.state.used.cost_micros = self.state.used.cost_micros.saturating_add(cost_micros);
-        self.save().await;
+        self.charge(cost_micros).await;
         if good {
             self.answer = match plain_answer.map(str::trim).filter(|answer| !answer.is_empty()) {
                 Some(answer) if answer == self.answer.0 => (answer.to_owned(), self.answer.1.saturating_add(1)),
