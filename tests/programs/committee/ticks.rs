@@ -142,3 +142,26 @@ fn two_failures_in_every_three_ticks_are_an_error_until_the_ticks_work_again() {
         assert!(node.intents("lior").is_empty());
     }
 }
+
+#[test]
+fn a_loop_that_gemini_stops_in_every_other_tick_is_only_a_warning() {
+    const GEMINI: &str = r#"echo >>"$0.ticks"
+echo '{"type":"message","role":"assistant","content":"ok"}'
+[ $(($(wc -l <"$0.ticks") % 2)) = 1 ] || echo '{"type":"error","severity":"warning","message":"Loop detected"}'
+echo '{"type":"result","status":"success"}'
+"#;
+    for tables in ["", "[posts]\n"] {
+        let dir = TestDir::new();
+        let script = dir.file("script");
+        let pages = dir.file("pages");
+        std::fs::write(&script, GEMINI).unwrap();
+        let lior = format!("harness = 'gemini'\ncommand = ['sh', '{script}']\ntick_interval = '100ms'\n");
+        let node = dir.up_unchecked(&Config::default().persona("lior", lior).paging(&pages).with(tables), &[]);
+
+        node.wait_until(PATIENCE * 2, "the warning is sent", || {
+            std::fs::read_to_string(&pages).is_ok_and(|text| text.contains("why the CLI stopped the model"))
+        });
+        assert!(!String::from_utf8_lossy(&node.run(&["status", "--json"]).stdout).contains("ticks_fail"));
+        assert!(node.intents("lior").is_empty());
+    }
+}

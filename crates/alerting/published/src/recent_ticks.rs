@@ -18,9 +18,14 @@ pub const RECOVERY: usize = 5;
 pub struct RecentTicks {
     /// Whether each tick failed, oldest first.
     failures: Vec<bool>,
+    /// Whether each of the latest failures was only a turn that the CLI stopped, newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stopped_turns: Vec<bool>,
     ticks_since_failure: usize,
     last_error: Option<String>,
     is_reported: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_warning: bool,
 }
 
 /// The report that many of a persona's latest ticks failed.
@@ -30,15 +35,24 @@ pub struct FailingTicks {
     pub total: usize,
     /// The error line of the latest failed tick. It is untrusted text.
     pub error: Option<String>,
+    /// Whether too few have failed for a report, apart from the turns that the CLI stopped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_warning: bool,
 }
 
 impl RecentTicks {
-    pub fn record_failure(&mut self, error: Option<String>) {
+    pub fn record_failure(&mut self, error: Option<String>, is_stopped_turn: bool) {
         self.push(true);
         self.ticks_since_failure = 0;
         self.last_error = error;
 
         let failed = self.failed();
+        self.stopped_turns.insert(0, is_stopped_turn);
+        self.stopped_turns.truncate(failed);
+        let others = failed - self.stopped_turns.iter().filter(|is_stopped| **is_stopped).count();
+        // An error stays one until the report ends, so that it does not flap.
+        self.is_warning = others < MIN_FAILURES && (self.is_warning || !self.is_reported);
+
         let outages = self.failures.split(|failed| !failed).filter(|outage| !outage.is_empty()).count();
         self.is_reported |= failed >= MIN_FAILURES && outages >= MIN_OUTAGES && 2 * failed >= self.failures.len();
     }
@@ -60,6 +74,7 @@ impl RecentTicks {
             failed: self.failed(),
             total: self.failures.len(),
             error: self.last_error.clone(),
+            is_warning: self.is_warning,
         })
     }
 
@@ -93,7 +108,7 @@ mod tests {
         for (number, tick) in (1..).zip(ticks.chars()) {
             let was_reported = recent.report().is_some();
             match tick {
-                'F' => recent.record_failure(None),
+                'F' => recent.record_failure(None, false),
                 '.' => recent.record_success(),
                 _ => recent.record_skip(),
             }
@@ -110,6 +125,20 @@ mod tests {
         assert_eq!(changes(&"F.".repeat(500)), [9]);
         assert_eq!(changes(&"FFFFFFFFF.".repeat(100)), [21]);
         assert_eq!(changes(&"FF.FF.FF....".repeat(100)), [7]);
+    }
+
+    #[test]
+    fn stopped_turns_only_warn_and_hide_no_other_failures() {
+        for (failures, is_warning) in
+            [("SSSSS", true), ("FFSFF", true), ("SSSSSFFFFF", false), ("FFFFFSSSSSSSS", false)]
+        {
+            let mut recent = RecentTicks::default();
+            for failure in failures.chars() {
+                recent.record_failure(None, failure == 'S');
+                recent.record_success();
+            }
+            assert_eq!(recent.report().unwrap().is_warning, is_warning, "{failures}");
+        }
     }
 
     #[test]

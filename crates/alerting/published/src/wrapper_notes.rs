@@ -224,7 +224,7 @@ mod tests {
                 stall: Some(Stall { ticks: u32::MAX, since_ms: u64::MAX }),
                 failed_check: Some(long()),
                 unloaded_rules: Some(long()),
-                failing_ticks: Some(FailingTicks { failed: 20, total: 20, error: Some(long()) }),
+                failing_ticks: Some(FailingTicks { failed: 20, total: 20, error: Some(long()), is_warning: true }),
                 ..Notes::default()
             };
 

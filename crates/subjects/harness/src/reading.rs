@@ -14,6 +14,9 @@ pub struct Reading {
 
 pub const GOOD: Reading = Reading { fault: None, reason: Reason::TickOk, resume_at: None };
 
+/// The CLI stopped the model's turn, as gemini's loop detector does. That also happens to honest work.
+pub const STOPPED_TURN: Reading = environment(Reason::TickHollow);
+
 pub const fn broken(reason: Reason) -> Reading {
     Reading { fault: Some(FaultClass::Broken), reason, resume_at: None }
 }

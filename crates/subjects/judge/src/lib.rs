@@ -298,8 +298,7 @@ impl Case<'_> {
         let may_be_logging_in = self.run.is_vendor_cli
             && self.run.reading.reason == Reason::Auth
             && self.unconfirmed_for().is_some_and(|time| time < LOGIN_GRACE);
-        // A CLI's loop detector also fires on honest work.
-        let is_stopped_turn = self.run.reading == reading::environment(Reason::TickHollow);
+        let is_stopped_turn = self.run.reading == reading::STOPPED_TURN;
         (is_stopped_turn || (is_refusal && persona.has_answered)) && (!persona.last_tick_failed || may_be_logging_in)
     }
 

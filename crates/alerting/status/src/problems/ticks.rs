@@ -13,8 +13,13 @@ pub fn problem(node: &Node, persona: &PersonaId, ticks: &FailingTicks, unit: &st
         Manager::Up => "the output of `zeta-bft up --verbose`".to_owned(),
     };
     let text = format!("{persona}: {} of its last {} ticks failed", ticks.failed, ticks.total);
-    let next_step = format!("Fix what the failed ticks report in {log}. Only failures in a row start a repair.");
 
-    let problem = Problem::new(Kind::TicksFail, Severity::Error, text, next_step).about(persona.as_str());
-    Problem { error: ticks.error.as_deref().map(untrusted::line), ..problem }
+    let problem = if ticks.is_warning {
+        let next_step = format!("See in {log} why the CLI stopped the model, and change its task or prompt.");
+        Problem { key: Some("stopped".to_owned()), ..Problem::new(Kind::Stalled, Severity::Warning, text, next_step) }
+    } else {
+        let next_step = format!("Fix what the failed ticks report in {log}. Only failures in a row start a repair.");
+        Problem::new(Kind::TicksFail, Severity::Error, text, next_step)
+    };
+    Problem { error: ticks.error.as_deref().map(untrusted::line), ..problem.about(persona.as_str()) }
 }

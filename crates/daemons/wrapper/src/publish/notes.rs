@@ -1,6 +1,7 @@
 //! Writes `notes.json`, and logs its news.
 
 use crate::WrapperConfig;
+use zeta_bft_harness::reading::STOPPED_TURN;
 use zeta_bft_judge::Verdict;
 use zeta_bft_published::recent_ticks::RecentTicks;
 use zeta_bft_published::wrapper_notes::Notes;
@@ -22,7 +23,10 @@ impl NotesFile {
         match verdict {
             None => self.recent.record_skip(),
             Some(verdict) if verdict.reading.fault.is_none() => self.recent.record_success(),
-            Some(verdict) => self.recent.record_failure(verdict.error_line.as_deref().map(zeta_bft_untrusted::line)),
+            Some(verdict) => {
+                let error = verdict.error_line.as_deref().map(zeta_bft_untrusted::line);
+                self.recent.record_failure(error, verdict.reading == STOPPED_TURN);
+            }
         }
     }
 

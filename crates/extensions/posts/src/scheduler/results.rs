@@ -15,6 +15,7 @@ use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::Reading;
 use zeta_bft_harness::daily::Used;
 use zeta_bft_harness::pace::Pace;
+use zeta_bft_harness::reading::STOPPED_TURN;
 use zeta_bft_host::backoff::doubled;
 
 /// The delay before the next attempt, if a tick did not start or was interrupted.
@@ -140,7 +141,7 @@ impl Scheduler<'_> {
 
         // A failed attempt to return from a failover loses no work, because the next tick follows at once.
         if !claim.trial {
-            entry.recent.record_failure(result.error.clone());
+            entry.recent.record_failure(result.error.clone(), result.reading == STOPPED_TURN);
         }
 
         // Compute the time until the vendor's quota resets. Reset times are in whole seconds, so an imminent reset can
