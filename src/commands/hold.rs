@@ -14,7 +14,7 @@ use zeta_bft_settings::duration::{self, DurationError};
 ///
 /// The subject keeps running and its health is still shown. End the hold with `zeta-bft release`.
 ///
-/// With [posts], holding a persona also ends its running tick and starts no other, on any vendor.
+/// With `[posts]`, holding a persona also ends its running tick and starts no other, on any vendor.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]

@@ -18,7 +18,7 @@ const MAX_ADDRESS_BYTES: u64 = 128;
 /// A daemon that is configured with port 0 must be running.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The name or address under which another machine reaches the daemons that listen on 0.0.0.0 or [::].
+    /// The name or address under which another machine reaches the daemons that listen on `0.0.0.0` or `[::]`.
     #[arg(long, value_name = "HOST", value_parser = host)]
     host: Option<String>,
 }

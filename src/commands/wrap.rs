@@ -34,7 +34,7 @@ pub(super) const BRIEF_SOURCES: Sources = Sources {
 
 /// Run a persona's command once per tick, with a time limit.
 ///
-/// Reports liveness and tick results to the agents on its own socket. With [posts], runs a tick only when a guard post asks
+/// Reports liveness and tick results to the agents on its own socket. With `[posts]`, runs a tick only when a guard post asks
 /// for one. On SIGTERM or SIGINT it stops the running tick and exits 0.
 #[derive(Debug, clap::Args)]
 pub struct Args {

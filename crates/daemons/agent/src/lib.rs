@@ -1,6 +1,6 @@
 //! The agent daemon: connects the agent's protocol state machine (`Agent`) to probes, peers and the warden.
 //!
-//! * One task (`event_loop`) owns the [`Agent`](zeta_bft_core::protocol::agent::Agent) and never blocks. Other
+//! * One task (`event_loop`) owns the [`Agent`] and never blocks. Other
 //!   tasks deliver its inputs and carry out its effects. The event loop answers the warden's liveness challenges
 //!   itself, so an agent whose loop is stuck fails them.
 //! * The agent makes its own observations: unit states from the service manager, and pings and tick states from each

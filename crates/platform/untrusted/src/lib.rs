@@ -40,7 +40,7 @@ pub fn field(text: &str) -> String {
     text.replace('|', "¦")
 }
 
-/// Sanitises `text` like [`line`] and quotes it. The text is escaped, so that it can neither end the quotation nor
+/// Sanitises `text` like [`line()`] and quotes it. The text is escaped, so that it can neither end the quotation nor
 /// start another field of a page.
 pub fn quoted(text: &str) -> String {
     format!("\"{}\"", field(&line(text)).replace('\\', "\\\\").replace('"', "\\\""))

@@ -91,7 +91,7 @@ pub(super) fn file(paths: &Paths) -> PathBuf {
     paths.state().join("warden/pages.json")
 }
 
-/// The file that exists, and is newer than [`file`], while that cannot be written.
+/// The file that exists, and is newer than [`file()`], while that cannot be written.
 pub(super) fn spare_file(paths: &Paths) -> PathBuf {
     paths.run().join("warden/pages.json")
 }

@@ -1,7 +1,7 @@
 //! Moves or copies a file or directory to a new name beside it, without following symbolic links.
 //!
 //! * Nothing is deleted or overwritten: the new name ends in `.aside-` and a timestamp.
-//! * The resolved path must pass the same checks as a path in the configuration (module [`never`]).
+//! * The resolved path must pass the same checks as a path in the configuration (module [`mod@never`]).
 //! * Given k3s's `agent` directory, a move renames only the empty keys, certificates and kubeconfigs in it ([`directory`]).
 //! * A directory's copy lacks links and special files, and only root can read it. A failed copy is removed.
 

@@ -3,7 +3,7 @@
 //!
 //! | key | value | read by |
 //! |---|---|---|
-//! | `status/NODE` | signed [`Status`](crate::status::Status) | monitors, a node about to restart, `zeta-bft fleet` |
+//! | `status/NODE` | signed [`Status`] | monitors, a node about to restart, `zeta-bft fleet` |
 //! | `shared/hold`, `shared/breaker` | [`Switch`] | every node, at every poll |
 //! | `shared/slots/GROUP/N` | [`Claim`] | every node, at every poll |
 //! | `records/unlocked/NODE` | [`Unlock`] | that node |

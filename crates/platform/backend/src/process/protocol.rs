@@ -47,7 +47,7 @@ pub struct ActOrder {
     pub action: ActionOrder,
 }
 
-/// The serialised form of an [`Action`].
+/// The serialised form of an `Action`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum ActionOrder {

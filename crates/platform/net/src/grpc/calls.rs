@@ -1,8 +1,8 @@
 //! Bounds the memory that gRPC calls can use. The limits apply to every caller, because the server reads a call's first
 //! message before it checks the caller's key.
 //!
-//! * One client (a user or a certificate holder) can have [`CALLS_PER_CLIENT`] calls in progress per socket, and all
-//!   clients together [`CALLS_IN_TOTAL`], plus a few per configured unit. Further calls are refused. A call counts
+//! * One client (a user or a certificate holder) can have `CALLS_PER_CLIENT` calls in progress per socket, and all
+//!   clients together `CALLS_IN_TOTAL`, plus a few per configured unit. Further calls are refused. A call counts
 //!   until its request and response are both dropped.
 //! * Each method has a [`Limit`] for its messages. Those that accept [`super::MAX_MESSAGE`] identify the caller before
 //!   reading any message.

@@ -4,7 +4,7 @@
 //! The warden trusts systemd, its own journal and the operating system's peer credentials. It trusts the agents only if
 //! a quorum of vendors agrees.
 //!
-//! The safety rules are in the [`kernel`](super::kernel), to which [`inputs`] passes what happens. All other modules
+//! The safety rules are in the [`kernel`], to which [`inputs`] passes what happens. All other modules
 //! here are *proposers*, which decide what to ask of the kernel:
 //!
 //! 1. [`moves`] advances each subject's episode from the time, the unit's state and the agents' verdicts.

@@ -56,7 +56,7 @@ pub struct When {
     /// Whether a file system is read-only.
     pub disk_read_only: Option<bool>,
     /// A leaf certificate has expired or expires within this time. If the rule also sets `in_window = true`, each node
-    /// subtracts its own offset ([`Turn`]) from the time. Nodes whose certificates expire together then restart k3s at
+    /// subtracts its own offset (`Turn`) from the time. Nodes whose certificates expire together then restart k3s at
     /// different times.
     pub certificate_within: Option<Duration>,
     /// A CA certificate has expired or expires within this time.
