@@ -54,7 +54,7 @@ pub enum Part {
     /// The executor's socket for action requests.
     HandSocket,
     /// The collector or the evidence service.
-    Collector,
+    Lookout,
     Target,
     /// The unit of a persona's agent or wrapper.
     Of(Role),
@@ -81,7 +81,7 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
         ("zeta-bft.target".to_owned(), Part::Target),
     ]);
     if settings.needs_checks() {
-        units.insert(zeta_bft_runbooks::collector::UNIT.to_owned(), Part::Collector);
+        units.insert(zeta_bft_runbooks::collector::UNIT.to_owned(), Part::Lookout);
     }
 
     for policy in settings.policy.subjects.values() {
@@ -92,7 +92,7 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
             SubjectKind::Unit => Part::Other(policy.uid),
         };
         if part == Part::K3s {
-            units.insert("zeta-bft-lookout.service".to_owned(), Part::Collector);
+            units.insert("zeta-bft-lookout.service".to_owned(), Part::Lookout);
         }
         units.insert(policy.unit.clone(), part);
 
@@ -262,7 +262,7 @@ impl<'a> Unit<'a> {
             Part::Of(role) => self.daemon(cast.names.get(role), accounts),
             Part::K3s => self.k3s(),
             Part::Other(Some(uid)) => self.user(Some(&accounts.name_of(*uid)), accounts),
-            Part::Collector => self.active(),
+            Part::Lookout => self.active(),
             // The warden lists a stopped executor. Its service may be inactive, because the socket starts it.
             Part::Hand | Part::HandSocket => {}
             Part::Other(None) | Part::WardenSocket | Part::Target | Part::Instance => {}

@@ -146,10 +146,10 @@ fn the_collector_must_be_running_only_if_k3s_is_configured() {
     let unit = "zeta-bft-lookout.service";
     assert_eq!(of("").get(unit), None);
     let parts = of("[subjects.k3s]\nkind = \"k3s\"\n");
-    assert_eq!(parts.get(unit), Some(&Part::Collector));
+    assert_eq!(parts.get(unit), Some(&Part::Lookout));
     let found = |state: &str| {
         let said = parse(&format!("Id={unit}\n{state}\n"));
-        let parts = BTreeMap::from([(unit.to_owned(), Part::Collector)]);
+        let parts = BTreeMap::from([(unit.to_owned(), Part::Lookout)]);
         let section = check(&parts, &said, &Cast::default(), &Accounts::none());
         section.findings.iter().map(|finding| (finding.id, finding.level)).collect::<Vec<_>>()
     };
