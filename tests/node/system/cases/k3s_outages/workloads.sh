@@ -105,6 +105,9 @@ one_key_adds_the_log_for_pages_and_root() {
     [[ $shown == *'pod queue-0'* && $shown != *'table 42'* ]]
     fails has_text status 'table 42'
     [[ -z $(grep -rlsD skip 'table 42' /run/zeta* /var/lib/zeta* || true) ]]
+
+    # Until a model has answered, a private file holds its evidence, in which the kubelet's log names any pod.
+    await has_text notices 'update: .*queue is in a crash loop'
     [[ -z $(grep -rlsD skip payroll /run/zeta* || true) ]]
 }
 
