@@ -8,6 +8,7 @@
 //! * Unknown fields are accepted: they are signed, and newer versions may add some.
 
 mod attestation;
+mod enums;
 mod envelope;
 mod fields;
 mod open_enum;

@@ -1,33 +1,11 @@
-//! Protobuf conversions for attestations and their enums.
+//! Protobuf conversions for attestations.
 
+use super::enums::{evidence, fault_class, verdict};
 use super::fields::{bytes, name, parse_enum, required};
 use super::v1;
-use crate::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, Verdict};
-use crate::protocol::statement::{Choice, DecodeError};
+use crate::protocol::evidence::{Attestation, Reason, Verdict};
+use crate::protocol::statement::DecodeError;
 use crate::protocol::types::{BootId, Digest, Incarnation, InvocationId, SubjectName, Timestamp};
-
-macro_rules! enum_conversions {
-    ($type:ident, $decode:ident, $field:literal: $($variant:ident),+) => {
-        impl From<$type> for v1::$type {
-            fn from(word: $type) -> Self {
-                match word { $($type::$variant => Self::$variant,)+ }
-            }
-        }
-
-        pub(super) fn $decode(number: i32) -> Result<$type, DecodeError> {
-            match v1::$type::try_from(number) {
-                $(Ok(v1::$type::$variant) => Ok($type::$variant),)+
-                Ok(v1::$type::Unspecified) => Err(DecodeError::Missing($field)),
-                Err(_) => Err(DecodeError::OutOfRange($field)),
-            }
-        }
-    };
-}
-
-enum_conversions!(Verdict, verdict, "verdict": Up, Down, Unknown);
-enum_conversions!(FaultClass, fault_class, "fault_class": Crash, Hang, Broken, Environment, Operator, Unknown);
-enum_conversions!(Evidence, evidence, "evidence": Hard, Soft);
-enum_conversions!(Choice, choice, "choice": Approve, Withdraw);
 
 impl From<&Incarnation> for v1::Incarnation {
     fn from(incarnation: &Incarnation) -> Self {

@@ -1,5 +1,6 @@
 //! Protobuf conversions for envelopes and proofs. Sizes are checked here, before any signature is verified.
 
+use super::enums::domain;
 use super::fields::{bytes, required};
 use super::v1;
 use crate::protocol::signing::Domain;
@@ -32,36 +33,6 @@ pub fn encode_envelope(envelope: &Envelope) -> Vec<u8> {
 /// Decodes an envelope without verifying its signature.
 pub fn decode_envelope(bytes: &[u8]) -> Result<Envelope, DecodeError> {
     v1::Envelope::decode(bytes).map_err(|_| DecodeError::Malformed)?.try_into()
-}
-
-impl From<Domain> for v1::StatementType {
-    fn from(domain: Domain) -> Self {
-        match domain {
-            Domain::SessionRequest => Self::SessionRequest,
-            Domain::Session => Self::Session,
-            Domain::Heartbeat => Self::Heartbeat,
-            Domain::Episode => Self::Episode,
-            Domain::Vote => Self::Vote,
-            Domain::Receipt => Self::Receipt,
-            Domain::Roster => Self::Roster,
-            Domain::JournalHead => Self::JournalHead,
-        }
-    }
-}
-
-fn domain(number: i32) -> Result<Domain, DecodeError> {
-    match v1::StatementType::try_from(number) {
-        Ok(v1::StatementType::Unspecified) => Err(DecodeError::Missing("type")),
-        Ok(v1::StatementType::SessionRequest) => Ok(Domain::SessionRequest),
-        Ok(v1::StatementType::Session) => Ok(Domain::Session),
-        Ok(v1::StatementType::Heartbeat) => Ok(Domain::Heartbeat),
-        Ok(v1::StatementType::Episode) => Ok(Domain::Episode),
-        Ok(v1::StatementType::Vote) => Ok(Domain::Vote),
-        Ok(v1::StatementType::Receipt) => Ok(Domain::Receipt),
-        Ok(v1::StatementType::Roster) => Ok(Domain::Roster),
-        Ok(v1::StatementType::JournalHead) => Ok(Domain::JournalHead),
-        Err(_) => Err(DecodeError::OutOfRange("type")),
-    }
 }
 
 impl From<&Envelope> for v1::Envelope {

@@ -1,6 +1,6 @@
 //! Protobuf conversions for the signed statements.
 
-use super::attestation::{choice, fault_class};
+use super::enums::{choice, fault_class};
 use super::fields::{bytes, list, name, parse_enum, required, text, truncate};
 use super::{MAX_AGENTS, MAX_ATTESTATIONS, v1};
 use crate::protocol::evidence::Attestation;

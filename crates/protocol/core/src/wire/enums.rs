@@ -1,0 +1,32 @@
+//! Protobuf conversions for the enums that are encoded as numbers.
+
+use super::v1;
+use crate::protocol::evidence::{Evidence, FaultClass, Verdict};
+use crate::protocol::signing::Domain;
+use crate::protocol::statement::{Choice, DecodeError};
+
+macro_rules! enum_conversions {
+    ($type:ident as $wire:ident, $decode:ident, $field:literal: $($variant:ident),+) => {
+        impl From<$type> for v1::$wire {
+            fn from(word: $type) -> Self {
+                match word { $($type::$variant => Self::$variant,)+ }
+            }
+        }
+
+        pub(super) fn $decode(number: i32) -> Result<$type, DecodeError> {
+            match v1::$wire::try_from(number) {
+                $(Ok(v1::$wire::$variant) => Ok($type::$variant),)+
+                Ok(v1::$wire::Unspecified) => Err(DecodeError::Missing($field)),
+                Err(_) => Err(DecodeError::OutOfRange($field)),
+            }
+        }
+    };
+}
+
+enum_conversions!(Verdict as Verdict, verdict, "verdict": Up, Down, Unknown);
+enum_conversions!(FaultClass as FaultClass, fault_class, "fault_class":
+    Crash, Hang, Broken, Environment, Operator, Unknown);
+enum_conversions!(Evidence as Evidence, evidence, "evidence": Hard, Soft);
+enum_conversions!(Choice as Choice, choice, "choice": Approve, Withdraw);
+enum_conversions!(Domain as StatementType, domain, "type":
+    SessionRequest, Session, Heartbeat, Episode, Vote, Receipt, Roster, JournalHead);
