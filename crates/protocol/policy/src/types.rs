@@ -80,23 +80,27 @@ fn is_label(s: &str) -> bool {
         && s.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'.' | b'_'))
 }
 
-fn shortened(s: &str) -> String {
-    s.chars().take(80).collect()
+fn is_subject(s: &str) -> bool {
+    is_label(s.strip_suffix("/agent").unwrap_or(s))
 }
 
 macro_rules! name {
     ($(#[$doc:meta])* $type:ident, $what:literal) => {
+        name!($(#[$doc])* $type, $what, is_label, LABEL_RULE);
+    };
+    ($(#[$doc:meta])* $type:ident, $what:literal, $is_valid:ident, $rule:expr) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $type(Arc<str>);
 
         impl $type {
-            /// Accepts 1 to 64 characters from `a-z 0-9 - . _`, starting with a letter or digit.
+            /// Accepts 1 to 64 characters from `a-z 0-9 - . _`, starting with a letter or digit. Only a subject's name
+            /// may have `/agent` after them.
             pub fn new(name: &str) -> Result<Self, NameError> {
-                if is_label(name) {
+                if $is_valid(name) {
                     Ok(Self(name.into()))
                 } else {
-                    Err(NameError { what: $what, name: shortened(name), rule: LABEL_RULE })
+                    Err(NameError { what: $what, name: name.chars().take(80).collect(), rule: $rule })
                 }
             }
 
@@ -139,22 +143,16 @@ name!(
     NodeId,
     "node name"
 );
-
-/// The name of a monitored service: `otto` (a wrapper unit), `otto/agent` (a sidecar unit), `k3s`, or a unit that the
-/// operator configured.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SubjectName(Arc<str>);
+name!(
+    /// The name of a monitored service: `otto` (a wrapper unit), `otto/agent` (a sidecar unit), `k3s`, or a unit that
+    /// the operator configured.
+    SubjectName,
+    "subject",
+    is_subject,
+    "use a name such as `otto` or `otto/agent`"
+);
 
 impl SubjectName {
-    /// Accepts `NAME` or `NAME/agent`, where `NAME` follows the rules for persona names.
-    pub fn new(name: &str) -> Result<Self, NameError> {
-        if is_label(name.strip_suffix("/agent").unwrap_or(name)) {
-            Ok(Self(name.into()))
-        } else {
-            Err(NameError { what: "subject", name: shortened(name), rule: "use a name such as `otto` or `otto/agent`" })
-        }
-    }
-
     /// The subject name of a persona's wrapper.
     pub fn wrapper(persona: &PersonaId) -> Self {
         Self(persona.as_str().into())
@@ -163,22 +161,6 @@ impl SubjectName {
     /// The subject name of a persona's agent, such as `otto/agent`.
     pub fn agent(persona: &PersonaId) -> Self {
         Self(format!("{persona}/agent").into())
-    }
-
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Display for SubjectName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for SubjectName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 
