@@ -23,6 +23,7 @@ pub use sequence::{ReceiptSequence, SequenceError};
 use super::codec::StatementCodec;
 use super::evidence::FaultClass;
 use super::kernel::{Count, Voters};
+use super::rejection::check_fields;
 use super::roster::Roster;
 use super::runbook::entry::Entry;
 use super::session::{SessionError, VerifiedSession, verify_session};
@@ -184,9 +185,7 @@ impl ActionCertificate {
             (episode.rung == receipt.rung, "rung"),
             (episode.incarnation == receipt.before, "incarnation"),
         ];
-        if let Some(field) = first_wrong(&same) {
-            return Err(CertificateError::EpisodeDiffers(field));
-        }
+        check_fields(&same).map_err(CertificateError::EpisodeDiffers)?;
 
         let mut sessions = Vec::new();
         for (index, envelope) in self.sessions.iter().enumerate() {
@@ -262,9 +261,7 @@ fn check_vote(
         (vote.class == receipt.class, "fault_class"),
         (vote.is_supported(), "attestation"),
     ];
-    if let Some(field) = first_wrong(&same) {
-        return Err(CertificateError::VoteDiffers { persona, field });
-    }
+    check_fields(&same).map_err(|field| CertificateError::VoteDiffers { persona: persona.clone(), field })?;
 
     let age = seen.observed_at.age_at(receipt.at);
     let Some(age) = age.filter(|age| *age <= MAX_AGE) else {
@@ -312,9 +309,7 @@ pub fn check_receipt(
     let warden = roster.verifying_key(roster.statement().warden)?;
     let receipt: Verified<Receipt> = envelope.open(&warden, codec)?;
     let place = [(receipt.cluster == *roster.cluster(), "cluster"), (receipt.node == *roster.node(), "node")];
-    if let Some(field) = first_wrong(&place) {
-        return Err(ReceiptError::Elsewhere(field));
-    }
+    check_fields(&place).map_err(ReceiptError::Elsewhere)?;
 
     if Entry::is_in(envelope) {
         return Ok(CheckedReceipt { certificate: runbook::check(&receipt, roster)?, receipt });
@@ -335,16 +330,10 @@ pub fn check_receipt(
         (is_follow_up || receipt.intent.is_some() != authorises, "intent"),
         (outcome_fits, "outcome"),
     ];
-    if let Some(field) = first_wrong(&shape) {
-        return Err(ReceiptError::Misshapen { kind: receipt.kind, field });
-    }
+    check_fields(&shape).map_err(|field| ReceiptError::Misshapen { kind: receipt.kind, field })?;
 
     let certificate = receipt.certificate.as_ref().map(|c| c.check(&receipt, roster, codec)).transpose()?;
     Ok(CheckedReceipt { receipt, certificate })
-}
-
-fn first_wrong(facts: &[(bool, &'static str)]) -> Option<&'static str> {
-    facts.iter().find(|(fits, _)| !fits).map(|(_, field)| *field)
 }
 
 #[cfg(test)]

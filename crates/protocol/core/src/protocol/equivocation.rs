@@ -12,7 +12,7 @@ mod packing;
 
 use self::packing::{Packed, Packer};
 use super::codec::StatementCodec;
-use super::rejection::Rejection;
+use super::rejection::{Rejection, check_fields};
 use super::roster::Roster;
 use super::session::{SessionError, VerifiedSession, verify_session};
 use super::signing::{Domain, VerifyingKey};
@@ -230,16 +230,13 @@ impl StatementWindow {
     ) -> Result<AgentStatement, WindowError> {
         let statement = AgentStatement::open(envelope, session.key(), codec)?;
         let header = statement.header();
-        for (fits, field) in [
+        let same = [
             (header.cluster == session.cluster, "cluster"),
             (header.node == session.node, "node"),
             (header.boot == session.boot, "boot"),
             (header.persona == session.persona, "persona"),
-        ] {
-            if !fits {
-                return Err(WindowError::Inconsistent(field));
-            }
-        }
+        ];
+        check_fields(&same).map_err(WindowError::Inconsistent)?;
         Ok(statement)
     }
 
@@ -414,15 +411,12 @@ impl EquivocationProof {
         let second = AgentStatement::open(&self.second, session.key(), codec)?;
 
         for header in [first.header(), second.header()] {
-            for (fits, field) in [
+            let same = [
                 (header.cluster == session.cluster, "cluster"),
                 (header.node == session.node, "node"),
                 (header.persona == session.persona, "persona"),
-            ] {
-                if !fits {
-                    return Err(ProofError::Inconsistent(field));
-                }
-            }
+            ];
+            check_fields(&same).map_err(ProofError::Inconsistent)?;
         }
 
         let seq = first.header().seq;

@@ -91,3 +91,8 @@ closed_set!(
         ShuttingDown = "shutting_down",
     }
 );
+
+/// Fails with the name of the first field whose check is false.
+pub(super) fn check_fields(checks: &[(bool, &'static str)]) -> Result<(), &'static str> {
+    checks.iter().try_for_each(|&(fits, field)| if fits { Ok(()) } else { Err(field) })
+}

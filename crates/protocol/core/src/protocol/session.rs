@@ -7,7 +7,7 @@
 //! An ended session still verifies, so that it can be used to prove an earlier equivocation. The warden and the peers
 //! decide separately whether a session is current.
 
-use super::rejection::Rejection;
+use super::rejection::{Rejection, check_fields};
 use super::roster::Roster;
 use super::signing::{KeyError, VerifyingKey};
 use super::statement::{Codec, Envelope, OpenError, Session, SessionRequest, Verified};
@@ -76,15 +76,12 @@ pub fn verify_request(
 ) -> Result<(Verified<SessionRequest>, VerifyingKey), SessionError> {
     let member = roster.member(persona).ok_or_else(|| SessionError::UnknownPersona(persona.clone()))?;
     let request = envelope.open(&roster.verifying_key(member.key)?, codec).map_err(SessionError::Request)?;
-    for (fits, field) in [
+    let same = [
         (request.persona == *persona, "persona"),
         (request.cluster == *roster.cluster(), "cluster"),
         (request.node == *roster.node(), "node"),
-    ] {
-        if !fits {
-            return Err(SessionError::Inconsistent(field));
-        }
-    }
+    ];
+    check_fields(&same).map_err(SessionError::Inconsistent)?;
     let key = VerifyingKey::new(request.session_key)?;
     Ok((request, key))
 }
@@ -98,14 +95,11 @@ pub fn verify_session<C: Codec<Session> + Codec<SessionRequest>>(
     let warden = roster.verifying_key(roster.statement().warden)?;
     let session: Verified<Session> = envelope.open(&warden, codec).map_err(SessionError::Session)?;
     let (request, key) = verify_request(&session.request, &session.persona, roster, codec)?;
-    for (fits, field) in [
+    let same = [
         (session.cluster == *roster.cluster(), "cluster"),
         (session.node == *roster.node(), "node"),
         (session.session_key == request.session_key, "session_key"),
-    ] {
-        if !fits {
-            return Err(SessionError::Inconsistent(field));
-        }
-    }
+    ];
+    check_fields(&same).map_err(SessionError::Inconsistent)?;
     Ok(VerifiedSession { session, key })
 }

@@ -7,8 +7,9 @@
 //! * To bound its memory, `verify` finds a repeated repair only within the preceding 8,192 to 16,384 receipts of the
 //!   same file.
 
-use super::{CheckedReceipt, first_wrong};
+use super::CheckedReceipt;
 use crate::protocol::record::{Record, chain_hash};
+use crate::protocol::rejection::check_fields;
 use crate::protocol::statement::{Codec, ReceiptKind};
 use crate::protocol::types::{Digest, EpisodeId, Round, Rung, SubjectName};
 use crate::protocol::warden::Attempt;
@@ -86,9 +87,7 @@ impl ReceiptSequence {
                         (begun.attempt == attempt, "attempt"),
                         (begun.subject == receipt.subject, "subject"),
                     ];
-                    if let Some(field) = first_wrong(&same) {
-                        return Err(SequenceError::IntentDiffers { seq, intent, field });
-                    }
+                    check_fields(&same).map_err(|field| SequenceError::IntentDiffers { seq, intent, field })?;
                 }
                 None if self.seen.keys().next().is_none_or(|first| intent < *first) && intent < seq => {}
                 None => return Err(SequenceError::NoIntent { seq, intent }),

@@ -3,6 +3,7 @@
 use super::question::{ModelAnswer, Note, Question};
 use super::{ChosenBy, Runbook, fault_or_crash_loop_in, to_json};
 use crate::protocol::evidence::{Attestation, FaultClass};
+use crate::protocol::rejection::check_fields;
 use crate::protocol::roster::{Member, Roster};
 use crate::protocol::signing::SigningKey;
 use crate::protocol::types::{Digest, EpisodeId, Incarnation, PersonaId, SubjectName, Timestamp};
@@ -120,7 +121,7 @@ impl Ballot {
             (self.checks.get(&motion.index) == Some(&true), "checks"),
             (is_chosen, "answer"),
         ];
-        fields.into_iter().find(|(fits, _)| !fits).map(|(_, field)| field)
+        check_fields(&fields).err()
     }
 }
 
