@@ -55,7 +55,7 @@ pub struct FleetReport {
 }
 
 /// The fleet process's latest report.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub struct Fleet {
     /// Before the first report, this is when the warden started.
     pub reported_at: Timestamp,
@@ -96,14 +96,8 @@ pub(super) struct Gate {
     grant: Option<Grant>,
     overridden: Option<Grant>,
     last_restart: u64,
-    reported_at: Timestamp,
     blocker: Option<String>,
-    /// The alerts that do not apply, according to the fleet process's latest report. `None` before its first report.
-    cleared: Option<Vec<PageCause>>,
-    /// The alerts in the fleet process's latest report.
-    alerts: Vec<FleetAlert>,
-    /// When the fleet process last reported that etcd is reachable.
-    reachable_at: Timestamp,
+    fleet: Fleet,
 }
 
 /// The journal position of the latest repair of a running (not crashed) k3s that was not aborted; 0 if there is none.
@@ -128,8 +122,7 @@ impl<C: StatementCodec> Warden<C> {
         self.gate = Some(Gate {
             k3s: k3s.map(|subject| subject.name.clone()),
             last_restart,
-            reported_at: self.now(),
-            reachable_at: self.now(),
+            fleet: Fleet { reported_at: self.now(), reachable_at: self.now(), ..Fleet::default() },
             ..Gate::default()
         });
     }
@@ -142,12 +135,12 @@ impl<C: StatementCodec> Warden<C> {
         let now = self.now();
         let gate = self.gate.as_mut()?;
         if report.cleared.contains(&PageCause::FleetUnreachable) {
-            gate.reachable_at = now;
+            gate.fleet.reachable_at = now;
         }
-        gate.alerts = report.alerts;
-        gate.reported_at = now;
+        gate.fleet.alerts = report.alerts;
+        gate.fleet.reported_at = now;
         gate.blocker = report.blocker;
-        gate.cleared = Some(report.cleared);
+        gate.fleet.cleared = Some(report.cleared);
         if let Some(grant) = report.grant.filter(|grant| grant.until <= now + GRANT_LIFE) {
             gate.grant = Some(grant);
         }
@@ -264,12 +257,6 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(super) fn fleet_facts(&self) -> Option<Fleet> {
-        let Gate { reported_at, reachable_at, alerts, cleared, .. } = self.gate.as_ref()?;
-        Some(Fleet {
-            reported_at: *reported_at,
-            reachable_at: *reachable_at,
-            alerts: alerts.clone(),
-            cleared: cleared.clone(),
-        })
+        self.gate.as_ref().map(|gate| gate.fleet.clone())
     }
 }
