@@ -173,9 +173,7 @@ impl<C: StatementCodec> Agent<C> {
             if reports_new_fault {
                 self.stay_busy(now);
             }
-            if let Some(observation) = self.observations.get_mut(&SubjectName::agent(from)) {
-                observation.heartbeat(now);
-            }
+            self.observe(&SubjectName::agent(from), |seen| seen.heartbeat(now));
             self.compare(from, &heads, out);
         }
         Ok(())
@@ -283,9 +281,7 @@ impl<C: StatementCodec> Agent<C> {
     }
 
     fn distrust(&mut self, persona: &PersonaId, distrusted: bool) {
-        if let Some(observation) = self.observations.get_mut(&SubjectName::agent(persona)) {
-            observation.distrusted = distrusted;
-        }
+        self.observe(&SubjectName::agent(persona), |seen| seen.distrusted = distrusted);
     }
 
     /// The equivocation proofs to send to the warden whenever a new session opens. The warden may have restarted since

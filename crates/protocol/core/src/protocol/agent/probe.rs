@@ -9,7 +9,7 @@
 //! service or k3s is UNKNOWN, with the reason `host_in_doubt`. A running service that is silent is UNKNOWN for three
 //! fifths of the time to its page.
 
-use super::super::evidence::{Evidence, FaultClass, Reason, ServiceReading, Verdict};
+use super::super::evidence::{Evidence, Reason, ServiceReading, Verdict};
 use super::super::failure_detector::SelfHealth;
 use super::super::types::{Digest, Incarnation, Timestamp};
 use super::service::Assessment;
@@ -36,21 +36,12 @@ impl Probed {
     }
 
     pub(super) fn assess(&self, now: Timestamp, run: Incarnation, health: &SelfHealth) -> Assessment {
-        let evidence = Evidence::Soft;
-        let unknown = |reason| Assessment {
-            verdict: Verdict::Unknown,
-            class: Some(FaultClass::Unknown),
-            evidence,
-            reason,
-            observed_at: now,
-        };
+        let unknown = |reason| Assessment::unknown(Evidence::Soft, reason, now);
         match self.latest.as_ref().filter(|(_, reading)| reading.run == run) {
             None => unknown(Reason::Grace),
             Some((at, _)) if now.saturating_since(*at) > self.max_age => unknown(Reason::CannotSee),
             Some((_, reading)) if reading.verdict == Verdict::Down && health.is_unwell() => unknown(Reason::SelfUnwell),
-            Some(&(observed_at, ServiceReading { verdict, class, reason, .. })) => {
-                Assessment { verdict, class, evidence, reason, observed_at }
-            }
+            Some((at, reading)) => Assessment::sampled(reading, *at),
         }
     }
 }

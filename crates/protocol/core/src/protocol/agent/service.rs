@@ -49,6 +49,18 @@ pub(super) struct Assessment {
     pub(super) observed_at: Timestamp,
 }
 
+impl Assessment {
+    pub(super) const fn unknown(evidence: Evidence, reason: Reason, now: Timestamp) -> Self {
+        Self { verdict: Verdict::Unknown, class: Some(FaultClass::Unknown), evidence, reason, observed_at: now }
+    }
+
+    /// The verdict of a reading that was received at `observed_at`.
+    pub(super) const fn sampled(reading: &ServiceReading, observed_at: Timestamp) -> Self {
+        let ServiceReading { verdict, class, reason, .. } = *reading;
+        Self { verdict, class, evidence: Evidence::Soft, reason, observed_at }
+    }
+}
+
 impl Service {
     /// Discards the stored sample, because the unit has restarted.
     pub(super) fn begin_run(&mut self) {
@@ -74,13 +86,7 @@ impl Service {
         health: &SelfHealth,
         timing: &Timing,
     ) -> Assessment {
-        let unknown = |evidence, reason| Assessment {
-            verdict: Verdict::Unknown,
-            class: Some(FaultClass::Unknown),
-            evidence,
-            reason,
-            observed_at: now,
-        };
+        let unknown = |evidence, reason| Assessment::unknown(evidence, reason, now);
         let ttl = timing.broken_k3s.vote_ttl;
         let latest = self.latest.as_ref().filter(|latest| latest.at.age_at(now).is_some_and(|age| age <= ttl));
         let is_starting = unit.activity == Activity::Activating;
@@ -94,13 +100,7 @@ impl Service {
         }
 
         let Some(Sample { reading: sample, at }) = latest else { return unknown(Evidence::Soft, Reason::CannotSee) };
-        let as_sampled = Assessment {
-            verdict: sample.verdict,
-            class: sample.class,
-            evidence: Evidence::Soft,
-            reason: sample.reason,
-            observed_at: *at,
-        };
+        let as_sampled = Assessment::sampled(sample, *at);
 
         match (reading, sample.class) {
             (UnitReading::Crashed(_), Some(FaultClass::Crash)) => {
