@@ -54,8 +54,3 @@ fn name_some<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
         _ => names.join(", "),
     }
 }
-
-/// The bytes to sign: the domain's length, the domain and the payload, as for every other signed statement.
-fn signed_bytes(domain: &[u8], payload: &[u8]) -> Vec<u8> {
-    [&[domain.len() as u8], domain, payload].concat()
-}

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 /// The domain separator for node-list signatures. The same CA key signs certificates, but one signature cannot pass for
 /// the other: a list's signed bytes start with this string's length, and a certificate's with the DER tag 0x30.
-pub(crate) const DOMAIN: &[u8] = b"zeta-bft/v1/fleet-list";
+pub(crate) const DOMAIN: &str = "zeta-bft/v1/fleet-list";
 /// Starts a comment line in the file of enrolled nodes. The rest of the line is the [`NodeList`]'s serial number.
 const SERIAL_COMMENT: &str = "# node list ";
 

@@ -4,13 +4,12 @@ use super::enrolment::Enrolment;
 use super::list::Applied;
 use super::slot::Group;
 use data_encoding::HEXLOWER;
-use ed25519_dalek::Signer as _;
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::evidence::closed_set;
-use zeta_bft_core::protocol::signing::SigningKey;
+use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey, sign_tagged, verify_tagged};
 use zeta_bft_core::protocol::types::PublicKey;
 
-const DOMAIN: &[u8] = b"zeta-bft/v1/fleet-status";
+const DOMAIN: &str = "zeta-bft/v1/fleet-status";
 /// The key of [`Applied`] in the status JSON.
 const APPLIED: &str = "applied";
 /// The size limit of a status. A longer status is not parsed.
@@ -104,8 +103,8 @@ impl Status {
         let mut payload = serde_json::to_value(self).expect("a status has a JSON form");
         payload[APPLIED] = serde_json::json!(applied);
         let payload = payload.to_string().into_bytes();
-        let signature = ed25519_dalek::SigningKey::from_bytes(&key.seed()).sign(&super::signed_bytes(DOMAIN, &payload));
-        [HEXLOWER.encode(&signature.to_bytes()).as_bytes(), b"\n", &payload].concat()
+        let signature = sign_tagged(key, DOMAIN, &payload);
+        [HEXLOWER.encode(&signature).as_bytes(), b"\n", &payload].concat()
     }
 
     pub fn verify(value: &[u8], cluster: &str, node: &str, enrolment: &Enrolment) -> Result<Self, Unverified> {
@@ -148,8 +147,7 @@ fn split(value: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 fn is_signed_by(key: PublicKey, signature: &[u8], payload: &[u8]) -> bool {
-    let signature = HEXLOWER.decode(signature).ok().and_then(|bytes| ed25519_dalek::Signature::from_slice(&bytes).ok());
-    let key = ed25519_dalek::VerifyingKey::from_bytes(&key.0).ok();
-    key.zip(signature)
-        .is_some_and(|(key, signature)| key.verify_strict(&super::signed_bytes(DOMAIN, payload), &signature).is_ok())
+    let signature = HEXLOWER.decode(signature).ok().and_then(|bytes| <[u8; 64]>::try_from(bytes).ok());
+    let key = VerifyingKey::new(key).ok();
+    key.zip(signature).is_some_and(|(key, signature)| verify_tagged(&key, DOMAIN, payload, &signature).is_ok())
 }

@@ -12,6 +12,7 @@ use rcgen::{
     KeyUsagePurpose, SigningKey as _,
 };
 use std::path::Path;
+use zeta_bft_core::protocol::signing::signed_bytes;
 use zeta_bft_net::grpc::tls::issue::{CA_LIFE, LEAF_LIFE, Validity, limit};
 
 pub(super) struct Authority {
@@ -56,7 +57,7 @@ impl Authority {
 
     pub(super) fn sign(&self, list: &NodeList) -> Result<String, SetupError> {
         let payload = serde_json::to_string(list).expect("a node list has a JSON form");
-        let signature = self.issuer.key().sign(&crate::signed_bytes(DOMAIN, payload.as_bytes()))?;
+        let signature = self.issuer.key().sign(&signed_bytes(DOMAIN, payload.as_bytes()))?;
         Ok(format!("{}\n{payload}", data_encoding::HEXLOWER.encode(&signature)))
     }
 }

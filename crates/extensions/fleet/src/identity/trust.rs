@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
+use zeta_bft_core::protocol::signing::signed_bytes;
 use zeta_bft_host::files;
 
 /// The common name of the CA that `fleet init` makes.
@@ -38,10 +39,7 @@ impl Anchor {
         let signature = data_encoding::HEXLOWER.decode(signature.as_bytes()).ok()?;
         let schemes = rustls::crypto::ring::default_provider().signature_verification_algorithms.mapping;
         let (_, ecdsa) = schemes.iter().find(|(name, _)| *name == rustls::SignatureScheme::ECDSA_NISTP256_SHA256)?;
-        ecdsa
-            .first()?
-            .verify_signature(&self.key, &crate::signed_bytes(DOMAIN, payload.as_bytes()), &signature)
-            .ok()?;
+        ecdsa.first()?.verify_signature(&self.key, &signed_bytes(DOMAIN, payload.as_bytes()), &signature).ok()?;
         let list: NodeList = serde_json::from_str(payload).ok()?;
         (list.cluster == self.cluster && Enrolment::parse(&list.nodes).is_ok()).then_some(list)
     }

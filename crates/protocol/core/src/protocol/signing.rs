@@ -57,7 +57,8 @@ impl Domain {
     }
 }
 
-fn signed_bytes(tag: &str, payload: &[u8]) -> Vec<u8> {
+/// The bytes that a signature over `payload` covers.
+pub fn signed_bytes(tag: &str, payload: &[u8]) -> Vec<u8> {
     let tag = tag.as_bytes();
     // The tag is prefixed with its length as a varint. Tags are shorter than 128 bytes, so that prefix is one byte.
     let mut bytes = Vec::with_capacity(1 + tag.len() + payload.len());
@@ -98,13 +99,14 @@ impl VerifyingKey {
 
     /// Verifies a signature over `payload` in `domain`, under the strict rules of RFC 8032.
     pub fn verify(&self, domain: Domain, payload: &[u8], signature: &[u8; 64]) -> Result<(), BadSignature> {
-        self.verify_tagged(domain.tag(), payload, signature)
+        verify_tagged(self, domain.tag(), payload, signature)
     }
+}
 
-    pub(crate) fn verify_tagged(&self, tag: &str, payload: &[u8], signature: &[u8; 64]) -> Result<(), BadSignature> {
-        let signature = ed25519_dalek::Signature::from_bytes(signature);
-        self.0.verify_strict(&signed_bytes(tag, payload), &signature).map_err(|_| BadSignature(self.public()))
-    }
+/// Like [`VerifyingKey::verify`], for a signature of [`sign_tagged`].
+pub fn verify_tagged(key: &VerifyingKey, tag: &str, payload: &[u8], signature: &[u8; 64]) -> Result<(), BadSignature> {
+    let signature = ed25519_dalek::Signature::from_bytes(signature);
+    key.0.verify_strict(&signed_bytes(tag, payload), &signature).map_err(|_| BadSignature(key.public()))
 }
 
 /// A private key. Zeroed on drop, and never printed.
@@ -122,19 +124,19 @@ impl SigningKey {
 
     /// Signs `payload` in `domain`. Deterministic.
     pub fn sign(&self, domain: Domain, payload: &[u8]) -> [u8; 64] {
-        self.sign_tagged(domain.tag(), payload)
-    }
-
-    /// Like [`Self::sign`], but takes the domain-separation tag as a string. New statement types use this, because
-    /// adding a variant to the public enum [`Domain`] would break the released API.
-    pub(crate) fn sign_tagged(&self, tag: &str, payload: &[u8]) -> [u8; 64] {
-        self.0.sign(&signed_bytes(tag, payload)).to_bytes()
+        sign_tagged(self, domain.tag(), payload)
     }
 
     /// The secret seed, for writing key files.
     pub fn seed(&self) -> zeroize::Zeroizing<[u8; 32]> {
         zeroize::Zeroizing::new(self.0.to_bytes())
     }
+}
+
+/// Like [`SigningKey::sign`], but takes the domain-separation tag as a string. New statement types use this, because
+/// adding a variant to the public enum [`Domain`] would break the released API.
+pub fn sign_tagged(key: &SigningKey, tag: &str, payload: &[u8]) -> [u8; 64] {
+    key.0.sign(&signed_bytes(tag, payload)).to_bytes()
 }
 
 impl std::fmt::Debug for SigningKey {

@@ -5,7 +5,7 @@ use super::{ChosenBy, Runbook, fault_or_crash_loop_in, to_json};
 use crate::protocol::evidence::{Attestation, FaultClass};
 use crate::protocol::rejection::check_fields;
 use crate::protocol::roster::{Member, Roster};
-use crate::protocol::signing::SigningKey;
+use crate::protocol::signing::{SigningKey, sign_tagged, verify_tagged};
 use crate::protocol::types::{Digest, EpisodeId, Incarnation, PersonaId, SubjectName, Timestamp};
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
@@ -83,7 +83,7 @@ impl Ballot {
     /// Signs the ballot with the persona's key, not a session key, so that verifying it needs only the roster.
     pub fn sign(&self, persona: &PersonaId, key: &SigningKey) -> SignedBallot {
         let payload = to_json(self);
-        let signature = BASE64.encode(&key.sign_tagged(DST_BALLOT, payload.as_bytes()));
+        let signature = BASE64.encode(&sign_tagged(key, DST_BALLOT, payload.as_bytes()));
         SignedBallot { persona: persona.to_string(), payload, signature }
     }
 
@@ -169,7 +169,7 @@ impl SignedBallot {
         let member =
             roster.member(&PersonaId::new(&self.persona).ok()?).filter(|_| to_json(self).len() <= MAX_BYTES)?;
         let signature = BASE64.decode(self.signature.as_bytes()).ok()?.try_into().ok()?;
-        roster.verifying_key(member.key).ok()?.verify_tagged(DST_BALLOT, self.payload.as_bytes(), &signature).ok()?;
+        verify_tagged(&roster.verifying_key(member.key).ok()?, DST_BALLOT, self.payload.as_bytes(), &signature).ok()?;
         Some((member, serde_json::from_str(&self.payload).ok()?))
     }
 }
