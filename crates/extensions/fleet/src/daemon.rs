@@ -55,7 +55,7 @@ pub async fn run(
     let health = Health::starting();
     let announce = paths.0.metrics_address("fleet");
     let never = std::future::pending();
-    let web = http::routes(metrics.exposition(), health.clone());
+    let web = http::routes(metrics.exposition.clone(), health.clone());
     http::serve(settings.metrics, http::IfBusy::Retry, announce, web, never).await?;
     let mut link = Link::new(paths.clone());
     let (probed, findings) = tokio::sync::watch::channel(None);
@@ -75,7 +75,7 @@ pub async fn run(
                 reminder = expiry::Reminder::default();
             }
             reminder.add_to(&mut next, || expiry::read(&paths, &settings));
-            metrics.set(&member.gauges(&local));
+            member.set_metrics(&metrics, &local);
             if let Some(findings) = &*findings.borrow() {
                 member.set_down_member(findings.own.as_ref().map(|own| own.endpoint.clone()));
                 member_pages.add_to(&mut next, findings, member.survey(), member.is_on_hold(), clock::now());

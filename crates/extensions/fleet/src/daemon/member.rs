@@ -4,10 +4,10 @@
 
 use super::absences::{self, Absences};
 use super::link::Local;
+use super::metrics::FleetMetrics;
 use super::saved::{Saved, StateFile};
 use super::{alerts, describe, updates};
 use crate::breaker::{self, Failures};
-use crate::daemon::metrics::Gauges;
 use crate::enrolment::Enrolment;
 use crate::etcd::EtcdError;
 use crate::etcd::store::{Shared, Store, SwitchName};
@@ -453,16 +453,16 @@ impl Member {
         self.outage.as_ref().map(|(_, problem)| problem.as_str())
     }
 
-    pub(super) fn gauges(&self, local: &Local) -> Gauges {
+    pub(super) fn set_metrics(&self, metrics: &FleetMetrics, local: &Local) {
         let claims = self.shared.slots.iter().filter_map(|held| held.claim());
-        Gauges {
-            etcd_up: self.outage.is_none(),
-            slot_held: self.holds_slot(),
-            slot_waiting: local.wants_slot(),
-            oldest_slot_ms: claims.map(|claim| clock::unix_ms().saturating_sub(claim.since_ms)).max().unwrap_or(0),
-            hold: self.is_on_hold(),
-            breaker: self.saved.breaker.as_ref().is_some_and(|breaker| breaker.on),
-            nodes: self.survey.as_ref().map_or([0; 3], |s| [s.enrolled, s.stale.len(), s.failing.0.len()]),
-        }
+        let oldest_slot_ms = claims.map(|claim| clock::unix_ms().saturating_sub(claim.since_ms)).max().unwrap_or(0);
+
+        metrics.etcd_up.set(self.outage.is_none().into());
+        metrics.slot_held.set(self.holds_slot().into());
+        metrics.slot_waiting.set(local.wants_slot().into());
+        metrics.slot_age.set(i64::try_from(oldest_slot_ms / 1000).unwrap_or(i64::MAX));
+        metrics.hold.set(self.is_on_hold().into());
+        metrics.breaker_tripped.set(self.saved.breaker.as_ref().is_some_and(|breaker| breaker.on).into());
+        metrics.set_nodes(self.survey());
     }
 }
