@@ -294,7 +294,7 @@ fn serve(paths: FleetPaths, parent: Option<u32>) -> Result<ExitCode, Failure> {
     };
     let mode = settings.policy.mode;
     drop(settings);
-    daemon::block_on(parent, async |shutdown| Ok(zeta_bft_fleet::daemon::run(paths, fleet, mode, shutdown).await?))?;
+    daemon::block_on(parent, |shutdown| zeta_bft_fleet::daemon::run(paths, fleet, mode, shutdown))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -18,29 +18,22 @@ mod updates;
 mod view_socket;
 
 use crate::daemon::metrics::FleetMetrics;
-use crate::identity::{self, IdentityError, expiry};
+use crate::identity::{self, expiry};
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
 use link::Link;
 use member::Member;
 use member_pages::MemberPages;
 use std::time::Duration;
+use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::clock;
 use zeta_bft_host::service_manager::{feed_watchdog, notify, set_status};
-use zeta_bft_net::http::{self, Health, HttpError};
+use zeta_bft_net::http::{self, Health};
 use zeta_bft_net::v1;
 
 /// Time between two reports to the warden.
 const TICK: Duration = Duration::from_secs(1);
-
-#[derive(Debug, thiserror::Error)]
-pub enum FleetError {
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    #[error(transparent)]
-    Http(#[from] HttpError),
-}
 
 /// Runs the fleet process until `shutdown` completes. A repair slot that this node holds is not released at shutdown.
 pub async fn run(
@@ -48,7 +41,7 @@ pub async fn run(
     settings: FleetSettings,
     mode: Mode,
     shutdown: impl Future<Output = ()>,
-) -> Result<(), FleetError> {
+) -> Result<(), Failure> {
     tokio::spawn(view_socket::serve(paths.clone(), settings.clone()));
     let key = identity::load_or_create_key(&paths)?;
     let metrics = FleetMetrics::new();

@@ -10,7 +10,7 @@
 use super::plan::{self, Change, Plan, Steps};
 use super::{SetupError, at, bundle, read};
 use crate::enrolment::Enrolment;
-use crate::etcd::cluster::Listed;
+use crate::etcd::cluster::Member;
 use crate::etcd::store::Store;
 use crate::etcd::{EtcdError, PROBE_LIMIT};
 use crate::identity::trust::Anchor;
@@ -171,7 +171,7 @@ async fn check_directory(directory: &Path, plan: &Plan, store: &mut Store) -> Re
     ))
 }
 
-fn check_members(before: &Plan, steps: &Steps, health: &EtcdHealth, listed: &[Listed]) -> Result<(), ChangeError> {
+fn check_members(before: &Plan, steps: &Steps, health: &EtcdHealth, listed: &[Member]) -> Result<(), ChangeError> {
     let added = steps.adds_member.as_ref().map(|name| &steps.plan.members[name]);
     let changing: Vec<&String> = steps.removes_host.iter().chain(added).collect();
     if changing.is_empty() {
@@ -186,7 +186,7 @@ fn check_members(before: &Plan, steps: &Steps, health: &EtcdHealth, listed: &[Li
             "`zeta-bft fleet` shows which one is down",
         ));
     }
-    let is_at = |member: &Listed, host: &String| member.has_peer_url(&before.peer_url(host));
+    let is_at = |member: &Member, host: &String| member.has_peer_url(&before.peer_url(host));
     let staying: Vec<_> = listed.iter().filter(|member| !changing.iter().any(|host| is_at(member, host))).collect();
     let up = staying.iter().filter(|member| before.members.values().any(|host| is_at(member, host) && is_up(host)));
     members::check_change(staying.len(), up.count(), added.is_some())

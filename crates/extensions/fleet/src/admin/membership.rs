@@ -87,7 +87,7 @@ impl Membership {
             return (!listed.is_empty()).then_some(Obstacle::Outdated);
         };
         let is_another = match self.subdirectory.strip_prefix('/') {
-            Some(id) => id != format!("{:x}", own.id()),
+            Some(id) => id != format!("{:x}", own.id),
             None => own.is_awaited(),
         };
         if is_another {

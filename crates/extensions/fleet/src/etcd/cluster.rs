@@ -4,10 +4,12 @@
 //! it only to the administrator. The read is a plain `Range`, because etcd 3.4 refuses even a read-only transaction
 //! once its database is over the quota.
 
+pub(crate) use super::api::Member;
+
 use super::api::cluster_client::ClusterClient;
 use super::api::kv_client::KvClient;
 use super::api::maintenance_client::MaintenanceClient;
-use super::api::{Alarms, Member, MemberId, NewMember, Nothing, Range};
+use super::api::{Alarms, MemberId, NewMember, Nothing, Range};
 use super::client::Client;
 use super::connect::EtcdError;
 use super::store::Store;
@@ -18,30 +20,23 @@ use tokio::time::timeout_at;
 use zeta_bft_host::clock;
 use zeta_bft_untrusted as untrusted;
 
-#[derive(Clone, Debug)]
-pub struct Listed(Member);
-
-impl Listed {
-    pub fn id(&self) -> u64 {
-        self.0.id
-    }
-
+impl Member {
     pub(crate) fn has_peer_url(&self, url: &Endpoint) -> bool {
-        contains(&self.0.peer_urls, url)
+        contains(&self.peer_urls, url)
     }
 
     fn is_on_host(&self, host: &str) -> bool {
-        self.0.peer_urls.iter().any(|url| Endpoint::parse(url).is_ok_and(|url| url.host == host))
+        self.peer_urls.iter().any(|url| Endpoint::parse(url).is_ok_and(|url| url.host == host))
     }
 
     /// Whether the member has ever started. A member announces its client URLs at its first start.
     pub fn has_started(&self) -> bool {
-        !self.0.client_urls.is_empty()
+        !self.client_urls.is_empty()
     }
 
     /// Whether the member was added to a running cluster and has not started yet. Only such a member has no name.
     pub(crate) fn is_awaited(&self) -> bool {
-        self.0.name.is_empty()
+        self.name.is_empty()
     }
 }
 
@@ -51,7 +46,7 @@ fn contains(urls: &[String], url: &Endpoint) -> bool {
 
 struct Answer {
     problem: Option<String>,
-    members: Option<Vec<Listed>>,
+    members: Option<Vec<Member>>,
     alarms: Option<Alarms>,
     is_restricted: bool,
 }
@@ -59,7 +54,7 @@ struct Answer {
 impl Store {
     /// Probes all etcd members concurrently, for at most `limit`, and switches the client to a healthy one. Returns
     /// their health and etcd's member list, which is empty if no healthy member supplied it.
-    pub async fn probe(&mut self, limit: Duration) -> (EtcdHealth, Vec<Listed>) {
+    pub async fn probe(&mut self, limit: Duration) -> (EtcdHealth, Vec<Member>) {
         let mut tasks = tokio::task::JoinSet::new();
         for (index, client) in self.client.one_for_each_member().into_iter().enumerate() {
             let key = self.key("shared/hold");
@@ -75,8 +70,8 @@ impl Store {
         let alarms = answers.iter().find_map(|answer| answer.alarms.as_ref()).map(kinds);
         let is_restricted = answers.iter().any(|answer| answer.is_restricted);
         let member = |(endpoint, answer): (&Endpoint, Answer)| MemberHealth {
-            name: (listed.iter().find(|member| contains(&member.0.client_urls, endpoint)))
-                .map(|member| untrusted::line(&member.0.name)),
+            name: (listed.iter().find(|member| contains(&member.client_urls, endpoint)))
+                .map(|member| untrusted::line(&member.name)),
             endpoint: endpoint.to_string(),
             never_started: listed.iter().any(|member| !member.has_started() && member.is_on_host(&endpoint.host)),
             healthy: answer.problem.is_none(),
@@ -109,7 +104,7 @@ impl Store {
         // to date.
         let key = self.key("shared/hold");
         read(&mut self.client, key).await?;
-        Ok(members(&mut self.client).await?.iter().find(|member| member.has_peer_url(peer_url)).map(Listed::id))
+        Ok(members(&mut self.client).await?.iter().find(|member| member.has_peer_url(peer_url)).map(|member| member.id))
     }
 }
 
@@ -145,9 +140,9 @@ async fn read(client: &mut Client, key: String) -> Result<(), EtcdError> {
     client.call(range, |channel, request| async { KvClient::new(channel).range(request).await }).await.map(drop)
 }
 
-async fn members(client: &mut Client) -> Result<Vec<Listed>, EtcdError> {
+async fn members(client: &mut Client) -> Result<Vec<Member>, EtcdError> {
     let send = |channel, request| async { ClusterClient::new(channel).member_list(request).await };
-    Ok(client.call(Nothing {}, send).await?.members.into_iter().map(Listed).collect())
+    Ok(client.call(Nothing {}, send).await?.members)
 }
 
 fn kinds(alarms: &Alarms) -> Vec<Alarm> {
