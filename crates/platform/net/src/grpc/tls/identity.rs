@@ -2,7 +2,7 @@
 //! files.
 
 use super::files::{Files, Material, MaterialError, Place};
-use super::judge::{PinnedClients, PinnedServer, Verifier, client_verifier, provider};
+use super::judge::{PinnedServer, Verifier, client_verifier, provider};
 use super::{ALPN, Holder, RELOAD_INTERVAL, Wanted};
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
@@ -160,7 +160,7 @@ impl Loaded {
         });
         let mut server = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_client_cert_verifier(Arc::new(PinnedClients(Arc::clone(&verifier))))
+            .with_client_cert_verifier(Arc::<Verifier>::clone(&verifier))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&certified))));
         server.alpn_protocols = vec![ALPN.to_vec()];
         // No session resumption: every connection is verified against the current files.

@@ -93,12 +93,9 @@ macro_rules! proof_of_the_key {
 }
 
 /// Accepts any client whose certificate chains to the CA and has a pinned key.
-#[derive(Debug)]
-pub(super) struct PinnedClients(pub(super) Arc<Verifier>);
-
-impl ClientCertVerifier for PinnedClients {
+impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.clients.root_hint_subjects()
+        self.clients.root_hint_subjects()
     }
 
     fn verify_client_cert(
@@ -107,7 +104,7 @@ impl ClientCertVerifier for PinnedClients {
         rest: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.0.client(leaf, rest, now).map(|_| ClientCertVerified::assertion())
+        self.client(leaf, rest, now).map(|_| ClientCertVerified::assertion())
     }
 
     proof_of_the_key!();

@@ -129,7 +129,7 @@ impl Acceptor {
             let next = tokio::select! {
                 Some(done) = handshakes.tasks.join_next_with_id() => {
                     let id = done.as_ref().map_or_else(tokio::task::JoinError::id, |(id, ())| *id);
-                    handshakes.by_task.remove(&id);
+                    handshakes.open.retain(|(_, task)| task.id() != id);
                     continue;
                 }
                 next = listener.accept() => next,
@@ -197,22 +197,13 @@ impl Acceptor {
 #[derive(Default)]
 pub struct Handshakes {
     tasks: JoinSet<()>,
-    /// The handshakes in progress, keyed by task id. Tokio never reuses a task id.
-    by_task: BTreeMap<tokio::task::Id, Begun>,
-    begun: u64,
-}
-
-struct Begun {
-    number: u64,
-    from: IpAddr,
-    task: AbortHandle,
+    /// The origin and task of each handshake in progress, oldest first. Tokio never reuses a task's id.
+    open: Vec<(IpAddr, AbortHandle)>,
 }
 
 impl Handshakes {
     pub fn begin(&mut self, from: IpAddr, handshake: impl Future<Output = ()> + Send + 'static) {
-        let task = self.tasks.spawn(handshake);
-        self.begun += 1;
-        self.by_task.insert(task.id(), Begun { number: self.begun, from: origin(from), task });
+        self.open.push((origin(from), self.tasks.spawn(handshake)));
     }
 
     /// If [`HANDSHAKES`] handshakes are in progress, aborts the oldest handshake of the busiest origin (source network)
@@ -221,16 +212,17 @@ impl Handshakes {
     /// If no origin has more than [`USUAL_PER_ORIGIN`] handshakes, the oldest handshake overall is aborted. The oldest
     /// most likely belongs to a stalled client, because a normal handshake takes milliseconds.
     pub fn evict(&mut self) -> Option<IpAddr> {
-        if self.by_task.len() < HANDSHAKES {
+        if self.open.len() < HANDSHAKES {
             return None;
         }
         let mut of_origin: BTreeMap<IpAddr, usize> = BTreeMap::new();
-        self.by_task.values().for_each(|begun| *of_origin.entry(begun.from).or_insert(0) += 1);
-        let crowd = |begun: &Begun| of_origin.get(&begun.from).copied().unwrap_or(0).max(USUAL_PER_ORIGIN);
-        let ends = self.by_task.iter().max_by_key(|(_, begun)| (crowd(begun), Reverse(begun.number)));
-        let ended = self.by_task.remove(&ends.map(|(id, _)| *id)?)?;
-        ended.task.abort();
-        Some(ended.from)
+        self.open.iter().for_each(|(from, _)| *of_origin.entry(*from).or_insert(0) += 1);
+        let crowds = self.open.iter().map(|(from, _)| of_origin[from].max(USUAL_PER_ORIGIN));
+        let (index, _) = crowds.enumerate().max_by_key(|&(index, crowd)| (crowd, Reverse(index)))?;
+
+        let (from, task) = self.open.remove(index);
+        task.abort();
+        Some(from)
     }
 }
 
