@@ -46,7 +46,8 @@ impl FileDisk {
     pub(super) fn lock(path: &Path) -> Result<Self, JournalError> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
-        let file = files::open_plain_for(&mut options, &with_suffix(path, ".lock")).map_err(super::io("lock"))?;
+        let file =
+            files::open_plain_for(&mut options, &path.with_added_extension("lock")).map_err(super::io("lock"))?;
         match Lock::try_take(file) {
             Ok(lock) => Ok(Self { path: path.to_owned(), file: None, temp_file: None, _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(JournalError::InUse { path: path.to_owned() }),
@@ -66,7 +67,7 @@ impl FileDisk {
     pub(super) fn try_temp_file(&mut self, len: u64) -> io::Result<()> {
         self.write_beside(&[], len)?;
         self.temp_file = None;
-        std::fs::remove_file(with_suffix(&self.path, ".new"))
+        std::fs::remove_file(self.path.with_added_extension("new"))
     }
 
     fn file(&mut self) -> io::Result<&mut File> {
@@ -106,7 +107,7 @@ impl Disk for FileDisk {
     }
 
     fn write_beside(&mut self, bytes: &[u8], len: u64) -> io::Result<()> {
-        let path = with_suffix(&self.path, ".new");
+        let path = self.path.with_added_extension("new");
         let file = files::make_anew(&path, 0o600)?;
         disable_copy_on_write(&file);
         let written = file.write_all_at(bytes, 0).and_then(|()| extend(&file, len));
@@ -124,7 +125,7 @@ impl Disk for FileDisk {
     }
 
     fn rename_beside(&mut self) -> io::Result<()> {
-        std::fs::rename(with_suffix(&self.path, ".new"), &self.path)?;
+        std::fs::rename(self.path.with_added_extension("new"), &self.path)?;
         self.file = self.temp_file.take();
         Ok(())
     }
@@ -159,10 +160,4 @@ fn extend(file: &File, len: u64) -> io::Result<()> {
 fn disable_copy_on_write(file: &File) {
     use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
     let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    name.into()
 }

@@ -132,15 +132,6 @@ pub(super) enum Kind {
     Carried = 2,
 }
 
-/// A record with a valid checksum, not yet checked against its predecessor.
-struct RawRecord<'a> {
-    kind: Kind,
-    seq: u64,
-    previous: Digest,
-    payload: &'a [u8],
-    next: usize,
-}
-
 pub(super) fn file_header(salt: &Salt) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&VERSION.to_be_bytes());
@@ -219,14 +210,14 @@ fn parse_header(bytes: &[u8], at: usize, salt: &Salt) -> Result<Header, &'static
     Ok(Header { kind, length, seq: u64_at(header, 5), durable: u64_at(header, 13), previous })
 }
 
-fn parse_record<'a>(bytes: &'a [u8], at: usize, salt: &Salt) -> Result<RawRecord<'a>, &'static str> {
-    let Header { kind, length, seq, previous, .. } = parse_header(bytes, at, salt)?;
-    let next = at + RECORD_HEADER + length + CHECKSUM_LEN;
-    let (record, check) = bytes[at..next].split_at(RECORD_HEADER + length);
-    if check != salt.checksum_of(record) {
+/// The header and payload of a record with a valid checksum. It is not yet checked against its predecessor.
+fn parse_record<'a>(bytes: &'a [u8], at: usize, salt: &Salt) -> Result<(Header, &'a [u8]), &'static str> {
+    let header = parse_header(bytes, at, salt)?;
+    let (record, rest) = bytes[at..].split_at(RECORD_HEADER + header.length);
+    if rest[..CHECKSUM_LEN] != salt.checksum_of(record) {
         return Err("has a wrong checksum");
     }
-    Ok(RawRecord { kind, seq, previous, payload: &record[RECORD_HEADER..], next })
+    Ok((header, &record[RECORD_HEADER..]))
 }
 
 pub(super) fn read_record(
@@ -235,21 +226,19 @@ pub(super) fn read_record(
     salt: &Salt,
     follows: Option<JournalHead>,
 ) -> Result<(StoredRecord, usize), &'static str> {
-    let raw = parse_record(bytes, at, salt)?;
+    let (Header { kind, length, seq, previous, .. }, payload) = parse_record(bytes, at, salt)?;
     if let Some(head) = follows {
-        if Some(raw.seq) != head.seq.checked_add(1) {
+        if Some(seq) != head.seq.checked_add(1) {
             return Err("has a wrong sequence number");
         }
-        if raw.previous != head.hash {
+        if previous != head.hash {
             return Err("does not chain to the previous record");
         }
     }
-    let hash = chain_hash(&raw.previous, raw.seq, raw.payload);
-    let seq = raw.seq;
-    let previous = raw.previous;
-    let carried = raw.kind == Kind::Carried;
-    let record = StoredRecord { seq, previous, hash, carried, encoded: raw.payload.to_vec(), at: at as u64 };
-    Ok((record, raw.next))
+    let hash = chain_hash(&previous, seq, payload);
+    let carried = kind == Kind::Carried;
+    let record = StoredRecord { seq, previous, hash, carried, encoded: payload.to_vec(), at: at as u64 };
+    Ok((record, at + RECORD_HEADER + length + CHECKSUM_LEN))
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {

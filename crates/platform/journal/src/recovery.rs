@@ -18,7 +18,7 @@ use zeta_bft_core::protocol::record::{
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey};
 use zeta_bft_core::protocol::statement::{
-    Codec, Envelope, EquivocationProof, JournalHead, OpenError, Receipt, ReceiptKind, Verified,
+    Codec, Envelope, EquivocationProof, JournalHead, Receipt, ReceiptKind, Verified,
 };
 use zeta_bft_core::protocol::types::{BootId, Digest, PersonaId, SubjectName, WardenInstance};
 use zeta_bft_core::protocol::warden::{PlacedHold, Recovered};
@@ -164,7 +164,7 @@ impl Replay {
         match record {
             Record::Boot { instance, boot, .. } => self.boot = Some((at, instance, boot)),
             Record::Receipt(envelope) => {
-                let receipt = open(&envelope, keys, |key| envelope.open(key, codec)).map_err(|e| e.to_string())?;
+                let receipt = envelope.open(key_of(&envelope, keys), codec).map_err(|e| e.to_string())?;
                 self.take_receipt(at, stored, receipt)?;
             }
             Record::Ledger(ledger) => {
@@ -193,7 +193,7 @@ impl Replay {
             }
             Record::Head(envelope) => {
                 let head: Verified<CompactedHead> =
-                    open(&envelope, keys, |key| envelope.open(key, codec)).map_err(|e| e.to_string())?;
+                    envelope.open(key_of(&envelope, keys), codec).map_err(|e| e.to_string())?;
                 let claimed = (head.0.seq.checked_add(1), head.0.hash);
                 if at != 0 || claimed != (Some(stored.seq), stored.previous) {
                     return Err("the compaction record is in the wrong position".into());
@@ -229,13 +229,8 @@ impl Replay {
     }
 }
 
-/// Verifies an envelope with the key that it names. If that key is not in `keys`, this passes the first key to `open`,
-/// only to get `open`'s error for a wrong key.
-fn open<T>(
-    envelope: &Envelope,
-    keys: &[VerifyingKey],
-    open: impl Fn(&VerifyingKey) -> Result<T, OpenError>,
-) -> Result<T, OpenError> {
-    let key = keys.iter().find(|key| key.public() == envelope.key).unwrap_or(&keys[0]);
-    open(key)
+/// The key that an envelope names. If that is not in `keys`, this is the first key, with which opening the envelope
+/// reports a wrong key.
+fn key_of<'a>(envelope: &Envelope, keys: &'a [VerifyingKey]) -> &'a VerifyingKey {
+    keys.iter().find(|key| key.public() == envelope.key).unwrap_or(&keys[0])
 }
