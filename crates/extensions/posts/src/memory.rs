@@ -12,6 +12,7 @@ pub mod workspace;
 
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::Digest;
+use zeta_bft_net::v1::MemoryChange;
 use zeta_bft_untrusted as untrusted;
 use zeta_bft_untrusted::mask::mask_original;
 
@@ -45,16 +46,6 @@ const FORBIDDEN_SUFFIXES: &[&str] = &[".pem", ".key", ".env", ".token"];
 
 /// A persona's memory, the files that it keeps between ticks: the text of each file, by relative path.
 pub type Files = BTreeMap<String, String>;
-
-/// A tick's change to one file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
-    pub path: String,
-    /// The file's new content, or `None` if the file was deleted.
-    pub text: Option<String>,
-    /// The [`digest`] of the file's text before the tick, or `None` if the file did not exist.
-    pub base: Option<String>,
-}
 
 #[derive(Clone, Copy, Debug)]
 pub struct Author<'a> {
@@ -155,13 +146,13 @@ pub(crate) fn hand_over(files: &Files) -> Files {
 /// Applies a tick's changes to the memory files. An edit that conflicts with another tick's is saved as a separate
 /// copy. A file whose change is refused keeps its old text. Returns up to [`MAX_NOTES`] messages about refused changes,
 /// and about older copies removed to free space.
-pub fn apply(files: &mut Files, changes: &[Change], author: Author<'_>) -> Vec<String> {
+pub fn apply(files: &mut Files, changes: &[MemoryChange], author: Author<'_>) -> Vec<String> {
     let mut changes: Vec<_> = changes.iter().take(3 * MAX_FILES).collect();
     // Apply deletions and shrinking edits first, to free space.
     changes.sort_by_key(|change| change.text.as_ref().map(String::len) > files.get(&change.path).map(String::len));
 
     let mut notes = Vec::new();
-    for Change { path, text, base } in changes {
+    for MemoryChange { path, text, base } in changes {
         let is_current = files.get(path).map(|text| digest(text)) == *base;
         let stored = match text.as_deref().map(clean) {
             None if is_current => {

@@ -14,7 +14,7 @@ use super::call::{self, ANSWER_LIMIT};
 use crate::facts::Facts;
 use crate::layout;
 use crate::memory::history::History;
-use crate::memory::{Author, Change, MAX_NOTES};
+use crate::memory::{Author, MAX_NOTES};
 use crate::scheduler::{Outcome, TickResult};
 use crate::state::{Claim, Deadline, State};
 use std::io;
@@ -28,7 +28,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::v1::host_service_client::HostServiceClient;
-use zeta_bft_net::v1::{CollectRequest, CollectResponse, HostedResult, LatestRequest, LatestResponse, MemoryChange};
+use zeta_bft_net::v1::{CollectRequest, CollectResponse, HostedResult, LatestRequest, LatestResponse};
 use zeta_bft_untrusted as untrusted;
 
 const MAX_DIAGNOSIS_LINES: usize = 40;
@@ -87,10 +87,8 @@ impl<B: Backend> Post<B> {
         let pace = Pace::reported(answer.skipped, answer.slow_down(), answer.confirm_in_ms);
 
         let check_and_commit = move || {
-            let changes =
-                answer.changes.into_iter().map(|MemoryChange { path, text, base }| Change { path, text, base });
             let author = Author { model_line: &line, instance: &id, is_late };
-            let mut notes = history.commit(&changes.collect::<Vec<_>>(), author, clock::unix_ms())?;
+            let mut notes = history.commit(&answer.changes, author, clock::unix_ms())?;
             notes.extend(answer.memory_notes.iter().take(MAX_NOTES).map(|note| untrusted::line(note)));
             let outcome = answer
                 .result

@@ -1,7 +1,7 @@
 //! The versions of one persona's memory files. Each version is a complete snapshot in `NUMBER.json`, and is never
 //! modified.
 
-use super::{Author, Change, Files, apply};
+use super::{Author, Files, apply};
 use crate::store::unique_id;
 use serde::{Deserialize, Serialize};
 use std::fs::{DirBuilder, Permissions};
@@ -10,6 +10,7 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 use zeta_bft_host::files;
 use zeta_bft_host::stored::StoredFile;
+use zeta_bft_net::v1::MemoryChange;
 
 /// The size limit of a version file. It fits the largest memory even if every byte needs a JSON escape.
 const MAX_VERSION_BYTES: u64 = 4 * 1024 * 1024;
@@ -63,7 +64,7 @@ impl History {
 
     /// Stores a tick's edits to the persona's memory files as a new version, unless that tick was already stored.
     /// Returns [`apply`]'s messages about files that could not be saved.
-    pub fn commit(&self, changes: &[Change], author: Author<'_>, at_ms: u64) -> io::Result<Vec<String>> {
+    pub fn commit(&self, changes: &[MemoryChange], author: Author<'_>, at_ms: u64) -> io::Result<Vec<String>> {
         let mut notes = Vec::new();
         if changes.is_empty() {
             return Ok(notes);

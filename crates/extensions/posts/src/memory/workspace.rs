@@ -9,13 +9,14 @@
 //! boot            the ID of the boot in which the tick ran
 //! ```
 
-use super::{Change, Files, MAX_FILE_BYTES, MAX_FILES, MAX_NOTES, MAX_TOTAL_BYTES, Refusal, check_path, digest};
+use super::{Files, MAX_FILE_BYTES, MAX_FILES, MAX_NOTES, MAX_TOTAL_BYTES, Refusal, check_path, digest};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use zeta_bft_host::{clock, files};
+use zeta_bft_net::v1::MemoryChange;
 
 /// The maximum number of entries scanned in the memory directory after a tick.
 const MAX_ENTRIES: usize = 1024;
@@ -31,7 +32,7 @@ pub struct Workspace {
 /// The changes that a tick made in its memory directory.
 #[derive(Debug, Default)]
 pub struct Changes {
-    pub changes: Vec<Change>,
+    pub changes: Vec<MemoryChange>,
     /// One message for each file that was left out of `changes`.
     pub notes: Vec<String>,
 }
@@ -106,7 +107,7 @@ impl Workspace {
                     // copy and does not replace the saved text.
                     let may_be_truncated = has_rebooted && text.len().is_multiple_of(PAGE_BYTES);
                     let base = base.get(&path).filter(|_| !may_be_truncated).cloned();
-                    found.changes.push(Change { base, path, text: Some(text) });
+                    found.changes.push(MemoryChange { base, path, text: Some(text) });
                 }
                 Err(refusal) => found.notes.push(refusal.note(&path)),
             }
@@ -118,7 +119,7 @@ impl Workspace {
             meta.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         };
         let deleted = base.into_iter().filter(|(path, _)| is_gone(path)).take(2 * MAX_FILES);
-        found.changes.extend(deleted.map(|(path, base)| Change { path, text: None, base: Some(base) }));
+        found.changes.extend(deleted.map(|(path, base)| MemoryChange { path, text: None, base: Some(base) }));
         found
     }
 

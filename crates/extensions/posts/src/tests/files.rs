@@ -2,13 +2,14 @@
 
 use crate::memory::history::History;
 use crate::memory::workspace::Workspace;
-use crate::memory::{self, Author, Change, Files, MAX_COPY_BYTES, MAX_FILE_BYTES, MAX_FILES, MAX_TOTAL_BYTES};
+use crate::memory::{self, Author, Files, MAX_COPY_BYTES, MAX_FILE_BYTES, MAX_FILES, MAX_TOTAL_BYTES};
 use crate::state::State;
 use crate::store::{Loaded, Store};
 use proptest::prelude::*;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::sync::mpsc;
+use zeta_bft_net::v1::MemoryChange;
 
 fn intact(loaded: Loaded) -> State {
     match loaded {
@@ -81,8 +82,8 @@ fn by<'a>(model_line: &'a str, instance: &'a str) -> Author<'a> {
     Author { model_line, instance, is_late: false }
 }
 
-fn write(path: &str, text: &str, base: Option<&str>) -> Vec<Change> {
-    vec![Change { path: path.into(), text: Some(text.into()), base: base.map(memory::digest) }]
+fn write(path: &str, text: &str, base: Option<&str>) -> Vec<MemoryChange> {
+    vec![MemoryChange { path: path.into(), text: Some(text.into()), base: base.map(memory::digest) }]
 }
 
 #[test]
@@ -212,7 +213,7 @@ proptest! {
     fn a_personas_memory_files_stay_bounded_and_writable_whatever_a_tick_changes(
         reported in prop::collection::vec(("[ab./]{0,5}|[a-z]{3}|\\PC{0,4}", 0..40_usize, any::<bool>()), 0..150),
     ) {
-        let change = |(path, size, has_base): &(String, usize, bool)| Change {
+        let change = |(path, size, has_base): &(String, usize, bool)| MemoryChange {
             path: path.clone(),
             text: (*size > 0).then(|| "é".repeat(if *size == 1 { 30_000 } else { *size })),
             base: has_base.then(String::new),

@@ -14,11 +14,9 @@ use zeta_bft_harness::relay::{Relay, Sink};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::{Peer, older_peers, server};
 use zeta_bft_net::v1::{
-    CollectRequest, CollectResponse, LatestRequest, LatestResponse, MemoryChange, OutputLine, RunRequest,
-    host_service_server,
+    CollectRequest, CollectResponse, LatestRequest, LatestResponse, OutputLine, RunRequest, host_service_server,
 };
 use zeta_bft_posts::layout;
-use zeta_bft_posts::memory::Change;
 
 #[derive(Debug)]
 pub(crate) struct HostService {
@@ -109,11 +107,7 @@ impl host_service_server::HostService for HostService {
             known: true,
             running: false,
             result: latest.and_then(|latest| latest.result),
-            changes: found
-                .changes
-                .into_iter()
-                .map(|Change { path, text, base }| MemoryChange { path, text, base })
-                .collect(),
+            changes: found.changes,
             memory_notes: found.notes,
             skipped: pace.skipped,
             slow_down: Some(pace.slow_down),
