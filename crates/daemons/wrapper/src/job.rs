@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::pace::Need;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::Reporting;
 use zeta_bft_harness::{Harness, preset};
@@ -33,7 +32,8 @@ pub(crate) struct Job {
     /// Forwards the output to the log, or to the guard post. It closes when that post disconnects.
     pub relay: Relay,
     pub reporting: Reporting,
-    pub need: Need,
+    /// Whether a guard post waits for the result, so that `quiet_interval` must not skip the tick.
+    pub needs_result: bool,
     /// The brief from the guard post that requested the tick.
     pub posts_brief: Option<String>,
     /// The tick is stopped when this value becomes true.
@@ -55,7 +55,7 @@ impl Job {
             env: Vec::new(),
             under_repair: repair_query::NONE.to_owned(),
             reporting: wrapper.settings.work.reporting,
-            need: Need::Routine,
+            needs_result: false,
             posts_brief: None,
             wrapper,
             relay,

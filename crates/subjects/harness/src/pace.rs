@@ -1,4 +1,4 @@
-//! When a tick may be skipped, and how much sooner or later the next one should run.
+//! Whether a tick was skipped, and how much sooner or later the next one should run.
 
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::FaultClass;
@@ -7,14 +7,6 @@ use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::SubjectView;
 
 const MAX_SLOW_DOWN: u32 = 64;
-
-/// Whether a persona's `quiet_interval` may skip a tick.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need {
-    Routine,
-    /// The posts wait for the result: a diagnosis, or proof that a vendor or a repaired wrapper works.
-    Result,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {

@@ -18,7 +18,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::Probe;
-use zeta_bft_harness::pace::Need;
 use zeta_bft_host::clock;
 use zeta_bft_rollback::{Keeper, Setup, version_in};
 use zeta_bft_status::overview::Overview;
@@ -63,7 +62,7 @@ impl Quiet {
     pub fn is_due(&mut self, job: &Job, overview: Option<&Overview>) -> bool {
         let Some(interval) = job.reporting.quiet_interval else { return true };
         let schedule = self.schedules.entry(job.persona.clone()).or_default();
-        schedule.is_due(clock::now(), interval, &Problems::of(overview)) || job.need == Need::Result
+        schedule.is_due(clock::now(), interval, &Problems::of(overview)) || job.needs_result
     }
 
     pub fn has_failed_question(&self) -> bool {

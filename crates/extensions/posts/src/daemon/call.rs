@@ -11,7 +11,6 @@ use std::time::Duration;
 use tonic::Code;
 use tonic::transport::Channel;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::pace::Need;
 use zeta_bft_harness::relay::Sink;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
@@ -42,7 +41,7 @@ pub(super) enum CallEnd {
 pub(super) struct Call {
     config: Arc<PostConfig>,
     claim: Claim,
-    need: Need,
+    needs_result: bool,
     cost_left_micros: Option<u64>,
     view: Option<Arc<QuorumView>>,
     keep: Vec<String>,
@@ -63,7 +62,8 @@ impl Call {
         let memory_notes =
             state.personas.get(&claim.persona).map(|entry| entry.memory_notes.clone()).unwrap_or_default();
         let cost_left_micros = state.usage.cost_left(&config.posts.plan, &claim.persona, &claim.placement);
-        Self { config, need: need_of(&claim, state), cost_left_micros, claim, view, keep, memory_notes }
+        let needs_result = needs_result(&claim, state);
+        Self { config, needs_result, cost_left_micros, claim, view, keep, memory_notes }
     }
 
     pub async fn run(self) -> CallEnd {
@@ -127,7 +127,7 @@ impl Call {
             memory: memory.files.into_iter().collect(),
             token: self.token(),
             keep: self.keep.clone(),
-            needs_result: self.need == Need::Result,
+            needs_result: self.needs_result,
             cost_left_micros: self.cost_left_micros,
         };
 
@@ -160,12 +160,12 @@ impl Call {
     }
 }
 
-/// A tick is routine unless the posts wait for its result.
-fn need_of(claim: &Claim, state: &State) -> Need {
+/// Whether the posts wait for the tick's result: a diagnosis, or proof that a vendor or a repaired wrapper works.
+fn needs_result(claim: &Claim, state: &State) -> bool {
     let is_proven = state.personas.get(&claim.persona).is_some_and(|entry| {
         entry.last_ok == Some(true)
             && (claim.repair.is_none() || claim.repair == entry.tested_repair)
             && !entry.cooldowns.iter().any(|cooldown| cooldown.covers(&claim.placement))
     });
-    if is_proven && !claim.trial && claim.incident.is_none() { Need::Routine } else { Need::Result }
+    !is_proven || claim.trial || claim.incident.is_some()
 }

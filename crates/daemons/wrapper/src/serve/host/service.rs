@@ -9,7 +9,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 use zeta_bft_backend::Backend as _;
 use zeta_bft_backend::process::ProcessBackend;
-use zeta_bft_harness::pace::{Need, Pace};
+use zeta_bft_harness::pace::Pace;
 use zeta_bft_harness::relay::{Relay, Sink};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::{Peer, older_peers, server};
@@ -41,7 +41,7 @@ impl HostService {
         if is_post { Ok(()) } else { Err(Status::permission_denied("only a guard post may call this service")) }
     }
 
-    fn accept(&self, request: RunRequest, need: Need, output: Relay) -> Result<(), &'static str> {
+    fn accept(&self, request: RunRequest, output: Relay) -> Result<(), &'static str> {
         let tick = request.tick.clone().ok_or("the request names no tick")?;
         let workspace = self.host.workspace(&tick.instance).ok_or("the instance id is invalid")?;
         let token = request.token.as_deref();
@@ -58,7 +58,7 @@ impl HostService {
             return Err("this member is running another tick");
         }
         let job = Job {
-            need,
+            needs_result: request.needs_result,
             cost_left_micros: request.cost_left_micros,
             relay: output,
             posts_brief: Some(request.brief.clone()),
@@ -79,9 +79,8 @@ impl host_service_server::HostService for HostService {
         let caller = server::peer(&request)?;
         self.check_caller(caller).await?;
         let request = older_peers::read_first(request).await?.unwrap_or_default();
-        let need = if request.needs_result { Need::Result } else { Need::Routine };
         let (output, lines) = Relay::stream();
-        self.accept(request, need, output).map_err(Status::failed_precondition)?;
+        self.accept(request, output).map_err(Status::failed_precondition)?;
         Ok(Response::new(Box::pin(lines.map(|(sink, text)| Ok(OutputLine { stderr: sink == Sink::Stderr, text })))))
     }
 
