@@ -68,15 +68,19 @@ pub(super) struct Watches {
     pub silence: Option<silence::SilenceWatch>,
     /// Gets what the run has spent, even if it is interrupted.
     pub spent: watch::Sender<Spent>,
+    /// Gets its output.
+    pub relay: Relay,
 }
 
-/// Which processes are killed when a command ends.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
-    /// All of the wrapper's descendants, including orphans.
-    Tick,
-    /// Only the command's own descendants and process group.
-    BesideTick,
+/// Why a command runs. Only a tick's output is logged.
+pub(super) enum Purpose<'a> {
+    Check,
+    Tick(&'a Watches),
+    /// A question may run during a tick, so only its own descendants and process group are killed when it ends. After
+    /// the others, all of the wrapper's descendants are, including orphans.
+    Question {
+        stdin: Stdio,
+    },
 }
 
 /// The environment in which both a tick and the CLI's version probe run.
@@ -91,47 +95,23 @@ pub(super) struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    /// Runs a check, whose output is not logged, for at most `total`. `None` if the wrapper is stopped first.
+    /// Runs a check for at most `total`. `None` if the wrapper is stopped first.
     pub async fn run(&self, argv: &[String], total: Duration) -> Option<Run> {
         let limits = Limits { total, after_success: None };
-        self.run_in(Scope::Tick, self.command(argv), limits, None, Capture::default(), None).await
+        self.run_as(Purpose::Check, argv, limits, Capture::default()).await
     }
 
-    /// Like [`Self::run`], but logs the output, and stops a CLI that stays silent or only retries.
-    pub async fn run_tick(
-        &self,
-        argv: &[String],
-        limits: Limits,
-        watches: &Watches,
-        capture: Capture,
-        relay: &Relay,
-    ) -> Option<Run> {
-        self.run_in(Scope::Tick, self.command(argv), limits, Some(watches), capture, Some(relay)).await
-    }
+    /// `None` if the wrapper is stopped first.
+    pub async fn run_as(&self, purpose: Purpose<'_>, argv: &[String], limits: Limits, capture: Capture) -> Option<Run> {
+        let watches = if let Purpose::Tick(watches) = purpose { Some(watches) } else { None };
+        let relay = watches.map(|watches| &watches.relay);
+        let is_beside_tick = matches!(purpose, Purpose::Question { .. });
 
-    /// Like [`Self::run`], but safe during a tick, because it kills only the command's own processes afterwards. The
-    /// output is not logged.
-    pub async fn run_beside_tick(
-        &self,
-        argv: &[String],
-        stdin: Stdio,
-        limits: Limits,
-        capture: Capture,
-    ) -> Option<Run> {
         let mut command = self.command(argv);
-        command.stdin(stdin);
-        self.run_in(Scope::BesideTick, command, limits, None, capture, None).await
-    }
+        if let Purpose::Question { stdin } = purpose {
+            command.stdin(stdin);
+        }
 
-    async fn run_in(
-        &self,
-        scope: Scope,
-        mut command: Command,
-        limits: Limits,
-        watches: Option<&Watches>,
-        capture: Capture,
-        relay: Option<&Relay>,
-    ) -> Option<Run> {
         let began_at = zeta_bft_host::clock::now();
         let elapsed = || zeta_bft_host::clock::now().saturating_since(began_at);
         let killed_before = cgroup::killed();
@@ -147,7 +127,7 @@ impl Runner<'_> {
                 return Some(Run { began_at, duration: elapsed(), ended: Ended::NotStarted, capture, spawn_error });
             }
         };
-        let spared = (scope == Scope::BesideTick).then(|| tree::Spared::new(&child));
+        let spared = is_beside_tick.then(|| tree::Spared::new(&child));
 
         let capture = Arc::new(Mutex::new(capture));
         let mut readers = tokio::task::JoinSet::new();
@@ -167,7 +147,7 @@ impl Runner<'_> {
         let ended = tokio::select! {
             biased;
             () = until(self.stopped.clone()) => None,
-            ended = wait_for_exit(&mut child, scope) => Some(ended),
+            ended = wait_for_exit(&mut child, is_beside_tick) => Some(ended),
             () = tokio::time::sleep(limits.total) => Some(Ended::TimedOut),
             Some(ended) = stays_silent => Some(ended),
             () = only_retries(&capture, watches.map(|it| it.retries), elapsed) => {
@@ -185,7 +165,7 @@ impl Runner<'_> {
         }
 
         drop(spared);
-        let survivors = if scope == Scope::Tick { tree::end(Some(&mut child)).await } else { 0 };
+        let survivors = if is_beside_tick { 0 } else { tree::end(Some(&mut child)).await };
         if survivors > 0 {
             tracing::error!(persona = %self.persona, processes = survivors, "processes of the tick survived SIGKILL");
         }
@@ -261,8 +241,8 @@ async fn only_retries(capture: &Mutex<Capture>, watch: Option<RetryWatch>, elaps
     }
 }
 
-/// Waits for the command to exit. With [`Scope::Tick`], also reaps orphans while it waits.
-async fn wait_for_exit(child: &mut Child, scope: Scope) -> Ended {
+/// Waits for the command to exit. Unless it runs beside a tick, also reaps orphans while it waits.
+async fn wait_for_exit(child: &mut Child, is_beside_tick: bool) -> Ended {
     loop {
         match tokio::time::timeout(REAP_INTERVAL, child.wait()).await {
             Ok(Ok(status)) => {
@@ -273,8 +253,8 @@ async fn wait_for_exit(child: &mut Child, scope: Scope) -> Ended {
                 tracing::error!(%error, "cannot wait for the tick's process");
                 return Ended::Signalled(0);
             }
-            Err(_) if scope == Scope::Tick => tree::reap_orphans(Some(child)),
-            Err(_) => {}
+            Err(_) if is_beside_tick => {}
+            Err(_) => tree::reap_orphans(Some(child)),
         }
     }
 }

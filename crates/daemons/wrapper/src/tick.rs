@@ -207,7 +207,8 @@ impl Parts {
         let (start, changes) = watch::channel(Start::Pending);
         let silence = SilenceWatch { must_be_prompt, run_dir: job.wrapper.paths.run().to_owned(), start };
         let (spent, last_spent) = watch::channel(Spent::default());
-        let watches = Watches { retries, silence: job.streams_events().then_some(silence), spent };
+        let watches =
+            Watches { retries, silence: job.streams_events().then_some(silence), spent, relay: job.relay.clone() };
 
         let (finished, ()) = tokio::join!(run::command(job, watches), self.report_silence(job, changes));
         let Some(finished) = finished else {

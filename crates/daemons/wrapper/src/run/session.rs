@@ -5,7 +5,7 @@
 
 use crate::job::Job;
 use crate::process::program::Program;
-use crate::process::{Limits, Run, Watches};
+use crate::process::{Limits, Purpose, Run, Watches};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs, io};
@@ -27,22 +27,22 @@ struct DirectCli {
 
 /// Runs a tick's command, and leaves no needless session behind. `None` if the tick is stopped first.
 pub(crate) async fn run_tick(job: &Job, limits: Limits, watches: &Watches, classifier: &Classifier<'_>) -> Option<Run> {
-    let Job { argv: command, relay, .. } = job;
+    let command = &job.argv;
     let runner = job.runner();
     let cli = direct_cli(&job.wrapper.settings, job.harness, command).await;
     let Some((DirectCli { cli, keeps_sessions }, new_id)) = cli.zip(random_id()) else {
-        return runner.run_tick(command, limits, watches, classifier.capture(), relay).await;
+        return runner.run_as(Purpose::Tick(watches), command, limits, classifier.capture()).await;
     };
 
     let session = Session::begin(cli);
     let mut flags = if keeps_sessions { Vec::new() } else { sessions::flags(cli, command, &new_id) };
     flags.extend(rule_errors::hook_flag(cli, command).map(str::to_owned));
     let argv = sessions::with_flags(cli, command, &flags);
-    let mut run = runner.run_tick(&argv, limits, watches, classifier.capture(), relay).await?;
+    let mut run = runner.run_as(Purpose::Tick(watches), &argv, limits, classifier.capture()).await?;
 
     if matches!(run.ended, Ended::Exited(1..)) && sessions::rejects(cli, &run.capture, &flags) {
         tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
-        run = runner.run_tick(command, limits, watches, classifier.capture(), relay).await?;
+        run = runner.run_as(Purpose::Tick(watches), command, limits, classifier.capture()).await?;
     } else if cli == Harness::Codex {
         // codex has stored nothing, and a search through its old sessions can be slow.
         return Some(run);

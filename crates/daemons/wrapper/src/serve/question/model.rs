@@ -3,7 +3,7 @@
 use super::preflight;
 use super::prepared::{Launch, Prepared};
 use crate::WrapperConfig;
-use crate::process::{Limits, Run, Runner, own_secrets};
+use crate::process::{Limits, Purpose, Run, Runner, own_secrets};
 use crate::run::session::Session;
 use std::path::Path;
 use std::process::Stdio;
@@ -136,7 +136,7 @@ impl Model {
         let capture = self.classifier(&prepared).capture();
 
         let session = self.launch.cli.map(Session::begin);
-        let run = runner.run_beside_tick(&prepared.argv, stdin, limits, capture).await;
+        let run = runner.run_as(Purpose::Question { stdin }, &prepared.argv, limits, capture).await;
         if let Some(session) = session {
             session.remove(run.as_ref().and_then(|run| run.capture.session_id()), Some(prepared.directory())).await;
         }
