@@ -1,7 +1,7 @@
 //! `zeta-bft post`
 
 use super::daemon;
-use super::wrap::{BRIEF_SOURCES, LAST_LINES, log_through};
+use super::wrap::{BRIEF_EVIDENCE, LAST_LINES, log_through};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 
     let output = if super::brief_log::is_selected() { Relay::discard() } else { relay.clone() };
     let config =
-        PostConfig { number, paths: paths.clone(), posts: Arc::new(posts), sources: BRIEF_SOURCES, relay: output };
+        PostConfig { number, paths: paths.clone(), posts: Arc::new(posts), evidence: BRIEF_EVIDENCE, relay: output };
 
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = settings.policy;

@@ -9,7 +9,7 @@ use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_harness::Harness;
-use zeta_bft_harness::node_brief::Sources;
+use zeta_bft_harness::node_brief::Evidence;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::{Reporting, default_probe};
 use zeta_bft_host::paths::Paths;
@@ -21,15 +21,13 @@ use zeta_bft_wrapper::{self as wrapper, WrapperConfig, WrapperError};
 /// How long to wait at exit for the remaining output to be written.
 pub(super) const LAST_LINES: Duration = Duration::from_millis(500);
 
-pub(super) const BRIEF_SOURCES: Sources = Sources {
-    evidence: |paths, view, subject, limit| {
-        Box::pin(async move {
-            let problems = client::within(limit, client::overview(&paths)).await.unwrap_or_default().problems;
-            let listed = Listed { view: &view, problems: &problems, subject: &subject };
-            let response = Report::collect(Reader::Brief, &paths, listed, limit).await.response;
-            response.lines(zeta_bft_host::clock::unix_ms()).map(|(label, text)| format!("{label}: {text}")).collect()
-        })
-    },
+pub(super) const BRIEF_EVIDENCE: Evidence = |paths, view, subject, limit| {
+    Box::pin(async move {
+        let problems = client::within(limit, client::overview(&paths)).await.unwrap_or_default().problems;
+        let listed = Listed { view: &view, problems: &problems, subject: &subject };
+        let response = Report::collect(Reader::Brief, &paths, listed, limit).await.response;
+        response.lines(zeta_bft_host::clock::unix_ms()).map(|(label, text)| format!("{label}: {text}")).collect()
+    })
 };
 
 /// Run a persona's command once per tick, with a time limit.
@@ -96,7 +94,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         broken_ticks: settings.policy.timing.broken_ticks,
         mode: settings.policy.mode,
         has_custom_repair,
-        brief_sources: Some(BRIEF_SOURCES),
+        brief_evidence: Some(BRIEF_EVIDENCE),
     };
 
     if args.parent.is_some()

@@ -69,7 +69,7 @@ pub async fn run(
         broken_ticks: Timing::default().broken_ticks,
         mode: zeta_bft_core::protocol::policy::Mode::Observe,
         has_custom_repair: false,
-        brief_sources: None,
+        brief_evidence: None,
     };
     wrapper::run(config, Default::default(), relay.0, shutdown).await
 }

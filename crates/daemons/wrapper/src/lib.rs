@@ -41,7 +41,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::node_brief::Sources;
+use zeta_bft_harness::node_brief::Evidence;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::clock;
@@ -81,8 +81,8 @@ pub struct WrapperConfig {
     pub mode: Mode,
     /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
     pub has_custom_repair: bool,
-    /// Without these, a brief has only the node's status and its list of problems.
-    pub brief_sources: Option<Sources>,
+    /// Without this, a brief has only the node's status and its list of problems.
+    pub brief_evidence: Option<Evidence>,
 }
 
 /// Why a wrapper failed to start or stopped unexpectedly.

@@ -54,7 +54,7 @@ pub struct PostConfig {
     pub number: u32,
     pub paths: Paths,
     pub posts: Arc<PostsConfig>,
-    pub sources: node_brief::Sources,
+    pub evidence: node_brief::Evidence,
     pub relay: Relay,
 }
 

@@ -25,33 +25,23 @@ const INCIDENT_DETAILS_LIMIT: Duration = Duration::from_secs(2);
 const MAX_SUBJECTS: usize = 12;
 const MAX_RECEIPTS: usize = 6;
 
-/// Collects a subject's error line, exit status and next step, as `explain` shows them.
+/// Collects a subject's error line, exit status and next step, as `explain` shows them. That needs the whole
+/// configuration, which this crate cannot read.
 pub type Evidence =
     fn(Paths, Arc<QuorumView>, SubjectView, Duration) -> Pin<Box<dyn Future<Output = Vec<String>> + Send>>;
 
-/// The brief's inputs that need the whole configuration, which this crate cannot read.
-#[derive(Clone, Copy, Debug)]
-pub struct Sources {
-    pub evidence: Evidence,
-}
+/// The sections on holds, broken subjects and workloads. The subject `incident` comes first.
+pub async fn faults(collect: Evidence, paths: &Paths, view: Option<Arc<QuorumView>>, incident: Option<&str>) -> String {
+    let Some(view) = view else {
+        return section("What is broken", &["The warden gives no report, so health and holds are unknown.".to_owned()]);
+    };
+    let (broken, cluster) = tokio::join!(problems(collect, paths, incident, &view), cluster(paths, &view));
 
-impl Sources {
-    /// The sections on holds, broken subjects and workloads. The subject `incident` comes first.
-    pub async fn faults(self, paths: &Paths, view: Option<Arc<QuorumView>>, incident: Option<&str>) -> String {
-        let Some(view) = view else {
-            return section(
-                "What is broken",
-                &["The warden gives no report, so health and holds are unknown.".to_owned()],
-            );
-        };
-        let (broken, cluster) = tokio::join!(problems(self, paths, incident, &view), cluster(paths, &view));
-
-        let mut text = section("On hold (do not touch)", &holds(&view)) + &section("What is broken", &broken);
-        if !cluster.is_empty() {
-            text += &section("Workloads and node pressure", &cluster);
-        }
-        text
+    let mut text = section("On hold (do not touch)", &holds(&view)) + &section("What is broken", &broken);
+    if !cluster.is_empty() {
+        text += &section("Workloads and node pressure", &cluster);
     }
+    text
 }
 
 /// Asks the warden for its view and its problem list, for at most `limit`.
@@ -116,7 +106,7 @@ fn holds(view: &QuorumView) -> Vec<String> {
     holds.chain(stopped.map(|subject| format!("- {}: stopped by the operator", subject.name))).collect()
 }
 
-async fn problems(sources: Sources, paths: &Paths, incident: Option<&str>, view: &Arc<QuorumView>) -> Vec<String> {
+async fn problems(collect: Evidence, paths: &Paths, incident: Option<&str>, view: &Arc<QuorumView>) -> Vec<String> {
     let is_incident = |subject: &SubjectView| incident == Some(subject.name.as_str());
     let has_problem = |subject: &&SubjectView| match assess(view, subject).health {
         Health::Failing | Health::Blocked => true,
@@ -129,7 +119,7 @@ async fn problems(sources: Sources, paths: &Paths, incident: Option<&str>, view:
     let limit = if incident.is_some() { INCIDENT_DETAILS_LIMIT } else { DETAILS_LIMIT };
     let mut tasks = tokio::task::JoinSet::new();
     for (index, subject) in subjects.iter().enumerate() {
-        let evidence = (sources.evidence)(paths.clone(), Arc::clone(view), (*subject).clone(), limit);
+        let evidence = collect(paths.clone(), Arc::clone(view), (*subject).clone(), limit);
         let receipts = tokio::time::timeout(limit, receipts(paths.clone(), subject.name.clone()));
         tasks.spawn(async move { (index, tokio::join!(evidence, receipts)) });
     }

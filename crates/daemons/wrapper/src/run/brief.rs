@@ -62,16 +62,16 @@ pub(crate) async fn add(job: &mut Job, overview: Option<&Overview>, is_first_tic
     zeta_bft_harness::brief::append(prompt, &brief);
 }
 
-/// Runs on a detached thread, because the sources read files, and a slow disk must delay no ping.
+/// Runs on a detached thread, because the evidence comes from files, and a slow disk must delay no ping.
 async fn faults(wrapper: &WrapperConfig, overview: Option<&Overview>) -> Option<String> {
-    let sources = wrapper.brief_sources?;
+    let evidence = wrapper.brief_evidence?;
     let paths = wrapper.paths.clone();
     let view = overview.map(|overview| Arc::new(overview.view.clone()));
 
     let (sender, receiver) = oneshot::channel();
     let collect = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        sender.send(runtime.block_on(sources.faults(&paths, view, None))).ok()
+        sender.send(runtime.block_on(node_brief::faults(evidence, &paths, view, None))).ok()
     };
     std::thread::Builder::new().name("brief".into()).spawn(collect).ok()?;
     tokio::time::timeout(LIMIT, receiver).await.ok()?.ok()

@@ -5,7 +5,7 @@ use crate::memory::history::Version;
 use crate::memory::is_copy;
 use crate::state::Claim;
 use std::sync::Arc;
-use zeta_bft_harness::node_brief::section;
+use zeta_bft_harness::node_brief::{faults, section};
 use zeta_bft_net::v1::QuorumView;
 
 /// The size limit of the brief, the report that the model reads at the start of a tick. It must fit in one gRPC message
@@ -42,7 +42,7 @@ pub(super) async fn write(
         text += &section("Your memory", &Vec::from_iter(version.into_iter().chain(notes).chain(copies)));
     }
 
-    text += &config.sources.faults(&config.paths, view, claim.incident.as_deref()).await;
+    text += &faults(config.evidence, &config.paths, view, claim.incident.as_deref()).await;
     text.truncate(text.floor_char_boundary(MAX_BYTES));
     text
 }
