@@ -1,7 +1,7 @@
 //! Connects the tick loop to the settings' trial. File access runs on another thread, so a slow disk delays no ping.
 
 use super::state::{DIRECTORY, Period, Restore, State, blame_of};
-use super::trial::{Fingerprint, Inspection, Snapshot, Tick, Trial};
+use super::trial::{Fingerprint, Snapshot, Tick, Trial};
 use super::watched::Files;
 use super::{git, notes, restore};
 use crate::error::RollbackError;
@@ -99,7 +99,7 @@ impl SettingsKeeper {
     /// What is known before a tick.
     pub fn facts(&self) -> SettingsFacts {
         let is_restorable = blame_of(self.state.findings().filter(|it| it.needs_no_tick())) == Some(Blame::Restorable);
-        self.facts_with(Inspection { damage: is_restorable.then_some(Blame::Restorable), ..Inspection::default() })
+        self.complete(SettingsFacts { damage: is_restorable.then_some(Blame::Restorable), ..SettingsFacts::default() })
     }
 
     /// Reads the files after a tick, and returns what the judge needs.
@@ -109,31 +109,27 @@ impl SettingsKeeper {
         let tick = Arc::new(Tick { before, result });
 
         let inspected = Arc::clone(&tick);
-        let Some(inspection) = self.update(move |trial, state| trial.inspect(state, &inspected)).await else {
+        let Some(found) = self.update(move |trial, state| trial.inspect(state, &inspected)).await else {
             return SettingsFacts::default();
         };
-        self.last_tick = (!inspection.is_overtaken).then_some(tick);
-        self.facts_with(inspection)
+        self.last_tick = (!tick.is_overtaken(&self.state)).then_some(tick);
+        self.complete(found)
     }
 
-    fn facts_with(&self, inspection: Inspection) -> SettingsFacts {
-        let Inspection { damage, suspect, has_own_change, turns_shell_off, changes, .. } = inspection;
+    /// Adds the facts that need no tick to those that were `found`.
+    fn complete(&self, found: SettingsFacts) -> SettingsFacts {
         let note = self.damage_note();
         let kind = note.as_ref().map(|note| note.damage);
 
         SettingsFacts {
-            damage,
             note: note.map(|note| note.to_string()),
             has_broken_hook: kind == Some(Damage::Hook),
-            excuses_update: damage.is_some() && kind != Some(Damage::Rejected),
+            excuses_update: found.damage.is_some() && kind != Some(Damage::Rejected),
             is_exposed: self.is_exposed(),
             is_halted: self.is_exposed() && self.halts,
-            suspect,
             has_changed: self.has_changed(),
-            has_own_change,
-            turns_shell_off,
             lacks_validation: self.lacks_validation,
-            changes,
+            ..found
         }
     }
 

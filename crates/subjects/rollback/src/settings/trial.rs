@@ -10,7 +10,7 @@ use super::{guard_rails, keys, remedy};
 use crate::error::RollbackError;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use zeta_bft_judge::{Attempt, Blame, TickResult, Verdict};
+use zeta_bft_judge::{Attempt, Blame, SettingsFacts, TickResult, Verdict};
 use zeta_bft_published::settings_note::Damage;
 
 /// The files at one moment.
@@ -32,16 +32,11 @@ pub(super) struct Tick {
     pub result: TickResult,
 }
 
-/// What the files show after a tick. The fields are those of [`zeta_bft_judge::SettingsFacts`].
-#[derive(Debug, Default)]
-pub(super) struct Inspection {
-    /// Whether a restore came during the tick.
-    pub is_overtaken: bool,
-    pub damage: Option<Blame>,
-    pub suspect: Option<Blame>,
-    pub has_own_change: bool,
-    pub turns_shell_off: bool,
-    pub changes: Option<String>,
+impl Tick {
+    /// Whether a restore has come since the tick began.
+    pub fn is_overtaken(&self, state: &State) -> bool {
+        state.restore.as_ref().map(|last| last.slot) != self.before.restore
+    }
 }
 
 /// Changes whenever a settings file needs a tick to test it. `None` for a state file, which every run rewrites.
@@ -157,12 +152,12 @@ impl Trial {
     }
 
     /// Reads the files after a tick, and finds the damage with which it ran.
-    pub fn inspect(&self, state: &mut State, tick: &Tick) -> Result<Inspection, RollbackError> {
+    pub fn inspect(&self, state: &mut State, tick: &Tick) -> Result<SettingsFacts, RollbackError> {
         state.period = Period::Tick;
         let after = self.observe(state)?;
         self.note_loosening(state, &tick.before, &after)?;
 
-        let is_overtaken = after.restore != tick.before.restore;
+        let is_overtaken = tick.is_overtaken(state);
         let is_telling = !is_overtaken && tick.result != TickResult::Unrelated;
         if is_telling {
             after.watched.iter().for_each(|watched| self.inspect_file(state, watched, tick, &after));
@@ -171,22 +166,18 @@ impl Trial {
 
         if is_overtaken {
             let has_failed = matches!(tick.result, TickResult::NoWork | TickResult::Failed(_));
-            return Ok(Inspection {
-                is_overtaken,
-                damage: tick.before.blame.filter(|_| has_failed),
-                ..Inspection::default()
-            });
+            return Ok(SettingsFacts { damage: tick.before.blame.filter(|_| has_failed), ..SettingsFacts::default() });
         }
 
         let mut suspected = state.clone();
         self.suspect_own_changes(&mut suspected, tick);
-        Ok(Inspection {
-            is_overtaken,
+        Ok(SettingsFacts {
             damage: blame_of(state.findings().filter(|finding| is_telling && finding.suspicion.is_none())),
             suspect: blame_of(suspected.findings()),
             has_own_change: self.changed_settings(state).iter().any(|path| !state.files[*path].was_edited_outside),
             turns_shell_off: tick.before.contents.iter().any(|(path, content)| keys::turns_shell_off(path, content)),
             changes: self.describe_changes(state, &after),
+            ..SettingsFacts::default()
         })
     }
 
@@ -227,7 +218,7 @@ impl Trial {
         attempt: Option<Attempt>,
         verdict: &Verdict,
     ) -> Result<(), RollbackError> {
-        if state.restore.as_ref().map(|last| last.slot) != tick.before.restore {
+        if tick.is_overtaken(state) {
             return Ok(());
         }
         if let Some((restore, attempt)) = state.restore.as_mut().zip(attempt) {
