@@ -85,14 +85,9 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
             fs::set_permissions(path, fs::Permissions::from_mode(mode)).at(path)?;
             tracked.run_bit = RunBit::Set;
         }
-        tracked.seen = checksum(&repaired);
-        tracked.finding = None;
-        tracked.is_lost = false;
-        tracked.is_cut = false;
-        tracked.is_validated = false;
-        tracked.ignored_for = None;
-        tracked.was_put_back = false;
-        tracked.has_answered = false;
+        let seen = checksum(&repaired);
+        let Tracked { was_edited_outside, run_bit, was_in_git, .. } = *tracked;
+        *tracked = Tracked { seen, was_edited_outside, run_bit, was_in_git, ..Tracked::default() };
 
         // A file that is damaged in itself would keep the persona down after any other fault has ended.
         let may_be_sound = finding.fails_ticks && !finding.needs_no_tick();
