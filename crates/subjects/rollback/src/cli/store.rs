@@ -37,6 +37,37 @@ pub(super) struct Manifest {
 }
 
 impl Manifest {
+    /// The manifest of a copy that has no parts yet.
+    fn empty(target: &Target, installation: &Installation) -> Self {
+        Self {
+            version: VERSION,
+            second_slot: false,
+            cli: target.cli.clone(),
+            search_path: target.search_path.clone(),
+            executable: installation.executable.clone(),
+            fingerprint: Vec::new(),
+            parts: Vec::new(),
+            has_outlines: false,
+        }
+    }
+
+    /// Writes the installation into the copy's slot, which must not exist, and lists its parts.
+    fn fill(&mut self, store: &Path, installation: &Installation) -> Result<(), RollbackError> {
+        let slot = slot(store, self.second_slot);
+        fs::create_dir(&slot).at(&slot)?;
+
+        for (index, (root, tree)) in installation.parts.iter().enumerate() {
+            let part = slot.join(index.to_string());
+            if self.has_outlines { tree.link_to(&part) } else { tree.copy_to(&part) }?;
+            self.parts.push((root.clone(), self.checksum(tree)?));
+        }
+        Ok(())
+    }
+
+    fn checksum(&self, tree: &Tree) -> Result<String, RollbackError> {
+        if self.has_outlines { tree.outline() } else { tree.checksum() }
+    }
+
     pub fn path(store: &Path) -> PathBuf {
         store.join(MANIFEST)
     }
@@ -102,8 +133,7 @@ impl<'a> Store<'a> {
     pub fn verified(&self, manifest: &Manifest) -> Result<Vec<Tree>, RollbackError> {
         let part = |(index, (_, checksum)): (usize, &(PathBuf, String))| {
             let tree = manifest.part(self.dir, index).ok()?;
-            let found = if manifest.has_outlines { tree.outline() } else { tree.checksum() };
-            (found.ok()? == *checksum).then_some(tree)
+            (manifest.checksum(&tree).ok()? == *checksum).then_some(tree)
         };
         let trees = manifest.parts.iter().enumerate().map(part).collect::<Option<_>>();
         trees.ok_or_else(|| RollbackError::Damaged(self.dir.into()))
@@ -137,25 +167,16 @@ pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Opti
 
     let bytes = tree::check_size(installation.parts.iter().map(|(_, tree)| tree))?;
     check_space(store.dir, 2 * bytes + RESERVE)?;
-    let copied = copy(&installation, &slot).and_then(|parts| {
+
+    let mut manifest = Manifest { second_slot, fingerprint: ticked.to_vec(), ..Manifest::empty(target, &installation) };
+    let copied = manifest.fill(store.dir, &installation).and_then(|()| {
         // Even a file that the CLI always rewrites must be copied whole.
         let now = Installation::scan(target)?;
-        if now.fingerprint() == ticked && now.writes() == installation.writes() {
-            Ok(parts)
-        } else {
-            Err(RollbackError::Changed)
-        }
+        let is_unchanged = now.fingerprint() == ticked && now.writes() == installation.writes();
+        if is_unchanged { Ok(()) } else { Err(RollbackError::Changed) }
     });
-    let manifest = Manifest {
-        version: VERSION,
-        second_slot,
-        cli: target.cli.clone(),
-        search_path: target.search_path.clone(),
-        executable: installation.executable,
-        fingerprint: ticked.to_vec(),
-        parts: copied.inspect_err(|_| _ = tree::remove(&slot))?,
-        has_outlines: false,
-    };
+    copied.inspect_err(|_| _ = tree::remove(&slot))?;
+
     manifest.write(store.dir)?;
     tree::remove(&other_slot)?;
     Ok(Some(bytes))
@@ -164,24 +185,8 @@ pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Opti
 /// Keeps an installation that is about to be replaced in `target`'s empty store. On one file system, it reads no file.
 pub(super) fn set_aside(target: &Target, installation: &Installation) -> Result<(), RollbackError> {
     let store = Store::lock(&target.store)?;
-    let slot = slot(store.dir, false);
-    fs::create_dir(&slot).at(&slot)?;
-
-    let mut parts = Vec::new();
-    for (index, (root, tree)) in installation.parts.iter().enumerate() {
-        tree.link_to(&slot.join(index.to_string()))?;
-        parts.push((root.clone(), tree.outline()?));
-    }
-    let manifest = Manifest {
-        version: VERSION,
-        second_slot: false,
-        cli: target.cli.clone(),
-        search_path: target.search_path.clone(),
-        executable: installation.executable.clone(),
-        fingerprint: Vec::new(),
-        parts,
-        has_outlines: true,
-    };
+    let mut manifest = Manifest { has_outlines: true, ..Manifest::empty(target, installation) };
+    manifest.fill(store.dir, installation)?;
     manifest.write(store.dir)
 }
 
@@ -189,16 +194,6 @@ pub(super) fn set_aside(target: &Target, installation: &Installation) -> Result<
 fn can_shrink(target: &Target, copy: &[Tree]) -> bool {
     let Ok(installation) = Installation::scan(target) else { return false };
     installation.parts.iter().zip(copy).any(|((_, installed), saved)| saved.shared_bytes < installed.shared_bytes)
-}
-
-fn copy(installation: &Installation, slot: &Path) -> Result<Vec<(PathBuf, String)>, RollbackError> {
-    fs::create_dir(slot).at(slot)?;
-    let mut parts = Vec::new();
-    for (index, (root, tree)) in installation.parts.iter().enumerate() {
-        tree.copy_to(&slot.join(index.to_string()))?;
-        parts.push((root.clone(), tree.checksum()?));
-    }
-    Ok(parts)
 }
 
 pub(super) fn check_space(dir: &Path, needed: u64) -> Result<(), RollbackError> {
