@@ -30,7 +30,7 @@ impl History {
 }
 
 /// How ticks have fared since a rollback or a restore.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
     /// The failed ticks in a row that it should have prevented.
     pub failures: u32,

@@ -48,16 +48,9 @@ pub(super) struct Rollback {
     pub at_ms: u64,
     /// The id of the CLI update that was rolled back.
     pub replaced: String,
-    /// The restored version's consecutive failed ticks. Only failures that a CLI release can cause are counted.
-    pub failures: u32,
-    /// True if the restored version has had a good tick since the rollback, which shows that the update was at fault.
-    pub helped: bool,
-}
-
-impl Rollback {
-    pub const fn attempt(&self) -> Attempt {
-        Attempt { failures: self.failures, helped: self.helped }
-    }
+    /// How the restored version has fared. A good tick shows that the update was at fault.
+    #[serde(flatten)]
+    pub attempt: Attempt,
 }
 
 impl Record {
@@ -140,7 +133,7 @@ impl Record {
     /// The Unix time, in milliseconds, until which the CLI must not update itself. `None` if there was no recent
     /// rollback, or if the restored version keeps failing.
     pub fn updates_held_until(&self) -> Option<u64> {
-        let rollback = self.rollback.as_ref().filter(|rollback| !rollback.attempt().keeps_failing())?;
+        let rollback = self.rollback.as_ref().filter(|rollback| !rollback.attempt.keeps_failing())?;
         Some(rollback.at_ms.saturating_add(HOLD_MS))
     }
 }

@@ -17,6 +17,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::markers::ROLLBACK_OUTPUT;
 use zeta_bft_host::{clock, files};
+use zeta_bft_judge::Attempt;
 
 /// Restores the CLI's last-known-good copy, and returns a line for the receipt. Changes nothing if the CLI already
 /// matches the copy. An automatic rollback also changes nothing if the CLI was updated again after the tick that
@@ -87,8 +88,8 @@ fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackEr
         }
         names = Some(record.names(&replaced, &saved.id));
         let earlier = record.rollback.as_ref().filter(|earlier| record.is_same_release(&earlier.replaced, &replaced));
-        let helped = earlier.is_some_and(|earlier| earlier.helped);
-        record.rollback = Some(Rollback { at_ms: clock::unix_ms(), replaced, failures: 0, helped });
+        let attempt = Attempt { failures: 0, helped: earlier.is_some_and(|earlier| earlier.attempt.helped) };
+        record.rollback = Some(Rollback { at_ms: clock::unix_ms(), replaced, attempt });
         record.failing = None;
     });
     warning += &recorded.err().map(|error| format!("; self-update stays on: {error}")).unwrap_or_default();

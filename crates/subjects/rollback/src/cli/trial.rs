@@ -29,7 +29,7 @@ impl Trial {
             is_failing: self.record.failing.as_ref() == Some(&self.installed),
             earlier_failure: self.record.earlier_failure.clone(),
             update_failure: self.record.update_failure.clone(),
-            rollback: self.record.rollback.as_ref().filter(|_| self.is_saved()).map(|rollback| rollback.attempt()),
+            rollback: self.record.rollback.as_ref().filter(|_| self.is_saved()).map(|rollback| rollback.attempt),
         }
     }
 
@@ -39,8 +39,7 @@ impl Trial {
         self.record.earlier_failure = history.earlier_failure;
         self.record.update_failure = history.update_failure;
         if let Some((rollback, attempt)) = self.record.rollback.as_mut().zip(history.rollback) {
-            rollback.failures = attempt.failures;
-            rollback.helped = attempt.helped;
+            rollback.attempt = attempt;
         }
     }
 
@@ -50,7 +49,7 @@ impl Trial {
 
     /// The id of the update that was last rolled back, if it is able to start and the restored version fails too.
     fn cleared(&self) -> Option<&str> {
-        let replaced = &self.record.rollback.as_ref().filter(|rollback| rollback.attempt().has_failed())?.replaced;
+        let replaced = &self.record.rollback.as_ref().filter(|rollback| rollback.attempt.has_failed())?.replaced;
         self.record.release(replaced).is_none_or(|release| release.starts).then_some(replaced)
     }
 
@@ -69,7 +68,7 @@ impl Trial {
             }
             _ if on_trial && cli.is_failing => (&self.installed, Stage::FailsOnTrial),
             _ if on_trial => (&self.installed, Stage::OnTrial { good_ticks: cli.good_ticks, needed: GOOD_TICKS }),
-            Some(rollback) if self.is_saved() && rollback.attempt().has_failed() => {
+            Some(rollback) if self.is_saved() && rollback.attempt.has_failed() => {
                 (&rollback.replaced, Stage::OldFailsToo { runs_new: false })
             }
             Some(rollback) if self.is_saved() => {

@@ -77,7 +77,7 @@ impl Worker {
         // Undo the rollback only if the restored version is still installed. The operator may have installed another
         // one since the last tick.
         let is_restored = scan.saved.as_ref() == Some(&scan.installed.id);
-        let fails_too = scan.record.rollback.as_ref().is_some_and(|rollback| rollback.attempt().has_failed());
+        let fails_too = scan.record.rollback.as_ref().is_some_and(|rollback| rollback.attempt.has_failed());
         if undo_rollback && is_restored && fails_too {
             match restore::undo_rollback(&self.target) {
                 Ok(false) => return Some(scan),
