@@ -119,26 +119,6 @@ pub enum TickResult {
 }
 
 impl Run<'_> {
-    /// A run that exits with 0, makes no call and has this result.
-    pub fn with(reading: Reading) -> Self {
-        Self {
-            reading,
-            ended: Ended::Exited(0),
-            duration: Duration::ZERO,
-            error_line: None,
-            obstacle: None,
-            has_known_cause: false,
-            is_vendor_cli: false,
-            ends_wrapper: false,
-            is_silent: false,
-            ends_at_cost_limit: false,
-            tools: ToolUse::default(),
-            failed_call: None,
-            shell_error: None,
-            program: None,
-        }
-    }
-
     pub(super) const fn evidence(&self) -> Evidence {
         match (self.reading.fault, self.reading.reason, self.ended) {
             _ if self.obstacle.is_some() => Evidence::Unrelated,

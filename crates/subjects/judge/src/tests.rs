@@ -487,7 +487,8 @@ fn a_long_npm_install_is_reported_as_a_wait_for_the_cli() {
 fn two_silent_ticks_of_an_update_are_enough_for_a_vote() {
     let mut wrapper = Wrapper::working();
     wrapper.step(Update);
-    let run = Run { ended: Ended::TimedOut, is_silent: true, ..Run::with(reading::environment(Reason::VendorSilent)) };
+    let reading = reading::environment(Reason::VendorSilent);
+    let run = Run { reading, ended: Ended::TimedOut, is_silent: true, ..run(NoCall) };
     let tick = Observed { run: Some(run), task: wrapper.task, ..Observed::default() };
 
     let (first, history) = judge(&wrapper.history, &tick);

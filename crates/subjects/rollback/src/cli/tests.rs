@@ -12,9 +12,10 @@ use crate::{Requester, tree};
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::PathBuf;
+use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::{Probe, Reading, reading};
+use zeta_bft_harness::{Ended, Probe, Reading, ToolUse, reading};
 use zeta_bft_judge::{History, Observed, Run, judge};
 use zeta_bft_published::wrapper_notes::Stage;
 
@@ -23,6 +24,26 @@ const PACKAGE: &str = "lib/node_modules/@v/cli";
 const GOOD: Reading = reading::GOOD;
 const REFUSED: Reading = reading::environment(Reason::Setup);
 const QUOTA: Reading = reading::environment(Reason::Quota);
+
+/// A run that exits with 0, makes no call and has this result.
+pub(crate) fn run_with(reading: Reading) -> Run<'static> {
+    Run {
+        reading,
+        ended: Ended::Exited(0),
+        duration: Duration::ZERO,
+        error_line: None,
+        obstacle: None,
+        has_known_cause: false,
+        is_vendor_cli: false,
+        ends_wrapper: false,
+        is_silent: false,
+        ends_at_cost_limit: false,
+        tools: ToolUse::default(),
+        failed_call: None,
+        shell_error: None,
+        program: None,
+    }
+}
 
 fn restore(target: &Target) -> Result<String, Error> {
     super::restore(target, Requester::Operator)
@@ -226,7 +247,7 @@ impl<'a> Wrapper<'a> {
 
     async fn end(&mut self, reading: Reading, error_line: Option<&str>) -> bool {
         self.1.record_run(None).await;
-        let run = Run { error_line, ..Run::with(reading) };
+        let run = Run { error_line, ..run_with(reading) };
         let is_installing = self.1.is_installing() || (reading != GOOD && self.1.has_changed_since_scan().await);
         let history = History { cli: self.1.history(&mut Default::default()), ..History::default() };
 

@@ -1,9 +1,10 @@
 //! Tests what happens when ticks fail after a change that no error names.
 
 use super::*;
+use crate::cli::tests::run_with;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
-use zeta_bft_judge::{History, Observed, Run, judge};
+use zeta_bft_judge::{History, Observed, judge};
 
 impl Home {
     /// A judged tick whose error names nothing. Returns how the settings are blamed for it.
@@ -14,7 +15,7 @@ impl Home {
             TickResult::Failed(_) => reading::broken(Reason::TickFailed),
             TickResult::Unrelated => reading::environment(Reason::NetworkDown),
         };
-        let run = Run::with(reading);
+        let run = run_with(reading);
 
         let mut keeper = self.keeper().await;
         let observed = Observed { run: Some(run), settings: keeper.after_tick(result).await, ..Observed::default() };
