@@ -115,7 +115,7 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
         day = Day::Tomorrow;
         rest = after;
     } else if let Some(found) = WEEKDAY.regex().captures(rest) {
-        day = Day::Week(weekday(&found)?);
+        day = Day::Week(strtime::parse("%a", &found[1]).ok()?.weekday()?);
         rest = &rest[found.get(0)?.end()..];
     }
 
@@ -175,18 +175,6 @@ fn time_of_day(found: &Captures<'_>) -> Option<Time> {
         }
         None => Time::new(number(4)??, number(5)??, 0, 0).ok(),
     }
-}
-
-fn weekday(found: &Captures<'_>) -> Option<Weekday> {
-    Some(match found.get(1)?.as_str().to_ascii_lowercase().as_str() {
-        "mon" => Weekday::Monday,
-        "tue" => Weekday::Tuesday,
-        "wed" => Weekday::Wednesday,
-        "thu" => Weekday::Thursday,
-        "fri" => Weekday::Friday,
-        "sat" => Weekday::Saturday,
-        _ => Weekday::Sunday,
-    })
 }
 
 /// Parses a time zone: an IANA name, or one of the abbreviations that vendors use.
