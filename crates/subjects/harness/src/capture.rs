@@ -121,7 +121,7 @@ impl Capture {
 
     /// The start of the model's last message, which is untrusted text. Empty unless the output is structured.
     pub fn answer(&self) -> &str {
-        self.work.answer()
+        &self.work.answer
     }
 
     /// The number of tool calls, including failed and denied ones. `None` if the output format omits them.
@@ -172,7 +172,7 @@ impl Capture {
     /// exits 0, that error comes from its own shutdown.
     pub(super) fn is_cancelled_after_answer(&self) -> bool {
         let Some(Event::Failed(error)) = &self.last_event else { return false };
-        self.work.has_final_answer() && self.pending_error.is_none() && CANCELLED.is_match(&error.text)
+        self.work.answer_is_final && self.pending_error.is_none() && CANCELLED.is_match(&error.text)
     }
 
     /// Whether an event shows that the CLI has started.
@@ -192,8 +192,8 @@ impl Capture {
 
     /// Dates the output so far, `elapsed` into the tick. Call this about once a second.
     pub fn note_time(&mut self, elapsed: Duration) {
-        if self.work.model_events() > self.events_seen || self.work.runs_tool() {
-            self.events_seen = self.work.model_events();
+        if self.work.model_events > self.events_seen || self.work.awaits_result {
+            self.events_seen = self.work.model_events;
             self.active_at = Some(elapsed);
         }
     }
@@ -244,9 +244,9 @@ impl Capture {
             }
             Event::Started | Event::Progress => {
                 self.meter.record_message(&object["message"]);
-                let before = self.work.model_events();
+                let before = self.work.model_events;
                 self.work.record(format, Activity::parse(format, object));
-                if self.work.model_events() > before {
+                if self.work.model_events > before {
                     self.pending_error = None;
                     self.worked = false;
                 }

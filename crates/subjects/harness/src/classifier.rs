@@ -189,7 +189,7 @@ impl<'a> Classifier<'a> {
         }
 
         if tick.ended == Ended::TimedOut
-            && capture.work.model_events() == 0
+            && capture.work.model_events == 0
             && let Some(prompt) = error_text::login_prompt(adapter, tick)
         {
             return Report::new(reading::environment(Reason::Auth), Some(prompt));

@@ -67,17 +67,17 @@ pub(super) enum Shortfall<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Work {
     /// The first part of the text of the model's last message.
-    answer: String,
+    pub answer: String,
     /// True while the model has made no tool call after `answer`.
-    answer_is_final: bool,
+    pub answer_is_final: bool,
     /// Whether the latest event began a tool call.
-    awaits_result: bool,
+    pub awaits_result: bool,
     /// Whether the last call was of a tool with which the model may end its turn.
     has_closing_call: bool,
     /// Whether the output streams each message and tool call, not only a result.
     streamed: bool,
     /// The number of messages, message pieces and tool calls so far.
-    model_events: u64,
+    pub model_events: u64,
     tools: Tools,
     result: LastResult,
     /// The lock files that tools complained about.
@@ -252,15 +252,6 @@ impl Work {
         self.awaits_result = false;
     }
 
-    pub fn answer(&self) -> &str {
-        &self.answer
-    }
-
-    /// A counter that increases whenever the model produces output or takes an action.
-    pub fn model_events(&self) -> u64 {
-        self.model_events
-    }
-
     pub fn tool_calls(&self) -> Option<u32> {
         let calls = self.tools.calls.max(self.unrouted_call().is_some().into());
         self.streamed.then_some(calls).max(self.tools.reported_calls)
@@ -277,15 +268,6 @@ impl Work {
 
     pub(super) fn failed_call(&self) -> Option<&FailedCall> {
         self.tools.counter.failure.as_ref().map(|(_, call)| call).or_else(|| self.unrouted_call())
-    }
-
-    pub(super) const fn runs_tool(&self) -> bool {
-        self.awaits_result
-    }
-
-    /// Whether the model's last act was a message.
-    pub(super) fn has_final_answer(&self) -> bool {
-        self.answer_is_final
     }
 
     /// Why the tick is judged to have done no work, for example because the model never ran. `None` if it did work.
