@@ -202,7 +202,9 @@ impl Candidate<'_> {
         ];
         let mut notes = tick.notes;
         match CommandLine::parse(&own.command) {
-            Ok(line) => details.push(("preset", format!("{}; guard posts can move its prompt", line.harness.name()))),
+            Ok(line) => {
+                details.push(("preset", format!("{}; guard posts can move its prompt", line.preset.harness.name())))
+            }
             Err(why) => notes.push(format!("with guard posts it cannot fail over or host a guest: its command {why}")),
         }
         if matches!(tick.run, Run::Script { .. }) {

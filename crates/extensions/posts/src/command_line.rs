@@ -6,13 +6,22 @@
 
 use zeta_bft_harness::{Harness, Permissions};
 
+/// A wrapper's CLI settings. They also apply when that wrapper runs another persona's tick.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Preset {
+    pub harness: Harness,
+    pub program: Option<String>,
+    pub model: Option<String>,
+    pub extra_args: Vec<String>,
+    /// True if these settings were derived from the persona's `command` key instead of being configured directly. The
+    /// wrapper's own persona then still runs that command as written.
+    pub is_command: bool,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandLine {
-    pub harness: Harness,
-    pub program: String,
-    pub model: Option<String>,
+    pub preset: Preset,
     pub permissions: Permissions,
-    pub extra_args: Vec<String>,
     pub prompt: String,
 }
 
@@ -83,15 +92,9 @@ impl CommandLine {
             }
         }
 
+        let preset = Preset { harness, program: Some(argv[0].clone()), model, extra_args, is_command: true };
         match prompts[..] {
-            [prompt] if !prompt.trim().is_empty() => Ok(Self {
-                harness,
-                program: argv[0].clone(),
-                model,
-                permissions,
-                extra_args,
-                prompt: prompt.to_owned(),
-            }),
+            [prompt] if !prompt.trim().is_empty() => Ok(Self { preset, permissions, prompt: prompt.to_owned() }),
             _ => Err(Unrecognised::NoPrompt),
         }
     }
@@ -128,8 +131,8 @@ mod tests {
                     continue;
                 };
                 let found = CommandLine::parse(&argv).unwrap_or_else(|error| panic!("{argv:?} {error}"));
-                assert_eq!((found.harness, found.permissions), (harness, permissions));
-                assert_eq!((found.model.as_deref(), Some(found.prompt.as_str())), (model, prompt));
+                assert_eq!((found.preset.harness, found.permissions), (harness, permissions));
+                assert_eq!((found.preset.model.as_deref(), Some(found.prompt.as_str())), (model, prompt));
             }
         }
     }
@@ -145,7 +148,7 @@ mod tests {
             let found = parse(line).unwrap();
             assert_eq!((found.prompt.as_str(), found.permissions), ("go", permissions), "{line}");
         }
-        assert_eq!(parse("claude -p --max-turns=9 go").unwrap().extra_args, ["--max-turns", "9"]);
+        assert_eq!(parse("claude -p --max-turns=9 go").unwrap().preset.extra_args, ["--max-turns", "9"]);
     }
 
     #[test]

@@ -4,12 +4,13 @@ pub mod checks;
 pub mod fragments;
 
 use crate::catalogue::Catalogue;
+use crate::command_line::Preset;
 use crate::plan::Plan;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
+use zeta_bft_harness::Permissions;
 use zeta_bft_harness::settings::Reporting;
-use zeta_bft_harness::{Harness, Permissions};
 
 #[derive(Clone, Debug)]
 pub struct PostsConfig {
@@ -51,16 +52,4 @@ impl Profile {
     pub fn token_for(&self, line: &str) -> Option<&Token> {
         self.token.as_ref().filter(|token| token.model_lines.iter().any(|allowed| allowed == line))
     }
-}
-
-/// A wrapper's CLI settings. They also apply when that wrapper runs another persona's tick.
-#[derive(Clone, Debug)]
-pub struct Preset {
-    pub harness: Harness,
-    pub program: Option<String>,
-    pub model: Option<String>,
-    pub extra_args: Vec<String>,
-    /// True if these settings were derived from the persona's `command` key instead of being configured directly. The
-    /// wrapper's own persona then still runs that command as written.
-    pub is_command: bool,
 }

@@ -1,9 +1,8 @@
 //! Validates `[model_lines.NAME]` and lists the CLIs that each wrapper can run.
 
 use crate::catalogue::{Catalogue, Member};
-use crate::command_line::CommandLine;
+use crate::command_line::{CommandLine, Preset};
 use crate::plan::{Limits, Tier};
-use crate::settings::Preset;
 use crate::settings::fragments::Inputs;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -62,8 +61,7 @@ pub(super) fn presets(inputs: &Inputs<'_>, members: &BTreeMap<PersonaId, Persona
             let model = text(keys.get(|p| &p.model));
             Preset { harness, program, model, extra_args, is_command: false }
         } else {
-            let CommandLine { harness, program, model, extra_args, .. } = CommandLine::parse(&member.command).ok()?;
-            Preset { harness, program: Some(program), model, extra_args, is_command: true }
+            CommandLine::parse(&member.command).ok()?.preset
         };
         Some((id.to_string(), preset))
     };
