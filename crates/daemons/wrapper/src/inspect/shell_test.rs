@@ -1,7 +1,6 @@
 //! Tests the persona's shell as its CLI starts it. A shell that exits in a start-up file looks like a failing command.
 
 use crate::process::Runner;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_harness::settings_files::SHELL_FILES;
@@ -14,13 +13,10 @@ const LIMIT: Duration = Duration::from_secs(20);
 const ANSWER: &str = "zeta-bft-shell-works";
 const ERROR_CHARS: usize = 110;
 
-/// The inode and change time of each start-up file that exists.
-type Stamps = Vec<Option<(u64, i64, i64)>>;
-
 #[derive(Debug, Default)]
 pub(crate) struct ShellTest {
-    /// The start-up files with which the last test passed.
-    passed: Option<Stamps>,
+    /// The stamp of the start-up files with which the last test passed.
+    passed: Option<u64>,
 }
 
 impl ShellTest {
@@ -30,8 +26,8 @@ impl ShellTest {
         if tools.shell_has_answered {
             return None;
         }
-        let stamps = tokio::task::spawn_blocking(stamps).await.ok()?;
-        if tools.shell.failed == 0 && self.passed.as_ref() == Some(&stamps) {
+        let stamp = tokio::task::spawn_blocking(stamp_files).await.ok()?;
+        if tools.shell.failed == 0 && self.passed == Some(stamp) {
             return None;
         }
 
@@ -39,7 +35,7 @@ impl ShellTest {
         let argv = [shell.clone(), flags(cli).to_owned(), format!("echo {ANSWER}")];
         let run = runner.run(&argv, LIMIT).await?;
         let has_passed = run.capture.stdout().lines().iter().any(|line| line.ends_with(ANSWER));
-        self.passed = has_passed.then_some(stamps);
+        self.passed = has_passed.then_some(stamp);
 
         // A time-out or a kill may be the host's load.
         let Ended::Exited(status) = run.ended else { return None };
@@ -48,10 +44,10 @@ impl ShellTest {
     }
 }
 
-fn stamps() -> Stamps {
+fn stamp_files() -> u64 {
     let home = cli_home();
     let paths = SHELL_FILES.iter().map(|name| home.join(name)).chain(std::env::var_os("BASH_ENV").map(PathBuf::from));
-    paths.map(|path| path.metadata().ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))).collect()
+    files::stamp(paths)
 }
 
 /// Whether the CLI runs its commands in the user's login shell. The others start a plain bash.

@@ -12,7 +12,7 @@
 use super::{Files, MAX_FILE_BYTES, MAX_FILES, MAX_NOTES, MAX_TOTAL_BYTES, Refusal, check_path, digest};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use zeta_bft_host::{clock, files};
@@ -153,10 +153,9 @@ pub fn read_text(path: &Path) -> Result<String, Refusal> {
     if !meta.is_file() || meta.nlink() > 1 || meta.mode() & 0o111 != 0 {
         return Err(Refusal::NotRegular);
     }
-    let mut bytes = Vec::new();
-    let read = files::open_plain(path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
-    if read.map_err(|_| Refusal::Unreadable)? > MAX_FILE_BYTES {
-        return Err(Refusal::TooLarge);
-    }
+    let bytes = match files::open_plain(path).and_then(|file| files::read_limited(file, MAX_FILE_BYTES as u64)) {
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => return Err(Refusal::TooLarge),
+        read => read.map_err(|_| Refusal::Unreadable)?,
+    };
     String::from_utf8(bytes).map_err(|_| Refusal::NotText)
 }

@@ -2,9 +2,9 @@
 
 use super::document::Format;
 use crate::error::{AtPath as _, RollbackError};
-use sha2::{Digest as _, Sha256};
 use std::io::ErrorKind;
 use std::path::Path;
+use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::files;
 
 const MAX_BYTES: u64 = 16 << 20;
@@ -22,5 +22,5 @@ pub(super) fn read_settings(path: &Path) -> Option<Vec<u8>> {
 }
 
 pub(crate) fn checksum(content: &[u8]) -> String {
-    data_encoding::HEXLOWER.encode(&Sha256::digest(content))
+    Digest::of(content).to_string()
 }
