@@ -1,7 +1,6 @@
 //! Asks the warden about repairs. Ticks get the name of the subject under repair in `ZETA_BFT_REPAIR`, so that a persona
 //! can check before making repairs of its own.
 
-use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::StateName;
@@ -26,33 +25,30 @@ pub(super) const NONE: &str = "none";
 /// Asks the warden which subject is under repair. `own` is the caller's subject, which is never reported.
 pub(crate) async fn subject_under_repair(paths: &Paths, own: &str) -> String {
     let limit = if slowness::is_reported(paths.run()) { LONG_LIMIT } else { LIMIT };
-    match tokio::time::timeout(limit, ask(&paths.inspect_socket(), None)).await {
-        Ok(Some(view)) => most_relevant(&view, own).map_or(NONE, |subject| &subject.name).to_owned(),
-        Ok(None) | Err(_) => NONE.to_owned(),
-    }
+    let view = ask(paths, None, limit).await;
+    view.as_ref().and_then(|view| most_relevant(view, own)).map_or(NONE, |subject| &subject.name).to_owned()
 }
 
 /// Whether the caller may repair its own subject, `own`: the warden must be in act mode, and no hold may cover that
 /// subject. False if the warden does not answer.
-pub(crate) async fn is_allowed(inspect: &Path, own: &str) -> bool {
-    let view = tokio::time::timeout(LONG_LIMIT, ask(inspect, None)).await.ok().flatten();
+pub(crate) async fn is_allowed(paths: &Paths, own: &str) -> bool {
+    let view = ask(paths, None, LONG_LIMIT).await;
     view.is_some_and(|view| {
         view.mode == Mode::Act && view.holds.iter().all(|hold| hold.subject.as_ref().is_some_and(|held| held != own))
     })
 }
 
 /// The mode that the warden runs in. `None` if it does not answer.
-pub(crate) async fn mode(inspect: &Path) -> Option<Mode> {
-    let view = tokio::time::timeout(LONG_LIMIT, ask(inspect, None)).await.ok()??;
+pub(crate) async fn mode(paths: &Paths) -> Option<Mode> {
+    let view = ask(paths, None, LONG_LIMIT).await?;
     Some(if view.mode == Mode::Observe { Mode::Observe } else { Mode::Act })
 }
 
 /// Waits until a repair of the caller's subject, other than `tested`, needs a tick to show whether it helped.
 pub(crate) async fn await_untested(paths: &Paths, own: &str, tested: Option<String>) -> String {
-    let inspect = paths.inspect_socket();
     loop {
         tokio::time::sleep(POLL).await;
-        let view = tokio::time::timeout(LONG_LIMIT, ask(&inspect, Some(own))).await.ok().flatten();
+        let view = ask(paths, Some(own), LONG_LIMIT).await;
         let repair = view.and_then(|view| untested_repair(view.subjects.iter().find(|subject| subject.name == own)?));
         if let Some(repair) = repair.filter(|repair| tested.as_ref() != Some(repair)) {
             return repair;
@@ -60,11 +56,14 @@ pub(crate) async fn await_untested(paths: &Paths, own: &str, tested: Option<Stri
     }
 }
 
-async fn ask(inspect: &Path, subject: Option<&str>) -> Option<QuorumView> {
-    let connection = connect(inspect).await.ok()?;
-    let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_VIEW);
-    let request = QuorumRequest { subject: subject.map(str::to_owned), ..QuorumRequest::default() };
-    Some(client.quorum(request).await.ok()?.into_inner())
+async fn ask(paths: &Paths, subject: Option<&str>, limit: Duration) -> Option<QuorumView> {
+    let asking = async {
+        let connection = connect(&paths.inspect_socket()).await.ok()?;
+        let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_VIEW);
+        let request = QuorumRequest { subject: subject.map(str::to_owned), ..QuorumRequest::default() };
+        Some(client.quorum(request).await.ok()?.into_inner())
+    };
+    tokio::time::timeout(limit, asking).await.ok()?
 }
 
 /// Picks one of the subjects under repair to name to a tick, so that the persona does not repair it too. Prefers k3s

@@ -280,5 +280,5 @@ impl Parts {
 }
 
 async fn may_repair(job: &Job) -> bool {
-    repair_query::is_allowed(&job.wrapper.paths.inspect_socket(), job.persona.as_str()).await
+    repair_query::is_allowed(&job.wrapper.paths, job.persona.as_str()).await
 }
