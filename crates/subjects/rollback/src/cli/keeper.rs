@@ -86,7 +86,7 @@ impl CliKeeper {
         match scan {
             Ok(Ok(Some(scan))) => {
                 self.trial.observe(scan.installed.id.clone(), scan.saved.clone(), scan.record.clone());
-                self.scanned = scan.fingerprint();
+                self.scanned = scan.fingerprint.as_ref().ok().cloned();
                 self.note_sample(scan.sample.clone());
                 self.before = Some(scan);
                 self.remember_version();

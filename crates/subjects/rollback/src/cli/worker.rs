@@ -32,13 +32,7 @@ pub(super) struct Scan {
     pub record: Record,
     pub sample: Sample,
     pub rewrites_program: bool,
-    fingerprint: Result<Fingerprint, RollbackError>,
-}
-
-impl Scan {
-    pub fn fingerprint(&self) -> Option<Fingerprint> {
-        self.fingerprint.as_ref().ok().cloned()
-    }
+    pub fingerprint: Result<Fingerprint, RollbackError>,
 }
 
 #[derive(Debug)]
