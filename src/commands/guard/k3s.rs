@@ -55,29 +55,24 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let Args { unit, safe_runbooks, watch_pods, dry_run, renew } = args;
-    if *renew {
+    if args.renew {
         return renew_credentials(paths);
     }
     let settings = config::load(paths).map_err(misconfigured)?;
     if let Some(name) = settings.k3s.keys().next() {
         say!("k3s is already guarded as subject {name}. See `zeta-bft explain {name}`.");
         let found = guard::find(Some(&settings.policy.subjects[name].unit)).and_then(Result::ok);
-        let mut has_changed = false;
         if let Some(found) = &found {
-            manifests::update(found, *dry_run)?;
-            has_changed |= allow_service(found, *dry_run)?;
+            manifests::update(found, args.dry_run)?;
         }
-        has_changed |= *watch_pods && add_pod_watch(paths, found.as_ref(), *dry_run)?;
-        has_changed |= *safe_runbooks && add_safe_runbooks(paths, &settings, *dry_run)?;
-        if has_changed {
+        if add_extras(paths, &settings, found.as_ref(), args)? {
             // The collector names only watched pods. This may fail if the operator has masked it.
             let _ = systemctl(&["try-restart", "--job-mode=ignore-requirements", "zeta-bft-lookout.service"]);
             restart_daemons()?;
         }
         return list_options(paths);
     }
-    let unit = unit.as_deref().map(config::full_unit_name);
+    let unit = args.unit.as_deref().map(config::full_unit_name);
     let found = guard::find(unit.as_deref())
         .ok_or_else(|| Failure::new("found no k3s unit on this node").hint("name the unit with --unit"))?
         .map_err(|error| match error {
@@ -98,20 +93,14 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
     let subject = |has_certificate| found.subject(&credentials, has_certificate, lacks_kube_proxy == Some(true));
     let has_certificate = || ["client.crt", "client.key"].iter().all(|name| credentials.join(name).exists());
-    if *dry_run {
+    if args.dry_run {
         say!("# {}\n{}", file.display(), subject(found.setup.server || has_certificate()));
         found.drop_ins().iter().for_each(|(path, text)| say!("# {}\n{text}", path.display()));
-        allow_service(&found, *dry_run)?;
-        if *watch_pods {
-            add_pod_watch(paths, Some(&found), *dry_run)?;
-        }
-        if *safe_runbooks {
-            add_safe_runbooks(paths, &settings, *dry_run)?;
-        }
+        add_extras(paths, &settings, Some(&found), args)?;
         return Ok(ExitCode::SUCCESS);
     }
     if platform().is_nixos() {
-        return Err(Failure::new("NixOS manages this node's configuration").hint(platform().guard_k3s()));
+        return Err(managed_by_nixos(platform().guard_k3s()));
     }
     if file.exists() {
         return Err(Failure::new(format!("{} exists but configures no k3s", file.display())).hint("move it away first"));
@@ -136,13 +125,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     for (path, text) in found.drop_ins() {
         write_new(&path, text.as_bytes())?;
     }
-    allow_service(&found, *dry_run)?;
-    if *watch_pods {
-        add_pod_watch(paths, Some(&found), *dry_run)?;
-    }
-    if *safe_runbooks {
-        add_safe_runbooks(paths, &settings, *dry_run)?;
-    }
+    add_extras(paths, &settings, Some(&found), args)?;
 
     systemctl(&["daemon-reload"])?;
     // Restart the collector, because it exited while the node had no k3s subject. A failure, such as a masked unit, is
@@ -162,6 +145,18 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
     mention_observe_mode(&settings);
     list_options(paths)
+}
+
+/// Opens the sandbox for the Service probe, and turns on the options in `args`. Returns whether anything changed.
+fn add_extras(paths: &Paths, settings: &config::Settings, found: Option<&Found>, args: &Args) -> Result<bool, Failure> {
+    let mut has_changed = found.map_or(Ok(false), |found| allow_service(found, args.dry_run))?;
+    has_changed |= args.watch_pods && add_pod_watch(paths, found, args.dry_run)?;
+    has_changed |= args.safe_runbooks && add_safe_runbooks(paths, settings, args.dry_run)?;
+    Ok(has_changed)
+}
+
+fn managed_by_nixos(hint: &str) -> Failure {
+    Failure::new("NixOS manages this node's configuration").hint(hint)
 }
 
 /// Lets the agents reach the `kubernetes` Service and its present endpoints. Returns whether that changed their unit.
@@ -202,28 +197,16 @@ fn add_safe_runbooks(paths: &Paths, settings: &config::Settings, dry_run: bool) 
     if text.is_empty() {
         return Ok(false);
     }
-    if dry_run {
-        say!("# {}\n{text}", file.display());
-        return Ok(false);
+    if platform().is_nixos() && !dry_run {
+        return Err(managed_by_nixos("set zeta.bft.k3s.safeRunbooks = true"));
     }
-    if platform().is_nixos() {
-        return Err(
-            Failure::new("NixOS manages this node's configuration").hint("set zeta.bft.k3s.safeRunbooks = true")
-        );
-    }
-    if file.exists() {
-        say!("kept {}, which leaves some safe runbooks off", file.display());
-        return Ok(false);
-    }
-
-    add_fragment(paths, &file, &text)?;
-    Ok(true)
+    add_fragment(paths, &file, &text, "some safe runbooks", dry_run)
 }
 
 /// Turns on the pod watch for kube-system, and on a server grants its right. Returns whether the configuration changed.
 fn add_pod_watch(paths: &Paths, found: Option<&Found>, dry_run: bool) -> Result<bool, Failure> {
     if platform().is_nixos() && !dry_run {
-        return Err(Failure::new("NixOS manages this node's configuration").hint(platform().watch_pods()));
+        return Err(managed_by_nixos(platform().watch_pods()));
     }
 
     // Only a dry run has no subject yet.
@@ -246,31 +229,31 @@ fn add_pod_watch(paths: &Paths, found: Option<&Found>, dry_run: bool) -> Result<
     let file = paths.conf_d().join("k3s-pods.toml");
     let name = subject.map_or("k3s", |(name, _)| name.as_str());
     let text = format!("[subjects.{name:?}]\npod_namespaces = [\"kube-system\"]\n");
-    if dry_run {
-        say!("# {}\n{text}", file.display());
-        return Ok(false);
-    }
-    if file.exists() {
-        say!("kept {}, which leaves the pod watch off", file.display());
-        return Ok(false);
-    }
-
-    add_fragment(paths, &file, &text)?;
-    Ok(true)
+    add_fragment(paths, &file, &text, "the pod watch", dry_run)
 }
 
 fn watches_pods(settings: &config::Settings) -> bool {
     settings.pods.values().any(PodSettings::has_watch)
 }
 
-/// Writes a new file of `conf.d`, and removes it again if it makes the configuration invalid.
-fn add_fragment(paths: &Paths, file: &Path, text: &str) -> Result<(), Failure> {
+/// Writes a new file of `conf.d` that turns on `feature`, and removes it again if it makes the configuration invalid.
+/// Returns whether the configuration changed.
+fn add_fragment(paths: &Paths, file: &Path, text: &str, feature: &str, dry_run: bool) -> Result<bool, Failure> {
+    if dry_run {
+        say!("# {}\n{text}", file.display());
+        return Ok(false);
+    }
+    if file.exists() {
+        say!("kept {}, which leaves {feature} off", file.display());
+        return Ok(false);
+    }
+
     write(file, text.as_bytes())?;
     if let Err(error) = config::load(paths) {
         files::remove(file)?;
         return Err(Failure::new(error).hint(format!("{} was removed again", file.display())));
     }
-    Ok(())
+    Ok(true)
 }
 
 fn restart_daemons() -> Result<(), Failure> {
