@@ -148,6 +148,11 @@ pub(super) async fn ask_quorum(socket: &Path, request: v1::QuorumRequest) -> Res
     query(socket, async |channel| inspector(channel).quorum(request).await).await
 }
 
+/// Asks the warden for the status of all subjects.
+pub(super) async fn ask_view(paths: &Paths) -> Result<v1::QuorumView, Silence> {
+    ask_quorum(&paths.inspect_socket(), v1::QuorumRequest::default()).await
+}
+
 /// Asks the warden for the recent repairs that it keeps in memory, of one subject or of all.
 pub(super) async fn ask_history(paths: &Paths, subject: Option<&str>) -> Result<Streaming<v1::HistoryEntry>, Silence> {
     let request = v1::HistoryRequest { subject: subject.map(str::to_owned) };
@@ -205,16 +210,22 @@ pub(crate) fn send_order<F>(paths: &Paths, order: impl FnOnce(Channel) -> F) -> 
 where
     F: Future<Output = Result<Response<v1::OperatorResponse>, Status>>,
 {
-    let done = block_on(async {
-        let given = within(ORDER_PATIENCE, async {
-            let channel = connect_quietly(&paths.operator_socket()).await?.channel;
-            answer(order(channel).await)
-        });
-        // After a timeout, the warden may still carry out the command. `zeta-bft quorum` shows whether it did.
-        given.await.map_err(|silence| silence.into_failure().code(1))
-    })?;
+    let done = block_on(async { give_order(paths, order).await.map_err(|silence| silence.into_failure().code(1)) })?;
     print(&Terminal::stdout().fit(&format!("{}\n", plain(&done.text))))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Makes one call on the warden's operator socket. After a timeout, the warden may still carry out the order.
+/// `zeta-bft quorum` shows whether it did.
+pub(super) async fn give_order<T, F>(paths: &Paths, order: impl FnOnce(Channel) -> F) -> Result<T, Silence>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
+    within(ORDER_PATIENCE, async {
+        let channel = connect_quietly(&paths.operator_socket()).await?.channel;
+        answer(order(channel).await)
+    })
+    .await
 }
 
 pub(super) fn answer<T>(answer: Result<Response<T>, Status>) -> Result<T, Silence> {

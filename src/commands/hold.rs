@@ -1,12 +1,12 @@
 //! `zeta-bft hold`
 
-use super::ask::{Target, ask_quorum, block_on, operator, plain, send_order};
+use super::ask::{Target, ask_view, block_on, operator, plain, send_order};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::v1::{HoldRequest, QuorumRequest};
+use zeta_bft_net::v1::HoldRequest;
 use zeta_bft_posts::commands::hold::{self, HeldTicks};
 use zeta_bft_settings::duration::{self, DurationError};
 
@@ -83,7 +83,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
 /// Asks the warden, because an earlier, longer hold may have stayed in place of this one.
 fn say_end(paths: &Paths, subject: Option<&str>, release: &str) {
-    let view = block_on(async { Ok(ask_quorum(&paths.inspect_socket(), QuorumRequest::default()).await.ok()) });
+    let view = block_on(async { Ok(ask_view(paths).await.ok()) });
     let mut holds = view.ok().flatten().into_iter().flat_map(|view| view.holds);
     let Some(hold) = holds.find(|it| it.subject.as_deref() == subject && Holder::decode(it.uid) != Holder::Fleet)
     else {

@@ -3,14 +3,14 @@
 //! An exact name always wins. Any other spelling must match exactly one name. A likely typo is suggested, never
 //! accepted.
 
-use super::ask::{ask_quorum, block_on, plain};
+use super::ask::{ask_view, block_on, plain};
 use super::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::v1::{QuorumRequest, QuorumView};
+use zeta_bft_net::v1::QuorumView;
 use zeta_bft_posts::plan::Plan;
 use zeta_bft_settings::toml_source::nearest;
 
@@ -163,7 +163,7 @@ impl Names {
         if self.contains(typed) {
             return Ok(typed.to_owned());
         }
-        let view = block_on(async { Ok(ask_quorum(&paths.inspect_socket(), QuorumRequest::default()).await.ok()) })?;
+        let view = block_on(async { Ok(ask_view(paths).await.ok()) })?;
         // If the warden does not answer, accept an unknown name unchanged. The command itself will report the
         // unreachable warden.
         let Some(view) = view else { return self.resolve_or_keep(typed, code) };

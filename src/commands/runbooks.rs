@@ -3,12 +3,12 @@
 mod list;
 mod order;
 
-use super::ask::{Silence, ask_quorum, block_on};
+use super::ask::{Silence, ask_view, block_on};
 use super::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::v1::{QuorumRequest, QuorumView};
+use zeta_bft_net::v1::QuorumView;
 
 /// List the runbooks and which of them apply now, or run or undo one.
 ///
@@ -61,8 +61,4 @@ struct Node<'a> {
     paths: &'a Paths,
     view: QuorumView,
     status: Status,
-}
-
-async fn ask_view(paths: &Paths) -> Result<QuorumView, Silence> {
-    ask_quorum(&paths.inspect_socket(), QuorumRequest::default()).await
 }

@@ -1,7 +1,7 @@
 //! `zeta-bft explain SUBJECT --ask`
 
 use super::diagnoses::block;
-use crate::commands::ask::{ORDER_PATIENCE, Silence, answer, block_on, json_line, print, within};
+use crate::commands::ask::{ORDER_PATIENCE, Silence, block_on, give_order, json_line, print};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,7 +13,6 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::diagnosis_v1::StartRequest;
 use zeta_bft_net::diagnosis_v1::diagnosis_service_client::DiagnosisServiceClient;
-use zeta_bft_net::grpc::client::connect_quietly;
 use zeta_bft_settings::platform::platform;
 
 const POLL: Duration = Duration::from_millis(250);
@@ -27,7 +26,9 @@ pub(super) fn run(paths: &Paths, subject: &str, json: bool) -> Result<ExitCode, 
         return Err(Failure::new("diagnosis is off by default, because it sends logs to the vendors").hint(hint));
     };
 
-    let id = block_on(async { within(ORDER_PATIENCE, start(paths, subject)).await.map_err(failure) })?;
+    let request = StartRequest { subject: subject.to_owned() };
+    let started = give_order(paths, async |channel| DiagnosisServiceClient::new(channel).start(request).await);
+    let id = block_on(async { started.await.map_err(failure) })?.id;
     // A persona that fails late is still replaced.
     let summary = wait(paths, id, diagnosis.time_limit * 2 + EXTRA_WAIT, !json).ok_or_else(|| {
         let hint = format!("check `zeta-bft status`; late answers appear in `zeta-bft explain {subject}`");
@@ -40,11 +41,6 @@ pub(super) fn run(paths: &Paths, subject: &str, json: bool) -> Result<ExitCode, 
         print(&block(&summary.title(), &summary.lines(), Terminal::stdout()))?;
     }
     Ok(if summary.has_answer() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-async fn start(paths: &Paths, subject: &str) -> Result<u64, Silence> {
-    let mut client = DiagnosisServiceClient::new(connect_quietly(&paths.operator_socket()).await?.channel);
-    Ok(answer(client.start(StartRequest { subject: subject.to_owned() }).await)?.id)
 }
 
 fn failure(silence: Silence) -> Failure {

@@ -1,6 +1,6 @@
 //! `zeta-bft history --outages`
 
-use crate::commands::ask::{ask_quorum, block_on, json_line, plain, print_to_reader};
+use crate::commands::ask::{ask_view, block_on, json_line, plain, print_to_reader};
 use crate::commands::error::Failure;
 use crate::commands::names;
 use crate::commands::terminal::Terminal;
@@ -11,7 +11,6 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::{rfc3339_ms, rfc3339_s};
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::v1::QuorumRequest;
 use zeta_bft_published::outages::{Ending, Outage, Record, RepairResult, State, Subject, stored_file};
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::wording;
@@ -71,7 +70,7 @@ struct Entry<'a> {
 /// Prints the outages, oldest first, and each subject's totals. Returns a warning if the record is not up to date.
 pub(super) fn list(paths: &Paths, query: &Query<'_>) -> Result<Option<String>, Failure> {
     if !query.is_offline {
-        let answer = block_on(async { Ok(ask_quorum(&paths.inspect_socket(), QuorumRequest::default()).await) })?;
+        let answer = block_on(async { Ok(ask_view(paths).await) })?;
         answer
             .map_err(|silence| silence.into_failure().hint("to read the record without the warden, add --offline"))?;
     }

@@ -1,7 +1,7 @@
 //! Sends the operator's order to run or undo a runbook, and waits for its receipt.
 
-use super::{Node, ask_view};
-use crate::commands::ask::{ORDER_PATIENCE, Silence, answer, ask_history, plain, print, read_all, within};
+use super::Node;
+use crate::commands::ask::{Silence, ask_history, ask_view, give_order, plain, print, read_all, within};
 use crate::commands::error::Failure;
 use crate::commands::names::Names;
 use crate::commands::terminal::Terminal;
@@ -11,7 +11,6 @@ use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::trusted_command::trusted_part;
-use zeta_bft_net::grpc::client::connect_quietly;
 use zeta_bft_net::runbook_v1::OrderRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
 use zeta_bft_runbooks::command;
@@ -62,10 +61,7 @@ pub(super) async fn give(node: &Node<'_>, args: &Args, undo: bool) -> Result<(),
 
 /// Sends the order to the warden. Returns a journal position that precedes all of the order's receipts.
 async fn send(paths: &Paths, request: OrderRequest) -> Result<u64, Failure> {
-    let sent = within(ORDER_PATIENCE, async {
-        let channel = connect_quietly(&paths.operator_socket()).await?.channel;
-        answer(RunbookServiceClient::new(channel).order(request).await)
-    });
+    let sent = give_order(paths, async |channel| RunbookServiceClient::new(channel).order(request).await);
     sent.await.map(|response| response.after).map_err(|silence| silence.into_failure().code(1))
 }
 

@@ -1,7 +1,7 @@
 //! Extends the warden's problem list with details from the subjects, and with checks that the warden cannot make.
 
 use super::since;
-use crate::commands::ask::{PATIENCE, Silence, ask_quorum};
+use crate::commands::ask::{PATIENCE, Silence, ask_view};
 use std::sync::Arc;
 use zeta_bft_config::{ConfigError, Settings};
 use zeta_bft_doctor::start::StartAdvice;
@@ -9,7 +9,7 @@ use zeta_bft_fleet::view::trouble::Trouble;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::ConnectError;
-use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
+use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_posts as posts;
 use zeta_bft_report::{Listed, Reader, Report, unit_down_since};
 use zeta_bft_status::attention::Attention;
@@ -91,13 +91,12 @@ pub(super) fn of_agent_view(view: &QuorumView) -> Vec<Problem> {
 /// Builds the problem that explains why the warden does not answer. `bad_config` is the error from loading the
 /// configuration, if any.
 pub(in crate::commands) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -> Problem {
-    let socket = paths.inspect_socket();
-    let silence = ask_quorum(&socket, QuorumRequest::default()).await.err();
+    let silence = ask_view(paths).await.err();
     let absence = match (&silence, paths.dir()) {
         (Some(Silence::NoConnection(ConnectError::Refused { source, .. })), _)
             if source.kind() == std::io::ErrorKind::PermissionDenied =>
         {
-            let text = format!("this user may not connect to {}", socket.display());
+            let text = format!("this user may not connect to {}", paths.inspect_socket().display());
             let next_step = "Run this as root, or as the user that started `zeta-bft up`.";
             return Problem::new(Kind::NoAccess, Severity::Warning, text, next_step);
         }
