@@ -84,11 +84,7 @@ impl Args {
 /// is given and the journal cannot be opened.
 pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
     if args.outages {
-        let since_ms = args.since.and_then(|since| since.as_millisecond().try_into().ok()).unwrap_or_default();
-        let query = outages::Query { subject: args.subject(), since_ms, is_offline: args.offline, is_json: args.json };
-        if let Some(warning) = outages::list(paths, &query)? {
-            warn(&warning);
-        }
+        outages::list(paths, &args)?;
         return Ok(ExitCode::SUCCESS);
     }
 

@@ -1,5 +1,6 @@
 //! `zeta-bft history --outages`
 
+use super::{Args, warn};
 use crate::commands::ask::{ask_view, block_on, json_line, plain, print_to_reader};
 use crate::commands::error::Failure;
 use crate::commands::names;
@@ -17,14 +18,6 @@ use zeta_bft_status::wording;
 
 /// The indent of an outage's continuation lines on a terminal.
 const INDENT: usize = 4;
-
-pub(super) struct Query<'a> {
-    /// As the user typed it.
-    pub(super) subject: Option<&'a str>,
-    pub(super) since_ms: u64,
-    pub(super) is_offline: bool,
-    pub(super) is_json: bool,
-}
 
 /// One line of `--json`. Fields may be added, never renamed.
 #[derive(Serialize)]
@@ -67,41 +60,45 @@ struct Entry<'a> {
     outage: Outage,
 }
 
-/// Prints the outages, oldest first, and each subject's totals. Returns a warning if the record is not up to date.
-pub(super) fn list(paths: &Paths, query: &Query<'_>) -> Result<Option<String>, Failure> {
-    if !query.is_offline {
+/// Prints the outages, oldest first, and each subject's totals. Warns if the record is not up to date.
+pub(super) fn list(paths: &Paths, args: &Args) -> Result<(), Failure> {
+    if !args.offline {
         let answer = block_on(async { Ok(ask_view(paths).await) })?;
         answer
             .map_err(|silence| silence.into_failure().hint("to read the record without the warden, add --offline"))?;
     }
 
     let mut record = read(paths)?;
-    if let Some(typed) = query.subject {
+    if let Some(typed) = args.subject() {
         let is_recorded = record.subjects.contains_key(typed);
         let wanted = if is_recorded { typed.to_owned() } else { names::subject(paths, typed, 3)? };
         record.subjects.retain(|name, _| *name == wanted);
     }
 
+    let since_ms = args.since.and_then(|since| since.as_millisecond().try_into().ok()).unwrap_or_default();
     let now_ms = clock::unix_ms();
-    let is_current = !query.is_offline && record.is_current(now_ms);
+    let is_current = !args.offline && record.is_current(now_ms);
     let until_ms = if is_current { now_ms } else { record.alive_ms };
 
     let mut entries = Vec::new();
     let mut totals = Vec::new();
     for (name, subject) in &record.subjects {
-        entries.extend(subject.outages_since(query.since_ms, until_ms).map(|outage| Entry { name, subject, outage }));
-        totals.push(Total::new(name, subject, query.since_ms, until_ms));
+        entries.extend(subject.outages_since(since_ms, until_ms).map(|outage| Entry { name, subject, outage }));
+        totals.push(Total::new(name, subject, since_ms, until_ms));
     }
     entries.sort_by_key(|entry| entry.outage.start_ms);
 
-    let text = if query.is_json {
+    let text = if args.json {
         let lines = entries.iter().map(Entry::line).chain(totals.iter().map(Line::Total));
         lines.map(|line| json_line(&line)).collect::<Result<_, _>>()?
     } else {
         render(&entries, &totals, is_current, Terminal::stdout())
     };
     print_to_reader(&text)?;
-    Ok((!is_current).then(|| format!("the record ends at {}", rfc3339_s(until_ms / 1000))))
+    if !is_current {
+        warn(&format!("the record ends at {}", rfc3339_s(until_ms / 1000)));
+    }
+    Ok(())
 }
 
 fn read(paths: &Paths) -> Result<Record, Failure> {
