@@ -53,29 +53,10 @@ enum MemberCommand {
     ///
     /// Example: zeta-bft member add riven --vendor xai-grok --operator-key /media/safe/operator.pem
     Add {
-        /// The new persona's name.
-        #[arg(value_parser = PersonaId::new)]
-        name: PersonaId,
-        /// Its vendor, such as xai-grok or amazon-nova.
-        #[arg(long)]
-        vendor: String,
-        /// The preset of its CLI [default: the vendor's usual CLI; under `up`, a demo command].
-        #[arg(long)]
-        harness: Option<String>,
-        /// The model that the CLI uses.
-        #[arg(long, conflicts_with = "command")]
-        model: Option<String>,
-        /// Also set q, the number of vendors that must agree. With five vendors, 3 is recommended.
-        #[arg(long, value_name = "Q")]
-        quorum: Option<u32>,
-        /// Start only its agent, so that you can log in to its CLI first.
-        #[arg(long)]
-        no_start: bool,
+        #[command(flatten)]
+        member: NewMember,
         #[command(flatten)]
         options: Options,
-        /// Run this command on each tick instead of a preset.
-        #[arg(last = true, value_name = "CMD")]
-        command: Vec<String>,
     },
     /// Remove a persona. Its settings become comments; its key, home and receipts are kept.
     Remove {
@@ -139,13 +120,10 @@ pub(super) fn apply(paths: &Paths, args: ApplyArgs) -> Result<ExitCode, Failure>
 
 pub(super) fn member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Failure> {
     match args.command {
-        MemberCommand::Add { no_start: true, .. } if Manager::of(paths) == Manager::Up => {
+        MemberCommand::Add { member, .. } if member.no_start && Manager::of(paths) == Manager::Up => {
             Err(Failure::new("--no-start needs systemd; `up` starts every persona").code(2))
         }
-        MemberCommand::Add { name, vendor, harness, model, quorum, no_start, options, command } => {
-            let member = NewMember { name, vendor, harness, model, command, no_start };
-            run(paths, &Request::Add { member, q: quorum }, &options)
-        }
+        MemberCommand::Add { member, options } => run(paths, &Request::Add(member), &options),
         MemberCommand::Remove { name, quorum, options } => {
             let name = super::names::persona_or_former(paths, &name)?;
             run(paths, &Request::Remove { name, q: quorum }, &options)

@@ -33,23 +33,38 @@ use zeta_bft_setup::activation::adoption_drop_in;
 pub enum Request {
     Mode(Mode),
     Apply { restart_all: bool },
-    Add { member: NewMember, q: Option<u32> },
+    Add(NewMember),
     Remove { name: PersonaId, q: Option<u32> },
     RotateKey(KeyOwner),
     Guard(NewSubject),
     Unguard(SubjectName),
 }
 
-/// The settings that `member add` writes.
-#[derive(Debug)]
+// The arguments of `member add`. Not a doc comment, because clap would show that in `--help`.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
 pub struct NewMember {
+    /// The new persona's name.
+    #[arg(value_parser = PersonaId::new)]
     pub name: PersonaId,
+    /// Its vendor, such as xai-grok or amazon-nova.
+    #[arg(long)]
     pub vendor: String,
+    /// The preset of its CLI [default: the vendor's usual CLI; under `up`, a demo command].
+    #[arg(long)]
     pub harness: Option<String>,
+    /// The model that the CLI uses.
+    #[arg(long, conflicts_with = "command")]
     pub model: Option<String>,
-    pub command: Vec<String>,
-    /// Leave the new member's wrapper disabled.
+    /// Also set q, the number of vendors that must agree. With five vendors, 3 is recommended.
+    #[arg(long, value_name = "Q")]
+    pub quorum: Option<u32>,
+    /// Start only its agent, so that you can log in to its CLI first.
+    #[arg(long)]
     pub no_start: bool,
+    /// Run this command on each tick instead of a preset.
+    #[arg(last = true, value_name = "CMD")]
+    pub command: Vec<String>,
 }
 
 impl fmt::Display for Request {
@@ -57,7 +72,7 @@ impl fmt::Display for Request {
         match self {
             Self::Mode(mode) => write!(f, "mode {}", mode.as_str()),
             Self::Apply { .. } => f.write_str("apply"),
-            Self::Add { member, .. } => write!(f, "member add {}", member.name),
+            Self::Add(member) => write!(f, "member add {}", member.name),
             Self::Remove { name, .. } => write!(f, "member remove {name}"),
             Self::RotateKey(owner) => write!(f, "rotate-key {owner}"),
             Self::Guard(subject) => write!(f, "guard {}", subject.unit),
@@ -75,7 +90,7 @@ impl Request {
             _ if !is_nixos(paths) => return Ok(()),
             Self::Apply { .. } | Self::RotateKey(_) => return Ok(()),
             Self::Mode(mode) => Platform::NixOs.set_mode("zeta-bft", mode.as_str()),
-            Self::Add { member: NewMember { name, vendor, .. }, q } => {
+            Self::Add(NewMember { name, vendor, quorum: q, .. }) => {
                 let vendor = format!("zeta.bft.personas.{name}.vendor = \"{vendor}\";");
                 format!("set zeta.bft.enable.{name} = true; and {vendor}{} {sign}", quorum(q))
             }
@@ -230,7 +245,7 @@ fn edit_for(
         }
         Request::Guard(subject) => return subject.write(sources),
         Request::Unguard(name) => return super::subject::remove(name, sources),
-        Request::Add { member, q } => (add(member, sources, paths)?, q),
+        Request::Add(member) => (add(member, sources, paths)?, &member.quorum),
         Request::Remove { name, q } => (remove(name, *q, sources, roster, paths, notes)?, q),
     };
     if let Some(q) = q {

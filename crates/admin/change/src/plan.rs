@@ -251,7 +251,7 @@ impl Plan {
 /// The reason, if any, to leave a new persona stopped. A persona without its CLI would fail, trigger useless repairs
 /// and page.
 fn why_not_started(draft: &Draft, persona: &PersonaId, request: &Request) -> Option<String> {
-    if matches!(request, Request::Add { member, .. } if member.no_start && member.name == *persona) {
+    if matches!(request, Request::Add(member) if member.no_start && member.name == *persona) {
         return Some(format!("{persona} is not started (--no-start)"));
     }
     let program = draft.settings.personas.get(persona)?.command.first()?;
