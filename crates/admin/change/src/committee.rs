@@ -38,6 +38,7 @@ pub(super) fn persona<'a>(view: &'a QuorumView, name: &PersonaId) -> Option<&'a 
 pub(super) struct Committee<'a> {
     pub(super) paths: &'a Paths,
     pub(super) services: &'a Services,
+    pub(super) request: &'a Request,
     pub(super) options: &'a Options,
     pub(super) say: &'a dyn Fn(&str),
 }
@@ -55,21 +56,15 @@ impl Committee<'_> {
 
     /// Refuses to restart daemons while an agent or the warden is missing, unless this change may fix the missing
     /// daemon. `new_units` are the units that the change will start for the first time.
-    pub(super) fn check_ready(
-        &self,
-        draft: &Draft,
-        request: &Request,
-        resumed: bool,
-        new_units: &[&str],
-    ) -> Result<(), Failure> {
+    pub(super) fn check_ready(&self, draft: &Draft, resumed: bool, new_units: &[&str]) -> Result<(), Failure> {
         // Skip the check with `--force`, and when switching to observe mode, because observing needs no quorum and
         // turning repairs off must always be possible.
-        if self.options.force || matches!(request, Request::Mode(Mode::Observe)) {
+        if self.options.force || matches!(self.request, Request::Mode(Mode::Observe)) {
             return Ok(());
         }
         let mut problem = None;
         wait_for_daemons(self.paths, SETTLE, || {
-            problem = self.shortage(draft, request, resumed, new_units)?;
+            problem = self.shortage(draft, resumed, new_units)?;
             Ok(problem.as_ref().is_none_or(|(_, may_pass)| !may_pass))
         })?;
         problem.map_or(Ok(()), |(problem, _)| {
@@ -82,19 +77,13 @@ impl Committee<'_> {
 
     /// Describes the first missing or quarantined daemon that blocks the change. The returned flag is `true` if that
     /// daemon may recover without help.
-    fn shortage(
-        &self,
-        draft: &Draft,
-        request: &Request,
-        resumed: bool,
-        new_units: &[&str],
-    ) -> Result<Option<(String, bool)>, Failure> {
+    fn shortage(&self, draft: &Draft, resumed: bool, new_units: &[&str]) -> Result<Option<(String, bool)>, Failure> {
         let warden = self.services.state(&Daemon::Warden)?;
         let Some(view) = view(self.paths) else {
             let mut agents = draft.roster.members().map(|member| Daemon::Agent(member.persona.clone()));
             let is_off = warden == State::Stopped
                 && agents.all(|agent| self.services.state(&agent).is_ok_and(|state| state == State::Stopped));
-            let is_cure = warden == State::Changing || matches!(request, Request::RotateKey(KeyOwner::Warden));
+            let is_cure = warden == State::Changing || matches!(self.request, Request::RotateKey(KeyOwner::Warden));
             let problem = if warden == State::Stopped { "the warden is stopped" } else { "the warden does not answer" };
             return Ok((!is_off && !is_cure).then(|| (problem.to_owned(), warden != State::Stopped)));
         };
@@ -105,7 +94,7 @@ impl Committee<'_> {
             let name = &member.persona;
             let agent = Daemon::Agent(member.persona.clone());
             let Some(seen) = persona(&view, name).filter(|seen| !seen.live || seen.quarantined) else { continue };
-            if matches!(request, Request::RotateKey(KeyOwner::Persona(rotated)) if rotated == name) {
+            if matches!(self.request, Request::RotateKey(KeyOwner::Persona(rotated)) if rotated == name) {
                 continue;
             }
             // The warden accepts this agent only once the change has restarted it.
@@ -122,7 +111,7 @@ impl Committee<'_> {
                 _ if half_applied => continue,
                 // Allow `apply` although this agent cannot start, because the new files may fix the agent. `apply`
                 // waits for this agent before it restarts the other agents.
-                State::Changing if matches!(request, Request::Apply { .. }) => continue,
+                State::Changing if matches!(self.request, Request::Apply { .. }) => continue,
                 State::Running { pid } if resumed && self.is_outdated(&agent, pid, draft)? => continue,
                 _ => ("does not report to the warden", true),
             };

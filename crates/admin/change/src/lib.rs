@@ -146,7 +146,7 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
         && may_be_repeated(paths, request, options);
     let draft = Draft::new(paths, request, repeated, options)?;
     let services = Services::find(paths, &draft.settings)?;
-    let committee = Committee { paths, services: &services, options, say };
+    let committee = Committee { paths, services: &services, request, options, say };
     if matches!(request, Request::Guard(_) | Request::Unguard(_)) && interrupted.is_none() && !options.dry_run {
         preflight::refuse_pending_edit(&committee, &draft.settings)?;
     }
@@ -154,9 +154,9 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
         preflight::try_probe(&draft.settings, &subject.name, say)?;
     }
 
-    let plan = Plan::new(&draft, &committee, request)?;
+    let plan = Plan::new(&draft, &committee)?;
     if !plan.steps.is_empty() {
-        committee.check_ready(&draft, request, interrupted.is_some(), &plan.new_units())?;
+        committee.check_ready(&draft, interrupted.is_some(), &plan.new_units())?;
     }
     let generates_key = matches!(request, Request::RotateKey(KeyOwner::Persona(_) | KeyOwner::Warden));
     let was_in_force =
@@ -196,7 +196,7 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
         return Err(refusal("the configuration changed while this command was running", "run it again"));
     }
     services.reload()?;
-    let plan = Plan::new(&draft, &committee, request)?;
+    let plan = Plan::new(&draft, &committee)?;
 
     // Only after planning, because the plan restarts the agents if their sandbox is outdated.
     if agent_sandbox::is_outdated(&draft.settings) {

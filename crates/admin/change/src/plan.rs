@@ -75,9 +75,9 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn new(draft: &Draft, committee: &Committee<'_>, request: &Request) -> Result<Self, Failure> {
+    pub(super) fn new(draft: &Draft, committee: &Committee<'_>) -> Result<Self, Failure> {
         let mut plan = Self::default();
-        let services = committee.services;
+        let Committee { services, request, .. } = *committee;
         if services.manager == Manager::Absent {
             plan.notes.push("the committee is not running; it will use these settings when it starts".into());
             return Ok(plan);
@@ -105,8 +105,8 @@ impl Plan {
         let mut agents: Vec<_> = personas().collect();
         // Sort the agents so that those that are already down restart first, because restarting them costs no votes.
         agents.sort_by_key(is_live);
-        let agents = plan.restarts(agents.into_iter().map(Daemon::Agent), draft, committee, request)?;
-        let mut core = plan.restarts([Daemon::Warden], draft, committee, request)?;
+        let agents = plan.restarts(agents.into_iter().map(Daemon::Agent), draft, committee)?;
+        let mut core = plan.restarts([Daemon::Warden], draft, committee)?;
         if services.manager == Manager::Systemd {
             match services.state(&Daemon::Executor)? {
                 State::Running { pid }
@@ -137,7 +137,7 @@ impl Plan {
             .then_some(Daemon::Fleet);
         let posts = (1..=layout::count(&draft.settings.policy)).map(Daemon::Post);
         let rest = fleet.into_iter().chain(personas().map(Daemon::Wrapper)).chain(posts);
-        let rest = plan.restarts(rest, draft, committee, request)?;
+        let rest = plan.restarts(rest, draft, committee)?;
         plan.steps.extend(rest.into_iter().chain(removed_last));
 
         if let (Request::RotateKey(KeyOwner::Persona(name)), Some(view)) = (request, &view)
@@ -165,17 +165,16 @@ impl Plan {
         daemons: impl IntoIterator<Item = Daemon>,
         draft: &Draft,
         committee: &Committee<'_>,
-        request: &Request,
     ) -> Result<Vec<Step>, Failure> {
         let mut steps = Vec::new();
-        let all = matches!(request, Request::Apply { restart_all: true });
+        let all = matches!(committee.request, Request::Apply { restart_all: true });
         for daemon in daemons {
             let unit = committee.services.unit(&daemon);
             let is_new =
                 |step: &Step| matches!(step, Step::Add { unit: new, .. } | Step::LeaveDisabled(new) if *new == unit);
             let has_old_sandbox = matches!(daemon, Daemon::Agent(_)) && agent_sandbox::is_outdated(&draft.settings);
             // Only `apply` finishes an upgrade, so that `mode observe`, for example, does not wait for ticks.
-            let has_old_version = matches!(request, Request::Apply { .. })
+            let has_old_version = matches!(committee.request, Request::Apply { .. })
                 && loaded::read(committee.paths, &daemon).is_some_and(|loaded| loaded.is_old_version(committee.paths));
             let must_restart = all || has_old_sandbox || has_old_version;
             let stays_stopped =

@@ -89,7 +89,7 @@ impl Rollout<'_> {
 
     /// Restarts `daemon` unless it has restarted by itself, and waits until it is back.
     fn restart(&mut self, daemon: &Daemon, outdated: Option<u32>) -> Result<(), Failure> {
-        let Committee { paths, services, options, say } = self.committee;
+        let Committee { paths, services, options, say, .. } = self.committee;
         let session = |view: &QuorumView| match daemon {
             Daemon::Agent(name) => committee::persona(view, name).and_then(|seen| seen.session.clone()),
             _ => None,

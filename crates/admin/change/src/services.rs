@@ -64,8 +64,7 @@ impl Services {
             }
             _ => Manager::Absent,
         };
-        let needs_runbook_collector =
-            settings.diagnosis.is_some() || settings.runbooks.iter().any(runbook_collector::serves);
+        let needs_runbook_collector = settings.needs_checks();
         Ok(Self { manager, paths: paths.clone(), policy: Arc::clone(&settings.policy), needs_runbook_collector })
     }
 
