@@ -95,7 +95,7 @@ pub fn load_with(paths: &Paths, users: &Users) -> Result<Settings, ConfigError> 
 
 /// Loads a single file, without `conf.d`.
 pub fn load_file(paths: &Paths, file: &Path) -> Result<Settings, ConfigError> {
-    current::load_file(paths, file).map(Settings::of)
+    current::check_sources(&[current::files::read_argument(file)?], paths, &Users::OfThisMachine).map(Settings::of)
 }
 
 /// Parses one file's text. Errors refer to it as `name`.

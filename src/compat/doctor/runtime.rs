@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use zeta_bft_core::compat::wire::recode;
 use zeta_bft_doctor::metrics::ScrapeError;
 use zeta_bft_doctor::runtime;
+use zeta_bft_doctor::start::StartAdvice;
 
 #[derive(Clone, Debug)]
 pub struct Daemon {
@@ -63,5 +64,5 @@ pub fn check(
 ) -> Section {
     let daemons: Vec<_> = daemons.iter().map(Daemon::current).collect();
     let view = view.clone().map(|view| recode(&view));
-    runtime::check(node, paths, &daemons, &view, (&cast.current(), accounts))
+    runtime::check(node, paths, &daemons, &view, (&cast.current(), accounts), &StartAdvice::default())
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 use zeta_bft_config::Settings;
-use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
+use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::ownership::{FileInfo, Node, Unread, Writer, weaknesses_to_report};
@@ -39,18 +39,8 @@ pub struct Agent<'a> {
     pub said: Option<&'a UnitFacts>,
 }
 
-/// Lists the configured agents, each with its user and unit. `said` maps unit names to the properties that systemd
-/// reported.
-pub fn agents<'a>(
-    policy: &'a Policy,
-    cast: &Cast,
-    accounts: &'a Accounts,
-    said: Option<&'a BTreeMap<String, UnitFacts>>,
-) -> Vec<Agent<'a>> {
-    policy.subjects.values().filter_map(|subject| agent(&subject.kind, &subject.unit, cast, accounts, said)).collect()
-}
-
-/// `None` if the subject is not an agent.
+/// An agent with its user and unit, or `None` if the subject is not an agent. `said` maps unit names to the properties
+/// that systemd reported.
 pub fn agent<'a>(
     kind: &SubjectKind,
     unit: &'a str,

@@ -132,7 +132,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
             let mut daemons = runtime::ask(settings).await;
             daemons.retain(|daemon| !without_wrapper.iter().flatten().any(|unit| *unit == daemon.unit));
             let start = start::StartAdvice::new(settings, units.unwrap_or_default());
-            let mut section = runtime::check_with(&node, paths, &daemons, &asked.view, known, &start);
+            let mut section = runtime::check(&node, paths, &daemons, &asked.view, known, &start);
 
             if on_node {
                 collector::check(&collector::of(settings), clock::now(), &mut section);
@@ -226,7 +226,9 @@ async fn check_installed_node(
         },
     ];
     if let Some(settings) = settings.filter(|settings| !settings.k3s.is_empty()) {
-        let agents = k3s::agents(&settings.policy, cast, accounts, reported.as_ref().ok());
+        let said = reported.as_ref().ok();
+        let subjects = settings.policy.subjects.values();
+        let agents: Vec<_> = subjects.filter_map(|it| k3s::agent(&it.kind, &it.unit, cast, accounts, said)).collect();
         let facts = k3s::Facts { node, cast, accounts, agents: &agents, now: clock::unix().as_secs() };
         sections.push(k3s::check(&facts, &settings.k3s));
         sections.extend(k3s::unwatched_pods(settings));

@@ -115,17 +115,6 @@ pub fn check(
     daemons: &[Daemon],
     view: &Result<QuorumView, String>,
     known: (&Cast, &Accounts),
-) -> Section {
-    check_with(node, paths, daemons, view, known, &StartAdvice::default())
-}
-
-/// Like [`check`], but its fixes also work for masked and disabled units.
-pub(super) fn check_with(
-    node: &Node,
-    paths: &Paths,
-    daemons: &[Daemon],
-    view: &Result<QuorumView, String>,
-    known: (&Cast, &Accounts),
     start: &StartAdvice,
 ) -> Section {
     let mut section = Section::new(Group::Runtime);
@@ -339,7 +328,7 @@ mod tests {
         let names = [(Role::Warden, "zeta-bft-warden"), (Role::Agent(otto), "zeta-bft-otto")];
         let cast = Cast { names: names.map(|(role, name)| (role, name.to_owned())).into() };
         let accounts = Accounts::parse("root:x:0:0\nzeta-bft-warden:x:900:900\nzeta-bft-otto:x:901:901\n", "");
-        let section = check(&tree.node(), &Paths::system(), daemons, view, (&cast, &accounts));
+        let section = check(&tree.node(), &Paths::system(), daemons, view, (&cast, &accounts), &StartAdvice::default());
         section.findings.iter().map(|finding| (finding.id, finding.level)).collect()
     }
 
@@ -358,7 +347,14 @@ mod tests {
             daemons[0].connected = connected;
             let cast = Cast { names: [].into() };
             let accounts = Accounts::parse("", "");
-            let section = check(&tree().node(), &paths, &daemons, &Err("no answer".into()), (&cast, &accounts));
+            let section = check(
+                &tree().node(),
+                &paths,
+                &daemons,
+                &Err("no answer".into()),
+                (&cast, &accounts),
+                &StartAdvice::default(),
+            );
             format!("{:?}", section.findings).contains("too slow")
         };
         assert!(blames_slowness(Ok(())));

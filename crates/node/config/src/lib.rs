@@ -93,11 +93,6 @@ pub fn sources(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
     files.iter().map(|file| files::read(file)).collect()
 }
 
-/// Loads a single file, without `conf.d` (`up --config FILE`).
-pub fn load_file(paths: &Paths, file: &Path) -> Result<Settings, ConfigError> {
-    check_sources(&[files::read_argument(file)?], paths, &Users::OfThisMachine)
-}
-
 /// Parses one file's text. Errors refer to it as `name`.
 pub fn parse(text: &str, name: &str, paths: &Paths) -> Result<Settings, ConfigError> {
     parse_files(&[(name, text)], paths, &Users::OfThisMachine)
