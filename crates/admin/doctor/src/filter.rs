@@ -1,6 +1,7 @@
 //! A unit's effective IP filter: `IPAddressAllow=` and `IPAddressDeny=` as systemd reports them, drop-ins included.
 
 use super::units::{UnitFacts, property};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// A unit's IP filter. As in systemd, allow wins over deny, and an address on neither list is allowed.
@@ -21,6 +22,12 @@ impl Filter {
     pub fn blocks(&self, address: IpAddr) -> bool {
         let within = |list: &[Prefix]| list.iter().any(|prefix| prefix.contains(address));
         within(&self.denied) && !within(&self.allowed)
+    }
+
+    /// The blocked ones of `addresses`, sorted and as a value for `IPAddressAllow=`. `None` if none is blocked.
+    pub(super) fn blocked(&self, addresses: impl Iterator<Item = IpAddr>) -> Option<String> {
+        let blocked: BTreeSet<_> = addresses.filter(|address| self.blocks(*address)).collect();
+        (!blocked.is_empty()).then(|| blocked.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" "))
     }
 
     /// Whether the allow list has only loopback ranges.

@@ -28,6 +28,8 @@ const GROUP: &str = "zeta-bft-agents";
 const PERSONAS_CERTIFICATE: &str = "/etc/zeta-bft/k3s-personas/client.crt";
 /// How long before a certificate expires the warning starts, in seconds.
 const EXPIRY_WARNING: u64 = 30 * 86_400;
+/// The drop-ins of the agents' unit.
+const DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
 const UNKNOWN: &str = "k3s cannot be probed or voted on without it";
 
 #[derive(Debug)]
@@ -320,20 +322,15 @@ impl Check<'_> {
     }
 
     fn others(&mut self, observer: &K3sSettings) {
-        let remote: BTreeSet<IpAddr> = observer.others.iter().map(std::net::SocketAddr::ip).collect();
         for agent in self.facts.agents {
             let filter = agent.said.map(Filter::of).unwrap_or_default();
-            let blocked: Vec<_> =
-                remote.iter().filter(|remote| filter.blocks(**remote)).map(IpAddr::to_string).collect();
-            if !blocked.is_empty() {
-                let blocked = blocked.join(" ");
+            if let Some(blocked) = filter.blocked(observer.others.iter().map(std::net::SocketAddr::ip)) {
                 let text = format!(
                     "the unit's IP filter blocks {blocked} (listed in `others`). If half of `others` seem down, a \
                      local k3s failure counts as a cluster outage and k3s is not restarted"
                 );
-                let directory = "/etc/systemd/system/zeta-bft-agent@.service.d";
                 let fix = format!(
-                    "mkdir -p {directory} && printf '[Service]\\nIPAddressAllow={blocked}\\n' > {directory}/k3s.conf, \
+                    "mkdir -p {DIRECTORY} && printf '[Service]\\nIPAddressAllow={blocked}\\n' > {DIRECTORY}/k3s.conf, \
                      then run `systemctl daemon-reload` and restart the agents"
                 );
                 let fix = platform().allow_addresses(fix, "k3s.otherServers");
@@ -345,7 +342,6 @@ impl Check<'_> {
     /// On a k3s worker, checks that the agents' IP filters allow the API servers that the worker's load balancer lists.
     fn servers(&mut self, data: &Path) {
         const ID: &str = "k3s-servers-blocked";
-        const DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
 
         let node = self.facts.node;
         let mut unread = None;
@@ -366,12 +362,10 @@ impl Check<'_> {
 
         for agent in self.facts.agents {
             let filter = agent.said.map(Filter::of).unwrap_or_default();
-            let blocked: Vec<_> = addresses.iter().filter(|ip| filter.blocks(**ip)).map(IpAddr::to_string).collect();
-            if !blocked.is_empty() {
+            if let Some(blocked) = filter.blocked(addresses.iter().copied()) {
                 let text = format!(
-                    "the unit's IP filter blocks this worker's servers at {}, so a k3s that is cut off from them may \
-                     not be restarted",
-                    blocked.join(" ")
+                    "the unit's IP filter blocks this worker's servers at {blocked}, so a k3s that is cut off from them \
+                     may not be restarted"
                 );
                 let fix = format!(
                     "mkdir -p {DIRECTORY} && printf '[Service]\\nIPAddressAllow={all}\\n' > {DIRECTORY}/k3s-servers.conf && \

@@ -4,9 +4,8 @@ use super::filter::Filter;
 use super::finding::Section;
 use super::offline_key;
 use super::units::UnitFacts;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
 use std::path::Path;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -146,13 +145,10 @@ pub fn filters(settings: &Settings, said: &BTreeMap<String, UnitFacts>, section:
         let (unit, Some(filter)) = (&policy.unit, said.get(&policy.unit).map(Filter::of)) else { continue };
 
         let others = settings.tcp.iter().filter(|(other, _)| *other != persona);
-        let blocked: BTreeSet<IpAddr> =
-            others.map(|(_, tcp)| tcp.address.ip()).filter(|peer| filter.blocks(*peer)).collect();
+        let blocked = filter.blocked(others.map(|(_, tcp)| tcp.address.ip()));
         let own = settings.tcp.get(persona).map(|tcp| tcp.listen).filter(|own| !own.ip().is_loopback());
 
-        if !blocked.is_empty() {
-            let blocked: Vec<_> = blocked.iter().map(IpAddr::to_string).collect();
-            let blocked = blocked.join(" ");
+        if let Some(blocked) = blocked {
             let text = format!("the unit's IP filter blocks {blocked}, so {persona} cannot reach the agents there");
             let fix =
                 format!("run `systemctl edit {unit}`, add IPAddressAllow={blocked} under [Service], and restart it");
