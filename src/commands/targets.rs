@@ -5,12 +5,9 @@ use crate::commands::error::Failure;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::process::ExitCode;
+use zeta_bft_config::ports::announced;
 use zeta_bft_config::status_page::canonical_host;
-use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths, stopped_persona};
-
-/// The size limit for a file that holds one socket address.
-const MAX_ADDRESS_BYTES: u64 = 128;
 
 /// Print this node's metrics addresses as Prometheus targets, in file_sd JSON.
 ///
@@ -80,9 +77,4 @@ fn target(paths: &Paths, daemon: &str, mut address: SocketAddr, host: Option<&st
         Some(host) if address.ip().is_unspecified() => Ok(format!("{host}:{}", address.port())),
         _ => Ok(zeta_bft_net::http::on_loopback(address).to_string()),
     }
-}
-
-fn announced(paths: &Paths, daemon: &str) -> Option<SocketAddr> {
-    let file = files::open_plain(&paths.metrics_address(daemon)).ok()?;
-    String::from_utf8(files::read_limited(file, MAX_ADDRESS_BYTES).ok()?).ok()?.trim().parse().ok()
 }

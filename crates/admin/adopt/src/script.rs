@@ -2,9 +2,10 @@
 
 use super::{Refusal, shell};
 use std::fs::Metadata;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use zeta_bft_host::files;
 
 const MAX_BYTES: u64 = 64 * 1024;
 /// A script may do nothing but start another script. This limits how many such hand-overs are followed.
@@ -163,15 +164,8 @@ fn read_script(path: &str, uid: u32) -> Result<(String, bool), Refusal> {
 
 /// Reads a small regular text file. Never blocks on a pipe.
 pub(super) fn read_text(path: &Path) -> io::Result<(String, Metadata)> {
-    let file = zeta_bft_host::files::open_plain(&path.canonicalize()?)?;
+    let file = files::open_plain(&path.canonicalize()?)?;
     let meta = file.metadata()?;
-    let mut text = String::new();
-    if meta.len() > MAX_BYTES {
-        return Err(io::Error::new(
-            io::ErrorKind::FileTooLarge,
-            format!("it is larger than the limit of {MAX_BYTES} bytes"),
-        ));
-    }
-    file.take(MAX_BYTES).read_to_string(&mut text)?;
+    let text = io::read_to_string(&files::read_limited(file, MAX_BYTES)?[..])?;
     Ok((text, meta))
 }

@@ -3,7 +3,7 @@
 use super::finding::Section;
 use super::metrics::MetricsPage;
 use super::runtime::PATIENCE;
-use std::net::SocketAddr;
+use zeta_bft_config::ports;
 use zeta_bft_fleet::etcd::{EtcdError, PROBE_LIMIT};
 use zeta_bft_fleet::identity;
 use zeta_bft_fleet::identity::expiry::{self, Expiry, RENEW, WARN_DAYS};
@@ -11,8 +11,8 @@ use zeta_bft_fleet::members::{ALARM_ADVICE, RESTRICTED, RESTRICTED_ADVICE};
 use zeta_bft_fleet::own_member;
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_fleet::settings::{FleetSettings, UNIT};
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
-use zeta_bft_host::{clock, files};
 use zeta_bft_settings::platform::platform;
 
 const SUBJECT: &str = "fleet";
@@ -74,10 +74,7 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
 /// Whether the fleet process answers a request on its metrics port. Connecting is not enough, because the kernel still
 /// accepts connections for a suspended process.
 async fn process_answers(paths: &FleetPaths) -> Option<bool> {
-    let announced =
-        files::open_plain(&paths.0.metrics_address("fleet")).and_then(|file| files::read_limited(file, 128));
-    let address: SocketAddr = String::from_utf8(announced.ok()?).ok()?.trim().parse().ok()?;
-
+    let address = ports::announced(&paths.0, "fleet")?;
     let stream = tokio::net::TcpStream::connect(address).await.ok()?;
     Some(MetricsPage::get(stream, address, PATIENCE).await.ok()?.has("zeta_bft_fleet_"))
 }

@@ -7,6 +7,7 @@
 use super::{ConfigError, roster};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
@@ -57,4 +58,12 @@ pub fn save(paths: &Paths, offsets: &Offsets) -> io::Result<()> {
 
 pub fn text(offsets: &Offsets) -> io::Result<String> {
     Ok(HEADER.to_owned() + &toml::to_string(offsets).map_err(io::Error::other)?)
+}
+
+/// The metrics address that a running `daemon` has published.
+pub fn announced(paths: &Paths, daemon: &str) -> Option<SocketAddr> {
+    const MAX_BYTES: u64 = 128;
+
+    let file = files::open_plain(&paths.metrics_address(daemon)).ok()?;
+    String::from_utf8(files::read_limited(file, MAX_BYTES).ok()?).ok()?.trim().parse().ok()
 }
