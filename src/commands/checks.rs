@@ -61,8 +61,7 @@ fn read_crash(settings: &Settings) -> Result<ExitCode, Failure> {
     let stream = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
     stream.set_nonblocking(true)?;
 
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+    super::ask::block_on(async {
         let stream = tokio::net::UnixStream::from_std(stream)?;
         zeta_bft_report::crash::service::answer(settings, stream).await.map_err(Failure::new)?;
         Ok(ExitCode::SUCCESS)

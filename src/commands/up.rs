@@ -2,7 +2,6 @@
 
 use super::{brief_log, daemon};
 use crate::commands::error::Failure;
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use zeta_bft_config::fallback;
@@ -59,17 +58,11 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         let _ = fallback::save(&paths);
 
         tokio::select! {
-            ended = up::run(directory, &dir, verbosity, say) => ended.map_err(explained),
+            ended = up::run(directory, &dir, verbosity, |line| say!("{line}")) => ended.map_err(explained),
             never = keep_saving(paths, |_| false, fallback::save_when_settled) => match never {},
         }
     })?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Prints a line and ignores write errors, so that a closed pipe does not stop the committee.
-fn say(line: &str) {
-    let mut out = std::io::stdout().lock();
-    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
 fn explained(error: UpError) -> Failure {

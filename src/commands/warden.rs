@@ -161,24 +161,18 @@ fn published(paths: &Paths, error: WardenError) -> Failure {
 
 fn explained(error: WardenError) -> Failure {
     let hint = match &error {
-        WardenError::Journal(JournalError::Missing { .. }) => Some("run `zeta-bft init` on a new node"),
-        WardenError::Journal(JournalError::InUse { .. }) => {
-            Some("stop the other warden, or give this one its own --dir")
+        WardenError::Journal(JournalError::Missing { .. }) => "run `zeta-bft init` on a new node",
+        WardenError::Journal(JournalError::InUse { .. }) => "stop the other warden, or give this one its own --dir",
+        WardenError::Succession(SuccessionError::RolledBack { .. } | SuccessionError::Unlinked { .. }) => {
+            "restore the roster, or sign the next one with `zeta-bft roster sign`; for a cloned machine see docs/recovery.md"
         }
-        WardenError::Succession(SuccessionError::RolledBack { .. } | SuccessionError::Unlinked { .. }) => Some(
-            "restore the roster, or sign the next one with `zeta-bft roster sign`; for a cloned machine see docs/recovery.md",
-        ),
         WardenError::Succession(SuccessionError::Unfinished { .. }) => {
-            Some("start the warden once with the old roster and key, so that it records the repair's outcome")
+            "start the warden once with the old roster and key, so that it records the repair's outcome"
         }
         WardenError::NotTheRosters { .. } => {
-            Some("restore the key that the roster lists, or add this key with `zeta-bft apply`")
+            "restore the key that the roster lists, or add this key with `zeta-bft apply`"
         }
-        _ => None,
+        _ => return Failure::new(error),
     };
-    let failure = Failure::new(error);
-    match hint {
-        Some(hint) => failure.hint(hint),
-        None => failure,
-    }
+    Failure::new(error).hint(hint)
 }

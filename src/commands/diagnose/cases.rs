@@ -5,6 +5,7 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_host::files;
 use zeta_bft_published::opinion::{MAX_EVIDENCE, Reply};
 use zeta_bft_settings::toml_source::{self, Source};
@@ -45,28 +46,15 @@ struct Label {
     _origin: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Grade {
-    Correct,
-    Wrong,
-    Unknown,
-    Dropped,
-    Failed,
-}
-
-impl Grade {
-    pub(super) const ALL: [Self; 5] = [Self::Correct, Self::Wrong, Self::Unknown, Self::Dropped, Self::Failed];
-
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Correct => "correct",
-            Self::Wrong => "wrong",
-            Self::Unknown => "unknown",
-            Self::Dropped => "dropped",
-            Self::Failed => "failed",
-        }
+closed_set!(
+    Grade {
+        Correct = "correct",
+        Wrong = "wrong",
+        Unknown = "unknown",
+        Dropped = "dropped",
+        Failed = "failed",
     }
-}
+);
 
 /// Reads all cases in `directory`, ordered by name. Half a case is an error, because skipping it would change the score.
 pub(super) fn read(directory: &Path) -> Result<Vec<Case>, CaseError> {

@@ -75,7 +75,7 @@ fn count(results: &[Scored<'_>], grade: Grade) -> usize {
 }
 
 fn summary(results: &[Scored<'_>]) -> String {
-    let counts = Grade::ALL.map(|grade| format!("{} {}", count(results, grade), grade.as_str()));
+    let counts: Vec<_> = Grade::ALL.iter().map(|grade| format!("{} {grade}", count(results, *grade))).collect();
     format!("\nOf {}: {}\n", results.len(), counts.join(", "))
 }
 
@@ -84,7 +84,7 @@ fn json(results: &[Scored<'_>]) -> String {
     let cases: Vec<_> = results.iter().map(entry).collect();
 
     let mut report = json!({ "total": results.len(), "cases": cases });
-    for grade in Grade::ALL {
+    for &grade in Grade::ALL {
         report[grade.as_str()] = count(results, grade).into();
     }
     format!("{report}\n")
