@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use zeta_bft_config::Settings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_posts::commands::{memory, show};
-use zeta_bft_posts::plan::Plan;
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_posts::status::{self, Summary};
 use zeta_bft_settings::platform::platform;
@@ -48,15 +47,11 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     memory::run(paths, &persona, memory.show, memory.revert, args.json)
 }
 
-/// Loads the `[posts]` configuration, which schedules personas and their failover between vendors (docs/posts.md).
-/// `None` if there is no such table, or if the configuration cannot be loaded.
-pub(super) fn plan(paths: &Paths) -> Option<Plan> {
-    Some(zeta_bft_config::load(paths).ok()?.posts?.plan)
-}
-
-/// A summary of the guard posts, for `status` and `quorum`.
+/// A summary of the guard posts, for `quorum`. `None` if there is no `[posts]` table, or if the configuration
+/// cannot be loaded.
 pub(super) fn staffing(paths: &Paths) -> Option<Summary> {
-    Some(status::summary(paths, plan(paths)?.count))
+    let posts = zeta_bft_config::load(paths).ok()?.posts?;
+    Some(status::summary(paths, posts.plan.count))
 }
 
 /// Loads the configuration and splits off its `[posts]` section. Fails if there is no such section.

@@ -10,22 +10,9 @@ pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Setti
     let mut problems = config::problems::sources(&node);
     problems.push(zeta_bft_report::login::problems);
 
-    let config::Settings {
-        paths,
-        policy,
-        default_limits,
-        isolation,
-        warden_metrics: metrics,
-        fleet,
-        page,
-        runbooks,
-        diagnosis,
-        ..
-    } = node;
-
-    let runbooks = runbooks.into_iter().map(|settings| settings.runbook).collect();
-    let files = FleetPaths(paths.clone());
-    let fleet = fleet.map(|fleet| FleetGate {
+    let runbooks = node.runbooks.into_iter().map(|settings| settings.runbook).collect();
+    let files = FleetPaths(node.paths.clone());
+    let fleet = node.fleet.map(|fleet| FleetGate {
         k3s: fleet.k3s.map(|(subject, _)| subject),
         page_after: fleet.page_after,
         user: USER,
@@ -39,15 +26,15 @@ pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Setti
     };
 
     Settings {
-        paths,
-        policy,
-        default_limits,
-        isolation,
-        metrics,
+        paths: node.paths,
+        policy: node.policy,
+        default_limits: node.default_limits,
+        isolation: node.isolation,
+        metrics: node.warden_metrics,
         fleet,
         runbooks,
-        diagnosis,
-        routes: page.routes(),
+        diagnosis: node.diagnosis,
+        routes: node.page.routes(),
         courier,
         sources,
     }

@@ -36,9 +36,9 @@ pub fn of_files(
     for (place, line) in &lines {
         let Some((users, specs)) = users_and_specs(line) else { continue };
         match account.is_named(users, 0) {
-            Named::No => {}
-            Named::Unknown(part) => found.unread.push(format!("{place}: whether `{part}` means {user} is not known")),
-            Named::Yes => {
+            Ok(false) => {}
+            Err(part) => found.unread.push(format!("{place}: whether `{part}` means {user} is not known")),
+            Ok(true) => {
                 for spec in split_unescaped(specs, ':').iter().fold(Vec::<String>::new(), join_tags) {
                     // Each entry has the form `HOSTS = COMMANDS`. One without `=` is malformed and grants nothing.
                     if let Some((_, commands)) = spec.split_once('=') {
@@ -192,12 +192,6 @@ fn users_and_specs(line: &str) -> Option<(&str, &str)> {
     None
 }
 
-enum Named {
-    Yes,
-    No,
-    Unknown(String),
-}
-
 struct Account<'a> {
     user: &'a str,
     uid: u32,
@@ -207,7 +201,9 @@ struct Account<'a> {
 }
 
 impl Account<'_> {
-    fn is_named(&self, users: &str, depth: usize) -> Named {
+    /// Whether the list `users` includes this account. Fails with an entry that the files cannot resolve, such as a
+    /// netgroup, unless another entry matches.
+    fn is_named(&self, users: &str, depth: usize) -> Result<bool, String> {
         let mut unknown = None;
         for part in users.split(',') {
             let part = part.trim().trim_matches('"').replace('\\', "");
@@ -216,32 +212,28 @@ impl Account<'_> {
             }
 
             let named = match part.strip_prefix('%') {
-                Some(group) if group.starts_with(':') => Named::Unknown(part.clone()),
+                Some(group) if group.starts_with(':') => Err(part.clone()),
                 Some(group) => match group.strip_prefix('#') {
-                    Some(gid) => yes(gid.parse().is_ok_and(|gid: u32| self.gids.contains(&gid))),
-                    None => yes(self.groups.contains(group)),
+                    Some(gid) => Ok(gid.parse().is_ok_and(|gid: u32| self.gids.contains(&gid))),
+                    None => Ok(self.groups.contains(group)),
                 },
-                None if part.starts_with('+') => Named::Unknown(part.clone()),
-                None if part == "ALL" || part == self.user => Named::Yes,
+                None if part.starts_with('+') => Err(part.clone()),
+                None if part == "ALL" || part == self.user => Ok(true),
                 None => match (part.strip_prefix('#'), self.aliases.get(&part)) {
-                    (Some(uid), _) => yes(uid.parse() == Ok(self.uid)),
-                    (None, Some(_)) if depth > 20 => Named::Unknown(part.clone()),
+                    (Some(uid), _) => Ok(uid.parse() == Ok(self.uid)),
+                    (None, Some(_)) if depth > 20 => Err(part.clone()),
                     (None, Some(users)) => self.is_named(users, depth + 1),
-                    (None, None) => Named::No,
+                    (None, None) => Ok(false),
                 },
             };
             match named {
-                Named::Yes => return Named::Yes,
-                Named::No => {}
-                Named::Unknown(part) => unknown = Some(part),
+                Ok(true) => return Ok(true),
+                Ok(false) => {}
+                Err(part) => unknown = Some(part),
             }
         }
-        unknown.map_or(Named::No, Named::Unknown)
+        unknown.map_or(Ok(false), Err)
     }
-}
-
-const fn yes(is: bool) -> Named {
-    if is { Named::Yes } else { Named::No }
 }
 
 #[cfg(test)]
