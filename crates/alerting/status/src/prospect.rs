@@ -22,6 +22,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::facts::{self, Next, Plan, SetbackKind, SubjectFacts, Undo};
 use zeta_bft_core::wire::Known;
+use zeta_bft_core::wire::v1::prospect::Instruction;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 
 const RECOVER_DATASTORE: &str = "Recover the datastore, and only then start it.";
@@ -35,6 +36,7 @@ pub struct Prospect {
     pub(crate) repair: Option<String>,
     /// `None` without the core's facts.
     pub(crate) attention: Option<Attention>,
+    /// What the operator can do about the repair.
     pub(crate) instruction: Option<Instruction>,
 }
 
@@ -47,21 +49,10 @@ pub(crate) struct Explanation {
     pub(crate) has_exit: bool,
 }
 
-/// What the operator can do about the repair.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Instruction {
-    /// It is the whole next step.
-    Only(String),
-    /// It follows the advice about the fault's cause.
-    AfterCause(String),
-}
-
-impl Instruction {
-    fn followed_by(self, more: &str) -> Self {
-        match self {
-            Self::Only(text) => Self::Only(format!("{text} {more}")),
-            Self::AfterCause(text) => Self::AfterCause(format!("{text} {more}")),
-        }
+fn followed_by(instruction: Instruction, more: &str) -> Instruction {
+    match instruction {
+        Instruction::Only(text) => Instruction::Only(format!("{text} {more}")),
+        Instruction::AfterCause(text) => Instruction::AfterCause(format!("{text} {more}")),
     }
 }
 
@@ -98,31 +89,9 @@ impl Scene<'_> {
     }
 }
 
-/// One case of what comes next.
-#[derive(Default)]
-struct Course {
-    explanation: Option<Explanation>,
-    repair: Option<String>,
-    instruction: Option<Instruction>,
-}
-
-impl Course {
-    fn repair(repair: impl Into<String>) -> Self {
-        Self { repair: Some(repair.into()), ..Self::default() }
-    }
-
-    fn only(self, step: impl Into<String>) -> Self {
-        Self { instruction: Some(Instruction::Only(step.into())), ..self }
-    }
-
-    fn after_cause(self, step: impl Into<Option<String>>) -> Self {
-        Self { instruction: step.into().map(Instruction::AfterCause), ..self }
-    }
-}
-
 impl Prospect {
     pub(crate) fn of(scene: Scene<'_>, facts: &SubjectFacts) -> Self {
-        let Course { explanation, repair, instruction } = match &facts.plan {
+        let Self { explanation, repair, instruction, .. } = match &facts.plan {
             Some(plan) if !matches!(facts.next, Next::Step | Next::Slot { .. } | Next::Votes { .. }) => {
                 plan::course(scene, facts, plan)
             }
@@ -136,7 +105,7 @@ impl Prospect {
             first_instruction(scene, instruction)
         };
         let instruction = remarks(facts).fold(instruction, |instruction, remark| {
-            Some(instruction.map_or(Instruction::AfterCause(remark.clone()), |it| it.followed_by(&remark)))
+            Some(instruction.map_or(Instruction::AfterCause(remark.clone()), |it| followed_by(it, &remark)))
         });
 
         let events = facts.setbacks.iter().rev().filter_map(|setback| event(facts, &setback.kind));
@@ -148,12 +117,24 @@ impl Prospect {
     pub fn of_view(view: &QuorumView, subject: &SubjectView, site: &Site) -> Self {
         let found = crate::health::assess(view, subject);
         let scene = Scene { view, subject, found, site, span: None, now: Timestamp::ZERO, now_ms: 0 };
-        let Course { explanation, repair, instruction } = ladder::of_view(scene);
-        Self { explanation, repair, attention: None, instruction: first_instruction(scene, instruction) }
+        let prospect = ladder::of_view(scene);
+        Self { instruction: first_instruction(scene, prospect.instruction), ..prospect }
+    }
+
+    fn repair(repair: impl Into<String>) -> Self {
+        Self { repair: Some(repair.into()), ..Self::default() }
+    }
+
+    fn only(self, step: impl Into<String>) -> Self {
+        Self { instruction: Some(Instruction::Only(step.into())), ..self }
+    }
+
+    fn after_cause(self, step: impl Into<Option<String>>) -> Self {
+        Self { instruction: step.into().map(Instruction::AfterCause), ..self }
     }
 }
 
-fn course(scene: Scene<'_>, facts: &SubjectFacts) -> Course {
+fn course(scene: Scene<'_>, facts: &SubjectFacts) -> Prospect {
     let name = &facts.name;
     match &facts.next {
         Next::Nothing => without_repair(scene, facts),
@@ -171,7 +152,7 @@ fn course(scene: Scene<'_>, facts: &SubjectFacts) -> Course {
             let renews = facts.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
             let what = if renews { "a certificate expires soon, and the restart that renews it" } else { "its repair" };
             let why = blocker.as_deref().unwrap_or("the fleet process has given no reason");
-            Course::repair(format!("{what} is waiting for a fleet slot: {why}")).only(
+            Prospect::repair(format!("{what} is waiting for a fleet slot: {why}")).only(
                 "`zeta-bft fleet` shows what is in the way. To restart without a slot, run `zeta-bft fleet override \
                  --reason TEXT`.",
             )
@@ -179,7 +160,7 @@ fn course(scene: Scene<'_>, facts: &SubjectFacts) -> Course {
         Next::Runbook if facts.health.is_up() || progress::is_under_way(scene.subject) => ladder::state(scene),
         Next::Runbook => {
             let coming = progress::repair(&scene.site.runbooks, scene.subject);
-            Course::repair(coming.unwrap_or_else(|| "a runbook is being chosen".to_owned()))
+            Prospect::repair(coming.unwrap_or_else(|| "a runbook is being chosen".to_owned()))
                 .only(progress::follow(name.as_str()))
         }
         Next::RunbookApproval { names, because } => offer(scene, names, because.as_deref()),
@@ -187,9 +168,9 @@ fn course(scene: Scene<'_>, facts: &SubjectFacts) -> Course {
     }
 }
 
-fn without_repair(scene: Scene<'_>, facts: &SubjectFacts) -> Course {
+fn without_repair(scene: Scene<'_>, facts: &SubjectFacts) -> Prospect {
     if let Some(restarts) = facts.restarts.filter(|restarts| restarts.is_crash_loop) {
-        return Course::repair(format!("systemd has restarted it {} times", restarts.count));
+        return Prospect::repair(format!("systemd has restarted it {} times", restarts.count));
     }
 
     let is_own_stop = facts.health == (facts::Health::Stopped { is_own_stop: true }) && !facts.is_held;
@@ -197,15 +178,15 @@ fn without_repair(scene: Scene<'_>, facts: &SubjectFacts) -> Course {
     ladder::state(scene).after_cause(keep_down)
 }
 
-fn offer(scene: Scene<'_>, names: &[String], because: Option<&str>) -> Course {
+fn offer(scene: Scene<'_>, names: &[String], because: Option<&str>) -> Prospect {
     let runbooks = names.join(" or ");
     let because = because.map(|because| format!(". {because}")).unwrap_or_default();
     if scene.view.mode == Mode::Observe {
-        return Course::repair(format!("runbook {runbooks} applies, but this node is in observe mode{because}"));
+        return Prospect::repair(format!("runbook {runbooks} applies, but this node is in observe mode{because}"));
     }
 
     let commands: Vec<_> = names.iter().map(|name| format!("`zeta-bft runbooks run {name}`")).collect();
-    Course::repair(format!("runbook {runbooks} needs approval{because}"))
+    Prospect::repair(format!("runbook {runbooks} needs approval{because}"))
         .only(format!("To approve, run {}. Add --dry-run to see the commands first.", commands.join(" or ")))
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Kind, Problem, Severity};
 use crate::attention::Attention;
-use crate::prospect::{Explanation, Instruction, Prospect};
+use crate::prospect::{Explanation, Prospect};
 use zeta_bft_alerter::Spells;
 use zeta_bft_core::wire::v1::{self, ProblemView};
 
@@ -68,10 +68,7 @@ impl From<Prospect> for v1::Prospect {
             explanation: explanation.map(|it| it.text),
             repair,
             attention: encode_attention(attention).into(),
-            instruction: instruction.map(|instruction| match instruction {
-                Instruction::Only(text) => v1::prospect::Instruction::Only(text),
-                Instruction::AfterCause(text) => v1::prospect::Instruction::AfterCause(text),
-            }),
+            instruction,
         }
     }
 }
@@ -82,10 +79,7 @@ impl From<v1::Prospect> for Prospect {
             attention: decode_attention(view.attention()),
             explanation: view.explanation.map(|text| Explanation { text, has_exit: view.explanation_has_exit }),
             repair: view.repair,
-            instruction: view.instruction.map(|instruction| match instruction {
-                v1::prospect::Instruction::Only(text) => Instruction::Only(text),
-                v1::prospect::Instruction::AfterCause(text) => Instruction::AfterCause(text),
-            }),
+            instruction: view.instruction,
         }
     }
 }
@@ -101,15 +95,8 @@ const fn encode_attention(attention: Option<Attention>) -> v1::Attention {
     }
 }
 
-const fn decode_attention(attention: v1::Attention) -> Option<Attention> {
-    match attention {
-        v1::Attention::Unspecified => None,
-        v1::Attention::NotNeeded => Some(Attention::NotNeeded),
-        v1::Attention::NotYet => Some(Attention::NotYet),
-        v1::Attention::IfUnintended => Some(Attention::IfUnintended),
-        v1::Attention::IfItLasts => Some(Attention::IfItLasts),
-        v1::Attention::Needed => Some(Attention::Needed),
-    }
+fn decode_attention(encoded: v1::Attention) -> Option<Attention> {
+    Attention::ALL.iter().copied().find(|attention| encode_attention(Some(*attention)) == encoded)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Puts into words where a subject's ladder stands, and when its next step starts.
 
-use super::{Course, Scene};
+use super::{Prospect, Scene};
 use crate::health::Health;
 use crate::runbooks::progress;
 use crate::{advice, missing_votes, wording};
@@ -16,28 +16,28 @@ const NO_VOTES: &str = "none until more agents can vote";
 const MIN_GAIN: Duration = Duration::from_secs(30);
 
 /// What the view says of the repair, with no instruction.
-pub(super) fn state(Scene { view, subject, found, site, .. }: Scene<'_>) -> Course {
+pub(super) fn state(Scene { view, subject, found, site, .. }: Scene<'_>) -> Prospect {
     let lacks_votes = subject.state == StateName::Suspect && subject.margin < 0;
     if lacks_votes && missing_votes::absent_agents(view, subject).is_some() {
-        return Course::repair(NO_VOTES);
+        return Prospect::repair(NO_VOTES);
     }
 
     let action = site.steps.configured(&subject.name, subject.rung);
     let of_ladder = wording::repair(subject, view.threshold as usize, view.mode == Mode::Observe, action);
     let has_repair = !wording::is_idle(subject) && found.health != Health::Stopped;
     let repair = progress::repair(&site.runbooks, subject).or(of_ladder.filter(|_| has_repair));
-    Course { repair, ..Course::default() }
+    Prospect { repair, ..Prospect::default() }
 }
 
 /// Without the core's facts, no time is known and no command is promised to start a repair.
-pub(super) fn of_view(scene: Scene<'_>) -> Course {
+pub(super) fn of_view(scene: Scene<'_>) -> Prospect {
     match scene.subject.state {
         Known(StateName::AwaitingApproval) => approval(scene),
         _ => state(scene),
     }
 }
 
-pub(super) fn step(scene: Scene<'_>, cool_down_left: Duration) -> Course {
+pub(super) fn step(scene: Scene<'_>, cool_down_left: Duration) -> Prospect {
     let Scene { subject, found, site, .. } = scene;
     let name = &subject.name;
     let is_in_episode = |episode: &String| *episode == subject.episode;
@@ -65,7 +65,7 @@ pub(super) fn step(scene: Scene<'_>, cool_down_left: Duration) -> Course {
                 format!("a repair starts {due}")
             };
             let wait = format!("Wait {} for the repair.", progress::wait(cool_down_left));
-            Course::repair(repair).after_cause((may_wait && !cool_down_left.is_zero()).then_some(wait))
+            Prospect::repair(repair).after_cause((may_wait && !cool_down_left.is_zero()).then_some(wait))
         }
         _ if wording::fault_under_repair(subject, found).is_some() => {
             state(scene).only(for_result.unwrap_or_else(|| progress::follow(name)))
@@ -75,33 +75,33 @@ pub(super) fn step(scene: Scene<'_>, cool_down_left: Duration) -> Course {
     }
 }
 
-pub(super) fn approval(scene: Scene<'_>) -> Course {
+pub(super) fn approval(scene: Scene<'_>) -> Prospect {
     let approve = format!("To allow the repair, run `zeta-bft approve {}`.", scene.subject.episode);
     state(scene).after_cause(approve)
 }
 
-pub(super) fn pause(scene: Scene<'_>, facts: &SubjectFacts, by: HeldBy, outlook: Outlook) -> Course {
+pub(super) fn pause(scene: Scene<'_>, facts: &SubjectFacts, by: HeldBy, outlook: Outlook) -> Prospect {
     let name = &facts.name;
     let why = if by == HeldBy::Budget { "the budget is spent" } else { "no repair step is left" };
     let release = advice::release_of_limit(name.as_str(), facts.is_at_shared_limit);
     let when_fixed = scene.needs_repair().then(|| format!("When it is fixed, run {release}."));
 
     match outlook {
-        _ if scene.subject.margin < 0 && !facts.health.is_up() => Course::repair(NO_VOTES),
-        Outlook::SystemdRestarts(_) => Course::repair(format!("repairs paused: {why}. systemd keeps restarting it")),
+        _ if scene.subject.margin < 0 && !facts.health.is_up() => Prospect::repair(NO_VOTES),
+        Outlook::SystemdRestarts(_) => Prospect::repair(format!("repairs paused: {why}. systemd keeps restarting it")),
         Outlook::NoBudget(limit) => {
-            Course::repair(format!("repairs paused: {why}. No restart is retried: {limit}")).after_cause(when_fixed)
+            Prospect::repair(format!("repairs paused: {why}. No restart is retried: {limit}")).after_cause(when_fixed)
         }
-        Outlook::NeedsOperator => Course::repair(format!("repairs paused: {why}")).after_cause(when_fixed),
+        Outlook::NeedsOperator => Prospect::repair(format!("repairs paused: {why}")).after_cause(when_fixed),
         Outlook::Retry(_) if scene.subject.state != StateName::Held && scene.found.health != Health::Ok => {
-            Course::repair("restarts have not helped so far; another is being tried")
+            Prospect::repair("restarts have not helped so far; another is being tried")
         }
         Outlook::Retry(at) | Outlook::Refill(at) => {
             let left = at.saturating_since(scene.now);
             let is_sooner = scene.needs_repair() && facts.cool_down_left + MIN_GAIN <= left;
 
             let due = progress::due_in(left);
-            Course::repair(format!("repairs paused: {why}. If {name} stays down, it is tried again {due}"))
+            Prospect::repair(format!("repairs paused: {why}. If {name} stays down, it is tried again {due}"))
                 .after_cause(is_sooner.then(|| format!("To try again sooner, run {release}.")))
         }
     }

@@ -1,6 +1,6 @@
 //! Puts into words why a subject gets no repair. The agents' verdicts have no room for that, or for other units' names.
 
-use super::{Course, Explanation, RECOVER_DATASTORE, Scene, ladder};
+use super::{Explanation, Prospect, RECOVER_DATASTORE, Scene, ladder};
 use crate::{advice, wording};
 use zeta_bft_core::protocol::evidence::{DownCause, LastExit};
 use zeta_bft_core::protocol::policy::KindName;
@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::warden::facts::{Obstacle, Restraint};
 
 const NO_STEP: &str = "no repair step applies to this fault";
 
-pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Course {
+pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Prospect {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let check_yourself =
@@ -18,13 +18,13 @@ pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Course {
 
     match obstacle {
         Obstacle::Environment { stays_down: true, .. } => {
-            Course::repair(NO_STEP).after_cause("When the cause is fixed, start it.".to_owned())
+            Prospect::repair(NO_STEP).after_cause("When the cause is fixed, start it.".to_owned())
         }
         // The advice for a blocked persona says whether a restart helps.
-        Obstacle::Environment { .. } if scene.subject.kind == KindName::Persona => Course::default(),
-        Obstacle::Environment { .. } | Obstacle::NoStep(_) => Course::repair(NO_STEP),
-        Obstacle::ObserveMode { .. } => Course::repair("none, because this node is in observe mode"),
-        Obstacle::FleetHold => Course::repair("none, because the fleet is on hold"),
+        Obstacle::Environment { .. } if scene.subject.kind == KindName::Persona => Prospect::default(),
+        Obstacle::Environment { .. } | Obstacle::NoStep(_) => Prospect::repair(NO_STEP),
+        Obstacle::ObserveMode { .. } => Prospect::repair("none, because this node is in observe mode"),
+        Obstacle::FleetHold => Prospect::repair("none, because the fleet is on hold"),
         Obstacle::Hold | Obstacle::Journal | Obstacle::LeftDown { cause: None, .. } => ladder::state(scene),
         Obstacle::Freeze => ladder::state(scene).after_cause("Check the host's load, clock and network.".to_owned()),
         // The agents may still judge the unit by its earlier definition.
@@ -54,18 +54,18 @@ pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Course {
         }
 
         Obstacle::StoppedByStep(ActionKind::CopyAside) => {
-            Course::repair("it was stopped for a copy of its datastore").only(RECOVER_DATASTORE)
+            Prospect::repair("it was stopped for a copy of its datastore").only(RECOVER_DATASTORE)
         }
-        Obstacle::StoppedByStep(_) => Course::repair("it was stopped by a repair step"),
-        Obstacle::NoExecutor(error) => Course::repair(format!("cannot start the authorised repair: {error}")),
-        Obstacle::Aborted => Course::repair("several repairs were aborted")
+        Obstacle::StoppedByStep(_) => Prospect::repair("it was stopped by a repair step"),
+        Obstacle::NoExecutor(error) => Prospect::repair(format!("cannot start the authorised repair: {error}")),
+        Obstacle::Aborted => Prospect::repair("several repairs were aborted")
             .only(format!("See why in `zeta-bft history {name}`, and repair it yourself.")),
-        Obstacle::Unheard => Course::repair("none, because it answers the warden, although not the agents")
+        Obstacle::Unheard => Prospect::repair("none, because it answers the warden, although not the agents")
             .only("See `zeta-bft quorum`, or restart it yourself."),
-        Obstacle::ConnectionRefused => Course::repair("none, because the warden refused its connection")
+        Obstacle::ConnectionRefused => Prospect::repair("none, because the warden refused its connection")
             .only("Search the warden's log for \"connection rejected\"."),
-        Obstacle::CpuTimeUnknown => Course::repair("none, because its CPU time cannot be read").only(check_yourself),
-        Obstacle::KeptFromAnswering(kept) => Course::repair(format!(
+        Obstacle::CpuTimeUnknown => Prospect::repair("none, because its CPU time cannot be read").only(check_yourself),
+        Obstacle::KeptFromAnswering(kept) => Prospect::repair(format!(
             "none, because it missed many challenges while unable to run; it now {}",
             kept.text()
         ))
@@ -73,11 +73,11 @@ pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Course {
     }
 }
 
-pub(super) fn explained(text: String, next_step: String) -> Course {
-    Course { explanation: Some(Explanation { text, has_exit: false }), ..Course::default() }.only(next_step)
+pub(super) fn explained(text: String, next_step: String) -> Prospect {
+    Prospect { explanation: Some(Explanation { text, has_exit: false }), ..Prospect::default() }.only(next_step)
 }
 
-fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -> Course {
+fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -> Prospect {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let fault = match exit {
@@ -88,7 +88,7 @@ fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -
     };
     let has_exit = matches!(exit, Some(LastExit::Code(1..) | LastExit::Signal(_)));
     let after_fault = |text, next_step: String| {
-        Course { explanation: Some(Explanation { text, has_exit }), ..Course::default() }.only(next_step)
+        Prospect { explanation: Some(Explanation { text, has_exit }), ..Prospect::default() }.only(next_step)
     };
     let fix_and_start = format!("Fix the cause (see `journalctl -u {unit}`), then run `systemctl start {unit}`.");
 
@@ -128,7 +128,7 @@ fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -
     }
 }
 
-fn waiting(scene: Scene<'_>, why: &str, until: Timestamp) -> Course {
+fn waiting(scene: Scene<'_>, why: &str, until: Timestamp) -> Prospect {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let minutes = until.saturating_since(scene.now).as_secs().div_ceil(60);
@@ -142,7 +142,7 @@ fn waiting(scene: Scene<'_>, why: &str, until: Timestamp) -> Course {
 }
 
 /// Explains a unit that is down without a crash, although the operator did not ask for that.
-fn left_down(scene: Scene<'_>, cause: &DownCause, is_job: bool, is_forgotten: bool) -> Course {
+fn left_down(scene: Scene<'_>, cause: &DownCause, is_job: bool, is_forgotten: bool) -> Prospect {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let start = format!("To start it, run `systemctl start {unit}`.");

@@ -1,13 +1,13 @@
 //! Puts into words which repair of k3s comes later, or what blocks it.
 
-use super::{Course, Instruction, Scene};
+use super::{Instruction, Prospect, Scene, followed_by};
 use crate::advice;
 use crate::runbooks::progress::due_in;
 use zeta_bft_core::protocol::forecast::Objection;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{Next, Plan, RestartBlocker, SubjectFacts};
 
-pub(super) fn course(scene: Scene<'_>, facts: &SubjectFacts, plan: &Plan) -> Course {
+pub(super) fn course(scene: Scene<'_>, facts: &SubjectFacts, plan: &Plan) -> Prospect {
     let name = facts.name.as_str();
     let planned = |what: &str, at: &Timestamp| {
         let hold = format!("To prevent {what}, run `zeta-bft hold {name} --reason TEXT`.");
@@ -20,15 +20,15 @@ pub(super) fn course(scene: Scene<'_>, facts: &SubjectFacts, plan: &Plan) -> Cou
     };
 
     let Next::RunbookApproval { names, because } = &facts.next else {
-        return Course::repair(repair).after_cause(step);
+        return Prospect::repair(repair).after_cause(step);
     };
     let offer = super::offer(scene, names, because.as_deref());
     let repair = offer.repair.iter().fold(repair, |repair, offer| format!("{repair}; {offer}"));
     let instruction = match (offer.instruction, step) {
-        (Some(approve), Some(step)) => Some(approve.followed_by(&step)),
+        (Some(approve), Some(step)) => Some(followed_by(approve, &step)),
         (approve, step) => approve.or(step.map(Instruction::AfterCause)),
     };
-    Course { instruction, ..Course::repair(repair) }
+    Prospect { instruction, ..Prospect::repair(repair) }
 }
 
 fn blocked(blocker: RestartBlocker) -> String {

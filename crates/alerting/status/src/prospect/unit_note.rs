@@ -1,14 +1,14 @@
 //! Puts into words what systemd shows of a unit beyond its exit status: its result, or what its stop waits for.
 
 use super::obstacles::explained;
-use super::{Course, Scene};
+use super::{Prospect, Scene};
 use zeta_bft_core::protocol::evidence::{RunResult, StopStage, UnitNote};
 use zeta_bft_core::protocol::warden::facts::{Health, Next, Obstacle, SubjectFacts};
 use zeta_bft_settings::duration::span;
 use zeta_bft_untrusted as untrusted;
 
 /// `None` unless a stop is slow, and nothing else keeps the subject from working.
-pub(super) fn slow_stop(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Course> {
+pub(super) fn slow_stop(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Prospect> {
     let Some(&UnitNote::SlowStop { stage, until }) = facts.runs.note() else { return None };
     let unit = scene.site.unit(&scene.subject.name).unwrap_or(&scene.subject.name);
     let stopping = match facts.next {

@@ -4,10 +4,10 @@ use super::{Case, remedy};
 use crate::attention::Attention;
 use crate::health::Health;
 use crate::problems::{Kind, Problem, slowness};
-use crate::prospect::Instruction;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::wire::v1::prospect::Instruction;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NextStep {
