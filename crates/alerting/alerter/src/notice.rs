@@ -2,6 +2,7 @@
 
 use super::spells::Spells;
 use serde::{Deserialize, Serialize};
+use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::warden::PageCause;
 
 /// Identifies an alert. Pages with the same topic are repeats or updates of each other.
@@ -38,23 +39,16 @@ impl Topic {
     }
 }
 
-/// A page's severity, on a node that has `page_severities` on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    /// It can wait for working hours.
-    Warning,
-    Critical,
-}
-
-impl Severity {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Warning => "warning",
-            Self::Critical => "critical",
-        }
+closed_set!(
+    /// A page's severity, on a node that has `page_severities` on.
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    Severity {
+        /// It can wait for working hours.
+        Warning = "warning",
+        Critical = "critical",
     }
-}
+);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {

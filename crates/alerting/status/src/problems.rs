@@ -66,10 +66,12 @@ pub struct Node {
 
 closed_set!(
     /// How serious a problem is. The variants run from least to most severe.
+    #[derive(Default)]
     Severity {
         /// The problem is listed, but the node still counts as healthy.
         Notice = "notice",
         /// The node is degraded.
+        #[default]
         Warning = "warning",
         /// The node is degraded, and work, repairs or pages are failing now.
         Error = "error",
@@ -79,7 +81,7 @@ closed_set!(
 closed_set!(
     /// The kind of problem, with its name in the output of `--json`. Problems of equal severity are listed in this
     /// order. gRPC carries the variant's own name, so a released variant keeps it.
-    #[derive(Serialize, Deserialize)]
+    #[derive(Default, Serialize, Deserialize)]
     Kind {
         NotSetUp = "not_set_up",
         NoAccess = "no_access",
@@ -148,6 +150,7 @@ closed_set!(
         SettingsRestored = "settings_restored",
         Idle = "idle",
         /// A problem that fits no other kind, such as an unknown kind from a warden of another version.
+        #[default]
         #[serde(other)]
         Other = "node",
     }
@@ -171,7 +174,7 @@ impl Kind {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Problem {
     pub kind: Kind,
     pub severity: Severity,
@@ -212,27 +215,7 @@ pub struct Problem {
 
 impl Problem {
     pub fn new(kind: Kind, severity: Severity, text: impl Into<String>, next_step: impl Into<String>) -> Self {
-        Self {
-            kind,
-            severity,
-            subject: None,
-            text: text.into(),
-            since_ms: None,
-            earlier: None,
-            error: None,
-            repair: None,
-            tried: None,
-            attention: None,
-            next_step: Some(next_step.into()),
-            is_explained: false,
-            prospect: None,
-            cause: None,
-            is_due_to_hold: false,
-            is_normal_at_start: false,
-            key: None,
-            part: None,
-            is_crash_loop: false,
-        }
+        Self { kind, severity, text: text.into(), next_step: Some(next_step.into()), ..Self::default() }
     }
 
     pub fn about(self, subject: impl Into<String>) -> Self {
