@@ -1,5 +1,6 @@
 //! Turns receipts into history entries: one per finished action, with its signed receipts.
 
+use super::history_fields::decode_receipt;
 use super::runbooks::record::RunbookRecord;
 use data_encoding::BASE64;
 use prost::Message as _;
@@ -9,7 +10,7 @@ use zeta_bft_core::protocol::kernel::StepKind;
 use zeta_bft_core::protocol::statement::{Codec, Envelope, Receipt, ReceiptKind, Vote};
 use zeta_bft_core::protocol::types::{EpisodeId, SubjectName};
 use zeta_bft_core::wire::v1;
-use zeta_bft_core::wire::{Known, Proto, decode_envelope, encode_envelope};
+use zeta_bft_core::wire::{Known, Proto, encode_envelope};
 use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_host::dates::unix_ms;
 
@@ -87,7 +88,7 @@ pub fn ended(
     after: u64,
     durable: u64,
     wanted: impl Fn(&Receipt) -> bool,
-) -> impl Iterator<Item = v1::HistoryEntry> {
+) -> impl DoubleEndedIterator<Item = v1::HistoryEntry> {
     receipts
         .ends(after, durable)
         .map(|(_, held)| held.open())
@@ -103,12 +104,8 @@ pub fn newest_ended(
     wanted: impl Fn(&Receipt) -> bool,
 ) -> Vec<v1::HistoryEntry> {
     let mut taken = 0;
-    let mut newest: Vec<_> = receipts
-        .ends(0, durable)
+    let mut newest: Vec<_> = ended(receipts, 0, durable, wanted)
         .rev()
-        .map(|(_, held)| held.open())
-        .filter(|(receipt, _)| wanted(receipt))
-        .map(|end| receipts.entry(end))
         .take_while(|entry| {
             taken += entry.encoded_len() + FIELD;
             taken <= room
@@ -188,8 +185,7 @@ pub fn history_entry(end: &Receipt, sealed: &Envelope, intent: Option<&(Receipt,
 
 /// Whether the entry is that of a retry, which only its start receipt (INTENT) says.
 pub fn is_retry(entry: &v1::HistoryEntry) -> bool {
-    let sealed = entry.intent.as_ref().and_then(|text| decode_envelope(&BASE64.decode(text.as_bytes()).ok()?).ok());
-    let intent = sealed.and_then(|sealed| <Proto as Codec<Receipt>>::decode(&Proto, &sealed.payload).ok());
+    let intent = entry.intent.as_deref().and_then(decode_receipt);
     intent.is_some_and(|intent| intent.detail == StepKind::Retry.detail())
 }
 

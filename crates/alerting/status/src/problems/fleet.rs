@@ -22,7 +22,6 @@ pub const BREAKER_ADVICE: &str = "Fix the cause that the failing nodes share, th
 pub const SILENT_ADVICE: &str = "Check the machine, its clock and `systemctl status zeta-bft-fleet` there.";
 pub const SLOT_ADVICE: &str = "The slot is freed once k3s is healthy there. If that machine is off, run \
      `zeta-bft fleet unlock --reason TEXT`.";
-const CERTIFICATE_ADVICE: &str = "Run `zeta-bft fleet renew DIR` where you ran `fleet init`.";
 pub(crate) const SILENT_PROCESS: &str = "the fleet process is silent, so a running k3s cannot be restarted";
 /// How long the fleet process may be silent, or unable to reach etcd, before the node counts as degraded.
 const DEGRADED_AFTER: Duration = Duration::from_secs(15);
@@ -127,9 +126,6 @@ fn next_step(alert: PageCause, on_systemd: bool) -> &'static str {
         PageCause::FleetProcess => "Start `zeta-bft fleet serve`, with the same --dir.",
         PageCause::FleetUnreachable => UNREACHABLE_ADVICE,
         PageCause::FleetBreaker => BREAKER_ADVICE,
-        PageCause::FleetSlotStuck => SLOT_ADVICE,
-        PageCause::FleetStale => SILENT_ADVICE,
-        PageCause::FleetCredential => CERTIFICATE_ADVICE,
         PageCause::FleetEtcdMember => MEMBER_ADVICE,
         PageCause::FleetEtcdAlarm => ALARM_ADVICE,
         _ => "See `zeta-bft fleet`.",
