@@ -6,7 +6,7 @@ use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::warden::PageCause;
 
 /// Identifies an alert. Pages with the same topic are repeats or updates of each other.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Topic {
     /// The name as it is stored and sent. See [`Self::known_cause`].
     pub cause: String,

@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use zeta_bft_alerter::Severity;
 use zeta_bft_backend::page::Page;
+use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_status::outage::Outage;
-use zeta_bft_status::page_text::Field;
+use zeta_bft_status::page_text::{Field, PageText};
 use zeta_bft_untrusted as untrusted;
 
 pub use zeta_bft_alerter::Topic;
@@ -70,27 +71,7 @@ pub struct Notice {
 impl Notice {
     /// Creates a one-off notice, which is not queued for retries and is never followed by a resolved notice.
     pub fn once(destination: Destination, cause: &str, text: &str, now_ms: u64) -> Self {
-        let topic = Topic::of_node(cause);
-        let text = text.to_owned();
-        Self {
-            id: now_ms,
-            destination,
-            topic,
-            text,
-            fields: Vec::new(),
-            outage: None,
-            since_ms: None,
-            raised_ms: None,
-            over_ms: None,
-            started_ms: now_ms,
-            ended_ms: None,
-            is_warning: false,
-            replaced: Vec::new(),
-            has_service_labels: true,
-            still_open: None,
-            diagnosis: None,
-            is_update: false,
-        }
+        Message::new(Topic::of_node(cause), text.into(), now_ms).into_notice(now_ms, destination)
     }
 
     /// The notice for a page in the form of an earlier release, which names no destination.
@@ -125,6 +106,76 @@ impl Notice {
 
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a notice has a JSON form")
+    }
+}
+
+/// A page, or a notice that its problem is resolved, before destinations are assigned. Unresolved pages are also saved
+/// to disk in this form.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Message {
+    pub(crate) topic: Topic,
+    #[serde(flatten)]
+    pub(crate) text: PageText,
+    pub(crate) started_ms: u64,
+    pub(crate) ended_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_warning: bool,
+    /// This and the next two are as in [`Notice`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) replaced: Vec<Severity>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_service_labels: bool,
+    #[serde(skip)]
+    pub(crate) still_open: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) diagnosis: Option<String>,
+    /// When the page was last raised, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) raised_ms: Option<u64>,
+    /// Release 0.4.0 also saved the pages that it had not sent, because another reported the same full disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_covered: bool,
+}
+
+impl Message {
+    /// A critical page.
+    pub(crate) fn new(topic: Topic, text: PageText, started_ms: u64) -> Self {
+        Self { topic, text, started_ms, has_service_labels: true, ..Self::default() }
+    }
+
+    pub(crate) fn into_notice(self, id: u64, destination: Destination) -> Notice {
+        Notice {
+            id,
+            destination,
+            topic: self.topic,
+            text: self.text.headline,
+            fields: self.text.fields,
+            outage: self.text.outage,
+            since_ms: self.text.since_ms,
+            raised_ms: self.raised_ms,
+            over_ms: None,
+            started_ms: self.started_ms,
+            ended_ms: self.ended_ms,
+            is_warning: self.is_warning,
+            replaced: self.replaced,
+            has_service_labels: self.has_service_labels,
+            still_open: self.still_open.filter(|_| !destination.tracks_alerts()),
+            diagnosis: self.diagnosis.filter(|_| self.ended_ms.is_none()),
+            is_update: false,
+        }
+    }
+
+    pub(crate) fn severity(&self) -> Severity {
+        if self.is_warning { Severity::Warning } else { Severity::Critical }
+    }
+
+    pub(crate) fn outage_since_ms(&self) -> Option<u64> {
+        self.text.outage.as_ref()?.since_ms
+    }
+
+    pub(crate) fn diagnosis_digest(&self) -> Option<u64> {
+        let Digest(bytes) = Digest::of(self.diagnosis.as_ref()?.as_bytes());
+        bytes.first_chunk().copied().map(u64::from_be_bytes)
     }
 }
 

@@ -5,10 +5,10 @@
 //! a notice for people names it under `Still open`.
 
 use super::queue::Queue;
-use super::sent::{Message, Sent};
+use super::sent::Sent;
 use crate::courier::Routes;
 use crate::destination::Destination;
-use crate::notice::Topic;
+use crate::notice::{Message, Topic};
 use zeta_bft_alerter::{Now, Page, Severity, Spells, Why};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_status::page_text::PageText;

@@ -6,9 +6,8 @@
 //! * The page stays open until the warden works, also across a stop and a reboot.
 
 use super::queue::{Delivery, Queue};
-use super::sent::Message;
 use crate::courier::{Courier, Routes};
-use crate::notice::Topic;
+use crate::notice::{Message, Topic};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::Arc;

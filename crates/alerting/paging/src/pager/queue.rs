@@ -3,16 +3,14 @@
 //! Destinations do not affect each other. Notices about one subject, or one problem of the node, go out in order, so that
 //! the last to arrive is true. Only a notice that its destination rejects is overtaken, because it may never be taken.
 
-use super::sent::Message;
 use crate::destination::Destination;
-use crate::notice::{Notice, Retry, Topic, Undelivered, time};
+use crate::notice::{Message, Notice, Retry, Topic, Undelivered, time};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tracing::{error, info, warn};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_net::v1::{PageBacklog, UndeliveredPages};
-use zeta_bft_status::page_text::PageText;
 
 /// Seconds before each retry. The last value is used for all later retries.
 const HTTP_WAITS: &[u64] = &[1, 2, 5, 10, 15, 30, 60, 60, 120, 300];
@@ -123,32 +121,8 @@ impl Queue {
     }
 
     fn delivery(&self, wall_ms: u64, message: &Message, destination: Destination) -> Delivery {
-        let Message {
-            topic, text, started_ms, ended_ms, is_warning, replaced, still_open, diagnosis, raised_ms, ..
-        } = message.clone();
-        let PageText { headline, fields, outage, since_ms } = text;
-        let diagnosis = diagnosis.filter(|_| ended_ms.is_none());
-        let notice = Notice {
-            id: self.last_id,
-            destination,
-            topic,
-            text: headline,
-            fields,
-            outage,
-            since_ms,
-            raised_ms,
-            over_ms: None,
-            started_ms,
-            ended_ms,
-            is_warning,
-            replaced,
-            has_service_labels: message.has_service_labels,
-            still_open: still_open.filter(|_| !destination.tracks_alerts()),
-            diagnosis,
-            is_update: false,
-        };
         Delivery {
-            notice,
+            notice: message.clone().into_notice(self.last_id, destination),
             queued_ms: wall_ms,
             error: None,
             failures: 0,

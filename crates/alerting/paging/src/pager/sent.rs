@@ -1,12 +1,10 @@
 //! The texts of the alerts that were sent. A resolved notice quotes them, and Alertmanager must hear them again.
 
-use crate::notice::Topic;
-use serde::{Deserialize, Serialize};
+use crate::notice::{Message, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft_alerter::{OpenAlert, Severity, Spells};
-use zeta_bft_core::protocol::types::{Digest, Timestamp};
-use zeta_bft_status::page_text::PageText;
+use zeta_bft_alerter::{OpenAlert, Spells};
+use zeta_bft_core::protocol::types::Timestamp;
 
 /// Alertmanager keeps alerts in memory only, so open ones are sent again this often.
 const REFRESH: Duration = Duration::from_secs(300);
@@ -14,66 +12,6 @@ const REFRESH: Duration = Duration::from_secs(300);
 const RESOLVED_REPEATS: Duration = Duration::from_secs(15 * 60);
 /// The most alerts that are read from a saved file.
 const MAX_RESTORED: usize = 4096;
-
-/// A page, or a notice that its problem is resolved, before destinations are assigned. Unresolved pages are also saved
-/// to disk in this form.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Message {
-    pub(super) topic: Topic,
-    #[serde(flatten)]
-    pub(super) text: PageText,
-    pub(super) started_ms: u64,
-    pub(super) ended_ms: Option<u64>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_warning: bool,
-    /// This and the next two are as in [`crate::notice::Notice`].
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) replaced: Vec<Severity>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_service_labels: bool,
-    #[serde(skip)]
-    pub(super) still_open: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) diagnosis: Option<String>,
-    /// When the page was last raised, in Unix milliseconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) raised_ms: Option<u64>,
-    /// Release 0.4.0 also saved the pages that it had not sent, because another reported the same full disk.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_covered: bool,
-}
-
-impl Message {
-    /// A critical page.
-    pub(super) fn new(topic: Topic, text: PageText, started_ms: u64) -> Self {
-        Self {
-            topic,
-            text,
-            started_ms,
-            ended_ms: None,
-            is_warning: false,
-            replaced: Vec::new(),
-            has_service_labels: true,
-            still_open: None,
-            diagnosis: None,
-            raised_ms: None,
-            is_covered: false,
-        }
-    }
-
-    pub(super) fn severity(&self) -> Severity {
-        if self.is_warning { Severity::Warning } else { Severity::Critical }
-    }
-
-    fn outage_since_ms(&self) -> Option<u64> {
-        self.text.outage.as_ref()?.since_ms
-    }
-
-    fn diagnosis_digest(&self) -> Option<u64> {
-        let Digest(bytes) = Digest::of(self.diagnosis.as_ref()?.as_bytes());
-        bytes.first_chunk().copied().map(u64::from_be_bytes)
-    }
-}
 
 #[derive(Debug)]
 struct Alert {

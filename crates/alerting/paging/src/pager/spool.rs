@@ -5,8 +5,9 @@
 //! A spool that cannot be written goes to the runtime directory instead, where it survives a restart of the warden.
 
 use super::queue::{Delivery, Queue};
-use super::sent::{Message, Sent};
+use super::sent::Sent;
 use super::{Event, Pager};
+use crate::notice::Message;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};

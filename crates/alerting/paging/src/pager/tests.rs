@@ -3,10 +3,10 @@ pub(super) mod released;
 
 use super::heartbeat::{Heartbeat, Outcome};
 use super::queue::{MAX_WAITING, Queue};
-use super::sent::{Message, Sent};
+use super::sent::Sent;
 use super::spool::Spool;
 use crate::destination::Destination::{Alertmanager, Program, Webhook};
-use crate::notice::{Notice, Retry, Topic, Undelivered};
+use crate::notice::{Message, Notice, Retry, Topic, Undelivered};
 use proptest::prelude::*;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;

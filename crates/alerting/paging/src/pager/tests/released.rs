@@ -2,7 +2,8 @@
 
 use super::incidents::now;
 use crate::error_digests;
-use crate::pager::sent::{Message, Sent};
+use crate::notice::Message;
+use crate::pager::sent::Sent;
 use crate::pager::spool::Spool;
 use std::collections::BTreeSet;
 use std::fs;
