@@ -12,7 +12,7 @@ use super::mailbox::{Mailbox, Stopping};
 use crate::metrics::WardenMetrics;
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -49,7 +49,8 @@ pub struct AgentsSocket<B> {
     policy: Arc<Policy>,
     mailbox: Mailbox,
     metrics: WardenMetrics,
-    submitters: Mutex<BTreeMap<SubjectName, Submitter>>,
+    /// Dropping a unit's sender ends its stream of statements.
+    streams: Mutex<BTreeMap<SubjectName, oneshot::Sender<()>>>,
     allowances: Arc<Allowances>,
     lookups: Lookups,
 }
@@ -62,6 +63,7 @@ struct Allowances(Mutex<BTreeMap<SubjectName, Allowance>>);
 struct Allowance {
     answers: Admission,
     requests: Admission,
+    statements: Admission,
 }
 
 impl Allowances {
@@ -70,6 +72,7 @@ impl Allowances {
         let allowance = allowances.entry(unit.clone()).or_insert_with(|| Allowance {
             answers: Admission::new(ANSWERS_PER_SECOND, ANSWERS_PER_SECOND),
             requests: Admission::new(REQUESTS_PER_SECOND, REQUEST_BURST),
+            statements: Admission::for_statements(),
         });
         of(allowance).admit(clock::now())
     }
@@ -79,21 +82,14 @@ impl Allowances {
     }
 }
 
-/// The stream on which one agent submits its signed statements, and that agent's rate limit.
-struct Submitter {
-    admission: Admission,
-    /// Dropping this sender ends the stream. It is dropped when the unit opens a newer stream.
-    _turn: oneshot::Sender<()>,
-}
-
 impl<B: Backend> AgentsSocket<B> {
     pub const NAME: &'static str = SERVICE_NAME;
 
     pub fn new(backend: Arc<B>, policy: Arc<Policy>, mailbox: Mailbox, metrics: WardenMetrics) -> Self {
-        let submitters = Mutex::default();
+        let streams = Mutex::default();
         let allowances = Arc::default();
         let lookups = Lookups::default();
-        Self { backend, policy, mailbox, metrics, submitters, allowances, lookups }
+        Self { backend, policy, mailbox, metrics, streams, allowances, lookups }
     }
 
     pub fn routes(self) -> Routes {
@@ -103,15 +99,13 @@ impl<B: Backend> AgentsSocket<B> {
     /// Collects the caller's uid, pid and unit, which the protocol core checks before it opens a session. Callers that
     /// are not agents are refused here, so that they cannot fill the event loop's small queue.
     async fn facts(&self, peer: Peer) -> Result<PeerFacts, Status> {
-        let before = Some(self.agent(peer).await?);
-        if let Some(unit) = &before
-            && !self.allowances.admits(&unit.subject, |allowance| &mut allowance.requests)
-        {
+        let before = self.agent(peer).await?;
+        if !self.allowances.admits(&before.subject, |allowance| &mut allowance.requests) {
             self.reject(Rejection::RateLimited);
-            return Err(Status::resource_exhausted(format!("too many requests from {}", unit.subject)));
+            return Err(Status::resource_exhausted(format!("too many requests from {}", before.subject)));
         }
         let after = self.unit_of(peer).await?;
-        Ok(PeerFacts { uid: peer.uid, pid: peer.pid, before, after })
+        Ok(PeerFacts { uid: peer.uid, pid: peer.pid, before: Some(before), after })
     }
 
     /// Asks systemd which unit the peer belongs to.
@@ -147,19 +141,13 @@ impl<B: Backend> AgentsSocket<B> {
     /// completes when the new stream is replaced in turn.
     fn replace_stream(&self, unit: &SubjectName) -> oneshot::Receiver<()> {
         let (turn, superseded) = oneshot::channel();
-        let mut submitters = self.submitters();
-        let admission = submitters.get(unit).map_or_else(Admission::for_statements, |older| older.admission.clone());
-        submitters.insert(unit.clone(), Submitter { admission, _turn: turn });
+        self.streams.lock().unwrap_or_else(PoisonError::into_inner).insert(unit.clone(), turn);
         superseded
     }
 
     /// Whether the unit's rate limit allows one more statement.
     fn admits(&self, unit: &SubjectName) -> bool {
-        self.submitters().get_mut(unit).is_some_and(|submitter| submitter.admission.admit(clock::now()))
-    }
-
-    fn submitters(&self) -> MutexGuard<'_, BTreeMap<SubjectName, Submitter>> {
-        self.submitters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.allowances.admits(unit, |allowance| &mut allowance.statements)
     }
 
     fn reject(&self, reason: Rejection) {
@@ -168,8 +156,8 @@ impl<B: Backend> AgentsSocket<B> {
 
     async fn enqueue(&self, submission: Option<Submission>) -> Result<(), Stopping> {
         match parse(submission) {
-            Ok(Parsed::Vote(vote)) => self.mailbox.vote(vote).await,
-            Ok(Parsed::Other(input)) => self.mailbox.submit(input).await,
+            Ok(WardenInput::Submitted(vote)) if Lane::of(&vote) == Lane::Vote => self.mailbox.vote(vote).await,
+            Ok(input) => self.mailbox.submit(input).await,
             Err(error) => {
                 tracing::debug!(%error, "ignoring a malformed statement");
                 self.reject(Rejection::Malformed);
@@ -179,22 +167,11 @@ impl<B: Backend> AgentsSocket<B> {
     }
 }
 
-enum Parsed {
-    Vote(Envelope),
-    Other(WardenInput),
-}
-
-fn parse(submission: Option<Submission>) -> Result<Parsed, DecodeError> {
+fn parse(submission: Option<Submission>) -> Result<WardenInput, DecodeError> {
     Ok(match submission.ok_or(DecodeError::Missing("submission"))? {
-        Submission::Statement(statement) => {
-            let envelope = Envelope::try_from(statement)?;
-            match Lane::of(&envelope) {
-                Lane::Vote => Parsed::Vote(envelope),
-                Lane::Other => Parsed::Other(WardenInput::Submitted(envelope)),
-            }
-        }
-        Submission::Proof(proof) => Parsed::Other(WardenInput::ProofSubmitted(proof.try_into()?)),
-        Submission::Receipt(receipt) => Parsed::Other(WardenInput::ReceiptShown(receipt.try_into()?)),
+        Submission::Statement(statement) => WardenInput::Submitted(statement.try_into()?),
+        Submission::Proof(proof) => WardenInput::ProofSubmitted(proof.try_into()?),
+        Submission::Receipt(receipt) => WardenInput::ReceiptShown(receipt.try_into()?),
     })
 }
 
