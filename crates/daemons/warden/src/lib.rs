@@ -138,7 +138,8 @@ pub async fn run<B: Backend>(
     let scrape = serve_metrics(&settings, &metrics, &health, stop.subscribe()).await?;
 
     let (mailbox, inbox) = Mailbox::open(Site::read(paths, Some(policy)));
-    mailbox.tracker.resume_results(Results::load(paths));
+    let tracker = mailbox.tracker.clone();
+    tracker.resume_results(Results::load(paths));
     let (pager, page_events) = Pager::new();
     let committee = Committee {
         roster: Arc::clone(&roster),
@@ -166,8 +167,11 @@ pub async fn run<B: Backend>(
     let is_executor_failing = watch::Sender::new(false);
     let own_parts = survey::OwnParts { journal_file, is_executor_failing: is_executor_failing.subscribe() };
     monitors.spawn(executor_watch::run(Arc::clone(&backend), is_executor_failing));
-    start_monitors(&settings, &roster, &mailbox, &pager, &metrics, own_parts, &mut monitors);
-    let tracker = mailbox.tracker.clone();
+    monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), tracker.clone(), metrics.clone(), own_parts));
+    monitors.spawn(warnings::watch(Arc::clone(&settings), Arc::clone(&roster), pager.clone(), tracker.clone()));
+    monitors.spawn(results::keep_saved(paths.clone(), mailbox.clone()));
+    monitors.spawn(runbooks::publish(Arc::clone(&settings), mailbox.clone()));
+
     let link = paging::Link { mailbox, metrics: metrics.clone(), coordinator };
     let paging = pager::run(paging::settings(&settings), pager.clone(), link, page_events, ended(stop.subscribe()));
     let paging = tokio::spawn(paging);
@@ -251,23 +255,6 @@ fn start_journal(
     let failed = move |error| fail_closed(&error, &marker, boot);
     JournalThread::spawn(journal, journal_thread::report_to(synced), failed)
         .map_err(|source| WardenError::System { what: "start a thread", source })
-}
-
-/// Starts the tasks that poll for the problem list.
-fn start_monitors(
-    settings: &Arc<Settings>,
-    roster: &Arc<Roster>,
-    mailbox: &Mailbox,
-    pager: &Pager,
-    metrics: &WardenMetrics,
-    own_parts: survey::OwnParts,
-    monitors: &mut JoinSet<()>,
-) {
-    let tracker = &mailbox.tracker;
-    monitors.spawn(survey::run(Arc::clone(settings), pager.clone(), tracker.clone(), metrics.clone(), own_parts));
-    monitors.spawn(warnings::watch(Arc::clone(settings), Arc::clone(roster), pager.clone(), tracker.clone()));
-    monitors.spawn(results::keep_saved(settings.paths.clone(), mailbox.clone()));
-    monitors.spawn(runbooks::publish(Arc::clone(settings), mailbox.clone()));
 }
 
 fn recent_receipts(recovered: &Recovered) -> Receipts {
