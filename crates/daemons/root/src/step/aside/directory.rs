@@ -41,11 +41,7 @@ pub(super) fn move_empty(place: &Place) -> Result<String, RungError> {
 fn move_empty_in(directory: &OwnedFd, path: &Path, deeper: bool, moved: &mut Vec<String>) -> io::Result<()> {
     for name in names(directory)? {
         let path = path.join(&name);
-        let stat = match fs::statat(directory, &name, AtFlags::SYMLINK_NOFOLLOW) {
-            Ok(stat) => stat,
-            Err(rustix::io::Errno::NOENT) => continue,
-            Err(error) => return Err(error.into()),
-        };
+        let Some(stat) = stat_of(directory, &name)? else { continue };
         let kind = FileType::from_raw_mode(stat.st_mode);
         if deeper && kind.is_dir() {
             move_empty_in(&open(directory, &name)?, &path, false, moved)?;
@@ -125,11 +121,7 @@ fn copy_with(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Resul
 
 fn measure(directory: &OwnedFd, depth: usize, content: &mut Content) -> io::Result<()> {
     for name in names(directory)? {
-        let stat = match fs::statat(directory, &name, AtFlags::SYMLINK_NOFOLLOW) {
-            Ok(stat) => stat,
-            Err(rustix::io::Errno::NOENT) => continue,
-            Err(error) => return Err(error.into()),
-        };
+        let Some(stat) = stat_of(directory, &name)? else { continue };
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => measure(&open(directory, &name)?, deeper(depth)?, content)?,
             FileType::RegularFile => {
@@ -151,13 +143,8 @@ fn copy_below(source: &OwnedFd, parent: &OwnedFd, name: &OsStr, depth: usize) ->
     fs::mkdirat(parent, name, Mode::RWXU)?;
     let target = open(parent, name)?;
     for name in names(source)? {
-        let kind = match fs::statat(source, &name, AtFlags::SYMLINK_NOFOLLOW) {
-            Ok(stat) => FileType::from_raw_mode(stat.st_mode),
-            // The file was deleted after the directory was listed.
-            Err(rustix::io::Errno::NOENT) => continue,
-            Err(error) => return Err(error.into()),
-        };
-        match kind {
+        let Some(stat) = stat_of(source, &name)? else { continue };
+        match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => copy_below(&open(source, &name)?, &target, &name, deeper(depth)?)?,
             FileType::RegularFile => copy_file(source, &target, &name)?,
             _ => {}
@@ -185,6 +172,14 @@ fn copy_file(source: &OwnedFd, target: &OwnedFd, name: &OsStr) -> io::Result<()>
 fn open(directory: impl AsFd, name: &OsStr) -> io::Result<OwnedFd> {
     let opening = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     fs::openat(directory, name, opening, Mode::empty()).map_err(named)
+}
+
+/// `None` if the file was deleted after the directory was listed.
+fn stat_of(directory: &OwnedFd, name: &OsStr) -> io::Result<Option<fs::Stat>> {
+    match fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+        Err(rustix::io::Errno::NOENT) => Ok(None),
+        stat => Ok(Some(stat?)),
+    }
 }
 
 /// The sorted names in a directory.
