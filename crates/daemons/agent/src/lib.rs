@@ -14,7 +14,7 @@ mod connections;
 mod delay;
 mod diagnosis;
 mod event_loop;
-mod first_tick;
+mod first_success;
 mod inspect;
 mod k3s;
 mod lateness;

@@ -1,10 +1,10 @@
 //! Starts the tasks that observe the subjects: k3s, the wrappers and the units' probes.
 
-use crate::first_tick::FirstTick;
+use crate::first_success::FirstSuccess;
 use crate::pace::Pace;
 use crate::peers::Gossip;
 use crate::ping_schedule::PingSchedule;
-use crate::probes::{self, FirstPass, ProbeResults, Prober};
+use crate::probes::{self, ProbeResults, Prober};
 use crate::status_page::TickLog;
 use crate::{k3s, wrappers};
 use std::collections::BTreeMap;
@@ -100,7 +100,7 @@ impl Observers {
             let wrapper = wrappers::Wrapper {
                 subject: subject.clone(),
                 persona: watched.clone(),
-                first_tick: FirstTick::awaited(&agent.paths, &agent.me, watched),
+                first_tick: FirstSuccess::of_new_persona(&agent.paths, &agent.me, watched),
                 pings: schedule.add(subject, &socket),
                 socket,
                 tick_log: self.tick_log.clone(),
@@ -121,7 +121,7 @@ impl Observers {
             let challenges = self.register(&subject);
             let policy = &settings.policy.subjects[&subject];
             let prober = Prober {
-                first_pass: FirstPass::new(&settings.paths, &agent.me, &subject, &policy.unit, &probe),
+                first_pass: FirstSuccess::of_probe(&settings.paths, &agent.me, &subject, &policy.unit, &probe),
                 subject,
                 probe,
                 timing: settings.policy.timing.broken_k3s,

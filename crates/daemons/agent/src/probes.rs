@@ -6,7 +6,6 @@
 //! * When the warden challenges a vote, one more probe starts at once, with a time limit that fits the challenge.
 
 mod exec;
-mod first_pass;
 mod network;
 mod outcome;
 mod streak;
@@ -14,9 +13,9 @@ mod streak;
 mod tests;
 pub(super) mod warnings;
 
-pub(super) use first_pass::FirstPass;
 pub(super) use streak::Patience;
 
+use super::first_success::FirstSuccess;
 use super::mailbox::{EventSender, Message};
 use super::units::KnownUnits;
 use outcome::Outcome;
@@ -115,7 +114,7 @@ pub(super) struct Prober {
     pub(super) root_owned: bool,
     pub(super) patience: Patience,
     pub(super) results: ProbeResults,
-    pub(super) first_pass: FirstPass,
+    pub(super) first_pass: FirstSuccess,
 }
 
 /// A run of the unit that can be probed.

@@ -10,7 +10,7 @@
 //! * The connection is closed after an unsolicited response, or if no response arrives within [`ANSWER_LIMIT`].
 
 use super::connections::Gone;
-use super::first_tick::FirstTick;
+use super::first_success::FirstSuccess;
 use super::mailbox::{EventSender, Message};
 use super::pace::Pace;
 use super::ping_schedule::{Answered, Pings};
@@ -52,7 +52,7 @@ pub(super) struct Wrapper {
     pub(super) socket: PathBuf,
     pub(super) tick_log: TickLog,
     /// Set if the persona had never worked when this agent started.
-    pub(super) first_tick: Option<FirstTick>,
+    pub(super) first_tick: Option<FirstSuccess>,
     pub(super) pings: Arc<Pings>,
     pub(super) pace: Pace,
     /// How long a BROKEN vote is valid.
@@ -244,7 +244,7 @@ impl Wrapper {
                 tick_log.record(&subject, &ticks, error_line);
                 if let Some(at) = ticks.last_good_at {
                     metrics.peer_progress(&persona, at);
-                    first_tick.iter().for_each(FirstTick::save);
+                    first_tick.iter().for_each(FirstSuccess::save);
                 }
             }
 

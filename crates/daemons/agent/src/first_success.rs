@@ -1,0 +1,58 @@
+//! Remembers across restarts and reboots that a new persona has had a good tick, or that a probe has passed.
+//!
+//! The record is in the agent's own directory, so a persona cannot lose it with its home.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Once};
+use zeta_bft_config::probe::Probe;
+use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
+use zeta_bft_host::files;
+use zeta_bft_host::paths::{Paths, tracked_persona};
+
+#[derive(Clone, Debug)]
+pub(crate) struct FirstSuccess {
+    file: PathBuf,
+    content: String,
+    /// What the record says, for the log.
+    fact: &'static str,
+    saved: Arc<Once>,
+}
+
+impl FirstSuccess {
+    /// `None` unless `persona` is known to have had no good tick.
+    pub(crate) fn of_new_persona(paths: &Paths, agent: &PersonaId, persona: &PersonaId) -> Option<Self> {
+        let file = paths.state().join(format!("agent-{agent}/worked-{persona}"));
+        let is_awaited = tracked_persona(paths, persona).exists() && matches!(file.try_exists(), Ok(false));
+        is_awaited.then(|| Self::new(file, String::new(), "the persona has worked"))
+    }
+
+    /// The file holds a digest of the probe and its unit, so an edited probe must pass again before it can cause a restart.
+    pub(crate) fn of_probe(paths: &Paths, agent: &PersonaId, subject: &SubjectName, unit: &str, probe: &Probe) -> Self {
+        let probed = serde_json::to_vec(&(unit, probe)).expect("a probe is JSON");
+        let file = paths.state().join(format!("agent-{agent}/passed-{}", subject.as_str().replace('/', "@")));
+        Self::new(file, Digest::of(&probed).to_string(), "the probe has passed")
+    }
+
+    fn new(file: PathBuf, content: String, fact: &'static str) -> Self {
+        Self { file, content, fact, saved: Arc::new(Once::new()) }
+    }
+
+    /// A missing or unreadable file counts as no success.
+    pub(crate) async fn is_saved(&self) -> bool {
+        let file = self.file.clone();
+        let saved = tokio::task::spawn_blocking(move || files::read_text(&file, files::SMALL_FILE)).await;
+        matches!(saved, Ok(Ok(content)) if content == self.content)
+    }
+
+    /// Saves the record once, in the background, so that a slow disk delays no ping or probe.
+    pub(crate) fn save(&self) {
+        let Self { file, content, fact, saved } = self.clone();
+        let write = move || {
+            let directory = file.parent().map_or(Ok(()), std::fs::create_dir_all);
+            if let Err(error) = directory.and_then(|()| files::replace(&file, content.as_bytes(), 0o600)) {
+                tracing::warn!(path = %file.display(), %error, "cannot record that {fact}");
+            }
+        };
+        saved.call_once(|| drop(tokio::task::spawn_blocking(write)));
+    }
+}
