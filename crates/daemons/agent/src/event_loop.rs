@@ -7,11 +7,11 @@ use super::connections::{Change, ChangeLog};
 use super::delay::{Batch, Delayed};
 use super::lateness::Lateness;
 use super::mailbox::{EventReceiver, Message};
+use super::observers::Observers;
 use super::outbox::{PeerConnection, WardenConnection};
 use super::pace::Pace;
 use super::peers::{self, Gossip};
 use super::pulses::Pulses;
-use crate::metrics::AgentMetrics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,6 @@ pub(super) struct EventLoop<C: StatementCodec> {
     /// The protocol core's next deadline.
     due: Timestamp,
     observers: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
-    metrics: AgentMetrics,
     health: Health,
     receipts: watch::Sender<Option<Envelope>>,
     last_heartbeats: BTreeMap<PersonaId, Timestamp>,
@@ -63,17 +62,15 @@ impl<C: StatementCodec> EventLoop<C> {
     pub(super) fn new(
         machine: Agent<C>,
         gossip: Arc<Gossip>,
-        observers: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
-        metrics: AgentMetrics,
+        observers: Observers,
         health: Health,
         receipts: watch::Sender<Option<Envelope>>,
-        pace: Pace,
     ) -> Self {
         let now = clock::now();
         health.not_ready("no session with the warden");
         Self {
             pulses: Pulses::create(&gossip),
-            pace,
+            pace: observers.pace,
             lateness: Lateness::new(slowness::file(&gossip.paths, &gossip.me)),
             delayed: Delayed::new(gossip.policy.timing.heartbeat),
             due: now,
@@ -82,8 +79,7 @@ impl<C: StatementCodec> EventLoop<C> {
             warden: None,
             peers: BTreeMap::new(),
             change_log: ChangeLog::default(),
-            observers,
-            metrics,
+            observers: observers.challenges,
             health,
             receipts,
             last_heartbeats: BTreeMap::new(),
@@ -262,7 +258,7 @@ impl<C: StatementCodec> EventLoop<C> {
     }
 
     fn on_event(&self, event: &AgentEvent) {
-        self.metrics.on_event(event);
+        self.gossip.metrics.on_event(event);
         match event {
             AgentEvent::SessionOpened => {
                 self.health.ready();
@@ -310,10 +306,10 @@ impl<C: StatementCodec> EventLoop<C> {
         self.gauges_updated_at = now;
         self.lateness.publish(now, self.machine.is_slow());
         let (health, alive) = self.machine.gauges();
-        self.metrics.self_health(health);
+        self.gossip.metrics.self_health(health);
         for (persona, at) in alive {
             if self.last_heartbeats.insert(persona.clone(), at) != Some(at) {
-                self.metrics.peer_heartbeat(persona);
+                self.gossip.metrics.peer_heartbeat(persona);
             }
         }
     }

@@ -127,7 +127,6 @@ pub async fn run<B: Backend>(startup: Startup<B>, shutdown: impl Future<Output =
     let (sender, receiver) = mailbox::open();
     let (units, known_units) = units::Units::new();
     let personas: Vec<_> = roster.members().map(|member| member.persona.clone()).collect();
-    let metrics = AgentMetrics::new(&settings.policy, &personas, settings.isolation);
     let gossip = Arc::new(Gossip {
         me: persona.clone(),
         roster,
@@ -136,7 +135,7 @@ pub async fn run<B: Backend>(startup: Startup<B>, shutdown: impl Future<Output =
         tcp: tcp::Tcp::of(&settings, &persona, &key)?,
         units: known_units,
         sender: sender.clone(),
-        metrics: metrics.clone(),
+        metrics: AgentMetrics::new(&settings.policy, &personas, settings.isolation),
         fetches: peers::Fetches::from_each(&personas),
         admissions: std::sync::Mutex::default(),
     });
@@ -162,7 +161,7 @@ pub async fn run<B: Backend>(startup: Startup<B>, shutdown: impl Future<Output =
     notify(&[sd_notify::NotifyState::Ready]);
 
     let receipts = receipt::keeper(settings.paths.last_receipt(&persona));
-    let event_loop = EventLoop::new(machine, gossip, observers.challenges, metrics, health, receipts, observers.pace);
+    let event_loop = EventLoop::new(machine, gossip, observers, health, receipts);
     // As a task of its own, its wake-ups do not poll the other branches below.
     let event_loop = tasks.spawn(event_loop.run(receiver)).id();
     let ended = tokio::select! {

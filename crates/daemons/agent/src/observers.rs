@@ -8,6 +8,7 @@ use crate::probes::{self, ProbeResults, Prober};
 use crate::status_page::TickLog;
 use crate::{k3s, wrappers};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -38,7 +39,7 @@ pub(super) struct Observers {
 impl Observers {
     pub fn start(
         settings: &Settings,
-        agent: &Gossip,
+        agent: &Arc<Gossip>,
         idle_round: Duration,
         tasks: &mut JoinSet<()>,
     ) -> Result<Self, SettingsError> {
@@ -89,9 +90,8 @@ impl Observers {
         Ok(())
     }
 
-    fn watch_wrappers(&mut self, agent: &Gossip, idle_round: Duration, tasks: &mut JoinSet<()>) {
-        let timing = &agent.policy.timing;
-        let mut schedule = PingSchedule::new(timing.ping, idle_round, self.pace.clone());
+    fn watch_wrappers(&mut self, agent: &Arc<Gossip>, idle_round: Duration, tasks: &mut JoinSet<()>) {
+        let mut schedule = PingSchedule::new(agent.policy.timing.ping, idle_round, self.pace.clone());
 
         for (subject, configured) in &agent.policy.subjects {
             let SubjectKind::Wrapper(watched) = &configured.kind else { continue };
@@ -105,10 +105,7 @@ impl Observers {
                 socket,
                 tick_log: self.tick_log.clone(),
                 pace: self.pace.clone(),
-                vote_ttl: timing.broken.vote_ttl,
-                sender: agent.sender.clone(),
-                units: agent.units.clone(),
-                metrics: agent.metrics.clone(),
+                agent: Arc::clone(agent),
             };
             tasks.spawn(wrapper.watch(self.register(subject)));
         }

@@ -92,7 +92,7 @@ impl Fetches {
     }
 }
 
-/// State shared by all peer connections.
+/// State shared by the peer connections and the agent's other tasks.
 pub(super) struct Gossip {
     pub(super) me: PersonaId,
     pub(super) roster: Arc<Roster>,

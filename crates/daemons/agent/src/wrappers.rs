@@ -11,12 +11,11 @@
 
 use super::connections::Gone;
 use super::first_success::FirstSuccess;
-use super::mailbox::{EventSender, Message};
+use super::mailbox::Message;
 use super::pace::Pace;
+use super::peers::Gossip;
 use super::ping_schedule::{Answered, Pings};
 use super::status_page::TickLog;
-use super::units::KnownUnits;
-use crate::metrics::AgentMetrics;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,11 +54,7 @@ pub(super) struct Wrapper {
     pub(super) first_tick: Option<FirstSuccess>,
     pub(super) pings: Arc<Pings>,
     pub(super) pace: Pace,
-    /// How long a BROKEN vote is valid.
-    pub(super) vote_ttl: Duration,
-    pub(super) sender: EventSender,
-    pub(super) units: KnownUnits,
-    pub(super) metrics: AgentMetrics,
+    pub(super) agent: Arc<Gossip>,
 }
 
 struct WrapperConnection {
@@ -107,7 +102,8 @@ impl Wrapper {
     /// Pings the wrapper and reads its tick results until the event loop exits. A challenge from the warden triggers an
     /// immediate read.
     pub(super) async fn watch(self, mut challenges: mpsc::Receiver<Nonce>) {
-        let mut units = self.units.clone();
+        let vote_ttl = self.agent.policy.timing.broken.vote_ttl;
+        let mut units = self.agent.units.clone();
         let mut readings = in_step(READ_AGAIN);
         let mut link = None::<WrapperConnection>;
         let mut number = 0;
@@ -115,7 +111,7 @@ impl Wrapper {
         let mut has_skipped = false;
 
         let never_worked = AgentInput::NeverWorked { subject: self.subject.clone() };
-        if self.first_tick.is_some() && self.sender.send(Message::Input(never_worked)).await.is_err() {
+        if self.first_tick.is_some() && self.agent.sender.send(Message::Input(never_worked)).await.is_err() {
             return;
         }
 
@@ -147,7 +143,7 @@ impl Wrapper {
                 }
                 () = self.pings.due.notified() => {
                     let sent = AgentInput::PingSent { subject: self.subject.clone() };
-                    if self.sender.send(Message::Input(sent)).await.is_err() {
+                    if self.agent.sender.send(Message::Input(sent)).await.is_err() {
                         return;
                     }
                     let now = clock::now();
@@ -164,7 +160,7 @@ impl Wrapper {
                     // While a wrapper reports a fault, the agent rereads its tick state to renew the vote. When idle
                     // (see `is_idle`), skip every second reading, provided that two readings still fit into the vote's
                     // lifetime, `vote_ttl`.
-                    has_skipped = !has_skipped && self.pace.is_idle() && self.vote_ttl >= READ_AGAIN * 4;
+                    has_skipped = !has_skipped && self.pace.is_idle() && vote_ttl >= READ_AGAIN * 4;
                     if !has_skipped {
                         self.read_ticks(link.as_ref(), None);
                     }
@@ -190,7 +186,7 @@ impl Wrapper {
                 };
                 let subject = self.subject.clone();
                 let pid = link.connection.peer.pid;
-                self.sender.send(Message::Input(AgentInput::PingAnswered { subject, pid, round_trip })).await?;
+                self.agent.sender.send(Message::Input(AgentInput::PingAnswered { subject, pid, round_trip })).await?;
                 if link.changes.replace(answer.changes) != Some(answer.changes) {
                     self.read_ticks(Some(link), None);
                 }
@@ -223,7 +219,7 @@ impl Wrapper {
         let mut client = client(&link.connection);
         let pid = link.connection.peer.pid;
         let events = link.events.clone();
-        let Self { subject, persona, tick_log, first_tick, sender, units, metrics, .. } = self.clone();
+        let Self { subject, persona, tick_log, first_tick, agent, .. } = self.clone();
         let limit = self.answer_limit();
 
         tokio::spawn(async move {
@@ -240,16 +236,16 @@ impl Wrapper {
                 Err(error) => return debug!(%subject, %error, "ignoring an invalid tick state"),
             };
 
-            if units.main_pid(&subject) == Some(pid) {
+            if agent.units.main_pid(&subject) == Some(pid) {
                 tick_log.record(&subject, &ticks, error_line);
                 if let Some(at) = ticks.last_good_at {
-                    metrics.peer_progress(&persona, at);
+                    agent.metrics.peer_progress(&persona, at);
                     first_tick.iter().for_each(FirstSuccess::save);
                 }
             }
 
             let fault = ticks.last.as_ref().is_some_and(|last| last.fault.is_some());
-            let _ = sender.send(Message::Input(AgentInput::TicksRead { subject, pid, ticks, challenge })).await;
+            let _ = agent.sender.send(Message::Input(AgentInput::TicksRead { subject, pid, ticks, challenge })).await;
             let _ = events.send(Event::Read { fault }).await;
         });
     }
