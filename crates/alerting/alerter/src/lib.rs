@@ -82,39 +82,41 @@ impl Alerter {
         notices
     }
 
-    /// When each subject's outage or stop began, in Unix milliseconds. That may be before the warden started.
-    pub fn outage_starts(&self) -> BTreeMap<String, u64> {
-        let mut starts = BTreeMap::new();
+    pub fn starts(&self) -> Starts {
+        let mut starts = Starts::default();
         for (key, group) in &self.groups {
-            let name = match key {
-                Key::Subject(name) => Some(name),
-                Key::Problem(topic) if topic.known_cause() == Some(PageCause::StillStopped) => topic.subject.as_ref(),
-                Key::Problem(_) => None,
+            let Some(since) = group.since else { continue };
+            let (subject, topic) = match key {
+                Key::Subject(name) => {
+                    if let Some(spells) = group.downtime.spells_before(since) {
+                        starts.earlier_spells.insert(name.clone(), spells);
+                    }
+                    (Some(name), group.alerts.last().map(|alert| &alert.topic))
+                }
+                Key::Problem(topic) => {
+                    let is_stop = topic.known_cause() == Some(PageCause::StillStopped);
+                    (topic.subject.as_ref().filter(|_| is_stop), Some(topic))
+                }
             };
-            if let Some((name, since)) = name.zip(group.since) {
-                starts.entry(name.clone()).or_insert(since.unix_ms);
+
+            if let Some(name) = subject {
+                starts.outages.entry(name.clone()).or_insert(since.unix_ms);
+            }
+            if let Some(topic) = topic.filter(|_| !group.has_ended_alert()) {
+                starts.problems.insert(topic.clone(), since.unix_ms);
             }
         }
         starts
     }
+}
 
+/// When outages and problems began, in Unix milliseconds. That may be before the warden started.
+#[derive(Debug, Default)]
+pub struct Starts {
+    /// Each subject's outage or stop.
+    pub outages: BTreeMap<String, u64>,
     /// The earlier bad spells of each subject that is down again.
-    pub fn earlier_spells(&self) -> BTreeMap<String, Spells> {
-        let of_subject = |(key, group): (&Key, &Group)| match key {
-            Key::Subject(name) => Some((name.clone(), group.downtime.spells_before(group.since?)?)),
-            Key::Problem(_) => None,
-        };
-        self.groups.iter().filter_map(of_subject).collect()
-    }
-
-    /// When each problem began, in Unix milliseconds. A subject's outage counts once it has paged. A problem that is
-    /// over is left out, so that its return gets a new start.
-    pub fn problem_starts(&self) -> BTreeMap<Topic, u64> {
-        let start = |(key, group): (&Key, &Group)| match key {
-            _ if group.has_ended_alert() => None,
-            Key::Problem(topic) => Some((topic.clone(), group.since?.unix_ms)),
-            Key::Subject(_) => Some((group.alerts.last()?.topic.clone(), group.since?.unix_ms)),
-        };
-        self.groups.iter().filter_map(start).collect()
-    }
+    pub earlier_spells: BTreeMap<String, Spells>,
+    /// A subject's outage counts once it has paged. A problem that is over is left out, so that its return gets a new start.
+    pub problems: BTreeMap<Topic, u64>,
 }

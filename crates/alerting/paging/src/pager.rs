@@ -254,14 +254,14 @@ impl<W: WardenLink> Task<W> {
 
         self.queue.keep_only(&self.routes.all);
         self.announce_open_pages();
-        self.announce_starts();
+        self.warden.set_starts(self.alerter.starts());
     }
 
     async fn step(&mut self, survey: &Survey) {
         let now = now();
         let node = survey.node_facts(&self.settings.paths, &self.sent, self.reports.as_ref());
         let notices = self.alerter.step(now, Facts { warden: &survey.facts, node: &node });
-        self.announce_starts();
+        self.warden.set_starts(self.alerter.starts());
 
         if !notices.is_empty() {
             // If the configuration is unusable, keep the last known destinations.
@@ -301,11 +301,6 @@ impl<W: WardenLink> Task<W> {
     fn announce_open_pages(&self) {
         let open = self.sent.open().map(|message| message.topic.clone()).collect();
         self.warden.pages_changed(PageChange::StillOpen(open));
-    }
-
-    fn announce_starts(&self) {
-        self.warden.set_outage_starts(self.alerter.outage_starts(), self.alerter.earlier_spells());
-        self.warden.set_problem_starts(self.alerter.problem_starts());
     }
 
     async fn reload(&mut self) -> Result<(), String> {

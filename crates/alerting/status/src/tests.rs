@@ -542,8 +542,11 @@ fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
 
     let tracker = tracker();
     tracker.set_facts(Facts { subjects, ..Facts::default() });
-    tracker.set_outage_starts([("lior/agent".to_owned(), 1000), ("vera/agent".to_owned(), 2000)].into(), [].into());
-    tracker.set_problem_starts([(Topic::of_node("no_quorum"), 2000)].into());
+    tracker.set_starts(zeta_bft_alerter::Starts {
+        outages: [("lior/agent".to_owned(), 1000), ("vera/agent".to_owned(), 2000)].into(),
+        earlier_spells: [].into(),
+        problems: [(Topic::of_node("no_quorum"), 2000)].into(),
+    });
 
     let starts = after_start(&tracker, &without_quorum()).problems.into_iter().map(|it| (it.kind, it.since_ms));
     let wanted = [(Kind::NoQuorum, Some(2000)), (Kind::Agent, Some(1000)), (Kind::Agent, Some(9000))];

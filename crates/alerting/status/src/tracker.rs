@@ -11,7 +11,7 @@ use super::span::Span;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_alerter::{Spells, Topic};
+use zeta_bft_alerter::{Starts, Topic};
 use zeta_bft_core::protocol::evidence::Part;
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::Status;
@@ -42,9 +42,7 @@ struct State {
     unchecked: Vec<Problem>,
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
     first_seen_ms: BTreeMap<(Kind, Option<String>, Option<String>), u64>,
-    outage_starts: BTreeMap<String, u64>,
-    earlier_spells: BTreeMap<String, Spells>,
-    problem_starts: BTreeMap<Topic, u64>,
+    starts: Starts,
     results: Results,
     have_results_changed: bool,
 }
@@ -78,17 +76,9 @@ impl Tracker {
         self.state().facts = facts;
     }
 
-    /// Stores when each subject's outage began, in Unix milliseconds, and its bad spells before that. The alerter knows
-    /// these across restarts.
-    pub fn set_outage_starts(&self, starts: BTreeMap<String, u64>, earlier: BTreeMap<String, Spells>) {
-        let mut state = self.state();
-        state.outage_starts = starts;
-        state.earlier_spells = earlier;
-    }
-
-    /// The same for the other problems that may page.
-    pub fn set_problem_starts(&self, starts: BTreeMap<Topic, u64>) {
-        self.state().problem_starts = starts;
+    /// Stores when outages and problems began. The alerter knows that across restarts.
+    pub fn set_starts(&self, starts: Starts) {
+        self.state().starts = starts;
     }
 
     /// Stores the subjects that have neither a process nor a probe, each with the units that are part of it.
@@ -156,7 +146,7 @@ impl State {
         problems.extend(fleet::of_reports(&self.facts, surveyed, self.site.on_systemd));
         problems.extend(crashes::frequent(&self.facts, &self.site));
         problems.extend(jobs::problems(&self.facts, &self.site));
-        problems.extend(crashes::of_jobs(&self.facts, &self.problem_starts, &self.site));
+        problems.extend(crashes::of_jobs(&self.facts, &self.starts.problems, &self.site));
         problems.extend(self.warnings.iter().chain(&self.unchecked).cloned());
         problems
     }
@@ -205,7 +195,7 @@ impl State {
 
             // Problems that share a page may have begun at different times.
             let has_own_page = topics.iter().filter(|other| *other == topic).count() == 1;
-            let paged = topic.as_ref().filter(|_| has_own_page).and_then(|topic| self.problem_starts.get(topic));
+            let paged = topic.as_ref().filter(|_| has_own_page).and_then(|topic| self.starts.problems.get(topic));
             let start = paged.copied().or_else(|| self.agent_outage_start(&problem));
             problem.since(Some(first_seen)).since(start)
         };
@@ -217,12 +207,12 @@ impl State {
         let persona = problem.key.as_ref().filter(|_| problem.kind == Kind::Agent)?;
         // The outage of an unseen unit is the loss of the quorum, which may be older than this agent's silence.
         let unit = self.facts.subject(&format!("{persona}/agent")).filter(|unit| unit.health != Health::Unseen)?;
-        self.outage_starts.get(unit.name.as_str()).copied()
+        self.starts.outages.get(unit.name.as_str()).copied()
     }
 
     fn span_of(&self, name: &str) -> Option<Span> {
         let outage = self.facts.subject(name)?.outage;
-        let since_ms = self.outage_starts.get(name).copied().or(outage.map(|outage| outage.since_ms))?;
-        Some(Span { since_ms, earlier: self.earlier_spells.get(name).copied() })
+        let since_ms = self.starts.outages.get(name).copied().or(outage.map(|outage| outage.since_ms))?;
+        Some(Span { since_ms, earlier: self.starts.earlier_spells.get(name).copied() })
     }
 }

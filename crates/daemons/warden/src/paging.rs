@@ -3,10 +3,10 @@
 use crate::mailbox::Mailbox;
 use crate::metrics::WardenMetrics;
 use crate::settings::Settings;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use zeta_bft_alerter::Spells;
+use zeta_bft_alerter::Starts;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_diagnosis::coordinator::Input;
@@ -34,12 +34,8 @@ impl WardenLink for Link {
         self.mailbox.note_page(topic.clone(), headline.to_owned());
     }
 
-    fn set_outage_starts(&self, starts: BTreeMap<String, u64>, earlier: BTreeMap<String, Spells>) {
-        self.mailbox.tracker.set_outage_starts(starts, earlier);
-    }
-
-    fn set_problem_starts(&self, starts: BTreeMap<Topic, u64>) {
-        self.mailbox.tracker.set_problem_starts(starts);
+    fn set_starts(&self, starts: Starts) {
+        self.mailbox.tracker.set_starts(starts);
     }
 
     fn pages_changed(&self, change: PageChange) {

@@ -207,7 +207,7 @@ fn a_failed_job_works_again_only_after_a_good_run() {
     // A reboot, and then a failure that is reset.
     bench.restart_warden().with("db", run(0, Activity::Active, false)).run(100);
     bench.with("db", run(1, Activity::Failed, false)).with("db", run(1, Activity::Active, false)).run(100);
-    assert_eq!(Vec::from_iter(bench.alerter.problem_starts().into_values()), [0]);
+    assert_eq!(Vec::from_iter(bench.alerter.starts().problems.into_values()), [0]);
 
     bench.with("db", run(2, Activity::Active, true)).run(20);
     assert_eq!(bench.sent, ["0 ladder_spent", "310 end of ladder_spent"]);

@@ -2,8 +2,8 @@
 
 use crate::courier::{Courier, Routes};
 use crate::notice::Topic;
-use std::collections::{BTreeMap, BTreeSet};
-use zeta_bft_alerter::Spells;
+use std::collections::BTreeSet;
+use zeta_bft_alerter::Starts;
 use zeta_bft_host::paths::Paths;
 
 pub struct Settings {
@@ -31,11 +31,8 @@ pub trait WardenLink: Clone + Send + Sync + 'static {
     /// Adds a page to the metrics and to its subject's timeline.
     fn paged(&self, topic: &Topic, headline: &str);
 
-    /// Tells the problem list when each subject's outage began, in Unix milliseconds, and its bad spells before that.
-    fn set_outage_starts(&self, starts: BTreeMap<String, u64>, earlier: BTreeMap<String, Spells>);
-
-    /// The same for the other problems that may page.
-    fn set_problem_starts(&self, starts: BTreeMap<Topic, u64>);
+    /// Tells the problem list when outages and problems began.
+    fn set_starts(&self, starts: Starts);
 
     /// Tells the diagnosis which faults have paged. It must not wait.
     fn pages_changed(&self, change: PageChange);

@@ -40,7 +40,7 @@ fn the_open_alerts_of_that_spool_keep_their_start_and_are_all_resolved() {
     let memory = spool.memory_of_this_boot();
     sent.restore(Timestamp::ZERO, spool.alerts);
     let mut alerter = Alerter::resume(Settings::default(), now(start), sent.for_alerter(start * 1000), memory);
-    assert!(alerter.outage_starts()["crasher"] < start * 1000);
+    assert!(alerter.starts().outages["crasher"] < start * 1000);
 
     for second in start..start + 200 {
         for notice in alerter.step(now(second), Facts { warden: &Default::default(), node: &Default::default() }) {
