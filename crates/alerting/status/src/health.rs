@@ -78,6 +78,11 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
 }
 
 impl Assessment {
+    /// Whether the subject is known not to work.
+    pub fn is_down(self) -> bool {
+        !matches!(self.health, Health::Ok | Health::Unknown) || self.first_tick == Some(FirstTick::Failed)
+    }
+
     /// Whether the subject is a persona whose CLI is not installed yet: it has never worked, or npm is still running.
     pub fn awaits_cli(self) -> bool {
         self.health == Health::Blocked && self.reason == Some(Reason::TickNotStarted)

@@ -91,10 +91,7 @@ pub fn counts(view: &QuorumView) -> String {
     let should_work = |subject: &&SubjectView| !health::assess(view, subject).is_declared_stopped(subject);
     let expected = view.subjects.iter().filter(should_work);
     let personas: Vec<_> = expected.clone().filter(|subject| subject.kind == KindName::Persona).collect();
-    let is_down = |persona: &&SubjectView| {
-        let found = health::assess(view, persona);
-        !matches!(found.health, Health::Ok | Health::Unknown) || found.first_tick == Some(FirstTick::Failed)
-    };
+    let is_down = |persona: &&SubjectView| health::assess(view, persona).is_down();
     let idle = if !personas.is_empty() && personas.iter().all(is_down) { "no persona can work; " } else { "" };
 
     format!(

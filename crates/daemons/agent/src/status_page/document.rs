@@ -16,7 +16,7 @@ use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_net::v1::{HistoryEntry, SubjectView};
 use zeta_bft_posts::status::{self, Summary};
 use zeta_bft_posts::{diagnoses, layout};
-use zeta_bft_status::health::{self, Assessment, FirstTick, Health};
+use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::settings_notes;
 use zeta_bft_status::problems::{Kind, Problem};
 use zeta_bft_status::results::Followed;
@@ -34,10 +34,6 @@ pub(super) fn build(facts: Facts) -> Value {
 
     let personas = view.subjects.iter().filter(|subject| subject.kind == KindName::Persona);
     let personas: Vec<_> = personas.map(|persona| health::assess(view, persona)).collect();
-    let is_down = |found: &&Assessment| {
-        matches!(found.health, Health::Failing | Health::Blocked | Health::Stopped)
-            || found.first_tick == Some(FirstTick::Failed)
-    };
 
     let notes: Vec<_> = settings_notes(view).collect();
     let subjects: Vec<_> = view.subjects.iter().map(|view| subject(facts, view)).collect();
@@ -60,7 +56,7 @@ pub(super) fn build(facts: Facts) -> Value {
         "problems": problems.collect::<Vec<_>>(),
         "personas": personas.len(),
         "personas_ok": personas.iter().filter(|found| found.health == Health::Ok).count(),
-        "personas_down": personas.iter().filter(is_down).count(),
+        "personas_down": personas.iter().filter(|found| found.is_down()).count(),
         "mode": view.mode,
         "vendors": view.personas.iter().map(|agent| &agent.vendor).collect::<BTreeSet<_>>().len(),
         "vendors_live": view.vendors_live,
