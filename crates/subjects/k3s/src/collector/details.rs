@@ -7,7 +7,7 @@ use super::journal::Journal;
 use super::log_file::LogFile;
 use super::pause_image::PullWatch;
 use super::report::fingerprint::Fingerprint;
-use super::report::{NODE_PASSWORD, Restartable, RootDetails};
+use super::report::{NODE_PASSWORD, RootDetails};
 use super::restartable::RestartWatch;
 use super::setup::KeptSetup;
 use super::stamp::Stamp;
@@ -15,11 +15,9 @@ use super::worker::Worker;
 use crate::log::{FORGET, RunLog, Tally};
 use crate::settings::discovery::eviction::usage::Usage;
 use crate::settings::discovery::eviction::{self, KubeletArguments, Threshold};
-use crate::settings::discovery::lint::{self, Mistake};
-use crate::settings::discovery::{Setup, servers};
+use crate::settings::discovery::{lint, servers};
 use crate::settings::pods::PodSettings;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -55,24 +53,6 @@ struct Disk {
     thresholds: Option<(Timestamp, Result<Vec<Threshold>, String>)>,
 }
 
-#[derive(Default)]
-struct DiskFacts {
-    setup: Option<Setup>,
-    /// The errors in k3s's log file, if k3s runs with `--log FILE`.
-    log: Option<RunLog>,
-    log_error: Option<String>,
-    empty_password: bool,
-    fingerprint: Option<Fingerprint>,
-    disks: Option<Vec<Usage>>,
-    memory_and_pids: Vec<Usage>,
-    servers: Vec<SocketAddr>,
-    mistakes: Option<Vec<Mistake>>,
-    flannel: Option<Created>,
-    has_lost_cni_file: bool,
-    restartable: Option<Restartable>,
-    unseen: Vec<String>,
-}
-
 impl Disk {
     /// Returns a fingerprint of k3s's binary, configuration and host, for detecting changes. The files are hashed once
     /// per invocation of k3s, and on every call while k3s is not running.
@@ -97,13 +77,14 @@ impl Disk {
         eviction::measure(thresholds.as_ref().map_err(String::clone)?)
     }
 
+    /// The details that files show, and the errors in k3s's log file if k3s runs with `--log FILE`.
     fn read(
         &mut self,
         run: Option<InvocationId>,
         present: Option<InvocationId>,
         skipped_keys: &BTreeSet<String>,
-    ) -> DiskFacts {
-        let mut facts = DiskFacts { fingerprint: Some(self.fingerprint(present)), ..DiskFacts::default() };
+    ) -> (RootDetails, Option<RunLog>) {
+        let mut facts = RootDetails { fingerprint: Some(self.fingerprint(present)), ..RootDetails::default() };
         if std::mem::replace(&mut self.run, run) != run {
             self.flannel = None;
             self.restart = RestartWatch::default();
@@ -143,10 +124,11 @@ impl Disk {
             facts.servers = servers(&self.data_dir);
         }
 
+        let mut file_log = None;
         if let Some(path) = facts.setup.as_ref().and_then(|setup| setup.log_file.as_ref()) {
             self.log_file.take_if(|file| file.path() != path);
             match self.log_file.get_or_insert_with(|| LogFile::new(path.clone(), self.pods.clone())).read(uptime()) {
-                Ok(log) => facts.log = Some(log),
+                Ok(log) => file_log = Some(log),
                 Err(error) => facts.log_error = Some(format!("k3s's log file {}: {error}", path.display())),
             }
         }
@@ -155,7 +137,7 @@ impl Disk {
         // it writes the file.
         let is_empty = std::fs::metadata(self.root.join(&NODE_PASSWORD[1..])).is_ok_and(|file| file.len() == 0);
         facts.empty_password = std::mem::replace(&mut self.password_was_empty, is_empty) && is_empty;
-        facts
+        (facts, file_log)
     }
 }
 
@@ -180,7 +162,7 @@ fn uptime() -> Duration {
 pub(super) struct DetailsWatch {
     root: PathBuf,
     unit: String,
-    disk: Worker<Disk, DiskFacts>,
+    disk: Worker<Disk, (RootDetails, Option<RunLog>)>,
     /// The containerd probe. It is recreated whenever k3s restarts.
     containerd: Option<ContainerdWatch>,
     pause_pull: PullWatch,
@@ -271,61 +253,31 @@ impl DetailsWatch {
 
         let run = self.run;
         let skipped_keys = self.tally.skipped_keys.clone();
-        let DiskFacts {
-            setup,
-            log,
-            log_error,
-            empty_password,
-            fingerprint,
-            disks,
-            memory_and_pids,
-            servers,
-            mistakes,
-            flannel,
-            has_lost_cni_file,
-            restartable,
-            mut unseen,
-        } = self.disk.work(limit, move |disk| disk.read(run, present, &skipped_keys)).await.unwrap_or_default();
+        let (mut details, file_log) =
+            self.disk.work(limit, move |disk| disk.read(run, present, &skipped_keys)).await.unwrap_or_default();
         let journal_error = self.journal_error.as_ref().map(|why| format!("the error lines of {}: {why}", self.unit));
-        let log_error = log_error.or(journal_error);
-        unseen.extend(log_error.clone());
+        details.log_error = details.log_error.or(journal_error);
+        details.unseen.extend(details.log_error.clone());
 
         // Errors do not age while the journal cannot be read, or their faults would seem to end.
         if has_journal && self.journal_error.is_none() {
             self.readable_at = uptime();
         }
-        let mut log = log.unwrap_or_else(|| self.tally.summary(self.readable_at));
-        log.errors.retain(|error| error.age < FORGET);
-        let fingerprint = fingerprint.map(|fingerprint| Fingerprint { version: log.version.clone(), ..fingerprint });
+        details.log = file_log.unwrap_or_else(|| self.tally.summary(self.readable_at));
+        details.log.errors.retain(|error| error.age < FORGET);
+        if let Some(fingerprint) = &mut details.fingerprint {
+            fingerprint.version.clone_from(&details.log.version);
+        }
 
-        let mut runtime = None;
-        if let Some(setup) = setup.as_ref().filter(|setup| setup.starts_containerd) {
+        if let Some(setup) = details.setup.as_ref().filter(|setup| setup.starts_containerd) {
             let new = || ContainerdWatch::new(&self.root, &self.unit, &setup.data_dir);
-            runtime = self.containerd.get_or_insert_with(new).collect(limit).await;
+            details.runtime = self.containerd.get_or_insert_with(new).collect(limit).await;
         }
-        if let Some(runtime) = &mut runtime {
-            self.pause_pull.qualify(runtime, &log);
+        if let Some(runtime) = &mut details.runtime {
+            self.pause_pull.qualify(runtime, &details.log);
         }
 
-        let run = run.map(|run| run.to_string());
-        RootDetails {
-            run,
-            log,
-            setup,
-            empty_password,
-            fingerprint,
-            runtime,
-            disks,
-            memory_and_pids,
-            servers,
-            mistakes,
-            flannel,
-            has_lost_cni_file,
-            etcd: None,
-            restartable,
-            log_error,
-            unseen,
-        }
+        RootDetails { run: run.map(|run| run.to_string()), ..details }
     }
 
     /// Whether to read the journal now. Reads are less frequent while the journal's files are unchanged, because
