@@ -84,12 +84,7 @@ macro_rules! look {
 
         pub fn sample(look: &Look) -> Sample {
             let Look { $($field,)* } = look.clone();
-            Sample {
-                $($field: $field.into(),)*
-                log: None, api_query: None, mismatches: Vec::new(), empty_password: false,
-                conditions: None, levels: None, runtime: None, cut_off: None, lost_link: None, etcd: None,
-                starved: None, service_outage: None,
-            }
+            Sample { $($field: $field.into(),)* ..Sample::default() }
         }
 
         fn to_look(Sample { $($field,)* .. }: Sample) -> Look {

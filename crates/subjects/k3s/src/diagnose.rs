@@ -178,16 +178,12 @@ impl Replay<'_> {
 
         Sample {
             at: self.now,
-            run: None,
             age: (!has_exited).then(|| self.config.grace + Duration::from_secs(3600)),
             ping: api(ping),
             livez: api(livez),
             readyz: api(readyz),
             kubelet,
-            kube_proxy: Probe::Off,
             node_ready: (!has_exited && state != State::Starting).then_some(state == State::Running),
-            certificates: Vec::new(),
-            empty_files: Vec::new(),
             keys_seen: true,
             mounts: vec![Mount {
                 path,
@@ -198,21 +194,8 @@ impl Replay<'_> {
                 read_only: false,
             }],
             clock_synchronised: Some(true),
-            unix: 0,
-            fatal: None,
-            others: (0, 0),
-            log: None,
-            api_query: None,
-            mismatches: Vec::new(),
-            empty_password: false,
-            conditions: None,
-            levels: None,
-            runtime: None,
             cut_off: (state == State::CutOff).then_some(CutOff { server: None, lasted: self.config.grace }),
-            lost_link: None,
-            service_outage: None,
-            starved: None,
-            etcd: None,
+            ..Sample::default()
         }
     }
 }

@@ -49,9 +49,10 @@ impl std::fmt::Debug for ProbeError {
 }
 
 /// The result of probing one health endpoint.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Probe {
     /// Not probed: the role has no such port, or the probe is disabled.
+    #[default]
     Off,
     /// The server responded. `code` decides whether the probe passed; the body can name the failed checks.
     Status {
@@ -118,8 +119,8 @@ pub(crate) struct Prospects {
     pub(crate) own_address: Option<IpAddr>,
 }
 
-/// One sample of k3s: probe results and facts about the host.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// One sample of k3s: probe results and facts about the host. By default nothing is probed or known.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
     /// When the sample was completed.
     pub at: Timestamp,
