@@ -22,6 +22,7 @@ pub(crate) mod etcd_files;
 pub(crate) mod files;
 mod fingerprint;
 pub(crate) mod flannel;
+mod grpc;
 mod journal;
 mod log_file;
 mod pause_image;

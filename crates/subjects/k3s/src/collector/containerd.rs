@@ -5,17 +5,14 @@
 
 use super::report::containerd::{Failure, Fault, Runtime, Scanner, State};
 use super::worker::Worker;
-use super::{pause_image, snapshots};
+use super::{grpc, pause_image, snapshots};
 use std::error::Error as _;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
-use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
-use tonic_prost::ProstCodec;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::{clock, files};
 use zeta_bft_net::grpc::client::{ConnectError, connect_with};
@@ -151,12 +148,7 @@ impl ContainerdWatch {
 /// Calls the CRI's `Version` method. The request and response are treated as empty messages, so the CRI's protobuf
 /// definitions are not needed.
 async fn version(channel: &Channel) -> Result<(), Status> {
-    let call = async |path: &'static str| {
-        let mut client = Grpc::new(channel.clone());
-        client.ready().await.map_err(|error| Status::from_error(error.into()))?;
-        let codec = ProstCodec::<(), ()>::default();
-        client.unary(Request::new(()), PathAndQuery::from_static(path), codec).await.map(drop)
-    };
+    let call = |path| grpc::call(channel, path, Request::new(()));
     match call("/runtime.v1.RuntimeService/Version").await {
         // Fall back to the `v1alpha2` API, because containerd before 1.6 lacks `v1`.
         Err(status) if status.code() == Code::Unimplemented => {

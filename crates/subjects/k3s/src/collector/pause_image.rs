@@ -1,13 +1,11 @@
 //! Asks containerd whether it has the pause image, which every pod needs to start.
 
+use super::grpc;
 use super::report::containerd::{Runtime, State};
 use crate::log::RunLog;
 use std::path::Path;
 use tonic::Request;
-use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
-use tonic_prost::ProstCodec;
 use zeta_bft_host::files;
 
 /// k3s writes this file in its data directory before it starts containerd. It can hold a registry's password.
@@ -68,12 +66,8 @@ fn name_in(config: &str) -> Option<String> {
 pub(super) async fn is_missing(channel: &Channel, image: &str) -> bool {
     let ask = async |path: &'static str| {
         let request = Request::new(ImageStatusRequest { image: Some(ImageSpec { image: image.to_owned() }) });
-        let codec = ProstCodec::<_, ImageStatusResponse>::default();
-
-        let mut client = Grpc::new(channel.clone());
-        client.ready().await.ok()?;
-        let response = client.unary(request, PathAndQuery::from_static(path), codec).await.ok()?;
-        Some(response.into_inner().image.is_none())
+        let response: ImageStatusResponse = grpc::call(channel, path, request).await.ok()?;
+        Some(response.image.is_none())
     };
 
     match ask("/runtime.v1.ImageService/ImageStatus").await {

@@ -3,17 +3,15 @@
 //! containerd then starts and answers, but cannot create a container. Its list of snapshots leaves out the lost ones. So
 //! this takes the names of image layers from `meta.db`, and asks for each.
 
+use super::grpc;
 use super::report::containerd::DAMAGED_HEADER;
 use regex::bytes::Regex;
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
-use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
-use tonic_prost::ProstCodec;
 use zeta_bft_host::files;
 
 const METADATA: &str = "agent/containerd/io.containerd.metadata.v1.bolt/meta.db";
@@ -61,9 +59,5 @@ pub(super) async fn damage(channel: &Channel, layers: &[String]) -> Option<Strin
 async fn stat(channel: &Channel, key: &str) -> Result<(), Status> {
     let mut request = Request::new(StatSnapshotRequest { snapshotter: "overlayfs".to_owned(), key: key.to_owned() });
     request.metadata_mut().insert("containerd-namespace", MetadataValue::from_static("k8s.io"));
-    let path = PathAndQuery::from_static("/containerd.services.snapshots.v1.Snapshots/Stat");
-
-    let mut client = Grpc::new(channel.clone());
-    client.ready().await.map_err(|error| Status::from_error(error.into()))?;
-    client.unary(request, path, ProstCodec::<_, ()>::default()).await.map(drop)
+    grpc::call(channel, "/containerd.services.snapshots.v1.Snapshots/Stat", request).await
 }
