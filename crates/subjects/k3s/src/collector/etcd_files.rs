@@ -8,7 +8,7 @@ use crate::settings::discovery::EtcdOptions;
 use regex::bytes::Regex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::io::{self, Read as _};
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
@@ -48,15 +48,9 @@ impl Membership {
 
 /// The peer URLs in etcd's database, whether or not etcd runs. Free pages can still name a removed member.
 pub fn members(data_dir: &Path) -> io::Result<Vec<String>> {
-    let pattern = Regex::new(PEER_URL).expect("a fixed, valid pattern");
-    let mut file = files::open_plain(&data_dir.join(DATABASE))?.take(MAX_LISTED_BYTES);
+    let database = files::open_plain(&data_dir.join(DATABASE))?;
     let mut urls = BTreeSet::new();
-
-    let mut bytes = Vec::new();
-    while (&mut file).take(CHUNK).read_to_end(&mut bytes)? > 0 {
-        urls.extend(pattern.captures_iter(&bytes).map(|found| String::from_utf8_lossy(&found[1]).into_owned()));
-        bytes.drain(..bytes.len().saturating_sub(OVERLAP));
-    }
+    search(database.take(MAX_LISTED_BYTES), &mut urls, usize::MAX)?;
     Ok(urls.into_iter().collect())
 }
 
@@ -75,8 +69,7 @@ pub(crate) fn is_sole_server(data_dir: &Path, options: &EtcdOptions) -> Option<b
 }
 
 /// Stops once it has found two addresses.
-fn peer_urls(member: &Path) -> io::Result<BTreeSet<Vec<u8>>> {
-    let pattern = Regex::new(PEER_URL).expect("a fixed, valid pattern");
+fn peer_urls(member: &Path) -> io::Result<BTreeSet<String>> {
     let mut urls = BTreeSet::new();
 
     for entry in member.join("snap").read_dir()?.chain(member.join("wal").read_dir()?) {
@@ -86,14 +79,20 @@ fn peer_urls(member: &Path) -> io::Result<BTreeSet<Vec<u8>>> {
             continue;
         }
 
-        let file = files::open_plain(&path)?;
-        let mut bytes = Vec::new();
-        while urls.len() < 2 && (&file).take(CHUNK).read_to_end(&mut bytes)? > 0 {
-            urls.extend(pattern.captures_iter(&bytes).map(|found| found[1].to_vec()));
-            bytes.drain(..bytes.len().saturating_sub(OVERLAP));
-        }
+        search(files::open_plain(&path)?, &mut urls, 2)?;
     }
     Ok(urls)
+}
+
+/// Adds the peer URLs in `file` to `urls`, until there are `enough`.
+fn search(mut file: impl Read, urls: &mut BTreeSet<String>, enough: usize) -> io::Result<()> {
+    let pattern = Regex::new(PEER_URL).expect("a fixed, valid pattern");
+    let mut bytes = Vec::new();
+    while urls.len() < enough && file.by_ref().take(CHUNK).read_to_end(&mut bytes)? > 0 {
+        urls.extend(pattern.captures_iter(&bytes).map(|found| String::from_utf8_lossy(&found[1]).into_owned()));
+        bytes.drain(..bytes.len().saturating_sub(OVERLAP));
+    }
+    Ok(())
 }
 
 /// What the recovery of a damaged etcd can start from.
