@@ -17,6 +17,7 @@ mod panic;
 pub(crate) mod record;
 pub mod sandboxes;
 pub mod signature;
+pub mod tail;
 
 use crate::settings::pods::PodSettings;
 use fatal::{AFTERWORDS, ends_in_order, publishable};

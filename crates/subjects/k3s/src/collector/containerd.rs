@@ -6,8 +6,8 @@
 use super::report::containerd::{Failure, Fault, Runtime, Scanner, State};
 use super::worker::Worker;
 use super::{grpc, pause_image, snapshots};
+use crate::log::tail;
 use std::error::Error as _;
-use std::io::{Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -178,16 +178,13 @@ impl Host {
     fn evidence(&mut self) -> Option<Evidence> {
         let began = || std::fs::symlink_metadata(&self.run_link).and_then(|link| link.modified()).ok();
         self.run_began = self.run_began.or_else(began);
-        let mut file = files::open_plain(&self.log).ok()?;
+        let file = files::open_plain(&self.log).ok()?;
         let metadata = file.metadata().ok()?;
         let position = (metadata.ino(), metadata.len());
         if self.read.as_ref().is_none_or(|(read, _)| *read != position) {
-            let mut bytes = Vec::new();
+            let bytes = tail::whole_lines(&file, LOG_TAIL).ok()?;
             let mut scanner = Scanner::default();
-            let start = file.seek(SeekFrom::Start(metadata.len().saturating_sub(LOG_TAIL))).ok()?;
-            file.take(LOG_TAIL).read_to_end(&mut bytes).ok()?;
-            // Skip a first line that is cut off.
-            String::from_utf8_lossy(&bytes).lines().skip(usize::from(start > 0)).for_each(|line| scanner.push(line));
+            String::from_utf8_lossy(&bytes).lines().for_each(|line| scanner.push(line));
             self.read = Some((position, scanner.failure));
         }
         // Ignore the failure if the log was last written before k3s started, because its cause may have been fixed

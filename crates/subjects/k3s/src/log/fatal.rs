@@ -198,13 +198,13 @@ struct Entry {
 }
 
 /// Parses a numeric field. journald writes numbers as JSON strings.
-pub(crate) fn number<T: FromStr>(value: &Value) -> Option<T> {
+pub fn number<T: FromStr>(value: &Value) -> Option<T> {
     value.as_str()?.parse().ok()
 }
 
 /// Decodes a text field. journald writes text with invalid UTF-8 or control characters as an array of bytes, and
 /// overlong text as `null`.
-pub(crate) fn text(message: &Value) -> Option<Cow<'_, str>> {
+pub fn text(message: &Value) -> Option<Cow<'_, str>> {
     match message {
         Value::String(text) => Some(text.into()),
         Value::Array(bytes) => {

@@ -3,10 +3,10 @@
 //! A pod that mounts the directory can put links and devices there. So each part of the path is opened by itself, without
 //! following a link. `openat2` would do that, but `RestrictSUIDSGID=` denies it.
 
+use crate::log::tail;
 use crate::settings::pods::{PodSettings, is_name};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, openat, statat};
 use std::fs::File;
-use std::io::{Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use zeta_bft_published::warnings::{Container, ContainerRun};
@@ -29,7 +29,8 @@ pub fn last_error(directory: &Path, settings: &PodSettings, run: &ContainerRun) 
     // The kubelet deletes a run's log once the next run has ended.
     let mut numbers = run.number..=run.number.saturating_add(1);
     let file = numbers.find_map(|number| open(directory, &run.container, number))?;
-    error_in(&tail(file)?, run.has_failed)
+    let (log, _) = tail::bytes(&file, TAIL).ok()?;
+    error_in(&log, run.has_failed)
 }
 
 fn open(directory: &Path, Container { namespace, pod, uid, name }: &Container, number: u32) -> Option<File> {
@@ -53,15 +54,6 @@ fn open(directory: &Path, Container { namespace, pod, uid, name }: &Container, n
 
     let file = File::from(openat(&parent, &log, reading | OFlags::NOFOLLOW, Mode::empty()).ok()?);
     file.metadata().is_ok_and(|opened| opened.is_file() && opened.nlink() == 1).then_some(file)
-}
-
-fn tail(mut file: File) -> Option<Vec<u8>> {
-    let start = file.metadata().ok()?.len().saturating_sub(TAIL);
-    file.seek(SeekFrom::Start(start)).ok()?;
-
-    let mut bytes = Vec::new();
-    file.take(TAIL).read_to_end(&mut bytes).ok()?;
-    Some(bytes)
 }
 
 /// The errors at the end of a log. Of a run that has failed, the last line is quoted in any case.
