@@ -1,6 +1,7 @@
 //! Single requests to the API server and etcd, for the evidence document. The caller masks the lines.
 
 pub use crate::collector::etcd_files::members;
+pub use crate::collector::report::network::local_addresses;
 
 use crate::advice::pods::{self, PodDescription};
 use crate::probes::endpoint::{Endpoint, Get, Response};

@@ -5,6 +5,7 @@ use crate::document::Lines;
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
+use zeta_bft_k3s::inspect::local_addresses;
 
 /// The names of links that exist once per pod.
 const POD_LINKS: [&str; 3] = ["veth", "cali", "lxc"];
@@ -16,7 +17,8 @@ pub(crate) fn read(root: &Path) -> Lines {
     routes.sort_by_key(|(prefix, _)| *prefix);
     let (default, specific) = routes.split_at(routes.partition_point(|(prefix, _)| *prefix == 0));
 
-    let mut addresses = ipv4_addresses(&optional("proc/net/fib_trie"));
+    let trie = optional("proc/net/fib_trie");
+    let mut addresses: BTreeSet<_> = local_addresses(&trie).map(|address| address.to_string()).collect();
     let inet6 = optional("proc/net/if_inet6");
     let inet6 = inet6.lines().filter_map(|line| ipv6(line.split(' ').next()?));
     addresses.extend(inet6.filter(|address| !address.is_unicast_link_local()).map(|address| address.to_string()));
@@ -47,12 +49,6 @@ fn link(path: &Path) -> Option<String> {
     // A virtual link that is up reports `unknown`.
     let state = files::read(path.join("operstate")).ok()?.replace("unknown", "up");
     Some(format!("{name} ({state}, mtu {})", files::read(path.join("mtu")).ok()?))
-}
-
-/// In `fib_trie`, each address of this host is followed by a line that says so.
-fn ipv4_addresses(trie: &str) -> BTreeSet<String> {
-    let leaves = trie.split("|-- ").filter(|leaf| leaf.contains("/32 host LOCAL"));
-    leaves.filter_map(|leaf| leaf.lines().next()).map(str::to_owned).collect()
 }
 
 /// The prefix length and the description of a route.

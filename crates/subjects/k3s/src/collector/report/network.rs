@@ -64,7 +64,7 @@ impl Network {
             let is_excluded = excluded.iter().any(|(network, mask)| address.to_bits() & mask == *network);
             !(is_excluded || address.is_loopback() || address.is_link_local())
         };
-        let ipv4 = local_addresses(fib_trie).into_iter().filter(is_own).map(IpAddr::from);
+        let ipv4 = local_addresses(fib_trie).filter(is_own).map(IpAddr::from);
 
         let default = routes.iter().filter(|route| route.mask == 0).min_by_key(|route| route.metric);
         let default_route = default.map(|Route { link, gateway, .. }| match *gateway {
@@ -83,19 +83,11 @@ fn is_of_containers(link: &str) -> bool {
     CONTAINER_LINKS.iter().any(|start| link.starts_with(start))
 }
 
-/// Each leaf of the trie is a line with its address, and then one line for each of its routes.
-fn local_addresses(fib_trie: &str) -> Vec<Ipv4Addr> {
-    let mut addresses = Vec::new();
-    let mut leaf = None;
-
-    for line in fib_trie.lines().map(str::trim) {
-        match line.strip_prefix("|-- ") {
-            Some(address) => leaf = address.parse::<Ipv4Addr>().ok(),
-            None if line == "/32 host LOCAL" => addresses.extend(leaf),
-            None => {}
-        }
-    }
-    addresses
+/// The host's IPv4 addresses. Each leaf of the trie is a line with its address, and then one line for each of its
+/// routes.
+pub fn local_addresses(fib_trie: &str) -> impl Iterator<Item = Ipv4Addr> {
+    let leaves = fib_trie.split("|-- ").filter(|leaf| leaf.lines().any(|line| line.trim() == "/32 host LOCAL"));
+    leaves.filter_map(|leaf| leaf.lines().next()?.trim().parse().ok())
 }
 
 fn lasting_ipv6_address(line: &str) -> Option<IpAddr> {
