@@ -27,9 +27,8 @@ use crate::probes::{Experience, Observer, Source, Target, UnitRun};
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::lint::Mistake;
 use crate::settings::pods::PodSettings;
-use crate::settings::{Credential, Role, SettingsError};
+use crate::settings::{Credential, SettingsError};
 use std::mem::{Discriminant, discriminant};
-use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -84,14 +83,12 @@ pub struct Sampler {
     service_rounds: watch::Sender<Option<Round>>,
     renames: Renames,
     unreadable: Unreadable,
-    data_dir: PathBuf,
     /// Tells the pod watcher and the Service's prober where and how to connect.
     target: watch::Sender<Option<Target>>,
     sandboxes: watch::Sender<Sandboxes>,
     every: Duration,
-    grace: Duration,
+    config: K3sConfig,
     has_credential: bool,
-    role: Role,
     unit: Option<UnitState>,
     /// When the unit entered its current state.
     since: Timestamp,
@@ -119,8 +116,7 @@ impl Sampler {
             subject,
             exit_zero,
             every: settings.interval,
-            grace: config.grace,
-            role: config.role,
+            config: config.clone(),
             has_credential: config.credential != Credential::Nobody,
             // Only the collector reads the log.
             sandboxes: watch::Sender::new(if collector.is_some() { Sandboxes::Unknown } else { Sandboxes::Quiet }),
@@ -134,7 +130,6 @@ impl Sampler {
             service_rounds: watch::Sender::new(None),
             renames: Renames::default(),
             unreadable: Unreadable::new(config.grace),
-            data_dir: config.data().to_owned(),
             target: watch::Sender::new(None),
             unit: None,
             since: clock::now(),
@@ -147,7 +142,7 @@ impl Sampler {
 
     /// A watcher for this node's pods. It uses the same API server and credential as the samples.
     pub fn pod_watcher(&self, settings: PodSettings) -> Watcher {
-        Watcher::new(settings, self.role, self.target.subscribe(), self.sandboxes.subscribe())
+        Watcher::new(settings, self.config.role, self.target.subscribe(), self.sandboxes.subscribe())
     }
 
     /// Samples until `challenges` is closed. Each challenge triggers a sample at once.
@@ -263,7 +258,7 @@ impl Sampler {
     }
 
     fn publish_warnings(&mut self, board: &Board, sample: &Sample) {
-        let is_starting = sample.age.is_none_or(|age| age < self.grace);
+        let is_starting = sample.age.is_none_or(|age| age < self.config.grace);
         let unknown = conditions::unknown(sample.conditions.as_deref().unwrap_or_default(), is_starting);
         board.set_unknown(PageCause::NodeCondition, unknown);
         board.set(
@@ -289,7 +284,7 @@ impl Sampler {
     fn publish_failing_checks(&mut self, board: &Board, sample: &Sample) {
         let (mut warnings, mut undecided) = self.unreadable.warnings(sample.at, &self.observer.unreadable);
         let lost = self.record.as_ref().map(Record::lost_addresses).unwrap_or_default();
-        warnings.extend(self.service.notice(sample.at, &self.data_dir, &lost));
+        warnings.extend(self.service.notice(sample.at, self.config.data(), &lost));
         if self.has_credential && self.service.is_undecided(sample.at) {
             undecided.push(service::KEY.to_owned());
         }

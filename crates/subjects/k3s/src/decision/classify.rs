@@ -33,12 +33,10 @@ use super::history::{Cause, History, Noted};
 use crate::collector::report::FRESH;
 use crate::log::signature::signature;
 use crate::probes::sample::{Probe, Sample};
-use crate::settings::Role;
 use crate::settings::config::K3sConfig;
 use crate::settings::rules::pattern::Quote;
 use crate::settings::rules::words::{Detected, Port, UnitWord};
 use crate::settings::rules::{Act, Rule, Table};
-use crate::settings::schedule::{Turn, Window};
 use choice::{Match, Matches};
 use description::Description;
 use std::fmt;
@@ -232,12 +230,7 @@ pub struct Unit<'a> {
 #[derive(Clone, Debug)]
 pub struct Judge {
     table: Table,
-    role: Role,
-    grace: Duration,
-    required_samples: u32,
-    window: Option<Window>,
-    turn: Turn,
-    needs_mounts: bool,
+    config: K3sConfig,
 }
 
 /// The finding of the chosen rule. It may still be withheld if later checks find the evidence incomplete.
@@ -300,15 +293,7 @@ impl Draft {
 
 impl Judge {
     pub fn new(config: &K3sConfig) -> Self {
-        Self {
-            table: Table::new(config.faults.clone(), &config.ignored),
-            role: config.role,
-            grace: config.grace,
-            required_samples: config.failed_looks,
-            window: config.window,
-            turn: config.turn,
-            needs_mounts: config.mounts.as_ref().is_none_or(|mounts| !mounts.is_empty()),
-        }
+        Self { table: Table::new(config.faults.clone(), &config.ignored), config: config.clone() }
     }
 
     pub fn table(&self) -> &Table {
@@ -328,18 +313,18 @@ impl Judge {
         let facts = Facts {
             sample,
             unit: word,
-            role: self.role,
+            role: self.config.role,
             last_words: history.applicable_fatal(sample),
             same_fatal: history.fatal_repeats(sample),
             ended_runs: history.runs_ended(sample),
-            in_window: self.window.is_none_or(|window| window.contains(sample.unix, self.turn)),
-            turn: self.turn,
+            in_window: self.config.window.is_none_or(|window| window.contains(sample.unix, self.config.turn)),
+            turn: self.config.turn,
             answered: history.answered(),
             same_last_error: last_error.map_or(0, |line| history.same_exit(sample, line)),
             crashes: history.crashes(sample, word.has_exited()).0.try_into().unwrap_or(u32::MAX),
         };
         let exit = unit.state.last_exit;
-        let matches = Matches { table: &self.table, facts, history, reading, exit, grace: self.grace };
+        let matches = Matches { table: &self.table, facts, history, reading, exit, grace: self.config.grace };
         let Some(chosen) = matches.choose() else {
             return unusable(reading, Withheld::Doubt("no rule matches".into()));
         };
@@ -383,7 +368,7 @@ impl Judge {
         // A finding that asks for no repair is shown at once, but it may page only after enough consecutive samples
         // agree.
         let is_brief = self.table.detected(rule).is_some_and(|detected| detected.is_brief(sample));
-        let confirmed = !is_brief && (counts.is_none() || samples >= self.required_samples);
+        let confirmed = !is_brief && (counts.is_none() || samples >= self.config.failed_looks);
 
         // If k3s dies with the same fatal line again, restarting does not help, so stop requesting restarts. Keep
         // requesting steps that deal with an empty key or a damaged datastore. Their fatal line repeats until the step
@@ -431,20 +416,21 @@ impl Judge {
                 Probe::Off | Probe::Status { .. } | Probe::Refused | Probe::TimedOut => {}
             }
         }
-        if self.needs_mounts && sample.mounts.is_empty() {
+        let needs_mounts = self.config.mounts.as_ref().is_none_or(|mounts| !mounts.is_empty());
+        if needs_mounts && sample.mounts.is_empty() {
             return Some(Withheld::Doubt("free disk space is unknown".into()));
         }
         sample.age.is_none().then(|| Withheld::Doubt("the start time is unknown".into()))
     }
 
     fn too_soon(&self, sample: &Sample, samples: u32) -> Option<Withheld> {
-        let few = (samples < self.required_samples)
-            .then_some(Withheld::FewLooks { seen: samples, wanted: self.required_samples });
+        let wanted = self.config.failed_looks;
+        let few = (samples < wanted).then_some(Withheld::FewLooks { seen: samples, wanted });
         self.grace(sample.age.unwrap_or_default()).or(few)
     }
 
     fn grace(&self, age: Duration) -> Option<Withheld> {
-        (age < self.grace).then_some(Withheld::Grace { age, grace: self.grace })
+        (age < self.config.grace).then_some(Withheld::Grace { age, grace: self.config.grace })
     }
 }
 

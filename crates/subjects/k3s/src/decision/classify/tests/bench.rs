@@ -6,6 +6,7 @@ use crate::collector::files::Mount;
 use crate::decision::{Decider, Decision, Input};
 use crate::log::fatal::Fatal;
 use crate::probes::sample::Prospects;
+use crate::settings::Role;
 use std::sync::{Arc, LazyLock};
 use zeta_bft_core::protocol::evidence::{Enablement, LastExit};
 use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId};

@@ -6,6 +6,7 @@ use super::bench::*;
 use super::logs::{ended, fixture, logged, of_run};
 use crate::diagnose::{State, diagnose, input};
 use crate::log::Tally;
+use crate::settings::Role;
 use crate::settings::rules::parse;
 
 /// Loads the log fixtures of the rules that `is_of_kind` selects. Returns each fixture's text, and whether that text is

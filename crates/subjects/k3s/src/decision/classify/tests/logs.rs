@@ -5,6 +5,7 @@ use super::bench::*;
 use crate::decision::verdict::reading;
 use crate::diagnose::input;
 use crate::log::{ErrorLine, RunLog};
+use crate::settings::Role;
 use proptest::prelude::*;
 
 const LOGS: &str = include_str!("../../../../../../../tests/fixtures/k3s/logs.toml");

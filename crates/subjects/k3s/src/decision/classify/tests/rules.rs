@@ -4,6 +4,7 @@ use super::super::*;
 use super::bench::*;
 use crate::collector::certificates::Certificate;
 use crate::decision::conditions::failed_checks;
+use crate::settings::Role;
 use crate::settings::rules::BUILT_IN;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};

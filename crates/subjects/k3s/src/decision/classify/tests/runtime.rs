@@ -8,6 +8,7 @@ use crate::collector::report::containerd::{Failure, Fault, Runtime, State};
 use crate::probes::node::Condition;
 use crate::probes::pressure::Level;
 use crate::probes::sample::CutOff;
+use crate::settings::Role;
 use crate::settings::discovery::eviction::usage::{Resource, Usage};
 
 fn with_runtime(base: Sample, state: State, was_ready: bool, seconds: u64, fault: Option<Fault>) -> Sample {

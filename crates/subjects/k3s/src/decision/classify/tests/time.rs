@@ -4,6 +4,8 @@ use super::super::*;
 use super::bench::*;
 use crate::collector::certificates::Certificate;
 use crate::decision::verdict::reading;
+use crate::settings::Role;
+use crate::settings::schedule::{Turn, Window};
 use zeta_bft_core::protocol::types::Incarnation;
 
 #[test]
