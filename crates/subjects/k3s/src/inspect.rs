@@ -17,36 +17,32 @@ const LIMIT: Duration = Duration::from_secs(10);
 const MAX_BODY: usize = 4 * 1024 * 1024;
 
 pub struct Api {
-    address: SocketAddr,
-    node: Option<String>,
-    identity: Arc<Identity>,
+    target: Target,
 }
 
 impl Api {
     /// Reads the CA and the credential, which may block.
     pub fn new(settings: &K3sSettings) -> Result<Self, String> {
-        Ok(Self { address: settings.address, node: settings.node.clone(), identity: Pins::new(settings).refresh()? })
+        let identity = Ok(Pins::new(settings).refresh()?);
+        Ok(Self { target: Target { address: settings.address, node: settings.node.clone(), identity, is_ready: true } })
     }
 
     /// The status of `/readyz`, and its failed checks.
     pub async fn readiness(&self) -> Result<Vec<String>, String> {
-        let response = get(self.address, Some(&self.identity), "/readyz?verbose").await?;
+        let response = self.get("/readyz?verbose").await?;
         let body = String::from_utf8_lossy(&response.body);
         let failed = body.lines().filter(|line| line.starts_with("[-]")).map(str::to_owned);
-        Ok([format!("/readyz at {} returns HTTP {}", self.address, response.code)].into_iter().chain(failed).collect())
+        let status = format!("/readyz at {} returns HTTP {}", self.target.address, response.code);
+        Ok([status].into_iter().chain(failed).collect())
     }
 
     /// The Node's conditions and versions. Its annotations are left out, because they hold k3s's arguments.
     pub async fn node(&self) -> Result<Vec<String>, String> {
-        let name = self.node.as_ref().ok_or("its name is unknown")?;
-        let body = body_of(get(self.address, Some(&self.identity), &format!("/api/v1/nodes/{name}")).await?)?;
+        let name = self.target.node.as_ref().ok_or("its name is unknown")?;
+        let body = body_of(self.get(&format!("/api/v1/nodes/{name}")).await?)?;
         let conditions = node::conditions(&body).ok_or("the response is not a Node")?;
 
-        let mut lines = Vec::new();
-        for condition in conditions {
-            let status = condition.status.map_or("Unknown", |holds| if holds { "True" } else { "False" });
-            lines.push(format!("{}={status} {}", condition.kind, condition.message));
-        }
+        let mut lines: Vec<_> = conditions.iter().map(|it| format!("{it} {}", it.message)).collect();
 
         let object: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
         for key in ["kubeletVersion", "containerRuntimeVersion"] {
@@ -58,13 +54,11 @@ impl Api {
 
     /// The pods of `namespace` that are failing or not ready, on this node or on none.
     pub async fn failing_pods(&self, namespace: &str) -> Result<Vec<PodDescription>, String> {
-        let target = Target {
-            address: self.address,
-            node: self.node.clone(),
-            identity: Ok(Arc::clone(&self.identity)),
-            is_ready: true,
-        };
-        pods::describe_failing(&target, namespace).await.map_err(|error| error.to_string())
+        pods::describe_failing(&self.target, namespace).await.map_err(|error| error.to_string())
+    }
+
+    async fn get(&self, path: &str) -> Result<Response, String> {
+        get(self.target.address, Some(&self.target.identity.clone()?), path).await
     }
 }
 

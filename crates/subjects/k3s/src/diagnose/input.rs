@@ -108,6 +108,8 @@ pub struct Runs {
 
 #[derive(Default)]
 struct Reader {
+    /// The result so far, without its runs and changes.
+    log: Runs,
     /// The invocations of k3s that have ended, each with the time of its last log line.
     finished: VecDeque<(Run, Duration)>,
     tally: Tally,
@@ -119,15 +121,11 @@ struct Reader {
     indent: Option<usize>,
     /// The `json-pretty` entry that is being read.
     pretty: Option<String>,
-    last_exit: Option<String>,
     /// The last command traced by `sh -x`. Cleared when other output follows.
     traced: Option<String>,
-    obstacle: Option<Obstacle>,
-    recognised: bool,
     /// The boot id of the last JSON entry.
     boot: Option<String>,
     changes: LogChanges,
-    lifecycle: Lifecycle,
     /// Scans the input in case it is containerd's log. `None` until a line looks like the start of such a log.
     containerd: Option<Scanner>,
     /// Whether any line is known to come from k3s. If so, the input is not treated as containerd's log, because k3s's
@@ -164,20 +162,13 @@ pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
 
     let end = reader.now;
     let containerd = reader.containerd.filter(|_| !reader.has_k3s_lines).and_then(|scanner| scanner.failure);
-    reader.recognised |= containerd.is_some();
+    reader.log.recognised |= containerd.is_some();
     let runs = reader.finished.into_iter().map(|(run, at)| Run {
         ended_ago: end.saturating_sub(at),
         containerd: containerd.clone(),
         ..run
     });
-    Ok(Runs {
-        runs: runs.collect(),
-        recognised: reader.recognised,
-        last_exit: reader.last_exit,
-        obstacle: reader.obstacle,
-        changes: reader.changes.changes(),
-        lifecycle: reader.lifecycle,
-    })
+    Ok(Runs { runs: runs.collect(), changes: reader.changes.changes(), ..reader.log })
 }
 
 /// Whether `next` is the rest of `line`, which was wrapped when it was pasted into a report.
@@ -284,25 +275,25 @@ impl Reader {
 
     fn message(&mut self, line: &str, identifier: Option<&str>, pid: Option<u32>) {
         if is_refusal(line) {
-            self.recognised = true;
+            self.log.recognised = true;
             // The first line has the reason.
-            if !matches!(self.obstacle, Some(Obstacle::Refusal(_))) {
-                self.obstacle = Some(Obstacle::Refusal(untrusted::line(line)));
+            if !matches!(self.log.obstacle, Some(Obstacle::Refusal(_))) {
+                self.log.obstacle = Some(Obstacle::Refusal(untrusted::line(line)));
             }
             return;
         }
 
         if identifier == Some("systemd") || MANAGER.is_match(line) {
             self.changes.systemd_line(line);
-            self.lifecycle.systemd_line(line);
+            self.log.lifecycle.systemd_line(line);
             if ["Control process exited", "control process exited"].iter().any(|words| line.contains(words)) {
-                self.obstacle = self.traced.take().map(Obstacle::Command);
-                self.last_exit.get_or_insert_with(|| untrusted::line(line));
+                self.log.obstacle = self.traced.take().map(Obstacle::Command);
+                self.log.last_exit.get_or_insert_with(|| untrusted::line(line));
             }
             if let Some((_, how)) = line.split_once("Main process exited") {
                 self.traced = None;
-                self.obstacle = None;
-                self.last_exit = Some(untrusted::line(how.trim_start_matches([',', ' '])));
+                self.log.obstacle = None;
+                self.log.last_exit = Some(untrusted::line(how.trim_start_matches([',', ' '])));
                 self.finish_run(true, line.contains("code=killed"));
                 if let Some((run, _)) = self.finished.back_mut() {
                     run.code = how.split_once("status=").and_then(|(_, rest)| rest.split('/').next()?.parse().ok());
@@ -319,20 +310,20 @@ impl Reader {
             Some(command) if command.starts_with("exit ") => {}
             command => self.traced = command.map(untrusted::line),
         }
-        self.recognised |= self.traced.is_some() && identifier == Some("sh");
+        self.log.recognised |= self.traced.is_some() && identifier == Some("sh");
 
         self.has_k3s_lines |= identifier.is_some() || record.starts_run();
         if self.containerd.is_some() || Scanner::begins_log(line) {
             self.containerd.get_or_insert_default().push(line);
         }
         self.changes.k3s_line(&record, self.now);
-        self.lifecycle.k3s_line(line, &record);
-        self.recognised |= record.structured || record.severity == Severity::Fatal;
+        self.log.lifecycle.k3s_line(line, &record);
+        self.log.recognised |= record.structured || record.severity == Severity::Fatal;
 
         // systemd also refuses an edited unit when it reloads, while k3s keeps running.
-        self.obstacle.take_if(|obstacle| record.structured && matches!(obstacle, Obstacle::Refusal(_)));
+        self.log.obstacle.take_if(|obstacle| record.structured && matches!(obstacle, Obstacle::Refusal(_)));
         if record.starts_run() {
-            self.obstacle = None;
+            self.log.obstacle = None;
             self.finish_run(false, false);
         }
 
