@@ -217,16 +217,12 @@ impl Tally {
 
         self.lines += 1;
         self.sandboxes.push(line, record.body, at);
+        let severity = record.severity;
+        let position = self.lines;
+        let seen =
+            |line: &str, count| Seen { line: line.to_owned(), masked: OnceLock::new(), severity, count, at, position };
         if let Some(succeeded) = record.compacted() {
-            let failed = Seen {
-                line: line.to_owned(),
-                masked: OnceLock::new(),
-                severity: record.severity,
-                count: 1,
-                at,
-                position: self.lines,
-            };
-            self.compaction = (!succeeded).then(|| self.compaction.take().unwrap_or(failed));
+            self.compaction = (!succeeded).then(|| self.compaction.take().unwrap_or_else(|| seen(line, 1)));
         }
 
         if record.structured && record.severity != Severity::Fatal {
@@ -266,12 +262,7 @@ impl Tally {
             if continues { seen.count } else { 0 }
         });
         self.make_room(at);
-        let severity = record.severity;
-        let count = count.saturating_add(1);
-        self.errors.insert(
-            key,
-            Seen { line: line.to_owned(), masked: OnceLock::new(), severity, count, at, position: self.lines },
-        );
+        self.errors.insert(key, seen(line, count.saturating_add(1)));
     }
 
     /// Evicts one error if the table is full. One-off errors go first, so that a flood of distinct lines does not hide

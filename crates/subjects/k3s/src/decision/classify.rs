@@ -256,8 +256,11 @@ impl Draft {
             Act::MoveAside => Some(Cause::Empty(facts.sample.empty_files.clone())),
             Act::None | Act::Restart | Act::CopyAside => None,
         };
-        let evidence = cause::Evidence { quote, exit_line, lasting: lasting.as_ref() };
-        let fault_name = if is_outdated { Some(NO_RULE.to_owned()) } else { cause::name(table, rule, evidence) };
+        let fault_name = if is_outdated {
+            Some(NO_RULE.to_owned())
+        } else {
+            cause::name(table, chosen, exit_line, lasting.as_ref())
+        };
 
         let detected = table.detected(rule);
         let ended = facts.unit.has_exited();

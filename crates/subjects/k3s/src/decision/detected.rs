@@ -2,15 +2,13 @@
 //! log line shows them.
 
 use super::conditions::quoted;
-use super::history::{CRASH_LOOP, History};
+use super::history::{CRASH_LOOP, History, STABLE};
 use crate::collector::report::NODE_PASSWORD;
+use crate::collector::report::containerd::Fault;
 use crate::probes::sample::{Probe, Sample, shown};
 use crate::settings::rules::words::{Detected, Port};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::LastExit;
-
-/// A crash loop is over once k3s has run this long without exiting.
-const STABLE: Duration = Duration::from_secs(10 * 60);
 
 /// How long datastore compaction must have been failing to count as stuck. kine, k3s's SQL datastore layer, compacts
 /// every five minutes, so this covers at least two retries.
@@ -84,11 +82,9 @@ impl Detected {
                 let failed = sample.run_log()?.compaction.as_ref().filter(|failed| failed.age >= COMPACTION_OVERDUE)?;
                 Some(format!("no compaction for {} min; {}", failed.age.as_secs() / 60, quoted(&failed.line)))
             }
-            Self::ContainerdDamaged => {
-                sample.containerd_database_damaged().then(|| "containerd is not ready".to_owned())
-            }
-            Self::ContainerdExited | Self::ContainerdNotStarted => {
-                sample.containerd_cannot_start().then(|| "containerd is not ready".to_owned())
+            Self::ContainerdDamaged if sample.containerd_failure()?.fault == Fault::Other => None,
+            Self::ContainerdDamaged | Self::ContainerdExited | Self::ContainerdNotStarted => {
+                sample.containerd_failure().map(|_| "containerd is not ready".to_owned())
             }
             Self::ContainerdSilent => failing
                 .filter(|runtime| runtime.was_ready && sample.node_ready != Some(true))

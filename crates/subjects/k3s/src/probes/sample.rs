@@ -10,7 +10,7 @@ use crate::collector::certificates::Certificate;
 use crate::collector::etcd_files::Survey;
 use crate::collector::files::Mount;
 use crate::collector::report::Restartable;
-use crate::collector::report::containerd::{Failure, Fault, Runtime, State};
+use crate::collector::report::containerd::{Failure, Runtime, State};
 use crate::log::RunLog;
 use crate::log::fatal::Fatal;
 use crate::settings::rules::words::Port;
@@ -216,22 +216,13 @@ impl Sample {
             || self.runtime.as_ref().is_some_and(|runtime| runtime.state == State::TimedOut)
     }
 
+    /// Why containerd is not ready, if it has logged that during this invocation of k3s.
     pub(crate) fn containerd_failure(&self) -> Option<&Failure> {
         self.runtime.as_ref()?.failure.as_ref()
     }
 
     pub(crate) fn missing_pause_image(&self) -> Option<&str> {
         self.runtime.as_ref()?.missing_pause_image.as_deref()
-    }
-
-    /// Whether containerd is not ready, and has logged why during this invocation of k3s.
-    pub(crate) fn containerd_cannot_start(&self) -> bool {
-        self.containerd_failure().is_some()
-    }
-
-    /// Whether containerd cannot start because `meta.db` or the snapshotter's database is damaged.
-    pub(crate) fn containerd_database_damaged(&self) -> bool {
-        self.containerd_failure().is_some_and(|failure| failure.fault != Fault::Other)
     }
 
     /// The errors that k3s logged. `None` if there is no log, or it is from another invocation than the sampled one.

@@ -28,7 +28,7 @@ fn a_damaged_database_pages_at_once_and_vetoes_a_restart_in_every_state() {
         let finding = Driver::new(judge()).sample(&sample, &unit(word));
         assert_eq!(outcome(&finding), ("containerd-database-damaged", Act::None, true), "{finding}");
         assert_eq!(log_line(&finding), Some("the reason"));
-        assert!(sample.containerd_database_damaged() && sample.containerd_cannot_start());
+        assert!(sample.containerd_failure().is_some_and(|failure| failure.fault != Fault::Other));
     }
 }
 
