@@ -194,9 +194,7 @@ pub fn first_key(keys: &Merged<Keys<'_>>) -> Option<(&'static str, Place)> {
 }
 
 fn rules(list: List<'_, FaultFragment>) -> Result<Vec<Rule>, ConfigError> {
-    let built_in = parse::built_in_names();
-    let taken: BTreeSet<&str> = built_in.iter().map(|(name, _)| name.as_str()).collect();
-    Ok(parse::rules(list.source, list.items, &taken)?)
+    Ok(parse::rules(list.source, list.items)?)
 }
 
 fn ignored(list: List<'_, Spanned<String>>) -> Result<Vec<String>, ConfigError> {

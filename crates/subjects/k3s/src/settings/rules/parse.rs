@@ -85,18 +85,19 @@ pub struct WhenFragment {
 
 /// An enum whose values are written as keywords.
 pub trait Vocabulary: Copy + 'static {
-    fn every() -> Vec<&'static str>;
-    fn from_text(text: &str) -> Option<Self>;
+    /// Each keyword with its value, in the order in which errors list them.
+    fn words() -> impl Iterator<Item = (&'static str, Self)>;
+
+    fn expected() -> String {
+        one_of(&Self::words().map(|(word, _)| word).collect::<Vec<_>>())
+    }
 }
 
 macro_rules! vocabulary {
     ($($type:ident),*) => { $(
         impl Vocabulary for $type {
-            fn every() -> Vec<&'static str> {
-                Self::ALL.iter().map(|word| word.as_str()).collect()
-            }
-            fn from_text(text: &str) -> Option<Self> {
-                Self::from_word(text)
+            fn words() -> impl Iterator<Item = (&'static str, Self)> {
+                Self::ALL.iter().map(|value| (value.as_str(), *value))
             }
         }
     )* };
@@ -108,16 +109,9 @@ vocabulary!(Act, Answer, ClockWord, Port, Reason, UnitWord);
 pub struct ClassWord(Option<FaultClass>);
 
 impl Vocabulary for ClassWord {
-    fn every() -> Vec<&'static str> {
-        vec!["healthy", "CRASH", "BROKEN", "ENVIRONMENT", "OPERATOR", "UNKNOWN"]
-    }
-    fn from_text(text: &str) -> Option<Self> {
-        match text {
-            "healthy" => Some(Self(None)),
-            word => {
-                FaultClass::from_word(word).filter(|class| *class != FaultClass::Hang).map(|class| Self(Some(class)))
-            }
-        }
+    fn words() -> impl Iterator<Item = (&'static str, Self)> {
+        let faults = FaultClass::ALL.iter().filter(|class| **class != FaultClass::Hang);
+        [("healthy", Self(None))].into_iter().chain(faults.map(|class| (class.as_str(), Self(Some(*class)))))
     }
 }
 
@@ -130,13 +124,12 @@ impl<'de, T: Vocabulary> Deserialize<'de> for Word<T> {
         impl<T: Vocabulary> Visitor<'_> for Text<T> {
             type Value = Word<T>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&one_of(&T::every()))
+                f.write_str(&T::expected())
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Word<T>, E> {
                 // Use serde's wording, from which the error report derives its "did you mean" hint.
-                let unknown =
-                    || E::custom(format!("unknown variant `{text}`, expected one of {}", one_of(&T::every())));
-                T::from_text(text).map(Word).ok_or_else(unknown)
+                let unknown = || E::custom(format!("unknown variant `{text}`, expected one of {}", T::expected()));
+                T::words().find(|(word, _)| *word == text).map(|(_, value)| Word(value)).ok_or_else(unknown)
             }
         }
         deserializer.deserialize_str(Text(PhantomData))
@@ -159,7 +152,7 @@ impl<'de, T: Vocabulary> Deserialize<'de> for Words<T> {
         impl<'de, T: Vocabulary> Visitor<'de> for OneOrMany<T> {
             type Value = Words<T>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "{}, or a list of them", one_of(&T::every()))
+                write!(f, "{}, or a list of them", T::expected())
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Words<T>, E> {
                 let Word(word) = Word::<T>::deserialize(serde::de::value::StrDeserializer::new(text))?;
@@ -216,11 +209,15 @@ pub(crate) fn file(text: &str, name: &str) -> Result<Vec<(Rule, BuiltIn)>, Compl
     Ok(rules)
 }
 
+fn flag(written: &Written<bool>) -> bool {
+    written.as_ref().is_some_and(|flag| *flag.get_ref())
+}
+
 fn built_in_keys(fault: &FaultFragment) -> BuiltIn {
     BuiltIn {
         detected: fault.when.get_ref().detected.as_ref().map(|detected| *detected.get_ref()),
-        general: fault.general.as_ref().is_some_and(|general| *general.get_ref()),
-        no_restart: fault.no_restart.as_ref().is_some_and(|no_restart| *no_restart.get_ref()),
+        general: flag(&fault.general),
+        no_restart: flag(&fault.no_restart),
         cause: fault.restart_advice.is_some().then(|| fault.says.get_ref().clone()),
         ignored_with: fault.ignored_with.as_ref().map(|name| name.get_ref().clone()),
     }
@@ -243,17 +240,14 @@ pub(crate) fn built_in_names() -> Vec<(String, bool)> {
     built_in().map(|(rule, _)| (rule.name, rule.ignorable)).collect()
 }
 
-/// Validates the operator's rules. They may not reuse a name in `built_in`.
-pub(crate) fn rules(
-    source: &Arc<Source>,
-    fragments: &[FaultFragment],
-    built_in: &BTreeSet<&str>,
-) -> Result<Vec<Rule>, Complaint> {
+/// Validates the operator's rules. They may not reuse the name of a built-in rule.
+pub(crate) fn rules(source: &Arc<Source>, fragments: &[FaultFragment]) -> Result<Vec<Rule>, Complaint> {
+    let built_in = built_in_names();
     let mut taken = BTreeSet::new();
     let checked = |fault: &FaultFragment| {
         let at = |span| Place { source: source.clone(), span };
         let name = fault.name.get_ref();
-        if built_in.contains(name.as_str()) {
+        if built_in.iter().any(|(taken, _)| taken == name) {
             let message = format!("`{name}` is the name of a built-in rule: choose another name");
             return Err(at(fault.name.span()).complain(message));
         }
@@ -312,7 +306,6 @@ fn rule(
     let when = when(&at(fault.when.span()), fault.when.get_ref(), |text| pattern(text.get_ref(), at(text.span())))?;
     let class = fault.class.get_ref().0.0;
     let act = fault.act.as_ref().map_or(Act::None, |act| act.get_ref().0);
-    let flag = |written: &Written<bool>| written.as_ref().is_some_and(|flag| *flag.get_ref());
     let place_of = |written: Option<std::ops::Range<usize>>| at(written.unwrap_or_else(|| fault.class.span()));
 
     let acts: &[Act] = match class {
