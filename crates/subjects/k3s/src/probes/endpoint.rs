@@ -13,8 +13,8 @@ use super::listener::{Listeners, Owner};
 use super::sample::{Probe, ProbeError};
 use super::tls::{Identity, Refusal};
 use crate::collector::certificates::Certificate;
-use hyper::Request;
 use hyper::header::{AUTHORIZATION, HOST, USER_AGENT};
+use hyper::{Request, http};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -122,7 +122,8 @@ impl Endpoint {
     /// Sends a GET, over TLS if there is an `identity`. The error is the probe result to report.
     pub(crate) async fn get(&self, identity: Option<&Arc<Identity>>, get: Get<'_>) -> Result<Response, Probe> {
         let Get { path, keep, limit } = get;
-        let request = || self.request(identity, path);
+        let invalid = |error| Probe::Unable(format!("cannot request {path:?}: {error}").into());
+        let request = || request(self.address, identity, path).map_err(invalid);
         let Ok(mut held) = timeout(self.patience, self.held.lock()).await else {
             let end = clock::deadline(limit);
             return Ok(self.fresh(identity, request()?, keep, end).await?.0);
@@ -142,14 +143,6 @@ impl Endpoint {
         let (answer, connection) = self.fresh(identity, request()?, keep, end).await?;
         *held = connection;
         Ok(answer)
-    }
-
-    fn request(&self, identity: Option<&Arc<Identity>>, path: &str) -> Result<Request<String>, Probe> {
-        let mut request = Request::get(path).header(HOST, self.address.to_string()).header(USER_AGENT, "zeta-bft");
-        if let Some(bearer) = identity.and_then(|identity| identity.bearer.clone()) {
-            request = request.header(AUTHORIZATION, bearer);
-        }
-        request.body(String::new()).map_err(|error| Probe::Unable(format!("cannot request {path:?}: {error}").into()))
     }
 
     /// Sends the request on a new connection, and returns the connection too if it can be reused.
@@ -226,6 +219,19 @@ impl Endpoint {
             }
         }
     }
+}
+
+/// Builds a GET for the server at `address`, with the bearer token of `identity` if it has one.
+pub(crate) fn request(
+    address: SocketAddr,
+    identity: Option<&Arc<Identity>>,
+    path: &str,
+) -> http::Result<Request<String>> {
+    let mut request = Request::get(path).header(HOST, address.to_string()).header(USER_AGENT, "zeta-bft");
+    if let Some(bearer) = identity.and_then(|identity| identity.bearer.clone()) {
+        request = request.header(AUTHORIZATION, bearer);
+    }
+    request.body(String::new())
 }
 
 /// The probe result for a failed connect. No route to another node means that the node is down. No route to loopback is

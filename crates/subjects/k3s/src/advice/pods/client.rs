@@ -5,14 +5,12 @@ use super::namespace::{Namespace, Pods};
 use super::splitter::Splitter;
 use super::status::describe::PodDescription;
 use super::status::{Metadata, Object, Times};
-use crate::probes::Target;
 use crate::probes::sample::ProbeError;
 use crate::probes::tls::{Identity, Refusal};
+use crate::probes::{Target, endpoint};
 use crate::settings::config::ALL_NAMESPACES;
 use http_body_util::BodyExt as _;
-use hyper::Request;
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, HOST, USER_AGENT};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
@@ -189,11 +187,8 @@ async fn get(target: &Target, namespace: &Namespace, query: &str) -> Result<Opti
         let node = if namespace.is_unscheduled { "" } else { target.node.as_deref().ok_or(ReadError::NoNodeName)? };
         let path =
             format!("/api/v1{scope}/pods?fieldSelector=spec.nodeName%3D{node},status.phase!%3DSucceeded&{query}");
-        let mut request = Request::get(path).header(HOST, target.address.to_string()).header(USER_AGENT, "zeta-bft");
-        if let Some(bearer) = identity.bearer.clone() {
-            request = request.header(AUTHORIZATION, bearer);
-        }
-        let request = request.body(String::new()).map_err(|error| ReadError::Response(error.to_string()))?;
+        let request = endpoint::request(target.address, Some(&identity), &path);
+        let request = request.map_err(|error| ReadError::Response(error.to_string()))?;
         let response = connection.send(request).await.map_err(|error| rejected(identity.rejection(&error)))?;
         match response.status().as_u16() {
             200 => Ok(Some(Response { _connection: connection, body: response.into_body() })),
