@@ -13,3 +13,4 @@ pub mod observation;
 pub mod pods;
 pub(crate) mod renamed;
 pub(crate) mod unreadable;
+mod warning;

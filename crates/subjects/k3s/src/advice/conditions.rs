@@ -1,5 +1,6 @@
 //! Warns about the conditions of this node's Kubernetes Node object.
 
+use super::warning;
 use crate::probes::node::{Condition, find};
 use zeta_bft_published::warnings::Warning;
 
@@ -52,14 +53,9 @@ pub(crate) fn warnings(conditions: &[Condition], is_starting: bool) -> Option<Ve
         if condition.status != Some(true) || unknown.contains(&condition.kind) {
             continue;
         }
-        warnings.push(Warning {
-            key: kind.to_owned(),
-            text: format!("the Node has the condition {kind}").into(),
-            next_step: next_step.to_owned(),
-            error: Some(condition.message.clone()).filter(|message| !message.is_empty()),
-            page: true,
-            ..Warning::default()
-        });
+        let text = format!("the Node has the condition {kind}");
+        let error = Some(condition.message.clone()).filter(|message| !message.is_empty());
+        warnings.push(Warning { error, ..warning::page(kind, text, next_step) });
     }
     conditions.iter().any(|condition| condition.status.is_some()).then_some(warnings)
 }

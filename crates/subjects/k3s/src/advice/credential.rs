@@ -7,6 +7,7 @@
 #[cfg(test)]
 mod tests;
 
+use super::warning;
 use crate::probes::sample::{Probe, ProbeError, Sample};
 use crate::settings::config::K3sConfig;
 use crate::settings::renewal::{self, Holder};
@@ -138,14 +139,8 @@ impl Monitor {
             Failure::Rejected => ("is rejected by the API server".to_owned(), None),
             Failure::Forbidden => ("lacks its rights (HTTP 403)".to_owned(), None),
         };
-        Some(vec![Warning {
-            key: "agents".to_owned(),
-            text: format!("the agents' k3s credential {what}, so they cannot tell whether k3s is ready").into(),
-            next_step: self.next_step(failure, node),
-            error,
-            page: true,
-            ..Warning::default()
-        }])
+        let text = format!("the agents' k3s credential {what}, so they cannot tell whether k3s is ready");
+        Some(vec![Warning { error, ..warning::page("agents", text, self.next_step(failure, node)) }])
     }
 
     fn next_step(&self, failure: &Failure, node: Option<&str>) -> String {
@@ -168,17 +163,10 @@ impl Monitor {
         let Some((port, why)) = unable_probe(sample).filter(|_| self.unable_samples > 0) else {
             return Some(Vec::new());
         };
-        let warning = Warning {
-            key: PROBES_KEY.to_owned(),
-            text: format!("the agents cannot run the {port} probe of k3s, so a hang would not be repaired").into(),
-            next_step:
-                "Fix what the error names. The agents must be able to read the `ca` file that the configuration gives \
-                        for k3s, and to connect to loopback."
-                    .to_owned(),
-            error: Some(why.to_string()),
-            page: true,
-            ..Warning::default()
-        };
+        let text = format!("the agents cannot run the {port} probe of k3s, so a hang would not be repaired");
+        let next_step = "Fix what the error names. The agents must be able to read the `ca` file that the \
+                         configuration gives for k3s, and to connect to loopback.";
+        let warning = Warning { error: Some(why.to_string()), ..warning::page(PROBES_KEY, text, next_step) };
         (self.unable_samples >= self.config.failed_looks).then(|| vec![warning])
     }
 }

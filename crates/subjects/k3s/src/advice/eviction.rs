@@ -2,6 +2,7 @@
 //!
 //! k3s sets no threshold for memory or process ids, so the warning then comes before the kernel runs out.
 
+use super::warning;
 use crate::probes::pressure::{Level, Rate};
 use crate::settings::discovery::eviction::usage::{Resource, Usage};
 use std::collections::BTreeSet;
@@ -66,13 +67,8 @@ impl Level {
         };
         let (place, more) =
             if resource.is_disk() { (place.as_str(), " A restart will not help.") } else { ("node", "") };
-        Warning {
-            key: format!("{place} {} {stage}", resource.as_str()),
-            text: self.describe(),
-            next_step: format!("{next_step}{more}"),
-            page: true,
-            ..Warning::default()
-        }
+        let key = format!("{place} {} {stage}", resource.as_str());
+        warning::page(key, self.describe(), format!("{next_step}{more}"))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Warns about the Node that a host leaves behind when it registers under another name. That Node's pods no longer run.
 
+use super::warning;
 use crate::probes::FormerNode;
 use crate::probes::sample::Probe;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,16 +65,12 @@ pub(crate) fn key(name: &str) -> String {
 }
 
 fn left_behind(name: &str, current: &str) -> Warning {
-    Warning {
-        key: key(name),
-        text: format!("this host now registers as {current}, and its former Node {name} is not Ready").into(),
-        next_step: format!(
-            "To go back, set node-name to {name} and restart k3s. To keep the new name, first move any local volumes, \
-             which are bound to the old one, and then run `kubectl delete node {name}`."
-        ),
-        page: true,
-        ..Warning::default()
-    }
+    let text = format!("this host now registers as {current}, and its former Node {name} is not Ready");
+    let next_step = format!(
+        "To go back, set node-name to {name} and restart k3s. To keep the new name, first move any local volumes, \
+         which are bound to the old one, and then run `kubectl delete node {name}`."
+    );
+    warning::page(key(name), text, next_step)
 }
 
 #[cfg(test)]

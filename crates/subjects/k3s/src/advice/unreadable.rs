@@ -1,5 +1,6 @@
 //! Warns about a source of facts that cannot be read. The rules that depend on it match nothing, which looks like health.
 
+use super::warning;
 use crate::probes::Source;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,17 +47,10 @@ impl Unreadable {
                 undecided.push(key);
                 continue;
             }
-            warnings.push(Warning {
-                text: format!("{key} cannot be read, so some faults of k3s would go unnoticed").into(),
-                key,
-                next_step:
-                    "Fix what the error names. After a time-out, look for load on the CPU or the disk with `top` \
-                            and `/proc/pressure`."
-                        .to_owned(),
-                error: Some(error.clone()),
-                page: true,
-                ..Warning::default()
-            });
+            let text = format!("{key} cannot be read, so some faults of k3s would go unnoticed");
+            let next_step = "Fix what the error names. After a time-out, look for load on the CPU or the disk with \
+                             `top` and `/proc/pressure`.";
+            warnings.push(Warning { error: Some(error.clone()), ..warning::page(key, text, next_step) });
         }
         (warnings, undecided)
     }

@@ -5,6 +5,7 @@
 
 use super::status::{EVICTION_SHOWN, PENDING_GRACE};
 use super::{Failing, FailingPod, Fault, ReadError, Report, Sandboxes, Unreadable, Workload};
+use crate::advice::warning;
 use crate::log::sandboxes::{QUIET, SandboxFailures};
 use crate::settings::config::ALL_NAMESPACES;
 use std::collections::BTreeMap;
@@ -80,20 +81,11 @@ impl Pages {
         warnings.extend(evictions(report));
         if !burst.is_empty() {
             let names = some_of(burst.iter().map(|(failing, _)| failing.workload.to_string()));
-            warnings.push(Warning {
-                key: BURST_KEY.to_owned(),
-                text: sentence![
-                    count(burst.len(), "workload"),
-                    " failing, after several began to fail together: ",
-                    names
-                ],
-                next_step:
-                    "Run `zeta-bft explain k3s` and `kubectl get pods -A`. Look for a shared cause, such as the \
-                            network, storage or a registry."
-                        .to_owned(),
-                page: true,
-                ..Warning::default()
-            });
+            let workloads = count(burst.len(), "workload");
+            let text = sentence![workloads, " failing, after several began to fail together: ", names];
+            let next_step = "Run `zeta-bft explain k3s` and `kubectl get pods -A`. Look for a shared cause, such as \
+                             the network, storage or a registry.";
+            warnings.push(warning::page(BURST_KEY, text, next_step));
         }
         warnings.extend(single.iter().map(|(failing, pod)| of_workload(failing, pod, true)));
         warnings.extend(burst.iter().chain(&explained).map(|(failing, pod)| of_workload(failing, pod, false)));
@@ -117,17 +109,12 @@ fn of_sandboxes(failures: &SandboxFailures) -> Warning {
     let pods = some_of(failures.pods.keys().cloned());
     let minutes = QUIET.as_secs() / 60;
 
-    Warning {
-        key: SANDBOXES_KEY.to_owned(),
-        text: sentence!["pods cannot start: ", attempts, " attempts to create a sandbox failed", including, pods],
-        next_step: format!(
-            "Fix what the error names. `kubectl get events -A --field-selector reason=FailedCreatePodSandBox` lists \
-             the pods. This warning ends {minutes} min after the last failure."
-        ),
-        error: failures.error.clone(),
-        page: true,
-        ..Warning::default()
-    }
+    let text = sentence!["pods cannot start: ", attempts, " attempts to create a sandbox failed", including, pods];
+    let next_step = format!(
+        "Fix what the error names. `kubectl get events -A --field-selector reason=FailedCreatePodSandBox` lists the \
+         pods. This warning ends {minutes} min after the last failure."
+    );
+    Warning { error: failures.error.clone(), ..warning::page(SANDBOXES_KEY, text, next_step) }
 }
 
 /// Builds the warning for a failing workload, with `pod` as the example.
@@ -171,16 +158,10 @@ fn evictions(report: &Report) -> Option<Warning> {
     );
     let workloads = count(counts.len(), "workload");
     let minutes = EVICTION_SHOWN / 60;
-    Some(Warning {
-        key: "evictions".to_owned(),
-        text: sentence![pods, " of ", workloads, format!(" evicted in the last {minutes} min: "), names],
-        next_step: "Free the resource that the kubelet names, or raise the pod's limit. `kubectl describe node` shows \
-                    whether the node is still under pressure."
-            .to_owned(),
-        error: example.message.clone(),
-        page: true,
-        ..Warning::default()
-    })
+    let text = sentence![pods, " of ", workloads, format!(" evicted in the last {minutes} min: "), names];
+    let next_step = "Free the resource that the kubelet names, or raise the pod's limit. `kubectl describe node` shows \
+                     whether the node is still under pressure.";
+    Some(Warning { error: example.message.clone(), ..warning::page("evictions", text, next_step) })
 }
 
 /// Returns a single warning about namespaces whose pods cannot be read, or an empty list if there are none. `None` if
