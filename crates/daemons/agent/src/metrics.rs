@@ -76,9 +76,8 @@ impl AgentMetrics {
             Closed::per_subject(&mut r, "zeta_bft_k3s_node_condition", help, &k3s, "condition", &conditions);
 
         let help = "Lowest free share of a resource above the kubelet's eviction threshold; -1 if it is not measured";
-        let resources = Resource::ALL.map(Resource::as_str);
         let k3s_headroom =
-            Closed::per_subject(&mut r, "zeta_bft_k3s_eviction_headroom_ratio", help, &k3s, "resource", &resources);
+            Closed::per_subject(&mut r, "zeta_bft_k3s_eviction_headroom_ratio", help, &k3s, "resource", Resource::ALL);
 
         let help = "Workloads with failing pods on this node, by fault; -1 if unknown or not watched";
         let k3s_workloads =
@@ -92,7 +91,7 @@ impl AgentMetrics {
             checks.iter().for_each(|check| k3s_probe.set([name, check], -1));
             PageCause::WARNINGS.iter().for_each(|cause| k3s_warnings.set([name, cause.as_str()], -1));
             conditions.iter().for_each(|kind| k3s_condition.set([name, kind], -1));
-            resources.iter().for_each(|resource| k3s_headroom.set_float([name, resource], -1.0));
+            Resource::ALL.iter().for_each(|resource| k3s_headroom.set_float([name, resource.as_str()], -1.0));
         }
 
         let help = "Incoming TLS handshakes, by outcome";
@@ -164,7 +163,7 @@ impl AgentMetrics {
             let status = sample.conditions.as_deref().and_then(|conditions| node::find(conditions, kind)?.status);
             self.k3s_condition.set([subject.as_str(), kind], status.map_or(-1, i64::from));
         }
-        for resource in Resource::ALL {
+        for &resource in Resource::ALL {
             let levels = sample.levels.iter().flatten().filter(|level| level.usage.resource == resource);
             let lowest = levels.map(|level| level.usage.headroom_ratio()).reduce(f64::min);
             self.k3s_headroom.set_float([subject.as_str(), resource.as_str()], lowest.unwrap_or(-1.0));

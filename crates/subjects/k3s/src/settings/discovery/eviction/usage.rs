@@ -2,31 +2,23 @@
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use zeta_bft_core::protocol::evidence::closed_set;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Resource {
-    Bytes,
-    Inodes,
-    Memory,
-    /// Process ids. Each thread takes one.
-    Pids,
-}
+closed_set!(
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    Resource {
+        Bytes = "bytes",
+        Inodes = "inodes",
+        Memory = "memory",
+        /// Process ids. Each thread takes one.
+        Pids = "pids",
+    }
+);
 
 impl Resource {
-    pub const ALL: [Self; 4] = [Self::Bytes, Self::Inodes, Self::Memory, Self::Pids];
-
     pub(crate) const fn is_disk(self) -> bool {
         matches!(self, Self::Bytes | Self::Inodes)
-    }
-
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Bytes => "bytes",
-            Self::Inodes => "inodes",
-            Self::Memory => "memory",
-            Self::Pids => "pids",
-        }
     }
 }
 
