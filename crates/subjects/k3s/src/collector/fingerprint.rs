@@ -7,6 +7,7 @@
 use super::files::mount_of;
 use super::report::NODE_PASSWORD;
 use super::report::fingerprint::{FileHashes, Fingerprint, Generation, Host, PROFILES, Volume};
+use crate::settings::discovery::Root;
 use crate::settings::discovery::inputs::inputs;
 use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -29,9 +30,9 @@ const PROGRAMS: [&str; 6] =
 
 impl Generation {
     fn active(root: &Path, known: Option<Self>) -> Option<Self> {
-        let system = std::fs::read_link(below(root, "/run/current-system")).ok()?;
+        let system = std::fs::read_link(Root(root).join("/run/current-system")).ok()?;
         known.filter(|known| system == Path::new(&known.system)).or_else(|| {
-            let links = std::fs::read_dir(below(root, PROFILES)).into_iter().flatten().flatten();
+            let links = std::fs::read_dir(Root(root).join(PROFILES)).into_iter().flatten().flatten();
             let own = links.filter(|link| std::fs::read_link(link.path()).is_ok_and(|target| target == system));
             let number = |name: &str| name.strip_prefix("system-")?.strip_suffix("-link")?.parse().ok();
             let number = own.filter_map(|link| number(link.file_name().to_str()?)).max();
@@ -44,11 +45,12 @@ impl Fingerprint {
     /// Fingerprints the k3s binary and configuration files that `unit` uses. `root` is `/`, except in tests.
     pub(crate) fn of_unit(root: &Path, unit: &str, data_dir: &Path, run: Option<String>) -> Self {
         let Some(inputs) = inputs(root, unit, data_dir) else { return Self { run, ..Self::default() } };
-        let key = key(&below(root, NODE_PASSWORD));
-        let hashes = |path: &PathBuf| Some((path.to_str()?.to_owned(), hashes(&below(root, path), key.as_deref())?));
+        let key = key(&Root(root).join(NODE_PASSWORD));
+        let hashes =
+            |path: &PathBuf| Some((path.to_str()?.to_owned(), hashes(&Root(root).join(path), key.as_deref())?));
         Self {
             run,
-            binary: inputs.programs.iter().find_map(|path| binary(&below(root, path))),
+            binary: inputs.programs.iter().find_map(|path| binary(&Root(root).join(path))),
             files: Some(inputs.files.iter().filter_map(hashes).collect()),
             covers_drop_ins: true,
             key: key.as_deref().map(|key| hash(&[key, b"key"])),
@@ -59,10 +61,10 @@ impl Fingerprint {
     /// Reads the facts that can change while k3s is running.
     pub(crate) fn read_host(&mut self, root: &Path, data_dir: &Path) {
         let kernel = |name: &str| {
-            let text = files::read_text(&below(root, "/proc/sys/kernel").join(name), 256).ok()?;
+            let text = files::read_text(&Root(root).join("/proc/sys/kernel").join(name), 256).ok()?;
             Some(text.trim().to_owned())
         };
-        let located = |path: PathBuf| Some((path.to_str()?.to_owned(), volume(&below(root, &path))?));
+        let located = |path: PathBuf| Some((path.to_str()?.to_owned(), volume(&Root(root).join(&path))?));
 
         self.kernel = kernel("osrelease");
         self.generation = Generation::active(root, self.generation.take());
@@ -87,15 +89,12 @@ fn volume(path: &Path) -> Option<Volume> {
 
 /// `None` for a wrapper script. On a host without `iptables`, k3s uses its own.
 fn iptables(root: &Path) -> Option<&'static str> {
-    let Some(program) = PROGRAMS.iter().find_map(|path| below(root, path).join("iptables").canonicalize().ok()) else {
+    let Some(program) = PROGRAMS.iter().find_map(|path| Root(root).join(path).join("iptables").canonicalize().ok())
+    else {
         return Some("bundled");
     };
     let name = program.file_name()?.to_str()?;
     ["nft", "legacy"].into_iter().find(|back_end| name.contains(back_end))
-}
-
-fn below(root: &Path, path: impl AsRef<Path>) -> PathBuf {
-    root.join(path.as_ref().strip_prefix("/").unwrap_or(path.as_ref()))
 }
 
 fn key(password: &Path) -> Option<Vec<u8>> {

@@ -3,9 +3,9 @@
 use super::etcd_files::is_sole_server;
 use super::report::Restartable;
 use super::stamp::Stamp;
-use crate::settings::discovery::Setup;
 use crate::settings::discovery::drop_ins::is_generated;
 use crate::settings::discovery::inputs::inputs;
+use crate::settings::discovery::{Root, Setup};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -31,12 +31,7 @@ impl RestartWatch {
         let mut of_kubelet = setup.kubelet_arguments.files(root);
         of_kubelet.retain(|file| !is_generated(file, &setup.data_dir));
 
-        let paths = inputs
-            .programs
-            .iter()
-            .chain(&inputs.files)
-            .chain(&of_kubelet)
-            .map(|path| root.join(path.strip_prefix("/").unwrap_or(path)));
+        let paths = inputs.programs.iter().chain(&inputs.files).chain(&of_kubelet).map(|path| Root(root).join(path));
         let stamps: Vec<_> = paths.filter_map(|path| Stamp::of(&path).ok().map(|stamp| (path, stamp))).collect();
 
         let is_newer =

@@ -90,10 +90,10 @@ pub struct Setup {
 
 /// A file system root: `/`, except in tests.
 #[derive(Clone, Copy, Debug)]
-struct Root<'a>(&'a Path);
+pub(crate) struct Root<'a>(pub(crate) &'a Path);
 
 impl Root<'_> {
-    fn join(self, path: impl AsRef<Path>) -> PathBuf {
+    pub(crate) fn join(self, path: impl AsRef<Path>) -> PathBuf {
         self.0.join(path.as_ref().strip_prefix("/").unwrap_or(path.as_ref()))
     }
 
