@@ -1,7 +1,9 @@
 //! `up` shuts down on a signal, leaves no process behind, and resumes from its saved state.
 
 use rustix::process::Signal;
+use std::process::Command;
 use testkit::committee::{Config, PATIENCE, TestDir, comes_true, processes_naming, tick};
+use testkit::local::Process;
 use testkit::process::{is_alive, kill, pids_in};
 use zeta_bft::protocol::record::Record;
 
@@ -88,4 +90,24 @@ fn killing_up_also_kills_its_repair_and_page_commands() {
     running().for_each(|pid| kill(pid, Signal::KILL));
     assert!(ended, "a repair or page command outlived `up`");
     assert!(comes_true(PATIENCE, &mut || processes_naming(node.path()).is_empty()), "nothing else is left");
+}
+
+#[test]
+fn up_works_in_a_pid_namespace_whose_process_group_is_outside() {
+    const SCRIPT: &str = r#""$0" up --config "$1" & until "$0" quorum; do sleep 0.2; done; touch "$2""#;
+    const NAMESPACE: [&str; 4] = ["--map-root-user", "--pid", "--kill-child", "--mount-proc"];
+    if !Command::new("unshare").args(NAMESPACE).arg("true").status().is_ok_and(|status| status.success()) {
+        return testkit::skip("this test needs user namespaces");
+    }
+
+    let directory = TestDir::new();
+    let given = directory.file("given.toml");
+    std::fs::write(&given, Config::default().text()).unwrap();
+
+    let healthy = directory.path().join("healthy");
+    let mut unshare = Command::new("unshare");
+    unshare.args(NAMESPACE).args(["sh", "-c", SCRIPT, testkit::program(), &given]).arg(&healthy);
+    let _namespace = Process::spawn(unshare.env("ZETA_BFT_DIR", directory.path()), &directory.path().join("log"));
+
+    assert!(comes_true(PATIENCE, &mut || healthy.exists()), "the node never became healthy");
 }

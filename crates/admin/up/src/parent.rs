@@ -3,7 +3,8 @@
 //! `up` passes `--parent PID`. The child waits on a pidfd for that process and then shuts down as after SIGTERM.
 //! `PR_SET_PDEATHSIG` is not used, because it would have to be set between fork and exec, which needs unsafe code.
 
-use rustix::process::{Pid, PidfdFlags, getpgid, getppid, pidfd_open, setpgid, setsid};
+use crate::tree;
+use rustix::process::{Pid, PidfdFlags, getppid, pidfd_open, setpgid, setsid};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -15,9 +16,17 @@ use tokio::io::unix::AsyncFd;
 pub fn leave_terminal() -> std::io::Result<()> {
     // Join the parent's process group first, because `setsid` fails for a group leader, and `up` started this process
     // as one.
-    setpgid(None, Some(getpgid(getppid())?))?;
+    let group = group_of_parent().ok_or_else(|| std::io::Error::other("the process group of `up` is not visible"))?;
+    setpgid(None, Some(group))?;
     setsid()?;
     Ok(())
+}
+
+/// `None` if the group's leader is outside this PID namespace. The kernel then reports the group 0, for which rustix's
+/// `getpgid` has undefined behaviour.
+fn group_of_parent() -> Option<Pid> {
+    let parent = tree::stat(std::os::unix::process::parent_id())?;
+    Pid::from_raw(parent.pgrp)
 }
 
 /// Waits until the parent process `pid` exits. Returns at once if `pid` is no longer the parent. Waits forever if `pid`

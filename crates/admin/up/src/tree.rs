@@ -80,7 +80,7 @@ fn environment_size(pid: u32) -> Option<u64> {
     stat.env_end?.checked_sub(stat.env_start?)
 }
 
-fn stat(pid: u32) -> Option<Stat> {
+pub(super) fn stat(pid: u32) -> Option<Stat> {
     Stat::from_file(format!("/proc/{pid}/stat")).ok()
 }
 
