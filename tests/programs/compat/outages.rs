@@ -47,7 +47,7 @@ fn assert_outage_is_kept(release: Release) {
     let started = jiff::Timestamp::from_millisecond(notice.started_ms.try_into().unwrap()).unwrap();
     let start = format!("firing ladder_spent {}", started.strftime("%FT%T"));
     // The advice after this sentence is chosen at delivery, and depends on whether lior's first tick has ended by then.
-    let (repair, _) = notice.fields[0].text.split_once(". ").unwrap();
+    let repair = notice.fields[0].text.split(". ").next().unwrap();
     let is_the_page = |page: &str| page.starts_with(&start) && page.contains(repair);
     node.wait_for(&start, |_| node.read("pages").lines().any(is_the_page));
 
