@@ -10,7 +10,17 @@ super::tests! {
 }
 
 /// The tmpfs is shrunk first, so that filling it takes little of the host's memory.
-const FILL: &str = "mount -o remount,size=32M /run && ! cat /dev/zero >/run/container.log";
+///
+/// systemd and the daemons delete files there at any time, which would free space. So a process holds every file open.
+const FILL: &str = r#"
+    fill() { ! cat /dev/zero >>/run/container.log; }
+    mount -o remount,size=32M /run && fill || exit
+
+    readarray -t files < <(find /run -xdev -type f -size +0)
+    for file in "${files[@]}"; do exec {held}<"$file"; done
+    setsid sleep infinity >/dev/null 2>&1 &
+    fill
+"#;
 const SHOP: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
 
 fn set_url(node: &Node, path: &str) {
@@ -29,7 +39,7 @@ fn pages_arrive_while_run_is_full(stage: &'static Stage) -> Result<(), Unavailab
     let node = Node::healthy_with(stage, &config)?;
     node.sh(WEBHOOK).expect_ok();
     set_url(&node, "first");
-    node.sh(FILL).expect_ok();
+    node.exec(&["bash", "-c", FILL]).expect_ok();
 
     assert_eq!(node.ask(&["zeta-bft", "test-page"]), "webhook: delivered");
     node.signal("shop.service", "KILL");
