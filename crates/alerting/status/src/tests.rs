@@ -436,6 +436,7 @@ fn facts_with(next: Next) -> Facts {
         next,
         cool_down_left: Duration::from_secs(40),
         is_at_shared_limit: false,
+        has_approval_step: false,
         plan: None,
         setbacks: Vec::new(),
         orders: 0,

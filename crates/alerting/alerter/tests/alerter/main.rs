@@ -65,6 +65,7 @@ fn working(name: &str, kind: SubjectKind) -> SubjectFacts {
         next: Next::Nothing,
         cool_down_left: Duration::ZERO,
         is_at_shared_limit: false,
+        has_approval_step: false,
         plan: None,
         setbacks: Vec::new(),
         orders: 0,

@@ -98,7 +98,8 @@ pub(super) fn pause(scene: Scene<'_>, facts: &SubjectFacts, by: HeldBy, outlook:
         }
         Outlook::Retry(at) | Outlook::Refill(at) => {
             let left = at.saturating_since(scene.now);
-            let is_sooner = scene.needs_repair() && facts.cool_down_left + MIN_GAIN <= left;
+            // A release ends the retries and resumes the ladder, which may then wait for an approval instead.
+            let is_sooner = scene.needs_repair() && !facts.has_approval_step && facts.cool_down_left + MIN_GAIN <= left;
 
             let due = progress::due_in(left);
             Prospect::repair(format!("repairs paused: {why}. If {name} stays down, it is tried again {due}"))

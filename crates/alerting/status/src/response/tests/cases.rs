@@ -109,7 +109,11 @@ fn of_ladder() -> Vec<(&'static str, Example)> {
         ),
         ("A step is running", crashed().next(Acting, Next::Step).with(deadline)),
         ("A step is being judged", hung().next(Settling, Next::Step).after(&["restart"]).with(deadline)),
-        ("The ladder is spent, and retries follow", crashed().next(Held, retry).after(&LADDER)),
+        ("The ladder is spent, and retries follow", crashed().next(Held, retry.clone()).after(&LADDER)),
+        (
+            "Retries follow, and the ladder has a step that needs approval",
+            crashed().next(Held, retry).after(&LADDER).with(|it| it.facts.has_approval_step = true),
+        ),
         (
             "The service has died after each of five repairs",
             crashed()

@@ -96,6 +96,8 @@ pub struct SubjectFacts {
     pub cool_down_left: Duration,
     /// Whether a daily limit of the node or of its vendor is reached, which only `release --all` resets.
     pub is_at_shared_limit: bool,
+    /// Whether a step of its ladder needs the operator's approval.
+    pub has_approval_step: bool,
     pub plan: Option<Plan>,
     pub setbacks: Vec<Setback>,
     /// How often the operator has resumed or approved its repairs, since the warden started.

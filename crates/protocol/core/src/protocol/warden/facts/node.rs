@@ -7,7 +7,7 @@ use crate::protocol::evidence::{Attestation, Part};
 use crate::protocol::forecast::Forecast;
 use crate::protocol::kernel::Cost;
 use crate::protocol::kernel::ledger::BudgetSpent;
-use crate::protocol::policy::SubjectKind;
+use crate::protocol::policy::{Consent, SubjectKind};
 use crate::protocol::types::{PersonaId, SubjectName, VendorId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,6 +62,7 @@ impl<C: StatementCodec> Warden<C> {
                 self.kernel.can_pay(subject, Cost::RUNBOOK),
                 Err(BudgetSpent::Node { .. } | BudgetSpent::Vendor { .. })
             ),
+            has_approval_step: subject.policy.ladder.iter().any(|step| step.consent == Consent::QuorumAndOperator),
             setbacks: observed.setbacks.clone(),
             orders: observed.orders,
             restarts: self.restarts(subject),
