@@ -107,7 +107,7 @@ one_key_adds_the_log_for_pages_and_root() {
     [[ -z $(grep -rlsD skip 'table 42' /run/zeta* /var/lib/zeta* || true) ]]
 
     # Until a model has answered, a private file holds its evidence, in which the kubelet's log names any pod.
-    await has_text notices 'update: .*queue is in a crash loop'
+    await has_text notices 'update: kube-system/StatefulSet/queue is in a crash loop'
     [[ -z $(grep -rlsD skip payroll /run/zeta* || true) ]]
 }
 
