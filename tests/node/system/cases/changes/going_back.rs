@@ -64,8 +64,12 @@ fn assert_advice_suits_nixos(node: &Node) {
 
     let script =
         "for command in doctor status init 'init --refresh' runbooks posts test-page; do zeta-bft $command; done 2>&1";
-    let advice = node.sh(script).out;
-    assert!(advice.contains("zeta.bft.personas.vera.stopped"), "{advice}");
+    // The mask reloads systemd, and the agents then need a moment to read the units again.
+    let mut advice = String::new();
+    node.await_until("the advice names the option that stops vera", || {
+        advice = node.sh(script).out;
+        advice.contains("zeta.bft.personas.vera.stopped")
+    });
     assert!(!advice.contains("zeta-bft-agent@nova"), "{advice}");
     for unfit in ["/usr/share", "apt-get", "node.toml", "systemctl enable", "systemctl unmask", "is disabled"] {
         assert!(!advice.contains(unfit), "{unfit}: {advice}");
