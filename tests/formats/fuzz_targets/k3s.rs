@@ -206,6 +206,7 @@ pub(crate) fn sample(data: &[u8]) {
             api_query: (age % 3 == 1).then_some(if age % 2 == 0 { Probe::Refused } else { Probe::Stranger }),
             mismatches: if age % 29 == 1 { vec!["api is wrong".to_owned()] } else { Vec::new() },
             empty_password: age % 31 == 1,
+            has_tombstone: age % 37 == 1,
         };
         add_log_line(&mut sample, &mut data);
 

@@ -17,6 +17,7 @@ use crate::probes::sample::{Prospects, Sample};
 use crate::settings::config::K3sConfig;
 use crate::settings::rules::Table;
 use blame::Blame;
+use classify::outage::Outage;
 use classify::steady::SteadyCause;
 use classify::{Finding, Judge, Unit, readiness};
 use datastore::Adviser;
@@ -46,7 +47,7 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Decision {
     /// The finding for this very sample.
     pub(crate) finding: Finding,
-    /// The finding for the operator. Between the exits of a crash loop, it is that of the last exit.
+    /// The finding for the operator, with the cause of this outage. Between the exits of a crash loop, it is the last exit's.
     pub(crate) shown: Finding,
     pub(crate) forecast: Forecast,
     /// What the agent signs.
@@ -59,6 +60,7 @@ pub(crate) struct Decision {
 pub(crate) struct Decider {
     judge: Judge,
     history: History,
+    outage: Outage,
     steady: SteadyCause,
     adviser: Adviser,
     blame: Blame,
@@ -72,6 +74,7 @@ impl Decider {
         Self {
             judge: Judge::new(config),
             history: History::default(),
+            outage: Outage::default(),
             steady: SteadyCause::new(config.grace),
             adviser: Adviser::new(config),
             blame: Blame::default(),
@@ -87,7 +90,8 @@ impl Decider {
     /// The same sample may be decided again when the unit's state changes.
     pub(crate) fn decide(&mut self, now: Timestamp, input: Input<'_>) -> Decision {
         let Input { sample, unit, prospects, credential_fails, datastore_hosts, has_untried_volume } = input;
-        let by_rules = self.judge.finding(now, sample, unit, &self.history);
+        let classify = |sample: &Sample| self.judge.finding(now, sample, unit, &self.history);
+        let by_rules = classify(sample);
         let unverified = credential_fails.then(|| readiness::unknown(&by_rules, sample, unit.state)).flatten();
         let is_unverified = unverified.is_some();
         let finding = unverified.unwrap_or(by_rules);
@@ -101,7 +105,8 @@ impl Decider {
         let forecast =
             Forecast { restart: self.requested.or(plan), failing_since_ns: failing_since.map(Timestamp::as_nanos) };
 
-        let mut shown = self.steady.apply(now, &finding, sample.at < unit.since);
+        let reworded = self.outage.reword(&finding, sample, self.judge.table(), classify);
+        let mut shown = self.steady.apply(now, &reworded, sample.at < unit.since);
         let reading = match due {
             Some(_) => verdict::for_trial_restart(&finding, sample, unit.state),
             None => verdict::reading(&shown, sample, unit.state, unit.exit_zero, now),
@@ -135,6 +140,7 @@ impl Decider {
     pub(crate) fn follow(&mut self, unit: &UnitState) {
         if self.history.follow(unit) {
             self.steady.forget();
+            self.outage.forget_cause();
         }
     }
 

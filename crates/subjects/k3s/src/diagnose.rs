@@ -9,6 +9,7 @@ mod lifecycle;
 pub mod order;
 mod pasted;
 mod scene;
+mod warm_up;
 
 pub use scene::Scene;
 
@@ -129,6 +130,7 @@ impl Replay<'_> {
         }
         sample.run = Some(incarnation);
         sample.log = Some((incarnation.invocation, log));
+        sample.has_tombstone = run.has_tombstone;
         sample.lost_link = run.has_lost_link.then(|| LostLink {
             name: "flannel's link".to_owned(),
             lasted: self.config.grace,

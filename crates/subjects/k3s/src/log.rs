@@ -64,12 +64,16 @@ pub struct ErrorLine {
 impl ErrorLine {
     /// Whether the error is recent enough to describe the present state.
     pub fn is_current(&self) -> bool {
-        self.age <= if self.count >= RECURRING { WINDOW } else { RECENT }
+        self.age <= if self.is_recurring() { WINDOW } else { RECENT }
+    }
+
+    pub(crate) const fn is_recurring(&self) -> bool {
+        self.count >= RECURRING
     }
 
     /// Whether k3s is still repeating the error.
     pub(crate) fn is_repeating(&self) -> bool {
-        self.count >= RECURRING && self.is_recent()
+        self.is_recurring() && self.is_recent()
     }
 
     pub(crate) fn is_recent(&self) -> bool {
@@ -78,7 +82,7 @@ impl ErrorLine {
 
     /// Whether k3s repeated the error and no longer does. An error that was logged only once may still hold.
     pub(crate) fn has_stopped(&self) -> bool {
-        self.count >= RECURRING && !self.is_current()
+        self.is_recurring() && !self.is_current()
     }
 }
 
@@ -101,6 +105,10 @@ pub struct RunLog {
 }
 
 impl RunLog {
+    pub(crate) fn error(&self, line: &str) -> Option<&ErrorLine> {
+        self.errors.iter().find(|error| error.line == line)
+    }
+
     /// The kubelet's report that the pause image could not be pulled.
     pub(crate) fn pause_pull_error(&self) -> Option<&str> {
         self.errors.iter().map(|error| error.line.as_str()).find(|line| line.contains("failed to get sandbox image"))

@@ -426,6 +426,7 @@ impl Observer {
             api_query,
             mismatches: mismatches.unwrap_or_default(),
             empty_password: details.empty_password,
+            has_tombstone: details.has_tombstone,
             conditions,
             levels: details.disks.map(|disks| self.trends.add(at, [disks, details.memory_and_pids].concat())),
             runtime: details.runtime.filter(|_| logged_by == run.map(|run| run.invocation)),

@@ -7,7 +7,7 @@ use super::journal::Journal;
 use super::log_file::LogFile;
 use super::pause_image::PullWatch;
 use super::report::fingerprint::Fingerprint;
-use super::report::{NODE_PASSWORD, RootDetails};
+use super::report::{NODE_PASSWORD, RootDetails, TOMBSTONE};
 use super::restartable::RestartWatch;
 use super::setup::KeptSetup;
 use super::stamp::Stamp;
@@ -123,6 +123,10 @@ impl Disk {
         if facts.setup.as_ref().is_none_or(|setup| !setup.server) {
             facts.servers = servers(&self.data_dir);
         }
+
+        // k3s neither reads nor removes the file once its etcd is turned off.
+        let may_run_etcd = facts.setup.as_ref().is_none_or(|setup| !setup.etcd.is_disabled);
+        facts.has_tombstone = may_run_etcd && self.data_dir.join(TOMBSTONE).exists();
 
         let mut file_log = None;
         if let Some(path) = facts.setup.as_ref().and_then(|setup| setup.log_file.as_ref()) {

@@ -61,6 +61,8 @@ pub struct RootFacts {
 
 /// The file in which k3s keeps the password that it joined the cluster with.
 pub(crate) const NODE_PASSWORD: &str = "/etc/rancher/node/password";
+/// k3s creates this file in its data directory when the server is removed from etcd.
+pub(crate) const TOMBSTONE: &str = "server/db/etcd/tombstone";
 
 /// The facts in the collector's `.details` file. Unknown fields are ignored, so that an older agent can read a newer
 /// collector's file.
@@ -72,6 +74,7 @@ pub(crate) struct RootDetails {
     pub(crate) log: RunLog,
     pub(crate) setup: Option<Setup>,
     pub(crate) empty_password: bool,
+    pub(crate) has_tombstone: bool,
     pub(crate) fingerprint: Option<Fingerprint>,
     pub(crate) runtime: Option<Runtime>,
     /// The file systems that have an eviction threshold; `None` if unknown.

@@ -242,7 +242,7 @@ fn node_with(fixture: &Fixture, arguments: &str) -> DetailsWatch {
     DetailsWatch::new(
         fixture.dir.path().to_owned(),
         "k3s.service",
-        K3sSettings::DATA.into(),
+        fixture.dir.path().join("data"),
         &fixture.watched.place,
         PodSettings::default(),
     )
@@ -313,6 +313,20 @@ async fn a_node_password_counts_as_empty_at_the_second_sample() {
     for (content, empty) in [("", false), ("", true), ("x\n", false)] {
         std::fs::write(&password, content).unwrap();
         assert_eq!(watch.collect(Some(RUN), None, PATIENT).await.empty_password, empty);
+    }
+}
+
+#[tokio::test]
+async fn a_tombstone_counts_unless_etcd_is_turned_off() {
+    for (arguments, counts) in [("", true), ("--disable-etcd", false)] {
+        let fixture = Fixture::new();
+        let mut watch = node_with(&fixture, arguments);
+        let etcd = fixture.dir.path().join("data/server/db/etcd");
+        std::fs::create_dir_all(&etcd).unwrap();
+        assert!(!watch.collect(Some(RUN), None, PATIENT).await.has_tombstone);
+
+        std::fs::write(etcd.join("tombstone"), "").unwrap();
+        assert_eq!(watch.collect(None, None, PATIENT).await.has_tombstone, counts, "{arguments}");
     }
 }
 

@@ -107,6 +107,19 @@ pub(crate) fn release_patterns() {
     }
 }
 
+pub(crate) fn is_symptom(table: &Table, rule: &Rule) -> bool {
+    table.is_general(rule) || SYMPTOMS.contains(&rule.name.as_str())
+}
+
+/// Whether an error line shows a known cause, which a healthy k3s does not log.
+pub(crate) fn names_cause(table: &Table, line: &str) -> bool {
+    let specific = table.rows().iter().filter(|rule| table.is_specific(rule));
+    let mut of_rules = specific.filter_map(|rule| rule.when.fatal.as_ref()?.log.as_ref());
+    let mut of_entries = entries().iter().filter(|entry| entry.only_for.is_empty()).flat_map(|entry| &entry.log);
+
+    of_rules.any(|pattern| pattern.is_match(line)) || of_entries.any(|pattern| pattern.is_match(line))
+}
+
 pub(crate) struct Explanation<'a> {
     /// The first sentence of the rule's text, followed by the cause and its fix.
     pub(crate) says: String,
@@ -122,7 +135,7 @@ pub(crate) fn explain<'a>(
     line: Option<&'a str>,
     facts: &Facts<'a>,
 ) -> Option<Explanation<'a>> {
-    if !table.is_general(rule) && !SYMPTOMS.contains(&rule.name.as_str()) {
+    if !is_symptom(table, rule) {
         return None;
     }
     // Search the other logged errors only if there is no fatal line, or if it merely reports the effect of an earlier

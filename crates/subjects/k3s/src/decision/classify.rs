@@ -10,6 +10,7 @@
 //!      that matches on the fatal line also needs such a sample.
 //!    * BROKEN needs a running or starting unit, results of all probes and disk checks, and no other pending job.
 //!    * Probe rules and BROKEN wait for the start-up grace and for enough consecutive samples.
+//!    * A symptom that a start has logged only once or twice waits for [`SLOW_START`].
 //!    * A page about the key files of a healthy k3s waits until they were read after its start.
 //!
 //!    A withheld finding is UNKNOWN and does not page.
@@ -24,6 +25,7 @@
 mod cause;
 mod choice;
 mod description;
+pub(crate) mod outage;
 pub(crate) mod readiness;
 mod recency;
 pub(crate) mod steady;
@@ -48,6 +50,9 @@ use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 
 /// The value of [`Finding::row`] when no rule applies.
 pub const NO_RULE: &str = "none";
+
+/// How long a start may take on a busy host, where single requests time out.
+const SLOW_START: Duration = Duration::from_mins(5);
 
 /// Why a matching rule is not acted on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,6 +137,8 @@ pub struct Finding {
     silent_run: Option<Incarnation>,
     /// Whether the rule names the cause, or finds it outside k3s.
     pub(crate) is_explained: bool,
+    /// Whether `says` has a cause from the log in place of the rule's own advice.
+    has_hint: bool,
     /// The cause that the repair step should remove, if known.
     lasting: Option<Cause>,
     /// Whether systemd reports that k3s exited.
@@ -168,6 +175,7 @@ impl Finding {
             new_fatal: None,
             silent_run: None,
             is_explained: false,
+            has_hint: false,
             lasting: None,
             ended: false,
             is_inherited: false,
@@ -248,7 +256,7 @@ impl Draft {
     fn of<'f>(chosen: &Match<'_, 'f>, matches: &Matches<'_, 'f>) -> Self {
         let Matches { table, facts, .. } = matches;
         let Match { rule, quote, .. } = *chosen;
-        let Description { says, detail, log_line, exit_line, is_of_earlier_run, is_outdated } =
+        let Description { says, has_hint, detail, log_line, exit_line, is_of_earlier_run, is_outdated } =
             Description::of(chosen, matches);
 
         let lasting = match rule.act {
@@ -281,6 +289,7 @@ impl Draft {
             new_fatal: facts.fatal().filter(|_| is_bare_loop && may_repeat).map(signature),
             silent_run: facts.sample.run.filter(|_| is_bare_loop && is_silent_exit),
             is_explained: rule.class == Some(FaultClass::Environment) || table.is_specific(rule),
+            has_hint,
             lasting,
             ended,
             is_inherited: !ended && (is_of_earlier_run || is_about_earlier_runs),
@@ -356,6 +365,9 @@ impl Judge {
             }
             Some(FaultClass::Broken) => {
                 self.incomplete(sample, unit.state, reading).or_else(|| self.too_soon(sample, samples))
+            }
+            _ if matches.is_stray_symptom(&chosen) && self.config.grace < SLOW_START => {
+                sample.age.filter(|age| *age < SLOW_START).map(|age| Withheld::Grace { age, grace: SLOW_START })
             }
             _ if counts.is_some() => sample.age.and_then(|age| self.grace(age)),
             // k3s rewrites these files as it starts, and the collector may have read them before that.

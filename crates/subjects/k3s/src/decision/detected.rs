@@ -3,8 +3,8 @@
 
 use super::conditions::quoted;
 use super::history::{CRASH_LOOP, History, STABLE};
-use crate::collector::report::NODE_PASSWORD;
 use crate::collector::report::containerd::Fault;
+use crate::collector::report::{NODE_PASSWORD, TOMBSTONE};
 use crate::probes::sample::{Probe, Sample, shown};
 use crate::settings::rules::words::{Detected, Port};
 use std::time::Duration;
@@ -124,6 +124,7 @@ impl Detected {
                 (!is_broken).then(|| "no part of k3s has stopped".to_owned())
             }
             Self::ExecFailed => (exit == LastExit::Code(203)).then(|| "systemd reports status 203/EXEC".to_owned()),
+            Self::Tombstone => sample.has_tombstone.then(|| format!("{TOMBSTONE} exists")),
             Self::EmptyPassword => sample.empty_password.then(|| format!("{NODE_PASSWORD} is empty")),
         }
     }

@@ -4,6 +4,7 @@
 use super::changes::LogChanges;
 use super::lifecycle::Lifecycle;
 use super::pasted;
+use super::warm_up::WarmUp;
 use crate::advice::changes::Changes;
 use crate::collector::report::containerd::{Failure, Scanner};
 use crate::log::fatal::next_line;
@@ -90,6 +91,8 @@ pub struct Run {
     pub containerd: Option<Failure>,
     /// Whether flannel last reported that its link is gone.
     pub(crate) has_lost_link: bool,
+    /// Whether k3s reported that it was removed from etcd. It does so after it has written the tombstone file.
+    pub(crate) has_tombstone: bool,
 }
 
 /// The last invocations of k3s in a saved log.
@@ -104,6 +107,7 @@ pub struct Runs {
     pub obstacle: Option<Obstacle>,
     pub changes: Option<Changes>,
     pub(crate) lifecycle: Lifecycle,
+    pub(crate) warm_up: WarmUp,
 }
 
 #[derive(Default)]
@@ -131,6 +135,7 @@ struct Reader {
     /// Whether any line is known to come from k3s. If so, the input is not treated as containerd's log, because k3s's
     /// etcd can log the same errors as containerd.
     has_k3s_lines: bool,
+    has_tombstone: bool,
     has_lost_link: bool,
 }
 
@@ -318,6 +323,7 @@ impl Reader {
         }
         self.changes.k3s_line(&record, self.now);
         self.log.lifecycle.k3s_line(line, &record);
+        self.log.warm_up.k3s_line(&record, self.now);
         self.log.recognised |= record.structured || record.severity == Severity::Fatal;
 
         // systemd also refuses an edited unit when it reloads, while k3s keeps running.
@@ -328,6 +334,7 @@ impl Reader {
         }
 
         self.has_lost_link = reports_loss(record.body).unwrap_or(self.has_lost_link);
+        self.has_tombstone |= record.body.starts_with("This node has been removed from the cluster");
 
         // The first line added to `tally` begins a new invocation of k3s. Do not begin one with routine, unstructured
         // output, which may come from the unit's helper commands or leftover container shims.
@@ -341,11 +348,18 @@ impl Reader {
         self.tally.flush();
         let tally = std::mem::take(&mut self.tally);
         let has_lost_link = std::mem::take(&mut self.has_lost_link);
+        let has_tombstone = std::mem::take(&mut self.has_tombstone);
         if tally.is_empty() && !exited {
             return;
         }
-        let mut run =
-            Run { log: tally.summary(self.now), fatal: tally.fatal(), exited, has_lost_link, ..Run::default() };
+        let mut run = Run {
+            log: tally.summary(self.now),
+            fatal: tally.fatal(),
+            exited,
+            has_lost_link,
+            has_tombstone,
+            ..Run::default()
+        };
         // The last line of a killed process does not explain its exit.
         if killed {
             run.fatal = None;

@@ -12,7 +12,8 @@ const SERVER: [&str; 5] = [
     "etcdserver/",
 ];
 /// Text that only a worker logs. Port 6444 is a worker's load balancer; on a server it does not serve `/cacerts`.
-const WORKER: [&str; 3] = ["k3s agent is up and running", "k3s-agent-load-balancer", "127.0.0.1:6444/cacerts"];
+const WORKER: [&str; 4] =
+    ["k3s agent is up and running", "k3s-agent-load-balancer", "127.0.0.1:6444/cacerts", "127.0.0.1:6444/v1-k3s/"];
 
 /// The last event in the life of the unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

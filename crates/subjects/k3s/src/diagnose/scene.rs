@@ -142,14 +142,17 @@ fn live_state(role: Role, log: &Runs) -> (State, &'static str) {
     const GUESS: &str = "a guess: the log shows no start or exit";
 
     let config = K3sConfig::new(role);
-    let is_explained = |state| diagnose(&config, state, &log.runs).says != diagnose(&config, state, &[]).says;
-    let repeats_error = log.runs.last().is_some_and(|run| run.log.errors.iter().any(ErrorLine::is_repeating));
+    let is_up = log.lifecycle.phase == Some(Phase::Up);
+    let run = log.runs.last().map(|run| if is_up { log.warm_up.remove_from(run) } else { run.clone() });
+    let is_explained = |state| diagnose(&config, state, run.as_slice()).says != diagnose(&config, state, &[]).says;
+    let repeats_error = run.as_ref().is_some_and(|run| run.log.errors.iter().any(ErrorLine::is_repeating));
 
     let table = Table::built_in();
     let ends_with_known_error =
         || table.row(&diagnose(&config, State::CrashLoop, &log.runs).row).is_some_and(|rule| rule.when.fatal.is_some());
 
     match log.lifecycle.phase {
+        _ if run.as_ref().is_some_and(|run| run.has_tombstone) => (State::Unready, "its etcd has stopped"),
         Some(Phase::Up) | None if is_explained(State::Running) => {
             (State::Running, "the fault in the log does not fail a health check")
         }
@@ -159,7 +162,7 @@ fn live_state(role: Role, log: &Runs) -> (State, &'static str) {
         Some(Phase::Up) if repeats_error || is_explained(State::Unready) => {
             (State::Unready, "k3s finished starting, and logs errors")
         }
-        Some(Phase::Up) => (State::Running, "k3s finished starting, and logs no known or repeated error"),
+        Some(Phase::Up) => (State::Running, "k3s finished starting, and logs no known or lasting error"),
         Some(_) => (State::Starting, "k3s has not logged that it is up and running"),
         None if is_explained(State::Starting) => (State::Starting, GUESS),
         None if is_explained(State::Unready) => (State::Unready, GUESS),

@@ -165,6 +165,8 @@ pub struct Sample {
     pub mismatches: Vec<String>,
     /// Whether the node password file is empty.
     pub empty_password: bool,
+    /// Whether k3s has marked etcd's data as that of a removed member.
+    pub has_tombstone: bool,
     /// The conditions of this node's Node object, if it could be read.
     pub conditions: Option<Vec<Condition>>,
     /// Free disk space, memory and process ids, if the collector could measure them. No rule reads them.

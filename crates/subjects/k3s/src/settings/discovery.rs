@@ -32,6 +32,9 @@ const MAX_FILE: u64 = 1024 * 1024;
 pub(crate) struct EtcdOptions {
     /// Whether `server` is set.
     pub(crate) joins: bool,
+    /// Whether `disable-etcd` is set.
+    #[serde(default)]
+    pub(crate) is_disabled: bool,
     /// Whether `datastore-endpoint` is set.
     pub(crate) is_external: bool,
     /// The hosts and ports in `datastore-endpoint`.
@@ -186,6 +189,7 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
         flannel_interface: flags.last("flannel-iface").map(str::to_owned),
         etcd: EtcdOptions {
             joins: flags.last("server").is_some(),
+            is_disabled: disabled("disable-etcd"),
             is_external: flags.last("datastore-endpoint").is_some(),
             external_hosts: flags.last("datastore-endpoint").and_then(datastore_hosts),
             snapshot_dir: path("etcd-snapshot-dir"),

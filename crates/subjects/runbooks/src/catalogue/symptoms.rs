@@ -57,6 +57,7 @@ pub(super) const WRONG_SETTING: &[&str] = &[
     "etcd-membership",
     "cluster-reset-left-on",
     "servers-unreachable",
+    "supervisor-slow",
     "port-taken",
     "flannel-port-taken",
     "file-access-denied",

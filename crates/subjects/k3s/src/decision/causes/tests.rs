@@ -90,6 +90,17 @@ fn a_rejected_flag_is_found_above_the_usage_text() {
     assert_eq!(found(State::CrashLoop, log).row, "configuration-refused");
 }
 
+/// The line is constructed from k3s's `pkg/agent/netpol/netpol.go`.
+#[test]
+fn a_node_that_stays_unready_is_not_simply_blamed_on_a_cloud_controller() {
+    let exit = "FATA[0900] network policy controller failed to wait for node.cloudprovider.kubernetes.io/uninitialized \
+        taint to be removed from Node a: context deadline exceeded";
+    let says = |earlier| found(State::CrashLoop, &format!("{earlier}\n{exit}")).says;
+
+    assert!(says("").contains("did not become Ready"));
+    assert!(says("ERRO[0899] iptables: missing kernel module?").contains("netfilter"));
+}
+
 fn all_advice() -> Vec<String> {
     let table = Table::built_in();
     table.rows().iter().map(|rule| &rule.says).chain(entries().iter().map(|entry| &entry.says)).cloned().collect()
@@ -115,7 +126,7 @@ fn advice_that_can_lose_data_first_gives_its_condition_and_says_what_to_copy() {
 #[test]
 fn no_advice_is_shortened_or_masked_in_a_page() {
     let table = Table::built_in();
-    let explained = table.rows().iter().filter(|rule| table.is_general(rule) || SYMPTOMS.contains(&rule.name.as_str()));
+    let explained = table.rows().iter().filter(|rule| is_symptom(&table, rule));
     let longest = explained.map(|rule| symptom(&rule.says)).max_by_key(|symptom| symptom.len()).unwrap();
 
     for says in all_advice() {

@@ -12,8 +12,9 @@ use super::recency;
 use crate::decision::conditions::Facts;
 use crate::decision::history::History;
 use crate::log::ErrorLine;
+use crate::probes::sample::Probe;
 use crate::settings::rules::pattern::Quote;
-use crate::settings::rules::words::Detected;
+use crate::settings::rules::words::{Detected, UnitWord};
 use crate::settings::rules::{Act, Rule, Table};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, LastExit, UnitReading};
@@ -81,6 +82,18 @@ impl<'t, 'f> Matches<'t, 'f> {
     pub(super) fn is_superseded(&self, found: &Match<'_, '_>) -> bool {
         let may_yield = found.rule.act == Act::None && self.table.is_built_in(&found.rule.name);
         may_yield && found.quote.is_some_and(|quote| recency::is_superseded(found.rule, quote, &self.facts))
+    }
+
+    /// Whether a general rule has matched an error that a starting k3s does not keep repeating.
+    pub(super) fn is_stray_symptom(&self, found: &Match<'_, '_>) -> bool {
+        let Facts { sample, unit, .. } = self.facts;
+        let Some(Quote::Error(line)) = found.quote else { return false };
+
+        // With Type=exec, as on NixOS, the unit is active while k3s starts.
+        let is_starting =
+            unit == UnitWord::Activating || (unit == UnitWord::Active && sample.kubelet == Probe::Refused);
+        let error = sample.run_log().and_then(|log| log.error(line));
+        is_starting && self.table.is_general(found.rule) && error.is_some_and(|error| !error.is_recurring())
     }
 
     /// Whether the grace period is over.

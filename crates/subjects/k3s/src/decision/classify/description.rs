@@ -11,6 +11,7 @@ use zeta_bft_core::protocol::evidence::FaultClass;
 
 pub(super) struct Description<'f> {
     pub(super) says: String,
+    pub(super) has_hint: bool,
     pub(super) detail: String,
     pub(super) log_line: Option<&'f str>,
     /// The line with which this run, or else the last run of its crash loop, exited.
@@ -49,6 +50,7 @@ impl<'f> Description<'f> {
         }
 
         Self {
+            has_hint: cause.is_some(),
             says: cause.map_or_else(|| rule.says.clone(), |cause| cause.says),
             detail: detail.join("; "),
             log_line,

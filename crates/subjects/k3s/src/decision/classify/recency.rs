@@ -43,5 +43,5 @@ pub(super) fn dated(line: &str, is_of_earlier_run: bool, facts: &Facts<'_>) -> S
 
 /// The entry for `line` among the errors of a k3s that has not exited.
 fn of_running<'a>(line: &str, facts: &Facts<'a>) -> Option<&'a ErrorLine> {
-    facts.errors().iter().find(|error| error.line == line).filter(|_| !facts.unit.has_exited())
+    facts.sample.run_log()?.error(line).filter(|_| !facts.unit.has_exited())
 }

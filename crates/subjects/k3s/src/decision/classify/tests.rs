@@ -8,6 +8,7 @@ mod chance;
 mod incidents;
 mod logs;
 mod network;
+mod outage;
 mod recency;
 mod rules;
 mod runtime;

@@ -119,6 +119,8 @@ pub(crate) enum Detected {
     ApiQueryFailed,
     /// The node password file is empty.
     EmptyPassword,
+    /// k3s has marked etcd's data as that of a removed member.
+    Tombstone,
     /// The datastore compaction by kine (k3s's SQL layer) failed, and has not succeeded for several intervals.
     CompactionStuck,
     /// systemd could not execute the k3s binary (status 203/EXEC).

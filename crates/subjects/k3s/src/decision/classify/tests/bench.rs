@@ -58,6 +58,7 @@ pub(crate) fn well() -> Sample {
         api_query: None,
         mismatches: Vec::new(),
         empty_password: false,
+        has_tombstone: false,
         conditions: None,
         levels: None,
         runtime: None,

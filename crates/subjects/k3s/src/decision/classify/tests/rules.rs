@@ -321,6 +321,8 @@ fn every_built_in_rule_is_valid_and_covered_by_a_test() {
         "kubelet-gone",
         "ping-fails",
         "probe-config-mismatch",
+        "etcd-member-removed",
+        "supervisor-slow",
         "empty-node-password",
         "crash-loop",
         "crashed-recently",

@@ -1,0 +1,48 @@
+//! Tells the errors of a good start from those of a fault.
+//!
+//! k3s reports that it is up before its kubelet and controllers run. As those start, they log errors and overload the
+//! API server, and a saved log has no probe results to show that this has passed.
+
+use super::input::Run;
+use crate::decision::causes::names_cause;
+use crate::log::ErrorLine;
+use crate::log::record::{Record, Severity};
+use crate::settings::config::GRACE;
+use crate::settings::rules::Table;
+use std::time::Duration;
+
+/// What k3s has logged since it reported that it is up.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WarmUp {
+    up_at: Duration,
+    lasted: Duration,
+    records: usize,
+    failures: usize,
+}
+
+impl WarmUp {
+    pub(super) fn k3s_line(&mut self, record: &Record<'_>, now: Duration) {
+        if record.is_up() {
+            *self = Self { up_at: now, ..Self::default() };
+        }
+
+        self.lasted = now.saturating_sub(self.up_at);
+        self.records += usize::from(record.structured);
+        self.failures += usize::from(record.severity > Severity::Waiting);
+    }
+
+    /// `run` without the errors that ended within the grace period. One stays if it names a cause, or if it repeats in a
+    /// log that has little but errors.
+    pub(super) fn remove_from(self, run: &Run) -> Run {
+        let table = Table::built_in();
+        let mostly_fails = self.failures * 2 > self.records;
+        let shows_fault = |error: &ErrorLine| {
+            let is_late = error.age + GRACE < self.lasted;
+            is_late || (mostly_fails && error.is_recurring()) || names_cause(&table, &error.line)
+        };
+
+        let mut run = run.clone();
+        run.log.errors.retain(shows_fault);
+        run
+    }
+}
