@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
 use zeta_bft_host::permissions::shell_word;
 
+/// Only this shows that etcd has run. k3s writes `server/db/etcd/name` whatever its datastore is.
+const MEMBER: &str = "server/db/etcd/member";
 const DATABASE: &str = "server/db/etcd/member/snap/db";
 /// Bytes that are searched at once.
 const CHUNK: u64 = 256 * 1024;
@@ -38,7 +40,7 @@ impl Membership {
     /// Searches the bytes of the database, the write-ahead log and raft's snapshots. The database names every member, and
     /// so do the other two together, so one damaged file hides none.
     pub(crate) fn read(data_dir: &Path) -> Self {
-        match peer_urls(&data_dir.join("server/db/etcd/member")).map(|urls| urls.len()) {
+        match peer_urls(&data_dir.join(MEMBER)).map(|urls| urls.len()) {
             Ok(0) | Err(_) => Self::Unknown,
             Ok(1) => Self::Sole,
             Ok(_) => Self::Shared,
@@ -63,7 +65,7 @@ pub(crate) fn is_sole_server(data_dir: &Path, options: &EtcdOptions) -> Option<b
     match data_dir.join(DATABASE).metadata() {
         Ok(database) if database.size() > MAX_LISTED_BYTES => Some(false),
         Ok(_) => Some(members(data_dir).is_ok_and(|members| members.len() == 1)),
-        Err(_) if data_dir.join("server/db/etcd").exists() => None,
+        Err(_) if data_dir.join(MEMBER).exists() => None,
         Err(_) => data_dir.join("server/db/state.db").exists().then_some(true),
     }
 }

@@ -138,6 +138,8 @@ mod tests {
         let two = MEMBER.to_owned() + &MEMBER.replace(".1:", ".2:");
         for (files, has_peers) in [
             (&[SQLITE][..], false),
+            (&[SQLITE, ("data/server/db/etcd/name", "a-1b2c3d4e")], false),
+            (&[SQLITE, ("data/server/db/etcd/member/wal/0.tmp", "")], true),
             (&[SQLITE, (ETCD, MEMBER)], false),
             (&[SQLITE, (ETCD, &two)], true),
             (&[(ETCD, MEMBER), (CONFIG, "server: https://192.0.2.2:6443")], true),
