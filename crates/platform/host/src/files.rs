@@ -146,6 +146,15 @@ pub fn is_key_or_certificate(path: &Path) -> bool {
     ["crt", "key", "kubeconfig"].iter().any(|wanted| path.extension() == Some(wanted.as_ref()))
 }
 
+/// Whether a small file is empty or has only zeros, as a power cut can leave it. Of a valid key, only one byte is read.
+pub fn is_blank(mut file: File) -> bool {
+    let mut first = [0];
+
+    io::Read::read(&mut file, &mut first).is_ok()
+        && first == [0]
+        && read_limited(file, SMALL_FILE).is_ok_and(|rest| rest.iter().all(|byte| *byte == 0))
+}
+
 /// A value that changes when one of the files is written, replaced, created or removed, or gets another owner or mode.
 /// It follows symbolic links, and is valid only in this process.
 pub fn stamp(paths: impl IntoIterator<Item = std::path::PathBuf>) -> u64 {

@@ -1,4 +1,4 @@
-//! Checks free disk space, reads k3s's certificates, and looks for zero-length key files. Every function here can block
+//! Checks free disk space, reads k3s's certificates, and looks for empty key files. Every function here can block
 //! on a disk.
 //!
 //! Anything that an unprivileged caller cannot read is listed in [`FileFacts::unseen`], and does not count as a fault.
@@ -17,7 +17,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use zeta_bft_host::files::read_regular;
+use zeta_bft_host::files::{is_blank, open_plain, read_regular};
 
 /// Maximum entries read from k3s's `agent` directory.
 const ENTRIES: usize = 1024;
@@ -53,7 +53,7 @@ pub struct FileFacts {
     pub mounts: Vec<Mount>,
     pub certificates: Vec<Certificate>,
     /// Keys, certificates and kubeconfigs in k3s's `agent` directory that were empty in this check and the previous
-    /// one.
+    /// one. A file that has only zeros counts as empty.
     pub empty_files: Vec<PathBuf>,
     /// Whether `empty_files` is complete. That requires k3s's `agent` directory, which holds the keys, to have been
     /// readable in both this check and the previous one.
@@ -97,7 +97,7 @@ impl Files {
             Ok(found) => {
                 let mut empty = BTreeSet::new();
                 for (path, size) in found {
-                    if size == 0 {
+                    if size == 0 || open_plain(&path).is_ok_and(is_blank) {
                         empty.insert(path);
                     } else if path.extension() == Some(OsStr::new("crt")) {
                         files.insert(path);
@@ -267,6 +267,18 @@ mod tests {
         std::fs::remove_file(&key).unwrap();
         let gone = files.look();
         assert!(gone.empty_files.is_empty() && gone.keys_seen);
+    }
+
+    #[test]
+    fn a_key_counts_as_empty_if_all_of_it_is_zeros() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, bytes) in [("zeroed.key", &[0; 227][..]), ("head.key", b"\0\0k"), ("tail.key", b"k\0\0")] {
+            std::fs::write(dir.path().join(name), bytes).unwrap();
+        }
+
+        let mut files = looking_at(dir.path());
+        files.look();
+        assert_eq!(files.look().empty_files, [dir.path().join("zeroed.key")]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::io::{self, Read as _};
 use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
-use zeta_bft_host::files::is_key_or_certificate;
+use zeta_bft_host::files::{is_blank, is_key_or_certificate};
 
 /// Limit on the entries in one directory, and on the files in one copy.
 const ENTRIES: usize = 100_000;
@@ -20,7 +20,7 @@ const ENTRIES: usize = 100_000;
 const DEPTH: usize = 32;
 
 /// Moves aside the empty keys, certificates and kubeconfigs in a directory and its direct subdirectories, and lists
-/// them.
+/// them. A file that has only zeros counts as empty.
 ///
 /// After an error, files already moved stay moved, and the message lists them.
 pub(super) fn move_empty(place: &Place) -> Result<String, RungError> {
@@ -43,9 +43,11 @@ fn move_empty_in(directory: &OwnedFd, path: &Path, deeper: bool, moved: &mut Vec
         let path = path.join(&name);
         let Some(stat) = stat_of(directory, &name)? else { continue };
         let kind = FileType::from_raw_mode(stat.st_mode);
+        let is_zeroed = || fs::openat(directory, &name, READING, Mode::empty()).is_ok_and(|file| is_blank(file.into()));
+
         if deeper && kind.is_dir() {
             move_empty_in(&open(directory, &name)?, &path, false, moved)?;
-        } else if kind.is_file() && stat.st_size == 0 && is_key_or_certificate(Path::new(&name)) {
+        } else if kind.is_file() && is_key_or_certificate(Path::new(&name)) && (stat.st_size == 0 || is_zeroed()) {
             let to = aside(&name);
             fs::renameat(directory, &name, directory, &to)?;
             moved.push(format!("{} -> {}", path.display(), path.with_file_name(to).display()));
@@ -290,6 +292,18 @@ mod tests {
         assert_eq!(moved.len(), 4, "{moved:?}");
         assert_eq!(kept, ["a/b/too-deep.key", "empty.db-wal", "empty.lock", "full.key", "key", "link.key"]);
         assert!(bench.directory.join("folder.key").is_dir());
+    }
+
+    #[test]
+    fn a_key_is_moved_if_all_of_it_is_zeros() {
+        let bench = Bench::new();
+        let zeros = "\0".repeat(227);
+        bench.write("zeroed.key", &zeros);
+        bench.write("zeroed.db", &zeros);
+        bench.write("partly.key", &format!("{zeros}k"));
+
+        let said = move_empty(&bench.place()).unwrap();
+        assert!(said.matches(" -> ").count() == 1 && said.contains("/zeroed.key -> "), "{said}");
     }
 
     #[test]
