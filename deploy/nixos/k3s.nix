@@ -50,6 +50,8 @@ in
     kind = "k3s";
     # NixOS uses this name for both roles.
     unit = "k3s.service";
+    # k3s exits with 0 when containerd or another component dies.
+    exit0 = "fault";
     inherit (k3s) role;
     inherit (k3sFlags) api;
     data_dir = k3sFlags.dataDir;

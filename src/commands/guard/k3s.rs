@@ -138,6 +138,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     restart_daemons()?;
 
     say!("k3s ({}) is now a subject. See `zeta-bft explain k3s`.", found.unit);
+    say!(
+        "It has `exit0 = \"fault\"`, because k3s exits with 0 when containerd dies. `systemctl stop` still keeps it stopped."
+    );
     if !has_certificate() {
         say!(
             "The agents have no client certificate, so they cannot read readiness. k3s.md describes how to issue one."

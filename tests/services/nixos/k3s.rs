@@ -231,6 +231,13 @@ fn probes_follow_the_flags_of_services_k3s() {
 }
 
 #[test]
+fn an_exit_with_zero_is_a_fault_unless_the_operator_says_otherwise() {
+    for (option, expected) in [("", "fault"), (r#"subjects.k3s.exit0 = "operator";"#, "operator")] {
+        assert_eq!(running("", option).0["settings"]["subjects"]["k3s"]["exit0"], expected);
+    }
+}
+
+#[test]
 fn another_data_dir_moves_the_manifest_and_the_steps() {
     let node = running(r#"extraFlags = [ "--data-dir /mnt/k3s" ];"#, "");
     assert!(node.exec_start("zeta-bft-manifests").contains("/mnt/k3s/server/manifests"));

@@ -85,6 +85,7 @@ impl Found {
             toml::Value::from(&*self.unit),
             quoted(&credentials.join("ca.crt")),
         );
+        text.push_str("exit0 = \"fault\" # k3s exits with 0 when containerd or another component dies\n");
         if has_certificate {
             let [certificate, key] = ["client.crt", "client.key"].map(|name| quoted(&credentials.join(name)));
             let _ = writeln!(text, "credential = {{ certificate = {certificate}, key = {key} }}");
@@ -141,6 +142,7 @@ fn has_joined(unit: &UnitStatus, now: Duration) -> bool {
 mod tests {
     use super::*;
     use zeta_bft_config::{default_up_toml, parse};
+    use zeta_bft_core::protocol::evidence::ExitZero;
 
     #[test]
     fn the_generated_configuration_is_valid_and_matches_the_k3s_setup() {
@@ -156,6 +158,7 @@ mod tests {
             let settings = parse(&text, "node.toml", &Paths::below(dir.path())).unwrap();
             let (name, config) = settings.k3s.first_key_value().unwrap();
             assert_eq!(settings.policy.subjects[name].unit, "k3s.service");
+            assert_eq!(settings.policy.subjects[name].exit_zero, ExitZero::Fault);
             assert_eq!((found.setup.mismatches(config), config.kube_proxy), (vec![], false));
             assert_eq!(found.drop_ins().len(), drop_ins);
         }

@@ -24,7 +24,8 @@ const PAGER: &str = "[page]\ncommand_resolved = true\n\
 fn worker(stage: &'static Stage) -> Result<Kube, Unavailable> {
     // Shorten the start-up grace period, which each restart has to wait for. 3 s is enough, because this fake worker
     // starts quickly.
-    let subject = subject(&format!("role = \"agent\"\n{PAGER}")).replace("grace = \"10s\"", "grace = \"3s\"");
+    let subject =
+        subject(&format!("role = \"agent\"\nexit0 = \"fault\"\n{PAGER}")).replace("grace = \"10s\"", "grace = \"3s\"");
     let config = Config::acting().with(&subject);
     Kube::with_setup(stage, &config, |kube| {
         std::fs::write(kube.file("/opt/k3s"), include_str!("../../../kit/src/system/kube/worker.sh"))

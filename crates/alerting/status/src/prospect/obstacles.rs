@@ -7,6 +7,7 @@ use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{Obstacle, Restraint};
+use zeta_bft_settings::platform::platform;
 
 const NO_STEP: &str = "no repair step applies to this fault";
 
@@ -155,6 +156,14 @@ fn left_down(scene: Scene<'_>, cause: &DownCause, is_job: bool, is_forgotten: bo
 
     let (text, next_step) = match cause {
         DownCause::NeverStarted => ("it has not been started since the node booted".to_owned(), start_or_stop),
+        DownCause::CleanExit if scene.subject.kind == KindName::K3s => (
+            "it exited with status 0, as it does when a component dies, or its failure was reset".to_owned(),
+            format!(
+                "{start_or_stop} To have such an exit repaired, set `exit0 = \"fault\"` in {} and {}.",
+                platform().setting(&format!("[subjects.{name}]"), &format!("subjects.{name}")),
+                platform().apply()
+            ),
+        ),
         DownCause::CleanExit | DownCause::AnnouncedStop | DownCause::PreventsRestart => (
             "it exited without an error, although its unit was not stopped, or its failure was reset".to_owned(),
             format!("See `journalctl -u {unit}`. {start_or_stop}"),
