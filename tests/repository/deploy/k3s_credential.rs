@@ -7,8 +7,6 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use zeta_bft::config::{self, paths::Paths};
-use zeta_bft::observe::k3s::{Credential, Role};
 
 const FILES: [&str; 3] = ["ca.crt", "client.crt", "client.key"];
 
@@ -154,21 +152,18 @@ fn a_credential_for_another_node_is_consistent_and_its_key_is_private() {
 }
 
 #[test]
-fn the_printed_configuration_is_valid_in_node_toml() {
+fn a_worker_is_told_to_install_the_files_and_guard_k3s() {
     let Some(server) = Server::lasting("3650") else { return };
     let said = server.minted(&[]);
-    let snippet: String = said
-        .lines()
-        .skip_while(|line| line.trim() != "[subjects.k3s]")
-        .take_while(|line| line.starts_with("    "))
-        .fold(String::new(), |text, line| text + line.trim() + "\n");
-    let shipped = std::fs::read_to_string(shipped("../node.toml")).unwrap();
-    let settings = config::parse(&(shipped + &snippet), "node.toml", &Paths::below(Path::new("/nowhere"))).unwrap();
-    let k3s = settings.k3s.values().next().unwrap().observer();
-    assert_eq!((k3s.role, k3s.node.as_deref(), k3s.address.port()), (Role::Agent, Some("n2"), 6444));
-    // The printed configuration must use the paths on the target node, not those in the output directory.
-    let [ca, certificate, key] = FILES.map(|file| Path::new("/etc/zeta-bft/k3s").join(file));
-    assert_eq!((k3s.ca, k3s.credential), (ca, Credential::Certificate { certificate, key }));
+
+    let commands: Vec<_> = said.lines().filter_map(|line| line.strip_prefix("    ")).collect();
+    let expected = [
+        "install -d -m 755 /etc/zeta-bft/k3s",
+        "install -m 644 ca.crt client.crt /etc/zeta-bft/k3s",
+        "install -m 640 -g zeta-bft-agents client.key /etc/zeta-bft/k3s",
+        "zeta-bft guard k3s",
+    ];
+    assert_eq!(commands, expected, "{said}");
 }
 
 #[test]

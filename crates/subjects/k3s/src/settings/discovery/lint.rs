@@ -32,7 +32,7 @@ impl Mistake {
                 key: format!("{file}:{key}"),
                 text: format!("k3s ignores the unknown key `{key}` in {file}").into(),
                 next_step: "Correct the key and restart k3s, or remove the key.".to_owned(),
-                // A worker may share its servers' file, and then skips their keys.
+                // Only a server skips a key. A worker exits on it, which `configuration-refused` pages.
                 page: *on_server,
                 ..Warning::default()
             },
