@@ -1,5 +1,6 @@
 //! `zeta-bft guard k3s`: makes this node's k3s a subject of the committee.
 
+mod credential;
 mod manifests;
 
 use super::service::mention_observe_mode;
@@ -92,7 +93,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         );
     }
     let subject = |has_certificate| found.subject(&credentials, has_certificate, lacks_kube_proxy == Some(true));
-    let has_certificate = || ["client.crt", "client.key"].iter().all(|name| credentials.join(name).exists());
+    let has_certificate = || credential::is_installed(&credentials);
     if args.dry_run {
         say!("# {}\n{}", file.display(), subject(found.setup.server || has_certificate()));
         found.drop_ins().iter().for_each(|(path, text)| say!("# {}\n{text}", path.display()));
@@ -142,9 +143,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         "It has `exit0 = \"fault\"`, because k3s exits with 0 when containerd dies. `systemctl stop` still keeps it stopped."
     );
     if !has_certificate() {
-        say!(
-            "The agents have no client certificate, so they cannot read readiness. k3s.md describes how to issue one."
-        );
+        credential::explain_how_to_issue(&found);
     }
     mention_observe_mode(&settings);
     list_options(paths)
@@ -153,6 +152,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 /// Opens the sandbox for the Service probe, and turns on the options in `args`. Returns whether anything changed.
 fn add_extras(paths: &Paths, settings: &config::Settings, found: Option<&Found>, args: &Args) -> Result<bool, Failure> {
     let mut has_changed = found.map_or(Ok(false), |found| allow_service(found, args.dry_run))?;
+    if let Some((name, _)) = settings.k3s.first_key_value().filter(|(_, k3s)| k3s.credential == Credential::Nobody) {
+        has_changed |= credential::add(paths, name.as_str(), args.dry_run)?;
+    }
     has_changed |= args.watch_pods && add_pod_watch(paths, found, args.dry_run)?;
     has_changed |= args.safe_runbooks && add_safe_runbooks(paths, settings, args.dry_run)?;
     Ok(has_changed)

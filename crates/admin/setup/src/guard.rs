@@ -53,6 +53,16 @@ pub fn credential_directory(paths: &Paths) -> PathBuf {
     paths.config().join("k3s")
 }
 
+/// The line of a k3s subject that selects the client certificate in `directory`.
+pub fn credential_line(directory: &Path) -> String {
+    let [certificate, key] = ["client.crt", "client.key"].map(|name| quoted(&directory.join(name)));
+    format!("credential = {{ certificate = {certificate}, key = {key} }}")
+}
+
+fn quoted(path: &Path) -> toml::Value {
+    path.to_string_lossy().into_owned().into()
+}
+
 impl Found {
     /// k3s's own CA file, which only root can read.
     pub fn ca(&self) -> PathBuf {
@@ -77,7 +87,6 @@ impl Found {
     /// The text of the `conf.d` file that makes this k3s a subject. Ports and the node name are omitted, because the
     /// collector discovers them at each k3s start.
     pub fn subject(&self, credentials: &Path, has_certificate: bool, lacks_kube_proxy: bool) -> String {
-        let quoted = |path: &Path| toml::Value::from(path.to_string_lossy().into_owned());
         let role = if self.setup.server { "server" } else { "agent" };
         let mut text = format!(
             "# Written by `zeta-bft guard k3s`. You may edit it; k3s.md lists the options.\n\
@@ -87,8 +96,7 @@ impl Found {
         );
         text.push_str("exit0 = \"fault\" # k3s exits with 0 when containerd or another component dies\n");
         if has_certificate {
-            let [certificate, key] = ["client.crt", "client.key"].map(|name| quoted(&credentials.join(name)));
-            let _ = writeln!(text, "credential = {{ certificate = {certificate}, key = {key} }}");
+            let _ = writeln!(text, "{}", credential_line(credentials));
         }
         if self.setup.data_dir != Path::new(K3sSettings::DATA) {
             let _ = writeln!(text, "data_dir = {}", quoted(&self.setup.data_dir));

@@ -1,0 +1,49 @@
+//! Tells the operator how to give the agents a credential, and configures one that arrives after k3s was guarded.
+
+use super::add_fragment;
+use crate::commands::error::Failure;
+use std::path::Path;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_settings::platform::platform;
+use zeta_bft_setup::guard::{self, Found};
+
+pub(super) fn is_installed(directory: &Path) -> bool {
+    ["client.crt", "client.key"].iter().all(|name| directory.join(name).exists())
+}
+
+pub(super) fn explain_how_to_issue(found: &Found) {
+    let program = platform().mint_program();
+    let arguments = if found.setup.server { "" } else { " --for NODE --out /root/NODE" };
+    let server = if found.setup.server { "this" } else { "a" };
+
+    say!(
+        "The agents have no client certificate, so they cannot read readiness. On {server} server, run \
+         `{program}{arguments}`, and follow its steps."
+    );
+}
+
+/// Gives `subject`, which has no credential, the installed one. Returns whether the configuration changed.
+pub(super) fn add(paths: &Paths, subject: &str, dry_run: bool) -> Result<bool, Failure> {
+    let directory = guard::credential_directory(paths);
+    if platform().is_nixos() || !is_installed(&directory) {
+        return Ok(false);
+    }
+
+    let line = guard::credential_line(&directory);
+    // Files from before the last edit may have been left out on purpose. An automatic renewal does not write ca.crt.
+    if !is_newer(&directory.join("ca.crt"), &paths.conf_d().join("k3s.toml")) {
+        complain!(
+            "note: the agents do not use the installed credential. To use it, add `{line}` to [subjects.{subject}], \
+             and run `zeta-bft apply`."
+        );
+        return Ok(false);
+    }
+
+    let text = format!("[subjects.{subject:?}]\n{line}\n");
+    add_fragment(paths, &paths.conf_d().join("k3s-credential.toml"), &text, "the credential", dry_run)
+}
+
+fn is_newer(file: &Path, other: &Path) -> bool {
+    let modified = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
+    modified(file).zip(modified(other)).is_some_and(|(file, other)| file > other)
+}
