@@ -170,6 +170,7 @@ pub(crate) fn sample(data: &[u8]) {
             cut_off: None,
             lost_link: None,
             service_outage: None,
+            certificates_start: None,
             starved: None,
             etcd: None,
             levels: None,

@@ -4,6 +4,7 @@
 
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_k3s::advice::changes::Changes;
+use zeta_bft_k3s::advice::clock;
 use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_k3s::decision::classify::NO_RULE;
 use zeta_bft_k3s::settings::rules;
@@ -47,7 +48,8 @@ pub(super) fn is_datastore_damaged(view: &QuorumView, samples: &[LookView]) -> b
 
 /// Whether a quorum finds that every probe of k3s passes. It counts as crash-looping for some minutes more.
 pub(super) fn is_k3s_well(view: &QuorumView, samples: &[LookView]) -> bool {
-    agreed(view, samples, |one, other| one.row == other.row).is_some_and(|sample| sample.row == WELL)
+    agreed(view, samples, |one, other| one.row == other.row)
+        .is_some_and(|sample| [WELL, clock::RULE].contains(&&*sample.row))
 }
 
 /// One of the reports that are `alike` and come from a quorum. It is the one whose evidence most vendors share.

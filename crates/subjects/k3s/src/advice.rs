@@ -2,9 +2,10 @@
 //!
 //! * Advice on a fault: what [changed](changes) before it, and how to recover a [`datastore`].
 //! * Warnings about a k3s that may still work: the Node's [`conditions`], a near [`eviction`], failing [`pods`], the
-//!   agents' [`credential`], a [`renamed`] host, and [`unreadable`] sources.
+//!   agents' [`credential`], the [`clock`], a [`renamed`] host, and [`unreadable`] sources.
 
 pub mod changes;
+pub mod clock;
 pub mod conditions;
 pub(crate) mod credential;
 pub mod datastore;

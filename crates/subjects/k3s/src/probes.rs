@@ -26,6 +26,7 @@ pub mod pressure;
 pub(crate) mod request;
 pub mod sample;
 pub mod service;
+mod supervisor;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod tls;
@@ -54,6 +55,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
+use supervisor::Supervisor;
 use tls::{Identity, Pins};
 use zeta_bft_core::protocol::forecast::Objection;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
@@ -130,6 +132,8 @@ struct DiskFacts {
 pub struct Observer {
     settings: K3sSettings,
     api: Endpoint,
+    /// `None` if `api` is the supervisor's port.
+    supervisor: Option<Supervisor>,
     kubelet: Option<Endpoint>,
     kube_proxy: Option<Endpoint>,
     others: Vec<Endpoint>,
@@ -187,6 +191,7 @@ impl Observer {
         let (api, kubelet, kube_proxy) = own_endpoints(&settings);
         Ok(Self {
             api,
+            supervisor: None,
             kubelet,
             kube_proxy,
             others: settings.others.iter().map(|address| Endpoint::new(*address, None, settings.patience())).collect(),
@@ -231,6 +236,8 @@ impl Observer {
             (self.api, self.kubelet, self.kube_proxy) = own_endpoints(&self.settings);
             self.setup = Some(setup.clone());
         }
+        self.supervisor =
+            setup.supervisor(self.settings.address).map(|address| Supervisor::new(address, &self.settings));
     }
 
     /// Fetches this node's Node object from an API server. If the node name is unknown, a worker only checks that a
@@ -348,13 +355,17 @@ impl Observer {
             Role::Server => request::https(&this.api, &this.identity, path, limit).await,
             Role::Agent => Probe::Off,
         };
+        let ping = async || match &this.supervisor {
+            Some(supervisor) => Box::pin(supervisor.ping(&this.identity, limit)).await,
+            None => api("/ping").await,
+        };
         let readiness = async || match this.settings.role {
             Role::Server => request::readiness(&this.api, &this.identity, this.settings.readyz_limit()).await,
             Role::Agent => Probe::Off,
         };
         // The API probes share one connection and use it in this order.
         let (ping, livez, readyz, (api_query, conditions), kubelet, kube_proxy, others, server, former_nodes) = tokio::join!(
-            api("/ping"),
+            ping(),
             api(LIVEZ),
             readiness(),
             this.api_query(&this.api),
@@ -381,6 +392,7 @@ impl Observer {
             certificates.extend(identity.authorities.iter().cloned());
         }
         certificates.extend(self.api.leaf());
+        let ca_start = self.identity.as_ref().ok().and_then(|identity| identity.ca_start);
 
         let unix = clock::unix().as_secs();
         let fails = [&ping, &livez, &readyz, &kubelet, &kube_proxy].into_iter().any(Probe::fails);
@@ -415,6 +427,7 @@ impl Observer {
             kube_proxy,
             node_ready: conditions.as_deref().and_then(node::is_ready),
             certificates,
+            certificates_start: details.certificates_start.max(ca_start),
             empty_files: files.empty_files,
             keys_seen: files.keys_seen,
             mounts: files.mounts,

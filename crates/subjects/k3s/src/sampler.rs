@@ -11,6 +11,7 @@
 
 use crate::advice::changes::Changes;
 use crate::advice::changes::record::Record;
+use crate::advice::clock as clock_advice;
 use crate::advice::credential::{self, Monitor};
 use crate::advice::datastore::weigh_changes;
 use crate::advice::observation::Observation;
@@ -303,12 +304,14 @@ impl Sampler {
         let renamed =
             registered.and_then(|name| self.renames.warnings(sample.at, names, &name, &self.observer.former_nodes));
         let undecided = names.iter().filter(|_| renamed.is_none() && names.len() > 1).map(|name| renamed::key(name));
+        let of_clock = clock_advice::warnings(sample, self.decider.table());
+        let undecided = undecided.chain(of_clock.is_none().then(|| clock_advice::KEY.to_owned()));
         board.set_unknown(PageCause::K3sConfig, undecided.collect());
 
+        let of_host = renamed.into_iter().chain(of_clock).flatten();
         // A start counts as accepting the files, so the warning must not end unless k3s works.
         let mistakes = self.observer.mistakes.as_ref().filter(|_| !sample.livez.fails() && !sample.kubelet.fails());
-        let warnings =
-            mistakes.map(|all| all.iter().map(Mistake::warning).chain(renamed.into_iter().flatten()).collect());
+        let warnings = mistakes.map(|all| all.iter().map(Mistake::warning).chain(of_host).collect());
         board.set(PageCause::K3sConfig, warnings);
     }
 

@@ -1,14 +1,24 @@
-//! Reads the expiry times of certificates. Unreadable ones are skipped, and trust is not checked.
+//! Reads the validity of certificates. Unreadable ones are skipped, and trust is not checked.
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
+use std::path::Path;
 use x509_cert::der::Decode as _;
 use x509_cert::ext::pkix::BasicConstraints;
+use zeta_bft_host::files;
 
 /// Maximum certificates read from one file.
 const MAX_CERTIFICATES: usize = 32;
+/// Certificates that k3s needs to start, relative to its data directory.
+const NEEDED: [&str; 5] = [
+    "server/tls/serving-kube-apiserver.crt",
+    "agent/server-ca.crt",
+    "agent/client-ca.crt",
+    "agent/client-kubelet.crt",
+    "agent/serving-kubelet.crt",
+];
 
 /// A certificate that k3s uses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +61,26 @@ pub fn validity_of(pem: &[u8]) -> Option<Range<u64>> {
     Some(validity.not_before.to_unix_duration().as_secs()..validity.not_after.to_unix_duration().as_secs())
 }
 
+/// Finds when the newest of k3s's certificates becomes valid. It reads them again only if they have changed.
+#[derive(Default)]
+pub(super) struct StartWatch {
+    stamp: Option<u64>,
+    start: Option<u64>,
+}
+
+impl StartWatch {
+    pub(super) fn read(&mut self, data_dir: &Path) -> Option<u64> {
+        let paths = NEEDED.map(|name| data_dir.join(name));
+        let stamp = files::stamp(paths.clone());
+
+        if self.stamp.replace(stamp) != Some(stamp) {
+            let texts = paths.iter().filter_map(|path| files::read_regular(path, files::SMALL_FILE).ok());
+            self.start = texts.filter_map(|pem| Some(validity_of(&pem)?.start)).max();
+        }
+        self.start
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -65,6 +95,20 @@ mod tests {
         let read = read_pem(pem.as_bytes(), "here");
         assert_eq!(read.iter().map(|certificate| certificate.is_ca).collect::<Vec<_>>(), [false, true]);
         assert!(read.iter().all(|certificate| certificate.not_after == END && certificate.place == "here"));
+    }
+
+    #[test]
+    fn the_certificates_start_with_the_newest() {
+        let data = tempfile::tempdir().unwrap();
+        std::fs::create_dir(data.path().join("agent")).unwrap();
+        let mut watch = StartWatch::default();
+        assert_eq!(watch.read(data.path()), None);
+
+        for (name, year, start) in [("server-ca", 2020, 1_577_836_800), ("client-kubelet", 2030, 1_893_456_000)] {
+            let pem = Authority::fixed().leaf_of(&[], (year, 2090)).pem;
+            std::fs::write(data.path().join(format!("agent/{name}.crt")), pem).unwrap();
+            assert_eq!(watch.read(data.path()), Some(start), "{name}");
+        }
     }
 
     proptest! {

@@ -1,6 +1,7 @@
 //! Collects the facts for the collector's `.details` file, such as k3s's configuration, its error lines and the state
 //! of containerd.
 
+use super::certificates::StartWatch;
 use super::containerd::ContainerdWatch;
 use super::flannel::{Created, has_lost_cni_file};
 use super::journal::Journal;
@@ -47,6 +48,7 @@ struct Disk {
     /// flannel's links, cached per invocation.
     flannel: Option<Created>,
     restart: RestartWatch,
+    certificates: StartWatch,
     password_was_empty: bool,
     fingerprint: Fingerprint,
     /// The kubelet's eviction thresholds, and when they were read.
@@ -104,6 +106,7 @@ impl Disk {
         if let Some(setup) = facts.setup.as_ref().filter(|_| refreshed.is_ok()) {
             facts.restartable = self.restart.read(&self.root, &self.unit, setup, clock::now());
         }
+        facts.certificates_start = self.certificates.read(&self.data_dir);
         facts.mistakes = lint::mistakes(&self.root, &self.unit, skipped_keys);
 
         if self.flannel.is_none() {
@@ -197,6 +200,7 @@ impl DetailsWatch {
             pods: pods.clone(),
             flannel: None,
             restart: RestartWatch::default(),
+            certificates: StartWatch::default(),
             password_was_empty: false,
             fingerprint: Fingerprint::default(),
             thresholds: None,

@@ -74,6 +74,8 @@ pub(crate) struct RootDetails {
     pub(crate) log: RunLog,
     pub(crate) setup: Option<Setup>,
     pub(crate) empty_password: bool,
+    /// When the newest of k3s's certificates becomes valid, in seconds of Unix time.
+    pub(crate) certificates_start: Option<u64>,
     pub(crate) has_tombstone: bool,
     pub(crate) fingerprint: Option<Fingerprint>,
     pub(crate) runtime: Option<Runtime>,

@@ -123,6 +123,11 @@ impl Detected {
                     || [Port::Kubelet, Port::KubeProxy].iter().any(has_stopped);
                 (!is_broken).then(|| "no part of k3s has stopped".to_owned())
             }
+            Self::ClockMayBeBehind => match sample.certificates_start {
+                Some(start) => (sample.unix < start)
+                    .then(|| format!("a certificate is valid only in {} h", (start - sample.unix).div_ceil(3600))),
+                None => Some("k3s's certificates cannot be read".to_owned()),
+            },
             Self::ExecFailed => (exit == LastExit::Code(203)).then(|| "systemd reports status 203/EXEC".to_owned()),
             Self::Tombstone => sample.has_tombstone.then(|| format!("{TOMBSTONE} exists")),
             Self::EmptyPassword => sample.empty_password.then(|| format!("{NODE_PASSWORD} is empty")),

@@ -142,6 +142,8 @@ pub struct Sample {
     /// The Ready condition of this node's Kubernetes Node object.
     pub node_ready: Option<bool>,
     pub certificates: Vec<Certificate>,
+    /// When the newest of k3s's certificates becomes valid, in seconds of Unix time.
+    pub certificates_start: Option<u64>,
     /// Key and certificate files in k3s's `agent` directory that are empty.
     pub empty_files: Vec<PathBuf>,
     /// Whether k3s's `agent` directory could be read. If so, `empty_files` is complete.

@@ -40,6 +40,8 @@ pub(crate) struct Identity {
     pub(crate) bearer: Option<HeaderValue>,
     /// The certificates of the CA file.
     pub(crate) authorities: Vec<Certificate>,
+    /// When the CA becomes valid, in seconds of Unix time.
+    pub(crate) ca_start: Option<u64>,
     /// Whether the credential is a client certificate.
     has_certificate: bool,
     /// When the client certificate expires, in seconds of Unix time.
@@ -197,8 +199,9 @@ impl Pins {
         config.resumption = Resumption::disabled();
 
         let authorities = certificates::read_pem(&ca, &self.ca.display().to_string());
+        let ca_start = certificates::validity_of(&ca).map(|validity| validity.start);
         let has_certificate = matches!(self.credential, Credential::Certificate { .. });
-        Ok(Identity { config: Arc::new(config), bearer, authorities, has_certificate, expires })
+        Ok(Identity { config: Arc::new(config), bearer, authorities, ca_start, has_certificate, expires })
     }
 }
 

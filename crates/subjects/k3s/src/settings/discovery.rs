@@ -70,6 +70,9 @@ pub struct Setup {
     pub api: SocketAddr,
     /// The API server's own port, behind k3s's supervisor proxy.
     pub internal_port: Option<u16>,
+    /// The supervisor's port, if it is not that of `api`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) supervisor_port: Option<u16>,
     pub kubelet: Option<SocketAddr>,
     /// kube-proxy's health port. On a worker this may be set although kube-proxy is off, because the worker inherits
     /// `disable-kube-proxy` from its server, not from local files.
@@ -165,8 +168,8 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
     let api = match flags.last("bind-address").and_then(|address| address.parse::<IpAddr>().ok()) {
         _ if !api_server => SocketAddr::new(loopback, flags.port("lb-server-port")?.unwrap_or(6444)),
         Some(address) if address.is_loopback() => SocketAddr::new(address, https),
-        // With this `bind-address`, k3s's main HTTPS port does not listen on loopback. Use the API server's internal
-        // port, which does.
+        // With this `bind-address`, an old k3s does not have its main port on loopback, and a load balancer may. The
+        // API server's internal port is always this node's.
         Some(address) if !address.is_unspecified() => SocketAddr::new(loopback, internal),
         _ => SocketAddr::new(loopback, https),
     };
@@ -179,6 +182,7 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
         api_server,
         api,
         internal_port: api_server.then_some(internal),
+        supervisor_port: (api_server && api.port() != https).then_some(https),
         kubelet: kubelet.filter(|_| has_kubelet),
         kube_proxy: kube_proxy.filter(|_| has_kubelet && !disabled("disable-kube-proxy")),
         data_dir: path("data-dir").unwrap_or_else(|| K3sSettings::DATA.into()),
@@ -272,6 +276,12 @@ impl Setup {
         if settings.check().is_ok() { settings } else { configured }
     }
 
+    /// Where the supervisor may answer, if `probed` is the API server's internal port.
+    pub(crate) fn supervisor(&self, probed: SocketAddr) -> Option<SocketAddr> {
+        let port = self.supervisor_port.unwrap_or(self.api.port());
+        (self.internal_port == Some(probed.port())).then(|| SocketAddr::new(probed.ip(), port))
+    }
+
     /// Moves the health port `address` to `::1` if `node.toml` gives an IPv6 `api` address but k3s's own files imply
     /// IPv4. An IPv6 `api` shows that the node's primary address is IPv6.
     fn health_port(&self, address: Option<SocketAddr>, config: &K3sConfig) -> Option<SocketAddr> {
@@ -288,9 +298,8 @@ impl Setup {
             let role = if self.server { "server" } else { "agent" };
             found.push(format!("the unit runs `k3s {role}`: set role = \"{role}\""));
         }
-        if let Some(api) =
-            config.api.filter(|api| api.port() != self.api.port() && Some(api.port()) != self.internal_port)
-        {
+        let ports = [Some(self.api.port()), self.internal_port, self.supervisor_port];
+        if let Some(api) = config.api.filter(|api| !ports.contains(&Some(api.port()))) {
             found.push(format!("api is https://{api} but k3s listens on {}: remove `api`", self.api));
         }
 

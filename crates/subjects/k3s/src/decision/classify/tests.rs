@@ -10,6 +10,7 @@ mod logs;
 mod network;
 mod outage;
 mod recency;
+mod repairs;
 mod rules;
 mod runtime;
 mod time;

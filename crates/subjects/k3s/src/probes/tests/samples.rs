@@ -6,10 +6,12 @@ use crate::collector::files::FileFacts;
 use crate::collector::report::{CollectedFile, RootDetails, RootFacts, SeenRun, owned_by, publish, publish_details};
 use crate::log::fatal::Fatal;
 use crate::probes::UnitRun;
+use crate::probes::supervisor::Supervisor;
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::Setup;
 use std::cell::Cell;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId, SubjectName};
 use zeta_bft_host::clock;
 
@@ -406,6 +408,7 @@ async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
             api_server: true,
             api,
             internal_port: None,
+            supervisor_port: None,
             kubelet: None,
             kube_proxy: None,
             data_dir: K3sSettings::DATA.into(),
@@ -422,5 +425,18 @@ async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
 
         let mismatches = observer.sample(|| None).await.mismatches;
         assert_eq!(!mismatches.is_empty(), differs, "run {number}: {mismatches:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_supervisor_on_a_port_of_its_own_counts_once_it_has_passed() {
+    let requests = AtomicUsize::new(0);
+    let script = move |_: &str| answer([404, 200, 503][requests.fetch_add(1, Ordering::Relaxed)], "");
+    let server = Server::tls(&Authority::fixed().leaf(&["127.0.0.1"]), script).await;
+    let place = place(&server);
+    let supervisor = Supervisor::new(server.address, &place.settings);
+
+    for expected in [Probe::Off, status(200, ""), status(503, "")] {
+        assert_eq!(supervisor.ping(&place.identity(), PATIENT).await, expected);
     }
 }

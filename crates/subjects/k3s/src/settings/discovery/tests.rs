@@ -98,6 +98,15 @@ fn disabled_components_and_other_addresses_change_the_probes() {
 }
 
 #[test]
+fn with_a_bind_address_either_port_may_be_probed() {
+    let setup = node("/bin/k3s server --bind-address 192.0.2.1", &[]);
+    let main = "127.0.0.1:6443".parse().unwrap();
+
+    assert_eq!([setup.api, main].map(|probed| setup.supervisor(probed)), [Some(main), None]);
+    assert_eq!(setup.mismatches(&K3sConfig { api: Some(main), ..K3sConfig::new(Role::Server) }), [""; 0]);
+}
+
+#[test]
 fn each_disagreement_with_node_toml_is_reported_with_its_fix() {
     let setup = node("/bin/k3s server --https-listen-port 7443 -d /srv/k3s", &[]);
     let config =

@@ -117,6 +117,8 @@ pub(crate) enum Detected {
     ApiNeverAnswered,
     /// The Kubernetes API query for this node's Node object failed.
     ApiQueryFailed,
+    /// The time is before the start of one of k3s's certificates, or none can be read.
+    ClockMayBeBehind,
     /// The node password file is empty.
     EmptyPassword,
     /// k3s has marked etcd's data as that of a removed member.

@@ -40,6 +40,7 @@ pub(crate) fn well() -> Sample {
         kube_proxy: ok(),
         node_ready: Some(true),
         certificates: vec![Certificate { place: "port 6443".into(), is_ca: false, not_after: UNIX + 300 * DAY }],
+        certificates_start: None,
         empty_files: Vec::new(),
         keys_seen: true,
         mounts: vec![Mount {
