@@ -7,6 +7,7 @@ use crate::collector::report::containerd::Fault;
 use crate::collector::report::{NODE_PASSWORD, TOMBSTONE};
 use crate::probes::sample::{Probe, Sample, shown};
 use crate::settings::rules::words::{Detected, Port};
+use rustix::process::Signal;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::LastExit;
 
@@ -128,9 +129,24 @@ impl Detected {
                     .then(|| format!("a certificate is valid only in {} h", (start - sample.unix).div_ceil(3600))),
                 None => Some("k3s's certificates cannot be read".to_owned()),
             },
-            Self::ExecFailed => (exit == LastExit::Code(203)).then(|| "systemd reports status 203/EXEC".to_owned()),
+            Self::ExecFailed => failure_to_run(sample, exit),
             Self::Tombstone => sample.has_tombstone.then(|| format!("{TOMBSTONE} exists")),
             Self::EmptyPassword => sample.empty_password.then(|| format!("{NODE_PASSWORD} is empty")),
         }
+    }
+}
+
+/// Describes an exit that shows that k3s's program never began. Go turns these signals into a panic once it runs, so
+/// they end only a binary that is truncated, or built for another CPU.
+fn failure_to_run(sample: &Sample, exit: LastExit) -> Option<String> {
+    let has_started = sample.run_log().is_some_and(|log| log.version.is_some());
+    let is_fault = |number| [Signal::SEGV, Signal::BUS, Signal::ILL].map(Signal::as_raw).contains(&number);
+
+    match exit {
+        LastExit::Code(203) => Some("systemd reports status 203/EXEC".to_owned()),
+        LastExit::Signal(number) if is_fault(number) && !has_started => {
+            Some(format!("signal {number} ended it before it logged its start"))
+        }
+        _ => None,
     }
 }

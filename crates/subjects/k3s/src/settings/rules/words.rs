@@ -125,7 +125,7 @@ pub(crate) enum Detected {
     Tombstone,
     /// The datastore compaction by kine (k3s's SQL layer) failed, and has not succeeded for several intervals.
     CompactionStuck,
-    /// systemd could not execute the k3s binary (status 203/EXEC).
+    /// systemd could not execute the k3s binary (status 203/EXEC), or it crashed before its first log line.
     ExecFailed,
     /// containerd's log shows that one of its databases is damaged.
     ContainerdDamaged,

@@ -139,13 +139,18 @@ fn ignoring_a_rule_also_ignores_the_rules_that_refine_it() {
 }
 
 #[test]
-fn a_binary_that_systemd_cannot_run_pages_at_the_second_attempt() {
-    let mut driver = Driver::new(judge());
-    let mut attempt = |number| {
-        let last_exit = zeta_bft_core::protocol::evidence::LastExit::Code(203);
-        driver.sample(&ended(number), &UnitState { last_exit, ..of_run(number, UnitWord::AutoRestart) })
-    };
-    assert!(!attempt(1).page);
-    let second = attempt(2);
-    assert_eq!((&*second.row, second.page), ("binary-cannot-run", true));
+fn a_binary_that_does_not_run_pages_at_the_second_attempt() {
+    use zeta_bft_core::protocol::evidence::LastExit::{Code, Signal};
+
+    for (case, last_exit, is_named) in
+        [("not executable", Code(203), true), ("truncated", Signal(11), true), ("out of memory", Signal(9), false)]
+    {
+        let mut driver = Driver::new(judge());
+        let mut attempt =
+            |number| driver.sample(&ended(number), &UnitState { last_exit, ..of_run(number, UnitWord::AutoRestart) });
+
+        assert!(!attempt(1).page, "{case}");
+        let second = attempt(2);
+        assert_eq!((second.row == "binary-cannot-run", second.page), (is_named, is_named), "{case}");
+    }
 }
