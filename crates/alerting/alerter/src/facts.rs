@@ -31,6 +31,8 @@ pub struct NodeFacts {
     pub listed: Vec<Listed>,
     /// Whether the list may still lack problems, because the warden has just started.
     pub is_starting: bool,
+    /// The value of `page_severities`, which can change while the warden runs.
+    pub has_severities: bool,
     /// The open alerts about warnings that no quorum of agents has ruled out.
     pub unchecked: BTreeSet<Topic>,
     /// The latest error line of each crashed unit or failing persona, by subject.

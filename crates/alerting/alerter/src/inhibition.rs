@@ -23,6 +23,8 @@ const EVICTIONS_AFTERMATH: Duration = Duration::from_mins(30);
 const SANDBOXES_AFTERMATH: Duration = Duration::from_mins(12);
 /// How long the pods and the Node object may need to settle once k3s is back.
 const K3S_AFTERMATH: Duration = Duration::from_mins(2);
+/// Another server is listed at most this long after it has gone.
+const PEER_LISTED_WITHIN: Duration = Duration::from_mins(15);
 
 /// The order in which groups are stepped. A cause comes before its effects, in case both are due at once.
 pub(super) fn rank(observation: &Observation<'_>) -> u8 {
@@ -102,6 +104,9 @@ fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condi
         (_, PageCause::TicksFail | PageCause::Credential | PageCause::CheckFails) if is_outage => {}
         (PageCause::Environment, PageCause::Settings) if is_outage && is_about_damage => {}
         (_, PageCause::CrashesOften) if is_outage => return Some(Runs::WINDOW),
+        (PageCause::FleetStale, PageCause::K3sPeer) if may_be_missing_node(context, target) => {
+            return Some(K3S_AFTERMATH);
+        }
         _ if is_outage && is_node_warning => return Some(K3S_AFTERMATH),
         // The request quotes the warnings that were listed when it was sent.
         (PageCause::RunbookApproval, _) if is_same_subject && is_node_warning => {
@@ -110,6 +115,17 @@ fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condi
         _ => return None,
     }
     Some(Duration::ZERO)
+}
+
+/// Whether the fleet's page may be about the server that `peer` names. The fleet knows no addresses, so this goes by time: a
+/// node that went missing much earlier is another one. Once all are back, only the aftermath is left.
+fn may_be_missing_node(context: Context<'_>, peer: &Condition) -> bool {
+    let alerts = context.facts.warden.fleet.iter().flat_map(|fleet| &fleet.alerts);
+    let latest_ms = alerts.flat_map(|alert| &alert.absences).map(|absence| absence.since_ms).max();
+
+    latest_ms
+        .zip(peer.since)
+        .is_none_or(|(missing_ms, listed)| listed.since(context.now.at_unix_ms(missing_ms)) <= PEER_LISTED_WITHIN)
 }
 
 /// How a page reports a full disk.

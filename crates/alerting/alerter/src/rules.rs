@@ -109,6 +109,15 @@ impl Case<'_> {
         self.base_rule(Duration::ZERO).3
     }
 
+    /// Whether the cause pages only with `page_severities`. Without that, every page is critical, and an upgrade must not
+    /// wake anyone for a new kind of warning. Add each such cause here.
+    pub(crate) const fn needs_severities(self) -> bool {
+        matches!(
+            self.cause,
+            PageCause::ClusterDns | PageCause::K3sTunnel | PageCause::K3sPeer | PageCause::K3sRolledBack
+        )
+    }
+
     const fn calm(self) -> Duration {
         match self.cause {
             PageCause::TooSlow | PageCause::CostLimit => Duration::from_mins(3),
@@ -155,9 +164,12 @@ impl Case<'_> {
             PageCause::Credential | PageCause::K3sConfig => BaseRule(Warning, minutes(1), Daily, Checked),
             PageCause::CheckFails => BaseRule(Warning, ERROR_WAIT, Daily, Checked),
             PageCause::NodeCondition => BaseRule(Critical, AT_ONCE, Daily, Checked),
-            PageCause::EvictionNear | PageCause::Workload | PageCause::PodsUnreadable => {
-                BaseRule(Warning, AT_ONCE, Daily, Checked)
-            }
+            PageCause::EvictionNear
+            | PageCause::Workload
+            | PageCause::PodsUnreadable
+            | PageCause::ClusterDns
+            | PageCause::K3sTunnel
+            | PageCause::K3sPeer => BaseRule(Warning, AT_ONCE, Daily, Checked),
 
             // Personas and guard posts.
             PageCause::TicksFail => BaseRule(Critical, ERROR_WAIT, Hourly, Unlisted),
@@ -220,7 +232,7 @@ impl Case<'_> {
             PageCause::RunbookApproval | PageCause::RunbookFailed | PageCause::RunbookUndoFailed => {
                 of_subject(Critical, AT_ONCE)
             }
-            PageCause::K3sConfigRolledBack => BaseRule(Warning, AT_ONCE, Daily, Unlisted),
+            PageCause::K3sConfigRolledBack | PageCause::K3sRolledBack => BaseRule(Warning, AT_ONCE, Daily, Unlisted),
 
             // The fleet.
             PageCause::FleetWait => of_subject(Critical, fleet_wait),

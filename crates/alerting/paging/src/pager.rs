@@ -259,7 +259,7 @@ impl<W: WardenLink> Task<W> {
 
     async fn step(&mut self, survey: &Survey) {
         let now = now();
-        let node = survey.node_facts(&self.settings.paths, &self.sent, self.reports.as_ref());
+        let node = survey.node_facts(&self.settings.paths, &self.sent, &self.routes, self.reports.as_ref());
         let notices = self.alerter.step(now, Facts { warden: &survey.facts, node: &node });
         self.warden.set_starts(self.alerter.starts());
 

@@ -62,6 +62,14 @@ pub struct Container {
     pub name: String,
 }
 
+/// The result of an agent's check for one cause.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Checked {
+    pub warnings: Vec<Warning>,
+    /// The keys that are not ruled out, so that their pages stay open.
+    pub undecided: Vec<String>,
+}
+
 /// Limits the number of warnings and makes their text safe to show.
 fn sanitise(warnings: &mut Vec<Warning>) {
     warnings.truncate(MAX_WARNINGS);
@@ -189,6 +197,13 @@ impl Board {
             state.published.unknown.insert(cause.to_string(), keys);
             state.has_changed = true;
         }
+    }
+
+    /// Both [`Self::set`] and [`Self::set_unknown`]. Pass `None` if the agent could not check.
+    pub fn set_checked(&self, cause: PageCause, checked: Option<Checked>) {
+        let (warnings, undecided) = checked.map(|checked| (checked.warnings, checked.undecided)).unzip();
+        self.set_unknown(cause, undecided.unwrap_or_default());
+        self.set(cause, warnings);
     }
 
     pub fn set_forecast(&self, forecast: Forecast) {

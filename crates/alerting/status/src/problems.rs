@@ -120,6 +120,9 @@ closed_set!(
         Workload = "workload",
         /// A configuration file of a running k3s has a mistake.
         K3sConfig = "k3s_config",
+        ClusterDns = "cluster_dns",
+        /// This node's k3s works, but another server or the tunnel to one does not.
+        K3sCluster = "k3s_cluster",
         /// A probe cannot run, or a persona's `when` or `progress` command fails.
         CheckFails = "check_fails",
         /// The subject has neither a process nor a probe, so it counts as healthy whatever happens.
@@ -167,10 +170,10 @@ impl Kind {
         self.is_health() || matches!(self, Self::Repair | Self::Starting)
     }
 
-    /// Whether this kind is a [warning](crate::warnings) about a k3s node's resources, pods or files, as opposed to a
+    /// Whether this kind is a [warning](crate::warnings) about a k3s node's resources, pods, files or network, as opposed to a
     /// subject's fault.
     pub const fn is_node_warning(self) -> bool {
-        matches!(self, Self::Pressure | Self::Workload | Self::K3sConfig)
+        matches!(self, Self::Pressure | Self::Workload | Self::K3sConfig | Self::ClusterDns | Self::K3sCluster)
     }
 }
 

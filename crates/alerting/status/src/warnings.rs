@@ -31,6 +31,8 @@ pub const fn kind(cause: PageCause) -> Kind {
         PageCause::Credential => Kind::Credential,
         PageCause::CheckFails => Kind::CheckFails,
         PageCause::K3sConfig => Kind::K3sConfig,
+        PageCause::ClusterDns => Kind::ClusterDns,
+        PageCause::K3sTunnel | PageCause::K3sPeer => Kind::K3sCluster,
         _ => Kind::Other,
     }
 }
@@ -45,6 +47,9 @@ const fn headline(cause: PageCause) -> &'static str {
         PageCause::Credential => "a credential fails",
         PageCause::CheckFails => "a probe cannot run",
         PageCause::K3sConfig => "k3s's configuration has a mistake",
+        PageCause::ClusterDns => "the cluster's DNS does not answer",
+        PageCause::K3sTunnel => "the tunnel to a k3s server fails",
+        PageCause::K3sPeer => "another k3s server has a problem",
         _ => cause.as_str(),
     }
 }

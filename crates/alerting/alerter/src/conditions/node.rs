@@ -116,6 +116,7 @@ fn of_listed(context: Context<'_>, listed: &Listed) -> Condition {
     }
 
     let is_held = subject_of(context, topic).is_some_and(|subject| subject.is_held);
+    let is_unwanted = case.needs_severities() && !context.facts.node.has_severities;
     Condition {
         readiness: if listed.is_normal_at_start && is_booting(context) {
             Readiness::NotYet
@@ -125,7 +126,7 @@ fn of_listed(context: Context<'_>, listed: &Listed) -> Condition {
         about: subject.clone(),
         parts: listed.part.iter().cloned().collect(),
         since: listed.since_ms.map(|unix_ms| context.now.at_unix_ms(unix_ms)),
-        is_silenced: listed.is_due_to_hold || is_held,
+        is_silenced: listed.is_due_to_hold || is_held || is_unwanted,
         ..Condition::new(topic.clone(), rule)
     }
 }

@@ -202,3 +202,33 @@ fn failed_sandboxes_page_only_if_they_outlast_the_page_that_explains_them() {
         assert_eq!(pages(bench.run(120)), 1, "{:?}", bench.sent);
     }
 }
+
+#[test]
+fn the_newer_warnings_page_only_with_severities() {
+    for (cause, pages_without) in
+        [("cluster_dns", 0), ("k3s_tunnel", 0), ("k3s_peer", 0), ("k3s_rolled_back", 0), ("workload", 1)]
+    {
+        let mut bench = Bench::new();
+        bench.node.has_severities = false;
+        assert_eq!(
+            bench.list([listed(cause, Some("k3s"), Some("key"))]).run(HOUR).sent.len(),
+            pages_without,
+            "{cause}"
+        );
+
+        bench.node.has_severities = true;
+        assert_eq!(bench.run(60).sent.len(), 1, "{cause}");
+    }
+}
+
+#[test]
+fn the_fleets_page_stands_for_a_server_that_went_missing_at_the_same_time() {
+    for (listed_at, pages) in [(660, 0), (HOUR, 1)] {
+        let peer = Listed { since_ms: Some(listed_at * 1000), ..listed("k3s_peer", Some("k3s"), Some("key")) };
+        let mut bench = Bench::new();
+        bench.misses(&[("node-3", 0, 1)]).run(listed_at).list([peer]).run(3 * HOUR);
+        bench.misses(&[]).run(90).list([]).run(600);
+
+        assert_eq!(bench.sent.iter().filter(|it| it.ends_with("end of k3s_peer")).count(), pages, "{:?}", bench.sent);
+    }
+}

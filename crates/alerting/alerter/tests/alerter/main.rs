@@ -82,7 +82,8 @@ fn blocked(reason: Reason) -> (String, Next) {
 }
 
 fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> Listed {
-    let is_node_warning = ["workload", "node_condition", "eviction_near"].contains(&cause);
+    let is_node_warning =
+        ["workload", "node_condition", "eviction_near", "cluster_dns", "k3s_tunnel", "k3s_peer"].contains(&cause);
     let subject = about.map(str::to_owned);
     let key = key.map(str::to_owned);
     Listed {
@@ -113,7 +114,7 @@ impl Bench {
         Self {
             alerter: Alerter::new(settings(), at(0)),
             warden: core::Facts { subjects, ..core::Facts::default() },
-            node: NodeFacts::default(),
+            node: NodeFacts { has_severities: true, ..NodeFacts::default() },
             second: 0,
             sent: Vec::new(),
             open: Vec::new(),

@@ -1,6 +1,7 @@
 //! One moment of the node, and what the alerter needs of it.
 
 use super::sent::Sent;
+use crate::courier::Routes;
 use crate::error_digests;
 use crate::notice::Topic;
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ impl Survey {
         &self,
         paths: &Paths,
         sent: &Sent,
+        routes: &Routes,
         reports: Option<&BTreeMap<String, Reports>>,
     ) -> NodeFacts {
         let problems = &self.overview.problems;
@@ -37,6 +39,7 @@ impl Survey {
         NodeFacts {
             listed: problems.iter().filter_map(Problem::listed).collect(),
             is_starting: is_starting || !self.is_complete,
+            has_severities: routes.severities,
             unchecked: unchecked.cloned().collect(),
             error_lines: if has_outage { error_digests::load(paths) } else { BTreeMap::new() },
             diagnoses: sent.diagnoses(),

@@ -46,10 +46,11 @@ impl Problem {
             Kind::CheckFails => degrades.then_some(PageCause::CheckFails),
             Kind::Credential => degrades.then_some(PageCause::Credential),
             Kind::K3sConfig => degrades.then_some(PageCause::K3sConfig),
+            Kind::ClusterDns => degrades.then_some(PageCause::ClusterDns),
             Kind::Disk => degrades.then_some(PageCause::DiskFull),
             Kind::TicksFail => degrades.then_some(PageCause::TicksFail),
             // These kinds have several causes, so the problem's source names one.
-            Kind::Pressure | Kind::Workload => self.cause.filter(|_| degrades),
+            Kind::Pressure | Kind::Workload | Kind::K3sCluster => self.cause.filter(|_| degrades),
             Kind::Post | Kind::Fleet | Kind::Idle => self.cause,
             // Only the rollback of a configuration pages, because it takes back the operator's own edit.
             Kind::RolledBack => self.cause,

@@ -38,6 +38,14 @@ closed_set!(
         /// A configuration file of a running k3s no longer parses, or has a key that k3s ignores.
         K3sConfig = "k3s_config",
         K3sConfigRolledBack = "k3s_config_rolled_back",
+        /// A runbook has put back an earlier k3s binary.
+        K3sRolledBack = "k3s_rolled_back",
+        /// The cluster's DNS does not answer this node.
+        ClusterDns = "cluster_dns",
+        /// A worker's tunnel to a running server fails.
+        K3sTunnel = "k3s_tunnel",
+        /// Another server fails, cannot be verified, or is in another cluster.
+        K3sPeer = "k3s_peer",
         Equivocation = "equivocation",
         NoVote = "no_vote",
         /// An agent keeps reporting a fault in a subject that a quorum sees up.
@@ -101,6 +109,9 @@ impl PageCause {
         Self::Credential,
         Self::CheckFails,
         Self::K3sConfig,
+        Self::ClusterDns,
+        Self::K3sTunnel,
+        Self::K3sPeer,
     ];
 
     /// The pages that the fleet process may ask for.
