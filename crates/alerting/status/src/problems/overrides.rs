@@ -30,8 +30,8 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
         for found in drop_ins(Path::new("/run"), unit).into_iter().chain(replaced) {
             let text = format!("{name} is rolled back: {}", found.text);
             let problem = Problem::new(Kind::RolledBack, Severity::Warning, text, found.next_step);
-            let cause = found.is_configuration.then_some(PageCause::K3sConfigRolledBack);
-            problems.push(Problem { cause, key: Some(found.file), ..problem.about(name.as_str()) });
+            let cause = if found.is_configuration { PageCause::K3sConfigRolledBack } else { PageCause::K3sRolledBack };
+            problems.push(Problem { cause: Some(cause), key: Some(found.file), ..problem.about(name.as_str()) });
         }
     }
     problems

@@ -96,7 +96,7 @@ impl Page {
     pub fn reports_no_outage(&self) -> bool {
         let is_about_an_edit = self.reason.starts_with("restored") || self.reason.starts_with("loosened");
         (self.cause == "settings" && is_about_an_edit)
-            || matches!(&*self.cause, "k3s_config_rolled_back" | "crashes_often")
+            || matches!(&*self.cause, "k3s_rolled_back" | "k3s_config_rolled_back" | "crashes_often")
     }
 
     pub fn is_same_alert(&self, other: &Self) -> bool {
