@@ -224,8 +224,8 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
     } else {
         None
     };
-    let cause = match recorded.or(log.changes) {
-        Some(changes) => format!("{} {cause}", datastore::withdraw_rollback(changes, &finding)),
+    let cause = match recorded.or(log.changes.map(|changes| changes.weigh_upgrades(&finding.row))) {
+        Some(changes) => format!("{changes} {cause}"),
         None => cause,
     };
 

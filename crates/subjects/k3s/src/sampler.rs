@@ -13,7 +13,6 @@ use crate::advice::changes::Changes;
 use crate::advice::changes::record::Record;
 use crate::advice::clock as clock_advice;
 use crate::advice::credential::{self, Monitor};
-use crate::advice::datastore::weigh_changes;
 use crate::advice::observation::Observation;
 use crate::advice::pods::{Sandboxes, Watcher};
 use crate::advice::renamed::{self, Renames};
@@ -390,7 +389,7 @@ impl Sampler {
             let healthy = finding.class.is_none() && seen.run == sample.run.map(|run| run.invocation.to_string());
             record.note_health(sample.at, healthy);
         }
-        weigh_changes(record, finding)
+        record.changes_for(finding)
     }
 
     /// Logs the finding if it differs from the last one in its rule, its fault class or whether it may be acted on.

@@ -9,8 +9,10 @@
 
 mod host;
 pub mod record;
+mod suspects;
 
 use crate::collector::report::fingerprint::{Fingerprint, Host};
+use crate::decision::classify::NO_RULE;
 use crate::settings::discovery::drop_ins::is_drop_in;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -35,7 +37,11 @@ enum Kind {
     /// The file system that holds k3s's data.
     Volume,
     Binary,
-    Other,
+    Kernel,
+    /// A file that k3s loads, or the NixOS generation.
+    Setting,
+    /// Its name, its network or an unclean shutdown.
+    Host,
 }
 
 /// One difference.
@@ -50,9 +56,9 @@ struct Change {
 }
 
 impl Change {
-    fn new(what: String, way_back: String, clues: &[&str]) -> Self {
+    fn new(kind: Kind, what: String, way_back: String, clues: &[&str]) -> Self {
         let clues = clues.iter().map(|clue| (*clue).to_owned()).collect();
-        Self { kind: Kind::Other, what, way_back: vec![way_back], clues }
+        Self { kind, what, way_back: vec![way_back], clues }
     }
 
     fn is_named_in(&self, error: &str) -> bool {
@@ -64,22 +70,30 @@ impl Changes {
     /// Compares two fingerprints. Returns `None` if nothing is known to differ. Set `unclean` if the node went down
     /// without a clean shutdown between the two.
     pub(crate) fn between(before: &Fingerprint, now: &Fingerprint, unclean: bool) -> Option<Self> {
-        Self::of(&differences(before, now, unclean), |_| true)
+        Self::of(&differences(before, now, unclean), NO_RULE, |_| true)
     }
 
-    /// Lists `all`, and gives a way back from the suspects among them.
-    fn of(all: &[Change], is_suspect: impl Fn(&Change) -> bool) -> Option<Self> {
-        let suspects: Vec<_> = all.iter().filter(|change| is_suspect(change)).collect();
+    /// Lists `all`, and gives a way back from the suspects among them that can cause the fault of `rule`.
+    fn of(all: &[Change], rule: &str, is_suspect: impl Fn(&Change) -> bool) -> Option<Self> {
+        let suspects: Vec<_> = all.iter().filter(|change| change.kind.may_cause(rule) && is_suspect(change)).collect();
         let mut seen = BTreeSet::new();
         let steps = suspects.iter().flat_map(|change| &change.way_back).filter(|step| seen.insert(*step));
         let way_back = steps.cloned().reduce(|steps, next| format!("{steps} {next}"));
 
         Some(Self {
             what: all.iter().map(|change| change.what.clone()).reduce(|all, next| format!("{all}; {next}"))? + ".",
-            way_back: way_back
-                .unwrap_or_else(|| "Probably not needed. The error does not point at a change.".to_owned()),
+            way_back: way_back.unwrap_or_else(|| suspects::no_way_back(rule).to_owned()),
             has_new_binary: suspects.iter().any(|change| change.kind == Kind::Binary),
         })
+    }
+
+    /// Withdraws the way back from the upgrades that a saved log shows, if none can cause the fault of `rule`.
+    #[must_use]
+    pub fn weigh_upgrades(self, rule: &str) -> Self {
+        if Kind::Binary.may_cause(rule) {
+            return self;
+        }
+        Self { way_back: suspects::no_way_back(rule).to_owned(), has_new_binary: false, ..self }
     }
 
     pub(crate) fn since(self, when: &str) -> Self {
@@ -92,7 +106,7 @@ fn differences(before: &Fingerprint, now: &Fingerprint, unclean: bool) -> Vec<Ch
     all.extend(software(before, now));
     all.extend(unclean.then(|| {
         let check = "Check the disk, and k3s's data directory for empty or damaged files.";
-        Change::new("the node went down without a clean shutdown".into(), check.into(), &[])
+        Change::new(Kind::Host, "the node went down without a clean shutdown".into(), check.into(), &[])
     }));
     all
 }
@@ -112,26 +126,26 @@ fn software(before: &Fingerprint, now: &Fingerprint) -> Vec<Change> {
     if let Some(((old, new), switch)) = generation.zip(switch.clone()) {
         let numbers = old.number.zip(new.number).map(|(old, new)| format!(" from {old} to {new}"));
         let what = format!("the NixOS generation changed{}", numbers.unwrap_or_default());
-        all.push(Change::new(what, switch, &[]));
+        all.push(Change::new(Kind::Setting, what, switch, &[]));
     }
 
     let reinstall = format!("Reinstall k3s {}.", before.version.as_deref().unwrap_or("in its previous version"));
-    if let Some(mut change) = binary(before, now, undo(reinstall)) {
+    if let Some(change) = binary(before, now, undo(reinstall)) {
         // The copy must come before the switch.
         if let Some(generation) = all.first_mut() {
             generation.way_back.clone_from(&change.way_back);
         }
-        change.kind = Kind::Binary;
         all.push(change);
     }
 
     all.extend(kernel.map(|(old, new)| {
         let what = format!("the kernel changed from {old} to {new}");
-        Change::new(what, undo(format!("Boot kernel {old}.")), &["kernel", "module"])
+        Change::new(Kind::Kernel, what, undo(format!("Boot kernel {old}.")), &["kernel", "module"])
     }));
 
     let files = changed_files(before, now);
-    let edit = |what, clues: &[&str]| Change::new(what, undo("Undo the edit and restart k3s.".into()), clues);
+    let edit =
+        |what, clues: &[&str]| Change::new(Kind::Setting, what, undo("Undo the edit and restart k3s.".into()), clues);
     let (named, counted) = files.split_at(files.len().min(FILES_NAMED));
     all.extend(named.iter().map(|(path, verb)| edit(format!("{path} {verb}"), &[file_name(path)])));
     if !counted.is_empty() {
@@ -144,10 +158,10 @@ fn software(before: &Fingerprint, now: &Fingerprint) -> Vec<Change> {
 fn binary(before: &Fingerprint, now: &Fingerprint, way_back: String) -> Option<Change> {
     let Some((old, new)) = differing(before.version.as_ref(), now.version.as_ref()) else {
         differing(before.binary.as_ref(), now.binary.as_ref())?;
-        return Some(Change::new("the k3s binary changed".into(), way_back, &BINARY_CLUES));
+        return Some(Change::new(Kind::Binary, "the k3s binary changed".into(), way_back, &BINARY_CLUES));
     };
 
-    let mut change = Change::new(format!("k3s changed from {old} to {new}"), way_back, &BINARY_CLUES);
+    let mut change = Change::new(Kind::Binary, format!("k3s changed from {old} to {new}"), way_back, &BINARY_CLUES);
     if minor(old) < minor(new) {
         change.way_back.insert(0, "On a server, copy server/db first.".into());
         change.way_back.push("A server may also need a datastore backup from before the upgrade.".into());

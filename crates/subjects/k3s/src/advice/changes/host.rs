@@ -16,7 +16,7 @@ impl Host {
 
         all.extend(differing(before.name.as_ref(), now.name.as_ref()).map(|(old, new)| {
             let what = format!("the host name changed from {old} to {new}");
-            Change::new(what, format!("Set the host name, or k3s's node-name, to {old}."), &[old])
+            Change::new(Kind::Host, what, format!("Set the host name, or k3s's node-name, to {old}."), &[old])
         }));
         if let Some((old, new)) = before.network.as_ref().zip(now.network.as_ref()) {
             all.extend(addresses(&old.addresses, &new.addresses));
@@ -24,7 +24,12 @@ impl Host {
         }
         all.extend(differing(before.iptables.as_ref(), now.iptables.as_ref()).map(|(old, new)| {
             let what = format!("the iptables back end changed from {old} to {new}");
-            Change::new(what, format!("Go back to the {old} iptables, and reboot."), &["iptables", "nft", "services-"])
+            Change::new(
+                Kind::Host,
+                what,
+                format!("Go back to the {old} iptables, and reboot."),
+                &["iptables", "nft", "services-"],
+            )
         }));
         all
     }
@@ -41,7 +46,7 @@ fn volume(path: &str, old: &Volume, new: &Volume) -> Option<Change> {
     let way_back = format!(
         "Stop k3s, and unmount this file system or mount the earlier file system for {path} again; see `findmnt` and `lsblk -f`."
     );
-    Some(Change { kind: Kind::Volume, ..Change::new(what, way_back, &[]) })
+    Some(Change::new(Kind::Volume, what, way_back, &[]))
 }
 
 /// An additional address is no change.
@@ -56,7 +61,7 @@ fn addresses(old: &BTreeSet<IpAddr>, new: &BTreeSet<IpAddr>) -> Option<Change> {
         gained if gained.is_empty() => format!("the host lost the address {listed}"),
         gained => format!("the host's address changed from {listed} to {gained}"),
     };
-    Some(Change { clues: lost, ..Change::new(what, format!("Give the host {listed} again."), &[]) })
+    Some(Change { clues: lost, ..Change::new(Kind::Host, what, format!("Give the host {listed} again."), &[]) })
 }
 
 fn default_route(old: &Network, new: &Network) -> Option<Change> {
@@ -65,5 +70,10 @@ fn default_route(old: &Network, new: &Network) -> Option<Change> {
         Some(new) => format!("the default route changed from {route} to {new}"),
         None => format!("the default route {route} was removed"),
     };
-    Some(Change::new(what, format!("Restore the default route {route}."), &["route", "network is unreachable"]))
+    Some(Change::new(
+        Kind::Host,
+        what,
+        format!("Restore the default route {route}."),
+        &["route", "network is unreachable"],
+    ))
 }

@@ -10,6 +10,7 @@
 
 use super::{Change, Changes, Kind, differences};
 use crate::collector::report::fingerprint::Fingerprint;
+use crate::decision::classify::Finding;
 use crate::decision::history::STABLE;
 use crate::probes::Experience;
 use serde::{Deserialize, Serialize};
@@ -153,19 +154,20 @@ impl Record {
         Some(move || stored.save(&path))
     }
 
-    /// The changes that may have caused a fault. `error` is the name of its rule and its evidence.
-    pub(crate) fn changes_for(&self, error: &str) -> Option<Changes> {
+    /// The changes that may have caused `finding`.
+    pub(crate) fn changes_for(&self, finding: &Finding) -> Option<Changes> {
         let stable = self.stored.stable.as_ref().unwrap_or(&self.current);
         let worked = self.stored.worked.as_ref();
 
-        if let Some(untried) = Changes::of(&self.untried(), |_| true) {
+        if let Some(untried) = Changes::of(&self.untried(), &finding.row, |_| true) {
             let has_older = worked.is_some_and(|worked| !differences(stable, &worked.with, false).is_empty());
             return Some(untried.since(if has_older { "k3s last worked" } else { "k3s was last stable" }));
         }
 
         let (_, time) = WORKED.into_iter().rfind(|(seconds, _)| worked.is_some_and(|it| it.seconds >= *seconds))?;
         let tried = differences(stable, &self.current, self.stored.unclean);
-        let changes = Changes::of(&tried, |change| change.is_named_in(error))?;
+        let error = format!("{} {}", finding.row, finding.detail);
+        let changes = Changes::of(&tried, &finding.row, |change| change.is_named_in(&error))?;
         Some(Changes {
             what: format!("Before this fault, {} k3s then worked for over {time}.", changes.what),
             ..changes

@@ -2,7 +2,6 @@
 
 use super::record::Record;
 use super::*;
-use crate::advice::datastore::weigh_changes;
 use crate::collector::report::fingerprint::Volume;
 use crate::collector::report::network::Network;
 use crate::decision::classify::Finding;
@@ -109,7 +108,7 @@ impl Node {
                 save();
             }
         }
-        record.changes_for("")
+        record.changes_for(&Finding::unknown())
     }
 
     fn fails(&mut self) -> Option<String> {
@@ -222,9 +221,29 @@ fn an_upgrade_that_has_worked_is_listed_but_gets_a_way_back_only_if_the_error_po
         node.boot();
         node.fails();
 
-        let changes = weigh_changes(node.record.as_ref().unwrap(), &crash_loop(error)).unwrap();
+        let changes = node.record.as_ref().unwrap().changes_for(&crash_loop(error)).unwrap();
         assert!(changes.what.contains("the k3s binary changed") && changes.what.ends_with(worked), "{changes}");
         assert_eq!((changes.way_back.contains("Reinstall"), changes.has_new_binary), (is_blamed, is_blamed));
+    }
+}
+
+#[test]
+fn only_a_change_that_can_cause_the_fault_gets_a_way_back() {
+    let mut node = upgraded(0);
+    node.write(CONFIG, "token: other");
+    node.fails();
+
+    for (error, way_back) in [
+        ("unknown flag: --old", "Reinstall k3s in its previous version. Undo the edit and restart k3s."),
+        ("bind: address already in use", "Undo the edit and restart k3s."),
+        ("failed to get CA certs: connection refused", "Undo the edit and restart k3s."),
+        ("inotify_init: too many open files", "Not needed. The cause lies elsewhere."),
+        ("database disk image is malformed", "None. Undoing a change does not repair a damaged datastore."),
+    ] {
+        let changes = node.record.as_ref().unwrap().changes_for(&crash_loop(&format!("FATA[0001] {error}"))).unwrap();
+        assert!(changes.what.contains("the k3s binary changed"), "{changes}");
+        assert_eq!(changes.way_back, way_back, "{error}");
+        assert_eq!(changes.has_new_binary, way_back.contains("Reinstall"), "{error}");
     }
 }
 
@@ -285,7 +304,7 @@ fn on_the_wrong_disk_no_advice_treats_the_data() {
         assert!(record.has_untried_volume());
         crate::decision::datastore::suspect_volume(&mut finding);
 
-        let changes = weigh_changes(record, &finding).unwrap();
+        let changes = record.changes_for(&finding).unwrap();
         assert!(changes.what.contains("another file system was mounted at /var/lib/rancher"), "{changes}");
         assert!(changes.way_back.contains("mount the earlier file system"), "{changes}");
         assert!(finding.says.contains("Mount the right one") && !finding.says.contains("recovery.md"), "{finding}");
@@ -424,7 +443,7 @@ fn a_released_record_is_read_whole_and_still_names_its_change() {
     testkit::whole::assert_whole(&written, released);
 
     record.follow(&serde_json::from_value(written["worked"]["with"].clone()).unwrap());
-    let changes = record.changes_for("").unwrap();
+    let changes = record.changes_for(&Finding::unknown()).unwrap();
     assert!(changes.what.contains("from node-1 to node-2") && changes.what.contains("10 s"), "{changes}");
 }
 

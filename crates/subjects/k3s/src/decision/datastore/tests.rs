@@ -1,6 +1,5 @@
 use super::*;
 use crate::advice::changes::Changes;
-use crate::advice::datastore::withdraw_rollback;
 use crate::collector::etcd_files::Membership;
 use crate::decision::classify::tests::bench::{silent, unit, well};
 use crate::diagnose::{Scene, State, diagnose, input};
@@ -59,7 +58,7 @@ fn every_recorded_corruption_is_recognised_and_gets_no_rollback_or_blind_restore
             assert!(!finding.says.contains("version") && !finding.says.contains("restore"), "{finding}");
 
             let upgrade = Changes { what: String::new(), way_back: "Reinstall".into(), has_new_binary: true };
-            assert!(!withdraw_rollback(upgrade, &finding).way_back.contains("Reinstall"));
+            assert!(!upgrade.weigh_upgrades(&finding.row).way_back.contains("Reinstall"));
         }
     }
 }
