@@ -267,7 +267,7 @@ impl Draft {
         let fault_name = if is_outdated {
             Some(NO_RULE.to_owned())
         } else {
-            cause::name(table, chosen, exit_line, lasting.as_ref())
+            cause::name(matches, chosen, exit_line, lasting.as_ref())
         };
 
         let detected = table.detected(rule);

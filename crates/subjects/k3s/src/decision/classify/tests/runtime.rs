@@ -100,6 +100,29 @@ fn a_cut_off_worker_is_not_restarted_early_or_when_a_restart_cannot_help() {
 }
 
 #[test]
+fn every_symptom_of_a_stopped_server_is_one_fault_of_its_worker() {
+    let alone = Sample { cut_off: None, ..cut_off(0) };
+    let logging = |name| logged(&alone, 1, &fixture(name), 3);
+    let first = on_worker(&alone);
+    assert_eq!(first.row, "api-unreachable");
+
+    for (rule, sample, is_same_fault) in [
+        ("tunnel-broken", logging("agent-tunnel-stale"), true),
+        ("node-status-failing", logging("worker-cut-off"), true),
+        ("servers-unreachable", logging("agent-cannot-reach-server"), true),
+        ("others-fail-too", Sample { kubelet: Probe::Refused, others: (1, 1), ..alone.clone() }, true),
+        ("node-not-ready", Sample { api_query: Some(ok()), node_ready: Some(false), ..cut_off(5) }, true),
+        ("node-not-ready", Sample { api_query: Some(ok()), node_ready: Some(false), ..alone.clone() }, false),
+        ("token-or-password", logging("node-password-rejected"), false),
+        ("worker-cut-off", cut_off(120), false),
+    ] {
+        let finding = on_worker(&sample);
+        assert_eq!(finding.row, rule);
+        assert_eq!(finding.fault_name == first.fault_name, is_same_fault, "{finding}");
+    }
+}
+
+#[test]
 fn pressure_changes_no_finding() {
     let place = "/".into();
     let setting = String::new();
