@@ -8,6 +8,7 @@ pub use zeta_bft_host::systemd::wrapper;
 use super::{ActReport, Backend, BackendError, BackendEvent, ServiceSample};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use stops::Saved;
 use tokio::sync::mpsc;
 use zbus::fdo::PropertiesProxy;
@@ -21,6 +22,9 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::proxy::{SERVICE, SYSTEMD, UNIT};
 use zeta_bft_host::systemd::request::{self, ActionRequest};
 use zeta_bft_host::systemd::{Client, Expectations, Wanted, bus, refused};
+
+/// How long a page waits for the connection to systemd. A new warden takes requests before it has one.
+const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 
 /// The backend for units that systemd runs.
 #[derive(Clone, Debug)]
@@ -52,7 +56,8 @@ impl SystemdBackend {
 
     /// Writes `content` to a page file and runs the systemd unit that sends the page.
     pub async fn send_page(&self, content: &[u8]) -> Result<(), BackendError> {
-        pages::send(&self.client.live()?, &self.paths, content).await
+        let live = self.client.wait_until_live(CONNECT_LIMIT).await?;
+        pages::send(&live, &self.paths, content).await
     }
 
     /// Whether systemd would start a page unit. Call this only while the check of the warden runs.
