@@ -3,6 +3,7 @@
 //! * Advice on a fault: what [changed](changes) before it, and how to recover a [`datastore`].
 //! * Warnings about a k3s that may still work: the Node's [`conditions`], a near [`eviction`], failing [`pods`], the
 //!   agents' [`credential`], the [`clock`], a [`renamed`] host, and [`unreadable`] sources.
+//! * Warnings about the cluster: a server's [`peers`], and a worker's [`tunnels`].
 
 pub mod changes;
 pub mod clock;
@@ -11,7 +12,9 @@ pub(crate) mod credential;
 pub mod datastore;
 pub(crate) mod eviction;
 pub mod observation;
+pub(crate) mod peers;
 pub mod pods;
 pub(crate) mod renamed;
+pub(crate) mod tunnels;
 pub(crate) mod unreadable;
 mod warning;

@@ -10,6 +10,7 @@ pub mod conditions;
 pub(crate) mod datastore;
 mod detected;
 pub mod history;
+mod peers;
 pub mod restart_trial;
 pub mod verdict;
 
@@ -125,6 +126,7 @@ impl Decider {
         if has_untried_volume {
             datastore::suspect_volume(&mut shown);
         }
+        peers::name_failing(&mut shown, sample);
 
         self.blame.note(unit.state);
         let has_failed = due.is_some() || self.blame.has_failed(&finding, unit.state);

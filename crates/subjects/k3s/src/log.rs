@@ -18,6 +18,7 @@ pub(crate) mod record;
 pub mod sandboxes;
 pub mod signature;
 pub mod tail;
+pub mod tunnels;
 
 use crate::settings::pods::PodSettings;
 use fatal::{AFTERWORDS, ends_in_order, publishable};
@@ -31,6 +32,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Duration;
+use tunnels::{FailingTunnel, TunnelLog};
 
 /// How long k3s must stay healthy before earlier failures are forgotten.
 pub const FORGET: Duration = Duration::from_secs(30 * 60);
@@ -102,6 +104,8 @@ pub struct RunLog {
     pub minor: Option<ErrorLine>,
     /// These may have begun in an earlier run. No rule reads them.
     pub sandboxes: Option<SandboxFailures>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tunnels: Vec<FailingTunnel>,
 }
 
 impl RunLog {
@@ -153,6 +157,7 @@ pub struct Tally {
     open: Option<(OpenRecord, Duration, Option<u32>)>,
     minor: MinorLines,
     sandboxes: SandboxLog,
+    tunnels: TunnelLog,
     fatal: Option<Candidate>,
     /// The first lines after `fatal`.
     stack: Vec<String>,
@@ -225,6 +230,7 @@ impl Tally {
 
         self.lines += 1;
         self.sandboxes.push(line, record.body, at);
+        self.tunnels.push(line, record.body, at);
         let severity = record.severity;
         let position = self.lines;
         let seen =
@@ -315,6 +321,7 @@ impl Tally {
             minor: if errors.iter().any(ErrorLine::is_current) { None } else { self.minor.best(now) },
             errors,
             sandboxes: self.sandboxes.summary(now),
+            tunnels: self.tunnels.summary(now),
             version: self.version.clone(),
             compaction: self.compaction.as_ref().map(shown),
             last_error: self.fatal().or_else(|| last.map(|last| publishable(&last.line))),

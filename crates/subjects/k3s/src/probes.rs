@@ -11,7 +11,7 @@
 //! * If a signal killed k3s, it logged no fatal line, so the observer does not wait for one. A last line that looks
 //!   fatal is ignored, because it may only quote a pod's response.
 //! * Other nodes are probed only after a sample that was unhealthy or showed a certificate near expiry, because a
-//!   repair then depends on their health. Healthy nodes do not probe each other.
+//!   repair then depends on their health. Healthy servers only ask their [`peers`] once a minute.
 //! * A probe passes or fails by its HTTP status; the body only says which checks failed. A 401 shows that the server
 //!   responds, but not whether it is healthy.
 //! * A response counts only if the pinned CA verifies the server. Any other listener is [`Probe::Stranger`], which is
@@ -22,9 +22,11 @@ pub(crate) mod endpoint;
 pub(crate) mod flannel;
 pub(crate) mod listener;
 pub mod node;
+pub(crate) mod peers;
 pub mod pressure;
 pub(crate) mod request;
 pub mod sample;
+pub(crate) mod server_wait;
 pub mod service;
 mod supervisor;
 #[cfg(test)]
@@ -119,6 +121,7 @@ pub(crate) struct Experience {
     pub(crate) service_outage: Option<ServiceOutage>,
     /// The Nodes as which this host has registered, and that may still exist.
     pub(crate) nodes: BTreeSet<String>,
+    pub(crate) peers: peers::KnownPeers,
 }
 
 struct DiskFacts {
@@ -434,7 +437,10 @@ impl Observer {
             clock_synchronised,
             unix,
             fatal: fatal.filter(|fatal| Some(fatal.run) != self.killed),
-            others,
+            others: count_others(&others),
+            other_answers: others,
+            split: None,
+            awaits_server: false,
             log: logged_by.map(|run| (run, details.log)),
             api_query,
             mismatches: mismatches.unwrap_or_default(),
@@ -471,16 +477,21 @@ impl Observer {
         }
     }
 
-    /// Probes `/readyz` on the other nodes' API servers, and returns the counts `(checked, failing)`. A server whose
-    /// identity cannot be verified is in neither count. Returns `(0, 0)` without probing unless `needs_others` is set.
-    async fn others(&self) -> (u32, u32) {
+    /// Probes `/readyz` on the other nodes' API servers, if `needs_others` is set.
+    async fn others(&self) -> Vec<(SocketAddr, Probe)> {
         if !self.needs_others {
-            return (0, 0);
+            return Vec::new();
         }
         let limit = self.settings.readyz_limit();
         let asking = self.others.iter().map(|other| request::readiness(other, &self.identity, limit));
-        let judged = join_all(asking).await.into_iter().filter(|probe| probe.answers() || probe.fails());
-        judged.fold((0, 0), |(asked, failing), probe| (asked + 1, failing + u32::from(probe.fails())))
+        let answers = join_all(asking).await;
+        self.settings.others.iter().copied().zip(answers).collect()
+    }
+
+    /// Asks this server and its `others` for their cluster. `None` without `others` or a CA.
+    pub(crate) async fn ask_peers(&self) -> Option<peers::Round> {
+        let identity = self.identity.as_ref().ok().filter(|_| !self.others.is_empty())?;
+        Some(peers::Round::ask(&self.api, &self.others, identity).await)
     }
 
     /// Whether the collector's facts lag, and have done so for less than [`COLLECTOR_WAIT`].
@@ -569,6 +580,12 @@ fn unreadable_for_collector(root: &RootFacts, details: &RootDetails) -> BTreeMap
     let files = details.fingerprint.is_none().then(|| "the collector's reads timed out; check the disk".to_owned());
 
     [(Source::Log, log), (Source::Files, files)].into_iter().filter_map(|(source, why)| Some((source, why?))).collect()
+}
+
+/// The value of [`Sample::others`]. A server that cannot be verified is in neither count.
+fn count_others(answers: &[(SocketAddr, Probe)]) -> (u32, u32) {
+    let judged = answers.iter().filter(|(_, probe)| probe.answers() || probe.fails());
+    judged.fold((0, 0), |(asked, failing), (_, probe)| (asked + 1, failing + u32::from(probe.fails())))
 }
 
 /// The API server, kubelet and kube-proxy of this node.

@@ -14,20 +14,24 @@ use crate::advice::changes::record::Record;
 use crate::advice::clock as clock_advice;
 use crate::advice::credential::{self, Monitor};
 use crate::advice::observation::Observation;
+use crate::advice::peers::Peers;
 use crate::advice::pods::{Sandboxes, Watcher};
 use crate::advice::renamed::{self, Renames};
+use crate::advice::tunnels::Tunnels;
 use crate::advice::unreadable::Unreadable;
 use crate::advice::{conditions, eviction};
 use crate::collector::report::CollectedFile;
 use crate::decision::classify::{Finding, Unit};
 use crate::decision::{Decider, Decision, Input, causes, restart_trial};
+use crate::probes::peers::{self, Membership};
 use crate::probes::sample::Sample;
+use crate::probes::server_wait::ServerWait;
 use crate::probes::service::{self, Round};
 use crate::probes::{Experience, Observer, Source, Target, UnitRun};
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::lint::Mistake;
 use crate::settings::pods::PodSettings;
-use crate::settings::{Credential, SettingsError};
+use crate::settings::{Credential, Role, SettingsError};
 use std::mem::{Discriminant, discriminant};
 use std::pin::pin;
 use std::time::Duration;
@@ -81,6 +85,10 @@ pub struct Sampler {
     experience: Experience,
     service: service::Monitor,
     service_rounds: watch::Sender<Option<Round>>,
+    membership: Membership,
+    peers: Peers,
+    server_wait: ServerWait,
+    tunnels: Tunnels,
     renames: Renames,
     unreadable: Unreadable,
     /// Tells the pod watcher and the Service's prober where and how to connect.
@@ -128,6 +136,10 @@ impl Sampler {
             record,
             service: service::Monitor::new(config.grace),
             service_rounds: watch::Sender::new(None),
+            membership: Membership::default(),
+            peers: Peers::new(config.role == Role::Server && !config.others.is_empty()),
+            server_wait: ServerWait::default(),
+            tunnels: Tunnels::new(config),
             renames: Renames::default(),
             unreadable: Unreadable::new(config.grace),
             target: watch::Sender::new(None),
@@ -199,14 +211,20 @@ impl Sampler {
     ) -> Option<bool> {
         let reader = agent.clone();
         self.observer.node_names.clone_from(&self.experience.nodes);
-        let mut sample = loop {
+        let (mut sample, peers) = loop {
             if self.note_unit(agent) {
                 self.reclassify(agent).await;
             }
             self.note_resume();
             let begun = shape_of(self.unit);
             let resumed = self.resumed;
-            let sampling = pin!(self.observer.sample(|| run_of(reader.unit()?, resumed)));
+            let has_time = challenge.is_none();
+            let sampling = pin!(async {
+                let sample = self.observer.sample(|| run_of(reader.unit()?, resumed)).await;
+                let peers =
+                    if has_time && self.membership.is_due(&sample) { self.observer.ask_peers().await } else { None };
+                (sample, peers)
+            });
             tokio::select! {
                 biased;
                 asked = challenges.recv() => challenge = Some(asked?),
@@ -216,6 +234,7 @@ impl Sampler {
         };
 
         sample.starved = self.starved(&sample).await;
+        self.note_cluster(&mut sample, peers.as_ref());
         let round = self.service_rounds.borrow().clone();
         sample.service_outage = self.service.note(&sample, round, &mut self.experience).filter(|_| self.has_credential);
         self.observer.needs_others |= sample.service_outage.is_some();
@@ -241,6 +260,19 @@ impl Sampler {
         self.target.send_replace(Some(self.observer.target()));
         agent.measure(&sample);
         Some(self.last.insert(sample).run.is_some())
+    }
+
+    /// Adds to `sample` what this and earlier samples show of the other servers.
+    fn note_cluster(&mut self, sample: &mut Sample, round: Option<&peers::Round>) {
+        if let Some(round) = round {
+            self.membership.note(sample, round, &mut self.experience.peers);
+            if self.membership.split.is_none() {
+                self.peers.note(sample.at, round, &self.experience.peers);
+            }
+        }
+
+        sample.split = self.membership.split;
+        sample.awaits_server = self.config.role == Role::Agent && self.server_wait.note(sample, self.config.grace);
     }
 
     /// Why k3s had no chance to answer, if a probe timed out. Other samples cost no read of `/proc`.
@@ -270,9 +302,12 @@ impl Sampler {
             sample.levels.as_deref().and_then(|all| eviction::warnings(all, self.has_credential)),
         );
         board.set(PageCause::Credential, self.credential.credential_warnings(self.observer.target().node.as_deref()));
+        board.set_checked(PageCause::K3sPeer, self.peers.checked.clone());
+        let is_log_read = !self.observer.unreadable.contains_key(&Source::Log);
+        board.set_checked(PageCause::K3sTunnel, self.tunnels.check(sample).filter(|_| is_log_read));
         self.publish_failing_checks(board, sample);
         self.publish_mistakes(board, sample);
-        if let Some((_, log)) = sample.log.as_ref().filter(|_| !self.observer.unreadable.contains_key(&Source::Log)) {
+        if let Some((_, log)) = sample.log.as_ref().filter(|_| is_log_read) {
             self.sandboxes.send_replace(Sandboxes::of(log, sample.age));
         }
 

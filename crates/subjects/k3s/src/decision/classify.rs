@@ -51,6 +51,9 @@ use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 /// The value of [`Finding::row`] when no rule applies.
 pub const NO_RULE: &str = "none";
 
+/// The rules that a worker matches while its only server restarts.
+const SERVER_SYMPTOMS: [&str; 3] = ["api-unreachable", "node-status-failing", "tunnel-broken"];
+
 /// How long a start may take on a busy host, where single requests time out.
 const SLOW_START: Duration = Duration::from_mins(5);
 
@@ -382,7 +385,8 @@ impl Judge {
 
         // A finding that asks for no repair is shown at once, but it may page only after enough consecutive samples
         // agree.
-        let is_brief = self.table.detected(rule).is_some_and(|detected| detected.is_brief(sample));
+        let is_brief = self.table.detected(rule).is_some_and(|detected| detected.is_brief(sample))
+            || sample.awaits_server && SERVER_SYMPTOMS.contains(&rule.name.as_str());
         let confirmed = !is_brief && (counts.is_none() || samples >= self.config.failed_looks);
 
         // If k3s dies with the same fatal line again, restarting does not help, so stop requesting restarts. Keep

@@ -5,6 +5,7 @@ use super::conditions::quoted;
 use super::history::{CRASH_LOOP, History, STABLE};
 use crate::collector::report::containerd::Fault;
 use crate::collector::report::{NODE_PASSWORD, TOMBSTONE};
+use crate::probes::sample::split::Split;
 use crate::probes::sample::{Probe, Sample, shown};
 use crate::settings::rules::words::{Detected, Port};
 use rustix::process::Signal;
@@ -29,6 +30,8 @@ impl Detected {
                 | Self::PauseImageMissing
                 | Self::Starved
                 | Self::CutOff
+                | Self::NewCluster
+                | Self::ClusterUnconfirmed
                 | Self::LinkLost
                 | Self::LinkRestorable
                 | Self::ServicesUnreachable
@@ -106,6 +109,8 @@ impl Detected {
                     None => "the API server answers, and has the node's Ready condition as Unknown".to_owned(),
                 })
             }
+            Self::NewCluster => sample.split.filter(Split::is_younger).map(|split| split.to_string()),
+            Self::ClusterUnconfirmed => sample.split.filter(|split| !split.is_younger()).map(|split| split.to_string()),
             Self::LinkLost => lost_link.map(ToString::to_string),
             Self::LinkRestorable => lost_link
                 .filter(|link| link.obstacle.is_none() && sample.failed_query().is_none())

@@ -110,6 +110,10 @@ impl Endpoint {
         }
     }
 
+    pub(super) const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     /// The TLS certificate that the server most recently presented, if the pinned CA signed it. It may have expired.
     pub(crate) fn leaf(&self) -> Option<Certificate> {
         self.leaf.lock().unwrap_or_else(PoisonError::into_inner).clone()

@@ -2,6 +2,7 @@
 
 pub mod check;
 pub(crate) mod service_outage;
+pub(crate) mod split;
 
 use super::flannel::LostLink;
 use super::node::Condition;
@@ -15,6 +16,7 @@ use crate::log::RunLog;
 use crate::log::fatal::Fatal;
 use crate::settings::rules::words::Port;
 use service_outage::ServiceOutage;
+use split::Split;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -159,6 +161,11 @@ pub struct Sample {
     /// Other nodes' API servers: how many gave a result, and how many of those failed. They are probed only if the
     /// previous sample had a failed probe or a certificate near expiry; otherwise this is `(0, 0)`.
     pub others: (u32, u32),
+    /// The answers behind those counts.
+    pub other_answers: Vec<(SocketAddr, Probe)>,
+    pub split: Option<Split>,
+    /// Whether this worker's API query has failed lately, but no longer than a server's restart explains.
+    pub awaits_server: bool,
     /// The error lines that the collector reported, and the invocation of k3s that logged them.
     pub log: Option<(InvocationId, RunLog)>,
     /// The result of asking an API server for this node's Node object; `None` if no query was made.

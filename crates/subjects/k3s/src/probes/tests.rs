@@ -1,6 +1,7 @@
 //! Tests the observer against well-behaved and hostile servers on loopback.
 
 pub(crate) mod authority;
+mod peers;
 mod pods;
 mod samples;
 mod server;

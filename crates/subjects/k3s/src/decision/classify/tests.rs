@@ -5,6 +5,7 @@ mod blame;
 mod bounds;
 mod causes;
 mod chance;
+mod cluster;
 mod incidents;
 mod logs;
 mod network;

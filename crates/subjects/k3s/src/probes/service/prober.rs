@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// These are lists, because kube-proxy's certificate may not `get` them.
-const SERVICE: &str = "/api/v1/namespaces/default/services?fieldSelector=metadata.name%3Dkubernetes";
+pub(crate) const SERVICE: &str = "/api/v1/namespaces/default/services?fieldSelector=metadata.name%3Dkubernetes";
 const ENDPOINTS: &str =
     "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?fieldSelector=metadata.name%3Dkubernetes";
 const MAX_BODY: usize = 64 * 1024;

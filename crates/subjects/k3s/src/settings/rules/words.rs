@@ -146,6 +146,10 @@ pub(crate) enum Detected {
     Starved,
     /// A k3s worker has been cut off from its servers for the whole grace period.
     CutOff,
+    /// This server's cluster is younger than that of another server.
+    NewCluster,
+    /// There is lesser evidence that this server has left its cluster.
+    ClusterUnconfirmed,
     /// A link that flannel created in this run has been missing for the whole grace period.
     LinkLost,
     /// Like `LinkLost`, and nothing is known that would keep k3s from starting again.

@@ -67,6 +67,9 @@ pub(crate) fn well() -> Sample {
         lost_link: None,
         service_outage: None,
         starved: None,
+        other_answers: Vec::new(),
+        split: None,
+        awaits_server: false,
         etcd: None,
     }
 }

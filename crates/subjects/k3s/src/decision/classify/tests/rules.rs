@@ -328,6 +328,8 @@ fn every_built_in_rule_is_valid_and_covered_by_a_test() {
         "crashed-recently",
         "api-unreachable",
         "compaction-stuck",
+        "new-cluster",
+        "cluster-unconfirmed",
         "binary-cannot-run",
         "datastore-fails-too",
         "containerd-database-damaged",
