@@ -20,6 +20,7 @@ let
   asString = { apply = toString; };
   asStrings = { apply = map toString; };
 
+  networks = types.listOf (types.strMatching "([0-9]+(\\.[0-9]+){3}|[0-9a-fA-F]*:[0-9a-fA-F:.]+)(/[0-9]{1,3})?");
   strings = types.listOf types.str;
   packages = types.listOf types.package;
   duration = types.strMatching "[0-9]+(ms|s|m|h|d)";
@@ -214,6 +215,12 @@ in
     safeRunbooks = mkEnableOption "the built-in runbooks that are safe on any node, as `zeta-bft guard k3s --safe-runbooks` does";
     personaKubeconfig = mkEnableOption
       "a read-only kubeconfig for the personas, without Secrets or logs. A server creates its own";
+    dnsAllow = mkOption {
+      type = networks;
+      default = [ ];
+      example = [ "10.42.0.0/16" "10.43.0.10" ];
+      description = "The pod network and the cluster's DNS address, for the DNS probe. The agents may then reach every pod, on any port.";
+    };
     otherServers = mkOption {
       type = strings;
       default = [ ];
@@ -266,7 +273,7 @@ in
     "Set to `{ }` to ask two other vendors' models about each fault that pages. This sends masked logs to those vendors.";
   metrics = {
     allowFrom = mkOption {
-      type = types.listOf (types.strMatching "([0-9]+(\\.[0-9]+){3}|[0-9a-fA-F]*:[0-9a-fA-F:.]+)(/[0-9]{1,3})?");
+      type = networks;
       default = [ ];
       example = [ "10.42.0.0/16" ];
       description = "IP addresses or networks that may scrape the metrics. It sets the listening addresses, the IP filter and the firewall.";

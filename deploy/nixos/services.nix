@@ -18,7 +18,7 @@ let
   probePrograms = builtins.filter (path: !hasPrefix builtins.storeDir path && !hasPrefix "/run/current-system/" path)
     (lib.concatLists (mapAttrsToList (_: s: optionals ((s.probe.exec or [ ]) != [ ]) [ "${builtins.head s.probe.exec}" ]) cfg.subjects));
 
-  agentPeers = farServers ++ optionals k3s.enable node.k3sFlags.serviceAddresses ++ cfg.tcpAllow ++ cfg.metrics.allowFrom;
+  agentPeers = farServers ++ optionals k3s.enable (node.k3sFlags.serviceAddresses ++ k3s.dnsAllow) ++ cfg.tcpAllow ++ cfg.metrics.allowFrom;
 
   # The addresses of the other nodes' API servers that the agents probe, and of a worker's own server.
   farServers =

@@ -13,10 +13,11 @@ use zeta_bft_config as config;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::advice::pods;
-use zeta_bft_k3s::probes::service;
+use zeta_bft_k3s::probes::{dns, service};
 use zeta_bft_k3s::settings::discovery::DiscoveryError;
 use zeta_bft_k3s::settings::pods::PodSettings;
 use zeta_bft_k3s::settings::renewal::Holder;
+use zeta_bft_k3s::settings::rules::CLUSTER_DNS;
 use zeta_bft_k3s::{Credential, Role};
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::collector;
@@ -28,6 +29,8 @@ use zeta_bft_setup::systemctl;
 const SHARE: &str = "/usr/share/zeta-bft/k3s";
 /// Opens the agents' sandbox for the probe of the `kubernetes` Service.
 const SERVICE_DROP_IN: &str = "/etc/systemd/system/zeta-bft-agent@.service.d/k3s-service.conf";
+/// The same for the probe of the cluster's DNS.
+const DNS_DROP_IN: &str = "/etc/systemd/system/zeta-bft-agent@.service.d/k3s-dns.conf";
 /// The daemons to restart so that they load the new subject. Personas are not interrupted.
 const DAEMONS: [&str; 3] = ["zeta-bft-hand.service", "zeta-bft-warden.service", "zeta-bft-agent@*.service"];
 
@@ -149,9 +152,13 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     list_options(paths)
 }
 
-/// Opens the sandbox for the Service probe, and turns on the options in `args`. Returns whether anything changed.
+/// Opens the sandbox for the probes, and turns on the options in `args`. Returns whether anything changed.
 fn add_extras(paths: &Paths, settings: &config::Settings, found: Option<&Found>, args: &Args) -> Result<bool, Failure> {
-    let mut has_changed = found.map_or(Ok(false), |found| allow_service(found, args.dry_run))?;
+    let mut has_changed = false;
+    if let Some(found) = found.filter(|found| !platform().is_nixos() && found.setup.kubelet.is_some()) {
+        has_changed |= allow_service(found, args.dry_run)?;
+        has_changed |= allow_dns(found, settings, args.dry_run)?;
+    }
     if let Some((name, _)) = settings.k3s.first_key_value().filter(|(_, k3s)| k3s.credential == Credential::Nobody) {
         has_changed |= credential::add(paths, name.as_str(), args.dry_run)?;
     }
@@ -166,9 +173,6 @@ fn managed_by_nixos(hint: &str) -> Failure {
 
 /// Lets the agents reach the `kubernetes` Service and its present endpoints. Returns whether that changed their unit.
 fn allow_service(found: &Found, dry_run: bool) -> Result<bool, Failure> {
-    if platform().is_nixos() || found.setup.kubelet.is_none() {
-        return Ok(false);
-    }
     let addresses = match block_on(async { Ok(service::addresses_for_root(&found.setup).await) })? {
         Ok(addresses) => addresses.allow_list(),
         Err(why) => {
@@ -177,10 +181,40 @@ fn allow_service(found: &Found, dry_run: bool) -> Result<bool, Failure> {
         }
     };
 
-    let path = Path::new(SERVICE_DROP_IN);
+    allow(Path::new(SERVICE_DROP_IN), &addresses, dry_run)
+}
+
+/// Opens the pod network to the agents, or closes it if the DNS probe is off. Returns whether that changed their unit.
+fn allow_dns(found: &Found, settings: &config::Settings, dry_run: bool) -> Result<bool, Failure> {
+    let path = Path::new(DNS_DROP_IN);
+    if settings.k3s.values().flat_map(|k3s| &k3s.ignored).any(|name| name == CLUSTER_DNS) {
+        if dry_run || !path.exists() {
+            return Ok(false);
+        }
+        files::remove(path)?;
+        say!("removed {DNS_DROP_IN}");
+        return systemctl(&["daemon-reload"]).map(|()| true);
+    }
+
+    let Some(addresses) = block_on(async { Ok(dns::sandbox::allow_list(&found.setup).await) })? else {
+        complain!("note: cannot find the pod network or its DNS address. Run this again as root once a pod runs here.");
+        return Ok(false);
+    };
+    let has_changed = allow(path, &addresses, dry_run)?;
+    if has_changed {
+        say!(
+            "To probe the cluster's DNS, the agents may now reach the whole pod network, on any port ({addresses}). \
+             To undo that, add \"{CLUSTER_DNS}\" to ignored_faults, and run this again."
+        );
+    }
+    Ok(has_changed)
+}
+
+/// Writes a drop-in that lets the agents reach `addresses`. Returns whether it changed.
+fn allow(path: &Path, addresses: &str, dry_run: bool) -> Result<bool, Failure> {
     let text = format!("# `zeta-bft guard k3s` rewrites this file.\n[Service]\nIPAddressAllow={addresses}\n");
     if dry_run {
-        say!("# {SERVICE_DROP_IN}\n{text}");
+        say!("# {}\n{text}", path.display());
     }
     if dry_run || files::read_text(path, files::SMALL_FILE).is_ok_and(|old| old == text) {
         return Ok(false);

@@ -17,11 +17,13 @@ use zeta_bft_k3s::decision::history::History;
 use zeta_bft_k3s::log::Tally;
 use zeta_bft_k3s::log::fatal::{FATAL_MAX, Fatal, is_fatal, last_fatal};
 use zeta_bft_k3s::log::signature::signature;
+use zeta_bft_k3s::probes::dns::query::read_response;
 use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_k3s::settings::rules::Act;
 use zeta_bft_k3s::{Certificate, Mount, Probe, Role, Sample, probe_over, ready_condition};
 
-/// Fuzzes the HTTP client. The input is everything that the server sends on the connection.
+/// Fuzzes the HTTP client. The input is everything that the server sends on the connection. It is also read as a
+/// DNS response.
 pub(crate) fn http(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     let probe = runtime.block_on(async {
@@ -45,6 +47,10 @@ pub(crate) fn http(data: &[u8]) {
     }
     assert!(probe.is_ok() <= probe.answers() && !(probe.is_ok() && probe.fails()));
     let _ = ready_condition(data);
+
+    let id = data.first_chunk().copied().map_or(0, u16::from_be_bytes);
+    assert!(read_response(id, data).is_none() || data.len() >= 12);
+    assert_eq!(read_response(!id, data), None, "the response to another query");
 }
 
 /// Reads the input as a container's log, and as the fields of the kubelet's line about a failed sandbox.
@@ -170,6 +176,7 @@ pub(crate) fn sample(data: &[u8]) {
             cut_off: None,
             lost_link: None,
             service_outage: None,
+            network_fault: None,
             certificates_start: None,
             starved: None,
             other_answers: Vec::new(),

@@ -92,6 +92,8 @@ fn agents_can_reach_only_localhost_and_the_named_servers() {
     let own = with(r#"subjects.k3s = { kind = "k3s"; others = [ "https://10.0.0.9:6443" ]; };"#);
     assert_eq!(allowed(&own, "zeta-bft-agent@"), json!(["localhost", "10.0.0.9"]));
     assert_eq!(allowed(&with("k3s.enable = true;"), "zeta-bft-agent@"), json!(["localhost", "10.43.0.1"]));
+    let with_dns = with(r#"k3s = { enable = true; dnsAllow = [ "10.42.0.0/16" "10.43.0.10" ]; };"#);
+    assert_eq!(allowed(&with_dns, "zeta-bft-agent@"), json!(["localhost", "10.43.0.1", "10.42.0.0/16", "10.43.0.10"]));
     let addressed = node(
         r#"{ services.k3s = { enable = true; extraFlags = "--service-cidr 10.96.0.0/12,fd00:43::/112 --node-ip=10.0.0.5,fd00::5"; };
              zeta.bft = { active = true; k3s.enable = true; }; }"#,

@@ -108,6 +108,7 @@ fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condi
             return Some(K3S_AFTERMATH);
         }
         _ if is_outage && is_node_warning => return Some(K3S_AFTERMATH),
+        (_, PageCause::ClusterDns) => return is_about_coredns(source).then_some(K3S_AFTERMATH),
         // The request quotes the warnings that were listed when it was sent.
         (PageCause::RunbookApproval, _) if is_same_subject && is_node_warning => {
             target.since.zip(group.paged_at()).filter(|(since, paged_at)| since.since(*paged_at).is_zero())?;
@@ -126,6 +127,12 @@ fn may_be_missing_node(context: Context<'_>, peer: &Condition) -> bool {
     latest_ms
         .zip(peer.since)
         .is_none_or(|(missing_ms, listed)| listed.since(context.now.at_unix_ms(missing_ms)) <= PEER_LISTED_WITHIN)
+}
+
+/// The key of a workload's warning is `NAMESPACE/KIND/NAME`.
+fn is_about_coredns(topic: &Topic) -> bool {
+    let is_coredns = |key: &str| key.starts_with("kube-system/") && key.ends_with("/coredns");
+    topic.known_cause() == Some(PageCause::Workload) && topic.reason.as_deref().is_some_and(is_coredns)
 }
 
 /// How a page reports a full disk.

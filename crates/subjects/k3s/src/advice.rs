@@ -2,7 +2,7 @@
 //!
 //! * Advice on a fault: what [changed](changes) before it, and how to recover a [`datastore`].
 //! * Warnings about a k3s that may still work: the Node's [`conditions`], a near [`eviction`], failing [`pods`], the
-//!   agents' [`credential`], the [`clock`], a [`renamed`] host, and [`unreadable`] sources.
+//!   agents' [`credential`], the cluster's [`dns`], the [`clock`], a [`renamed`] host, and [`unreadable`] sources.
 //! * Warnings about the cluster: a server's [`peers`], and a worker's [`tunnels`].
 
 pub mod changes;
@@ -10,6 +10,7 @@ pub mod clock;
 pub mod conditions;
 pub(crate) mod credential;
 pub mod datastore;
+pub(crate) mod dns;
 pub(crate) mod eviction;
 pub mod observation;
 pub(crate) mod peers;

@@ -40,7 +40,7 @@ impl Api {
     pub async fn node(&self) -> Result<Vec<String>, String> {
         let name = self.target.node.as_ref().ok_or("its name is unknown")?;
         let body = body_of(self.get(&format!("/api/v1/nodes/{name}")).await?)?;
-        let conditions = node::conditions(&body).ok_or("the response is not a Node")?;
+        let conditions = node::status(&body).ok_or("the response is not a Node")?.conditions;
 
         let mut lines: Vec<_> = conditions.iter().map(|it| format!("{it} {}", it.message)).collect();
 

@@ -18,11 +18,13 @@
 //!   unknown and never a fault. Neither is anything that could not be checked.
 
 mod clock_sync;
+pub mod dns;
 pub(crate) mod endpoint;
 pub(crate) mod flannel;
 pub(crate) mod listener;
 pub mod node;
 pub(crate) mod peers;
+pub(crate) mod pod_network;
 pub mod pressure;
 pub(crate) mod request;
 pub mod sample;
@@ -41,6 +43,7 @@ use crate::collector::worker::Worker;
 use crate::log::fatal::invocation;
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::Setup;
+use crate::settings::discovery::cluster_dns::ClusterDns;
 use crate::settings::discovery::lint::Mistake;
 use crate::settings::{K3sSettings, Role, SettingsError};
 use clock_sync::ClockStatus;
@@ -48,7 +51,7 @@ use endpoint::Endpoint;
 use flannel::{LinkWatch, network_obstacle};
 use futures_util::future::join_all;
 use listener::Listeners;
-use node::Condition;
+use node::NodeStatus;
 use pressure::Trends;
 use sample::service_outage::ServiceOutage;
 use sample::{CutOff, Probe, Prospects, Sample};
@@ -121,6 +124,14 @@ pub(crate) struct Experience {
     pub(crate) service_outage: Option<ServiceOutage>,
     /// The Nodes as which this host has registered, and that may still exist.
     pub(crate) nodes: BTreeSet<String>,
+    /// The DNS query that has passed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) dns: Option<ClusterDns>,
+    /// Whether its warning is raised.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_dns_down: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) held_addresses: Option<pod_network::HeldAddresses>,
     pub(crate) peers: peers::KnownPeers,
 }
 
@@ -152,6 +163,7 @@ pub struct Observer {
     needs_servers: bool,
     cut_off_since: Option<Timestamp>,
     flannel: LinkWatch,
+    pub(crate) network: pod_network::Facts,
     trends: Trends,
     unseen: Vec<String>,
     behind: bool,
@@ -207,6 +219,7 @@ impl Observer {
             needs_servers: false,
             cut_off_since: None,
             flannel: LinkWatch::default(),
+            network: pod_network::Facts::default(),
             trends: Trends::default(),
             unseen: Vec::new(),
             behind: false,
@@ -245,12 +258,12 @@ impl Observer {
 
     /// Fetches this node's Node object from an API server. If the node name is unknown, a worker only checks that a
     /// server is reachable, and a server does nothing.
-    async fn api_query(&self, api: &Endpoint) -> (Option<Probe>, Option<Vec<Condition>>) {
+    async fn api_query(&self, api: &Endpoint) -> (Option<Probe>, Option<NodeStatus>) {
         let K3sSettings { node, role, limit, .. } = &self.settings;
         match (node, role) {
             (Some(node), _) => {
-                let (probe, conditions) = request::node(api, &self.identity, node, *limit).await;
-                (Some(probe), conditions)
+                let (probe, status) = request::node(api, &self.identity, node, *limit).await;
+                (Some(probe), status)
             }
             (None, Role::Agent) => (Some(request::https(api, &self.identity, "/version", *limit).await), None),
             (None, Role::Server) => (None, None),
@@ -259,8 +272,12 @@ impl Observer {
 
     async fn ask_former_nodes(&self) -> Vec<FormerNode> {
         let ask = async |name: &String| {
-            let (answer, conditions) = request::node(&self.api, &self.identity, name, self.settings.limit).await;
-            FormerNode { name: name.clone(), answer, is_ready: conditions.as_deref().and_then(node::is_ready) }
+            let (answer, status) = request::node(&self.api, &self.identity, name, self.settings.limit).await;
+            FormerNode {
+                name: name.clone(),
+                answer,
+                is_ready: status.and_then(|status| node::is_ready(&status.conditions)),
+            }
         };
         let former =
             self.node_names.iter().filter(|name| self.is_api_ready && self.settings.node.as_ref() != Some(name));
@@ -367,7 +384,7 @@ impl Observer {
             Role::Agent => Probe::Off,
         };
         // The API probes share one connection and use it in this order.
-        let (ping, livez, readyz, (api_query, conditions), kubelet, kube_proxy, others, server, former_nodes) = tokio::join!(
+        let (ping, livez, readyz, (api_query, status), kubelet, kube_proxy, others, server, former_nodes) = tokio::join!(
             ping(),
             api(LIVEZ),
             readiness(),
@@ -401,6 +418,8 @@ impl Observer {
         let fails = [&ping, &livez, &readyz, &kubelet, &kube_proxy].into_iter().any(Probe::fails);
         self.needs_others = fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL);
 
+        let (conditions, internal_ips) = status.map(|status| (status.conditions, status.internal_ips)).unzip();
+        self.network.update(&details, internal_ips);
         self.fingerprint = details.fingerprint.take();
         self.mistakes = details.mistakes.take();
         let logged_by = details.run.as_deref().and_then(invocation);
@@ -452,6 +471,7 @@ impl Observer {
             cut_off: None,
             lost_link,
             service_outage: None,
+            network_fault: None,
             starved: None,
             etcd: details.etcd,
         };

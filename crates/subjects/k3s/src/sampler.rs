@@ -13,6 +13,7 @@ use crate::advice::changes::Changes;
 use crate::advice::changes::record::Record;
 use crate::advice::clock as clock_advice;
 use crate::advice::credential::{self, Monitor};
+use crate::advice::dns as dns_advice;
 use crate::advice::observation::Observation;
 use crate::advice::peers::Peers;
 use crate::advice::pods::{Sandboxes, Watcher};
@@ -28,9 +29,11 @@ use crate::probes::sample::Sample;
 use crate::probes::server_wait::ServerWait;
 use crate::probes::service::{self, Round};
 use crate::probes::{Experience, Observer, Source, Target, UnitRun};
+use crate::probes::{dns, pod_network};
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::lint::Mistake;
 use crate::settings::pods::PodSettings;
+use crate::settings::rules::CLUSTER_DNS;
 use crate::settings::{Credential, Role, SettingsError};
 use std::mem::{Discriminant, discriminant};
 use std::pin::pin;
@@ -89,6 +92,10 @@ pub struct Sampler {
     peers: Peers,
     server_wait: ServerWait,
     tunnels: Tunnels,
+    dns: dns::Prober,
+    dns_reading: Option<dns::Reading>,
+    dns_monitor: dns_advice::Monitor,
+    pod_network: pod_network::Watch,
     renames: Renames,
     unreadable: Unreadable,
     /// Tells the pod watcher and the Service's prober where and how to connect.
@@ -140,6 +147,10 @@ impl Sampler {
             peers: Peers::new(config.role == Role::Server && !config.others.is_empty()),
             server_wait: ServerWait::default(),
             tunnels: Tunnels::new(config),
+            dns: dns::Prober::default(),
+            dns_reading: None,
+            dns_monitor: dns_advice::Monitor::default(),
+            pod_network: pod_network::Watch::new(config),
             renames: Renames::default(),
             unreadable: Unreadable::new(config.grace),
             target: watch::Sender::new(None),
@@ -237,7 +248,8 @@ impl Sampler {
         self.note_cluster(&mut sample, peers.as_ref());
         let round = self.service_rounds.borrow().clone();
         sample.service_outage = self.service.note(&sample, round, &mut self.experience).filter(|_| self.has_credential);
-        self.observer.needs_others |= sample.service_outage.is_some();
+        self.probe_pod_network(&mut sample);
+        self.observer.needs_others |= sample.service_outage.is_some() || sample.network_fault.is_some();
 
         self.note_unit(agent);
         // Clearing `run` marks the sample as unusable. If the machine was suspended, part of the sample may be stale.
@@ -275,6 +287,16 @@ impl Sampler {
         sample.awaits_server = self.config.role == Role::Agent && self.server_wait.note(sample, self.config.grace);
     }
 
+    fn probe_pod_network(&mut self, sample: &mut Sample) {
+        let Experience { dns: passed, held_addresses, .. } = &mut self.experience;
+        let facts = &self.observer.network;
+
+        let known = facts.dns.clone().or_else(|| passed.clone());
+        let wanted = known.filter(|_| !self.config.ignored.iter().any(|name| name == CLUSTER_DNS));
+        self.dns_reading = wanted.map(|dns| self.dns.poll(sample.at, dns, passed));
+        sample.network_fault = self.pod_network.probe(sample, facts, self.dns_reading.as_ref(), held_addresses);
+    }
+
     /// Why k3s had no chance to answer, if a probe timed out. Other samples cost no read of `/proc`.
     async fn starved(&mut self, sample: &Sample) -> Option<Kept> {
         let Some(main_pid) = self.unit.and_then(|unit| unit.main_pid).filter(|_| sample.has_time_out()) else {
@@ -307,6 +329,7 @@ impl Sampler {
         board.set_checked(PageCause::K3sTunnel, self.tunnels.check(sample).filter(|_| is_log_read));
         self.publish_failing_checks(board, sample);
         self.publish_mistakes(board, sample);
+        self.publish_dns(board, sample);
         if let Some((_, log)) = sample.log.as_ref().filter(|_| is_log_read) {
             self.sandboxes.send_replace(Sandboxes::of(log, sample.age));
         }
@@ -316,12 +339,24 @@ impl Sampler {
         }
     }
 
+    fn publish_dns(&mut self, board: &Board, sample: &Sample) {
+        let Some(reading) = &self.dns_reading else { return };
+        let backend = self.observer.network.flannel.as_ref().and_then(|flannel| flannel.backend.as_deref());
+        board.set(
+            PageCause::ClusterDns,
+            self.dns_monitor.warnings(sample, reading, backend, &mut self.experience.is_dns_down),
+        );
+    }
+
     fn publish_failing_checks(&mut self, board: &Board, sample: &Sample) {
         let (mut warnings, mut undecided) = self.unreadable.warnings(sample.at, &self.observer.unreadable);
         let lost = self.record.as_ref().map(Record::lost_addresses).unwrap_or_default();
         warnings.extend(self.service.notice(sample.at, self.config.data(), &lost));
         if self.has_credential && self.service.is_undecided(sample.at) {
             undecided.push(service::KEY.to_owned());
+        }
+        if sample.age.is_some_and(|age| age >= self.config.grace) {
+            warnings.extend(self.dns_reading.as_ref().and_then(dns_advice::notice));
         }
         match self.credential.probe_warnings(sample) {
             Some(failing) => warnings.extend(failing),
@@ -406,7 +441,8 @@ impl Sampler {
         let changes = self.changes(sample, &shown);
         self.note_change(&shown);
 
-        let facts = facts(sample).into_iter().chain(self.service.fact()).collect();
+        let dns = self.dns_reading.as_ref().and_then(dns_advice::fact);
+        let facts = facts(sample).into_iter().chain(self.service.fact()).chain(dns).collect();
         agent.show(sample.at, Observation { finding: view(&shown, self.observer.unseen()), changes, facts });
 
         let rule = Some(finding.row.as_str()).filter(|name| self.decider.table().is_built_in(name));

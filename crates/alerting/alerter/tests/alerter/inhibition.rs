@@ -186,6 +186,28 @@ fn frequent_crashes_are_no_second_page_for_an_outage() {
 }
 
 #[test]
+fn only_an_outage_of_k3s_or_a_failing_coredns_stands_for_the_clusters_dns() {
+    let dns = || listed("cluster_dns", Some("k3s"), Some("dns"));
+    let is_paged = |bench: &Bench| bench.sent.iter().any(|it| it.ends_with("cluster_dns"));
+
+    for (cause, key, stands_for_it) in [
+        ("workload", "kube-system/Deployment/coredns", true),
+        ("workload", "shop/Deployment/coredns", false),
+        ("workload", "sandboxes", false),
+        ("node_condition", "MemoryPressure", false),
+    ] {
+        let other = || listed(cause, Some("k3s"), Some(key));
+        let mut bench = Bench::new();
+        assert_eq!(is_paged(bench.list([other()]).run(60).list([other(), dns()]).run(600)), !stands_for_it, "{key}");
+        assert!(is_paged(bench.list([dns()]).run(300)), "it outlasts {key}");
+    }
+
+    let mut outage = Bench::new();
+    assert!(!is_paged(outage.is_blocked("k3s", Reason::Datastore).run(300).list([dns()]).run(300)));
+    assert!(is_paged(outage.recovers("k3s").run(300)));
+}
+
+#[test]
 fn failed_sandboxes_page_only_if_they_outlast_the_page_that_explains_them() {
     let sandboxes = || listed("workload", Some("k3s"), Some("sandboxes"));
     let pages = |bench: &Bench| bench.sent.iter().filter(|it| it.ends_with("workload")).count();

@@ -14,6 +14,7 @@ use super::setup::KeptSetup;
 use super::stamp::Stamp;
 use super::worker::Worker;
 use crate::log::{FORGET, RunLog, Tally};
+use crate::settings::discovery::cluster_dns::ClusterDns;
 use crate::settings::discovery::eviction::usage::Usage;
 use crate::settings::discovery::eviction::{self, KubeletArguments, Threshold};
 use crate::settings::discovery::{lint, servers};
@@ -25,9 +26,8 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::{InvocationId, Timestamp};
 use zeta_bft_host::clock;
 
-/// How often the kubelet's eviction thresholds are read. One read is not enough, because k3s writes them some time
-/// after it starts.
-const THRESHOLDS_EVERY: Duration = Duration::from_secs(60);
+/// How often the kubelet's settings are read. One read is not enough, because k3s writes them some time after it starts.
+const KUBELET_EVERY: Duration = Duration::from_secs(60);
 /// Time between two reads of systemd's journal, unless k3s starts or exits.
 const POLL_EVERY: Duration = Duration::from_secs(15);
 /// Time between two reads of systemd's journal while its files appear unchanged.
@@ -53,6 +53,8 @@ struct Disk {
     fingerprint: Fingerprint,
     /// The kubelet's eviction thresholds, and when they were read.
     thresholds: Option<(Timestamp, Result<Vec<Threshold>, String>)>,
+    /// The cluster's DNS, and when it was found.
+    dns: Option<(Timestamp, ClusterDns)>,
 }
 
 impl Disk {
@@ -72,11 +74,20 @@ impl Disk {
     fn disks(&mut self) -> Result<Vec<Usage>, String> {
         let now = clock::now();
         let unknown = KubeletArguments::default();
-        self.thresholds.take_if(|(at, _)| now.saturating_since(*at) >= THRESHOLDS_EVERY);
+        self.thresholds.take_if(|(at, _)| now.saturating_since(*at) >= KUBELET_EVERY);
         let arguments = self.setup.setup().map_or(&unknown, |setup| &setup.kubelet_arguments);
         let read = || eviction::thresholds(&self.root, &self.data_dir, arguments).map_err(|error| error.to_string());
         let (_, thresholds) = self.thresholds.get_or_insert_with(|| (now, read()));
         eviction::measure(thresholds.as_ref().map_err(String::clone)?)
+    }
+
+    fn dns(&mut self) -> Option<ClusterDns> {
+        let now = clock::now();
+        if self.dns.as_ref().is_none_or(|(at, _)| now.saturating_since(*at) >= KUBELET_EVERY) {
+            let arguments = &self.setup.setup()?.kubelet_arguments;
+            self.dns = ClusterDns::discover(&self.root, &self.data_dir, arguments).map(|dns| (now, dns));
+        }
+        self.dns.clone().map(|(_, dns)| dns)
     }
 
     /// The details that files show, and the errors in k3s's log file if k3s runs with `--log FILE`.
@@ -113,6 +124,7 @@ impl Disk {
             let parent = facts.setup.as_ref().and_then(|setup| setup.flannel_interface.as_deref());
             self.flannel = Created::read(&self.root, &self.unit, &self.data_dir, parent);
         }
+        facts.dns = self.dns();
         facts.flannel.clone_from(&self.flannel);
         facts.has_lost_cni_file = self.flannel.is_some() && has_lost_cni_file(&self.data_dir);
 
@@ -204,6 +216,7 @@ impl DetailsWatch {
             password_was_empty: false,
             fingerprint: Fingerprint::default(),
             thresholds: None,
+            dns: None,
         };
         let unit = unit.to_owned();
         let disk = Worker::new(disk);

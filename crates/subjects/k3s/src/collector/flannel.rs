@@ -18,6 +18,8 @@ const DEFAULT_VNI: u32 = 1;
 
 #[derive(Deserialize)]
 struct NetConf {
+    #[serde(rename = "Network")]
+    network: Option<String>,
     #[serde(rename = "EnableIPv4")]
     ipv4: Option<bool>,
     #[serde(rename = "EnableIPv6", default)]
@@ -34,12 +36,17 @@ struct Backend {
     vni: Option<u32>,
 }
 
-/// The VXLAN links that one run of k3s has created.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// What flannel has set up in one run of k3s.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Created {
+    /// Its VXLAN links.
     pub(crate) links: Vec<String>,
     /// k3s's `flannel-iface`. Without it, flannel uses the interface of the default route.
     pub(crate) parent: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) backend: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_ipv4_network: bool,
 }
 
 impl Created {
@@ -61,7 +68,12 @@ impl Created {
             links.extend(conf.ipv4.unwrap_or(true).then(|| format!("flannel.{vni}")));
             links.extend(conf.ipv6.then(|| format!("flannel-v6.{vni}")));
         }
-        Some(Self { links, parent: parent.map(str::to_owned) })
+        Some(Self {
+            links,
+            parent: parent.map(str::to_owned),
+            backend: Some(conf.backend.kind),
+            has_ipv4_network: conf.network.is_some() && conf.ipv4.unwrap_or(true),
+        })
     }
 }
 

@@ -17,6 +17,7 @@ use super::flannel::Created;
 use crate::log::RunLog;
 use crate::log::fatal::{FATAL_MAX, Fatal, invocation};
 use crate::settings::discovery::Setup;
+use crate::settings::discovery::cluster_dns::ClusterDns;
 use crate::settings::discovery::eviction::usage::Usage;
 use crate::settings::discovery::lint::Mistake;
 use containerd::Runtime;
@@ -89,6 +90,8 @@ pub(crate) struct RootDetails {
     /// The mistakes in k3s's configuration files; `None` if unknown.
     pub(crate) mistakes: Option<Vec<Mistake>>,
     pub(crate) flannel: Option<Created>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) dns: Option<ClusterDns>,
     /// Whether k3s runs its own flannel, whose CNI configuration is gone.
     pub(crate) has_lost_cni_file: bool,
     pub(crate) etcd: Option<Survey>,

@@ -5,6 +5,7 @@ use super::conditions::quoted;
 use super::history::{CRASH_LOOP, History, STABLE};
 use crate::collector::report::containerd::Fault;
 use crate::collector::report::{NODE_PASSWORD, TOMBSTONE};
+use crate::probes::sample::network_fault::{Lost, NetworkFault};
 use crate::probes::sample::split::Split;
 use crate::probes::sample::{Probe, Sample, shown};
 use crate::settings::rules::words::{Detected, Port};
@@ -34,6 +35,10 @@ impl Detected {
                 | Self::ClusterUnconfirmed
                 | Self::LinkLost
                 | Self::LinkRestorable
+                | Self::AddressChanged
+                | Self::AddressLost
+                | Self::ForwardingOff
+                | Self::RoutesLost
                 | Self::ServicesUnreachable
                 | Self::ServicesUnreachableWithoutKubeProxy
         )
@@ -41,8 +46,21 @@ impl Detected {
 
     /// Whether the condition may still pass by itself, so that it does not page yet.
     pub(crate) fn is_brief(self, sample: &Sample) -> bool {
-        matches!(self, Self::ServicesUnreachable | Self::ServicesUnreachableWithoutKubeProxy)
-            && sample.lasting_outage().is_none()
+        match self {
+            Self::ServicesUnreachable | Self::ServicesUnreachableWithoutKubeProxy => sample.lasting_outage().is_none(),
+            _ => self.network_fault(sample).is_some_and(|fault| fault.is_brief),
+        }
+    }
+
+    /// The sample's network fault, if it is this condition.
+    fn network_fault(self, sample: &Sample) -> Option<NetworkFault> {
+        sample.network_fault.filter(|fault| match fault.lost {
+            // A lost link has a restart rule of its own.
+            Lost::Address(_) => self == Self::AddressChanged && sample.lost_link.is_none(),
+            Lost::FixedAddress(_) => self == Self::AddressLost,
+            Lost::Forwarding => self == Self::ForwardingOff,
+            Lost::Route(_) => self == Self::RoutesLost,
+        })
     }
 
     /// The log line that is the evidence for this condition, if any.
@@ -119,12 +137,16 @@ impl Detected {
             Self::ServicesUnreachableWithoutKubeProxy => {
                 outage.filter(|it| !it.is_kube_proxys(sample)).map(ToString::to_string)
             }
+            Self::AddressChanged | Self::AddressLost | Self::ForwardingOff | Self::RoutesLost => {
+                self.network_fault(sample).map(|fault| fault.lost.to_string())
+            }
             Self::PodSupportIntact => {
                 let has_stopped =
                     |port: &Port| port.of(sample).fails() && (*port.of(sample) != Probe::Refused || answered(port));
                 let is_broken = failing.is_some_and(|runtime| runtime.was_ready)
                     || sample.lost_link.is_some()
                     || sample.cut_off.is_some()
+                    || sample.network_fault.is_some()
                     || sample.lasting_outage().is_some_and(|it| it.is_kube_proxys(sample))
                     || [Port::Kubelet, Port::KubeProxy].iter().any(has_stopped);
                 (!is_broken).then(|| "no part of k3s has stopped".to_owned())

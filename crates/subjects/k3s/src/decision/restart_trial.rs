@@ -1,8 +1,9 @@
 //! Plans one restart of a running k3s that fails for a reason that no rule repairs.
 //!
 //! * systemd or a probe must show the failure. A log line neither causes the restart nor brings it forward.
-//! * The restart is a *known fix* if k3s writes at its start what has been lost: kube-proxy's rules, or the CNI
-//!   configuration of its own flannel. It then waits a minute. Any other fault may pass by itself, and gets longer.
+//! * The restart is a *known fix* if k3s writes at its start what has been lost: kube-proxy's rules or, with its
+//!   own flannel, the CNI configuration, a route, IP forwarding or a worker's address. It then waits a minute.
+//!   Any other fault may pass by itself, and gets longer.
 //! * Any doubt prevents the restart: an edit that k3s would load, a veto, or a restart of another server.
 //! * k3s gets its grace period after a start, and again once such an obstacle is gone.
 
@@ -110,7 +111,10 @@ impl RestartTrial {
         } else {
             left(self.policy.wait.max(self.grace), self.failing_since)?
         };
-        Some(for_fault.max(left(self.grace, self.unopposed_since)?))
+
+        // A new address itself cuts a worker off for a moment, and k3s does not recover from it however long it gets.
+        let to_recover = if sample.has_changed_address() { SELF_REPAIR.min(self.grace) } else { self.grace };
+        Some(for_fault.max(left(to_recover, self.unopposed_since)?))
     }
 
     /// Extends `delay` to this server's next turn. A fault that the servers share, such as a bad CNI rollout, makes the
@@ -135,8 +139,10 @@ fn is_known_fix(sample: &Sample, unit: &UnitState, prospects: Prospects) -> bool
         return false;
     }
 
-    if sample.node_ready == Some(false) {
+    if sample.node_ready == Some(false) && !sample.has_changed_address() {
         prospects.restores_cni_file
+    } else if let Some(fault) = sample.network_fault {
+        fault.has_own_flannel
     } else {
         sample.confirmed_outage().is_some_and(|outage| outage.is_kube_proxys(sample) && !outage.has_cilium)
     }
@@ -147,7 +153,8 @@ fn rules_allow(finding: &Finding, table: &Table, sample: &Sample, may_be_known_f
     // These have restart rules of their own, which the operator may have turned off.
     let has_runtime_stopped =
         sample.runtime.as_ref().is_some_and(|runtime| runtime.was_ready && runtime.state.passes() == Some(false));
-    let has_own_rule = has_runtime_stopped || sample.lost_link.is_some() || sample.cut_off.is_some();
+    let is_only_cut_off = sample.cut_off.is_some() && !sample.has_changed_address();
+    let has_own_rule = has_runtime_stopped || sample.lost_link.is_some() || is_only_cut_off;
 
     // A known fix waits out the grace after a start, and needs no second one after it.
     let is_withheld = match finding.withheld {

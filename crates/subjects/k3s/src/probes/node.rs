@@ -1,6 +1,8 @@
-//! Reads the conditions of this node's Kubernetes Node object.
+//! Reads the conditions and addresses of this node's Kubernetes Node object.
 
 use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use zeta_bft_untrusted as untrusted;
 
 /// The maximum number of Kubernetes node conditions that are kept, not counting `Ready`.
@@ -22,8 +24,14 @@ impl std::fmt::Display for Condition {
     }
 }
 
-/// The conditions of a Node object, Ready first. `None` if the text is not a Node object with conditions.
-pub(crate) fn conditions(object: &[u8]) -> Option<Vec<Condition>> {
+pub(crate) struct NodeStatus {
+    /// Ready comes first.
+    pub(crate) conditions: Vec<Condition>,
+    pub(crate) internal_ips: BTreeSet<IpAddr>,
+}
+
+/// The status of a Node object. `None` if the text is not a Node object with conditions.
+pub(crate) fn status(object: &[u8]) -> Option<NodeStatus> {
     #[derive(Deserialize)]
     struct Node {
         status: Status,
@@ -32,6 +40,14 @@ pub(crate) fn conditions(object: &[u8]) -> Option<Vec<Condition>> {
     #[derive(Deserialize)]
     struct Status {
         conditions: Vec<Listed>,
+        #[serde(default)]
+        addresses: Vec<Address>,
+    }
+
+    #[derive(Deserialize)]
+    struct Address {
+        r#type: String,
+        address: String,
     }
 
     #[derive(Deserialize)]
@@ -41,7 +57,7 @@ pub(crate) fn conditions(object: &[u8]) -> Option<Vec<Condition>> {
         message: Option<String>,
     }
 
-    let mut listed = serde_json::from_slice::<Node>(object).ok()?.status.conditions;
+    let Status { conditions: mut listed, addresses } = serde_json::from_slice::<Node>(object).ok()?.status;
     listed.sort_by_key(|condition| condition.r#type != "Ready");
 
     let read = |Listed { r#type: mut kind, status, message }| {
@@ -57,7 +73,11 @@ pub(crate) fn conditions(object: &[u8]) -> Option<Vec<Condition>> {
         Some(Condition { kind, status, message: message.as_deref().map(untrusted::line).unwrap_or_default() })
     };
 
-    Some(listed.into_iter().filter_map(read).take(MAX_CONDITIONS + 1).collect())
+    let internal = addresses.iter().filter(|address| address.r#type == "InternalIP");
+    Some(NodeStatus {
+        conditions: listed.into_iter().filter_map(read).take(MAX_CONDITIONS + 1).collect(),
+        internal_ips: internal.filter_map(|it| it.address.parse().ok()).collect(),
+    })
 }
 
 pub fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {

@@ -1,7 +1,7 @@
 //! Turns HTTP responses into [`Probe`] results, and parses their bodies.
 
 use super::endpoint::{self, Endpoint, Get, Response};
-use super::node::{self, Condition};
+use super::node::{self, NodeStatus};
 use super::sample::{Probe, Sample};
 use super::tls::Identity;
 use std::sync::Arc;
@@ -78,13 +78,13 @@ fn said(body: &[u8]) -> String {
     text
 }
 
-/// Requests a Node object. Returns the result of the query, and the conditions if the response has any.
+/// Requests a Node object. Returns the result of the query, and the Node's status if the response has one.
 pub(crate) async fn node(
     endpoint: &Endpoint,
     identity: &Result<Arc<Identity>, String>,
     node: &str,
     limit: Duration,
-) -> (Probe, Option<Vec<Condition>>) {
+) -> (Probe, Option<NodeStatus>) {
     let identity = match identity {
         Ok(identity) => identity,
         Err(reason) => return (Probe::Unable(reason.into()), None),
@@ -92,7 +92,7 @@ pub(crate) async fn node(
     let path = format!("/api/v1/nodes/{node}");
     match endpoint.get(Some(identity), Get { path: &path, keep: NODE_MAX, limit }).await {
         Ok(Response { code, body, whole }) => {
-            (Probe::Status { code, said: String::new() }, node::conditions(&body).filter(|_| code == 200 && whole))
+            (Probe::Status { code, said: String::new() }, node::status(&body).filter(|_| code == 200 && whole))
         }
         Err(probe) => (probe, None),
     }
@@ -101,7 +101,7 @@ pub(crate) async fn node(
 /// The Ready condition of a Node object. `Unknown`, which means that the kubelet has stopped reporting, counts as not
 /// ready.
 pub fn ready_condition(object: &[u8]) -> Option<bool> {
-    node::is_ready(&node::conditions(object)?)
+    node::is_ready(&node::status(object)?.conditions)
 }
 
 #[cfg(test)]

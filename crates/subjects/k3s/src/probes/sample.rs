@@ -1,6 +1,7 @@
 //! The probe results and host facts that an agent collects about k3s at one moment.
 
 pub mod check;
+pub(crate) mod network_fault;
 pub(crate) mod service_outage;
 pub(crate) mod split;
 
@@ -15,6 +16,7 @@ use crate::collector::report::containerd::{Failure, Runtime, State};
 use crate::log::RunLog;
 use crate::log::fatal::Fatal;
 use crate::settings::rules::words::Port;
+use network_fault::{Lost, NetworkFault};
 use service_outage::ServiceOutage;
 use split::Split;
 use std::net::{IpAddr, SocketAddr};
@@ -186,6 +188,7 @@ pub struct Sample {
     pub cut_off: Option<CutOff>,
     pub lost_link: Option<LostLink>,
     pub service_outage: Option<ServiceOutage>,
+    pub network_fault: Option<NetworkFault>,
     /// Why k3s could not run since the previous sample. Set only if both samples had a time-out.
     pub starved: Option<Kept>,
     /// What etcd's files show, after k3s has exited because they are damaged.
@@ -201,7 +204,10 @@ impl Sample {
         match unit.activity {
             Activity::Activating => true,
             Activity::Active => {
-                self.has_failing_component() || self.node_ready == Some(false) || self.confirmed_outage().is_some()
+                self.has_failing_component()
+                    || self.node_ready == Some(false)
+                    || self.confirmed_outage().is_some()
+                    || self.network_fault.is_some()
             }
             _ => false,
         }
@@ -220,6 +226,11 @@ impl Sample {
 
     pub(crate) fn confirmed_outage(&self) -> Option<&ServiceOutage> {
         self.lasting_outage().filter(|outage| outage.is_confirmed)
+    }
+
+    /// Whether a worker's host has lost the Node's address, and k3s would take the new one.
+    pub(crate) fn has_changed_address(&self) -> bool {
+        matches!(self.network_fault, Some(NetworkFault { lost: Lost::Address(_), .. }))
     }
 
     pub(crate) fn has_time_out(&self) -> bool {

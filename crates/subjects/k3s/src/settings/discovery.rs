@@ -4,6 +4,7 @@
 //! and `config.yaml` contain tokens and are readable by root only. A [`Setup`] holds only selected settings that are
 //! not secret, and errors never quote file contents.
 
+pub(crate) mod cluster_dns;
 pub(crate) mod drop_ins;
 pub mod effective;
 pub mod eviction;
@@ -90,6 +91,9 @@ pub struct Setup {
     pub(crate) starts_containerd: bool,
     #[serde(default)]
     pub(crate) flannel_interface: Option<String>,
+    /// Whether k3s can start with a new address of the host: it is a worker, and no option names the old one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) takes_any_address: bool,
     #[serde(default)]
     pub(crate) etcd: EtcdOptions,
 }
@@ -191,6 +195,7 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
         kubelet_arguments: KubeletArguments::of(flags.all("kubelet-arg")),
         starts_containerd: has_kubelet && !flags.is_set("docker") && flags.last("container-runtime-endpoint").is_none(),
         flannel_interface: flags.last("flannel-iface").map(str::to_owned),
+        takes_any_address: !server && !names_address(&flags),
         etcd: EtcdOptions {
             joins: flags.last("server").is_some(),
             is_disabled: disabled("disable-etcd"),
@@ -200,6 +205,11 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
             uses_s3: flags.is_set("etcd-s3"),
         },
     })
+}
+
+fn names_address(flags: &Flags) -> bool {
+    let for_kubelet = flags.all("kubelet-arg").iter().any(|pair| pair.trim_start_matches('-').starts_with("node-ip="));
+    for_kubelet || flags.last("node-ip").is_some() || flags.last("bind-address").is_some()
 }
 
 /// A component's health port; `None` if it is switched off or not on loopback.

@@ -198,7 +198,9 @@ fn rules(list: List<'_, FaultFragment>) -> Result<Vec<Rule>, ConfigError> {
 }
 
 fn ignored(list: List<'_, Spanned<String>>) -> Result<Vec<String>, ConfigError> {
-    let built_in = parse::built_in_names();
+    let mut built_in = parse::built_in_names();
+    built_in.push((super::rules::CLUSTER_DNS.to_owned(), true));
+
     let checked = |name: &Spanned<String>| {
         let At { value, place } = list.at(name);
         let unknown = format!("no built-in rule is named `{value}`");

@@ -19,6 +19,9 @@ use zeta_bft_core::protocol::evidence::{FaultClass, Reason, closed_set};
 /// The built-in rules, as TOML.
 pub const BUILT_IN: &str = include_str!("faults.toml");
 
+/// The name under which `ignored_faults` turns off the DNS probe, which has a warning but no rule.
+pub const CLUSTER_DNS: &str = "cluster-dns";
+
 pub(crate) const ETCD_DAMAGED: &str = "etcd-damaged";
 const DAMAGE_RULES: [&str; 2] = ["sqlite-damaged", ETCD_DAMAGED];
 

@@ -1,4 +1,4 @@
-//! Reads the host's own addresses and its default route from `/proc`. The agents' sandbox allows no netlink socket.
+//! Reads the host's own addresses and its routes from `/proc`. The agents' sandbox allows no netlink socket.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -14,6 +14,8 @@ const CONTAINER_LINKS: [&str; 9] = ["cni", "flannel", "cilium", "cali", "vxlan."
 const CLUSTER_NETWORKS: (u32, u32) = (0x0a2a_0000, 0xfffe_0000);
 /// The flag of an IPv6 privacy address, which the kernel replaces daily.
 const TEMPORARY: u8 = 0x01;
+/// The flags of an ARP entry that is complete and permanent.
+const PERMANENT: &str = "0x6";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Network {
@@ -77,6 +79,18 @@ impl Network {
             default_route: default_route.or_else(|| ipv6_route.lines().find_map(ipv6_default_route)),
         }
     }
+}
+
+/// The first permanent neighbour on `link` that is the destination of no route. `tables` is `/proc/self/net`.
+pub(crate) fn unrouted_neighbour(tables: &Path, link: &str) -> Option<Ipv4Addr> {
+    let table = |name| files::read_text(&tables.join(name), MAX_TABLE).ok();
+    let routed: BTreeSet<_> = table("route")?.lines().filter_map(Route::parse).map(|route| route.destination).collect();
+
+    let neighbour = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [address, _, PERMANENT, _, _, device] if device == link => address.parse::<Ipv4Addr>().ok(),
+        _ => None,
+    };
+    table("arp")?.lines().filter_map(neighbour).filter(|address| !routed.contains(&address.to_bits())).min()
 }
 
 fn is_of_containers(link: &str) -> bool {

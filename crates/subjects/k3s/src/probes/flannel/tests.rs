@@ -54,7 +54,7 @@ fn no_link_is_expected_unless_flannel_has_started_in_this_run() {
 fn a_link_is_lost_until_it_is_seen_again_and_obstacles_to_a_restart_are_named() {
     let mut watch = LinkWatch::default();
     let mut probe = |second, link: &str, parent: &str, invalid_file| {
-        let created = Created { links: vec![link.into()], parent: Some(parent.into()) };
+        let created = Created { links: vec![link.into()], parent: Some(parent.into()), ..Created::default() };
         let lost = watch.probe(Timestamp::ZERO + Duration::from_secs(second), &created, invalid_file)?;
         Some((lost.lasted.as_secs(), lost.obstacle))
     };

@@ -417,6 +417,7 @@ async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
             kubelet_arguments: Default::default(),
             starts_containerd: true,
             flannel_interface: None,
+            takes_any_address: false,
             etcd: Default::default(),
         };
         let run = Some(InvocationId([number; 16]).to_string());

@@ -19,9 +19,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use usage::{Resource, Usage};
 
-const KEPT_ARGUMENTS: [&str; 5] = ["config", "config-dir", "eviction-hard", "eviction-soft", "root-dir"];
+const KEPT_ARGUMENTS: [&str; 7] =
+    ["cluster-dns", "cluster-domain", "config", "config-dir", "eviction-hard", "eviction-soft", "root-dir"];
 
-/// The `kubelet-arg` values that affect eviction, in order.
+/// The `kubelet-arg` values that affect eviction or the pods' DNS, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KubeletArguments(Vec<(String, String)>);
 
@@ -39,7 +40,7 @@ impl KubeletArguments {
         self.all("config").last().map(PathBuf::from).into_iter().chain(drop_ins.unwrap_or_default()).collect()
     }
 
-    fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 }

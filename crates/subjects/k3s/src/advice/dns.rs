@@ -1,0 +1,166 @@
+//! Warns when the cluster's DNS fails. That alone restarts nothing: all nodes share it, and pods can influence it.
+
+use super::warning;
+use crate::probes::dns::Reading;
+use crate::probes::dns::query::Failure;
+use crate::probes::sample::Sample;
+use crate::settings::rules::CLUSTER_DNS;
+use std::time::Duration;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_published::warnings::Warning;
+use zeta_bft_settings::platform::platform;
+
+const KEY: &str = "dns";
+const WAIT: Duration = Duration::from_mins(5);
+/// Failures add up until the query has passed for this long.
+const RECOVERY: Duration = Duration::from_secs(45);
+
+#[derive(Debug, Default)]
+pub(crate) struct Monitor {
+    sampled_at: Option<Timestamp>,
+    /// For how long the query has failed in this run of k3s.
+    failed: Duration,
+    passed: Duration,
+}
+
+impl Monitor {
+    /// Returns the warnings, or `None` if it is too early to say. `backend` is flannel's. `is_down` is stored, so that
+    /// no restart hides a warning.
+    pub(crate) fn warnings(
+        &mut self,
+        sample: &Sample,
+        reading: &Reading,
+        backend: Option<&str>,
+        is_down: &mut bool,
+    ) -> Option<Vec<Warning>> {
+        let elapsed = sample.at.saturating_since(self.sampled_at.replace(sample.at).unwrap_or(sample.at));
+        let age = sample.age?;
+
+        let Err(failure) = reading.result? else {
+            self.passed += elapsed;
+            if self.passed >= RECOVERY {
+                self.failed = Duration::ZERO;
+                *is_down = false;
+            }
+            return (!*is_down).then(Vec::new);
+        };
+
+        self.passed = Duration::ZERO;
+        if !reading.has_ever_passed {
+            return Some(Vec::new());
+        }
+        self.failed = (self.failed + elapsed).min(age);
+        *is_down |= self.failed >= WAIT;
+        is_down.then(|| vec![outage(reading, failure, backend)])
+    }
+}
+
+fn outage(reading: &Reading, failure: Failure, backend: Option<&str>) -> Warning {
+    let traffic = match backend {
+        Some("vxlan") => "UDP 8472",
+        Some("wireguard") => "UDP 51820 and 51821",
+        _ => "the pods' traffic",
+    };
+    let firewall = format!("that firewalls allow {traffic} between nodes");
+    let coredns = "CoreDNS (`kubectl -n kube-system get deploy coredns`)";
+    let checks = match failure {
+        Failure::Refused | Failure::NoAddress { .. } => format!("{coredns}, then {firewall}"),
+        Failure::TimedOut | Failure::Blocked | Failure::Other(_) => format!("{firewall}, then {coredns}"),
+    };
+
+    let text = format!("the cluster's DNS does not work from this node: a query to {} {failure}", reading.dns.address);
+    let next_step =
+        format!("Check {checks}. If DNS works in pods, a NetworkPolicy may keep the host out. {}", how_to_turn_off());
+    warning::page(KEY, text, next_step)
+}
+
+/// Says that the probe does not count yet. This does not page, because nothing is known to be broken.
+pub(crate) fn notice(reading: &Reading) -> Option<Warning> {
+    let failure = reading.result?.err().filter(|_| !reading.has_ever_passed)?;
+    let address = reading.dns.address;
+    let by_hand = "run `zeta-bft guard k3s` again".to_owned();
+
+    let text = format!(
+        "the cluster's DNS is not watched: it has never answered the agents, and a query to {address} {failure}"
+    );
+    let next_step = format!(
+        "To open the pod network and {address} to the agents, {}. If that is done, check DNS in a pod, and any NetworkPolicy. {}",
+        platform().allow_addresses(by_hand, "k3s.dnsAllow"),
+        how_to_turn_off()
+    );
+    Some(Warning { page: false, ..warning::page(KEY, text, next_step) })
+}
+
+fn how_to_turn_off() -> String {
+    format!("To turn this check off, add \"{CLUSTER_DNS}\" to ignored_faults.")
+}
+
+/// The latest result, for `explain`.
+pub(crate) fn fact(reading: &Reading) -> Option<String> {
+    let address = reading.dns.address;
+    Some(match reading.result? {
+        Ok(()) => format!("the cluster's DNS at {address} answers the host"),
+        Err(failure) => format!("a query to the cluster's DNS at {address} {failure}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::discovery::cluster_dns::ClusterDns;
+
+    fn reading(fails: bool) -> Reading {
+        let dns = ClusterDns { address: [10, 43, 0, 10].into(), name: String::new() };
+        Reading { dns, result: Some(if fails { Err(Failure::TimedOut) } else { Ok(()) }), has_ever_passed: true }
+    }
+
+    /// The seconds at which the warning begins or ends, in an hour of constructed samples.
+    fn changes(reading_at: impl Fn(u64) -> Reading, age_at: fn(u64) -> Option<u64>) -> Vec<u64> {
+        let mut monitor = Monitor::default();
+        let mut is_down = false;
+        let mut count = 0;
+
+        let is_change = |second: &u64| {
+            let at = Timestamp::ZERO + Duration::from_secs(*second);
+            let sample = Sample { at, age: age_at(*second).map(Duration::from_secs), ..Sample::default() };
+            let warnings = monitor.warnings(&sample, &reading_at(*second), None, &mut is_down);
+            warnings.is_some_and(|all| std::mem::replace(&mut count, all.len()) != count)
+        };
+        (0..3600).step_by(5).filter(is_change).collect()
+    }
+
+    #[test]
+    fn five_minutes_of_failure_warn_until_the_dns_has_recovered() {
+        assert_eq!(changes(|second| reading(second <= 900), Some), [300, 945]);
+        assert_eq!(changes(|second| reading(second % 200 < 180), Some), [320], "a stray answer");
+        assert_eq!(changes(|_| reading(true), |second| Some(second % 400)), [300], "restarts of k3s");
+        assert!(changes(|second| reading(second % 600 < 240), Some).is_empty(), "rollouts");
+    }
+
+    #[test]
+    fn the_time_for_which_k3s_was_stopped_does_not_count() {
+        assert_eq!(changes(|_| reading(true), |second| second.checked_sub(1000)), [1300]);
+    }
+
+    #[test]
+    fn a_query_that_never_passed_is_only_a_notice() {
+        let blind = Reading { has_ever_passed: false, ..reading(true) };
+
+        assert!(changes(|_| blind.clone(), Some).is_empty());
+        assert!(!notice(&blind).unwrap().page);
+        assert_eq!(notice(&reading(true)), None);
+    }
+
+    #[test]
+    fn the_advice_begins_with_the_likely_cause_and_is_not_cut() {
+        for (failure, backend, start) in [
+            (Failure::TimedOut, "vxlan", "Check that firewalls allow UDP 8472"),
+            (Failure::TimedOut, "wireguard", "Check that firewalls allow UDP 51820"),
+            (Failure::Refused, "vxlan", "Check CoreDNS"),
+        ] {
+            let advice = outage(&reading(true), failure, Some(backend)).next_step;
+            assert!(advice.starts_with(start), "{advice}");
+            assert_eq!(zeta_bft_untrusted::line(&advice), advice);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Finds the addresses that the agents' sandbox must allow for the DNS probe. This needs root.
+
+use crate::collector::flannel::NET_CONF;
+use crate::probes::endpoint::{Endpoint, Get};
+use crate::probes::tls::Pins;
+use crate::settings::discovery::Setup;
+use crate::settings::discovery::cluster_dns::ClusterDns;
+use crate::settings::{Credential, K3sSettings};
+use serde_json::Value;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+use zeta_bft_host::files;
+
+const LIMIT: Duration = Duration::from_secs(3);
+const MAX_BODY: usize = 64 * 1024;
+
+/// The value of `IPAddressAllow=`: the pod network and the DNS address. systemd's filter sees CoreDNS's own address in
+/// the packets that leave, and that may be any pod's.
+pub async fn allow_list(setup: &Setup) -> Option<String> {
+    let dns = ClusterDns::discover(Path::new("/"), &setup.data_dir, &setup.kubelet_arguments)?.address;
+    let networks = match of_flannel(&setup.data_dir) {
+        Some(networks) => networks,
+        None => of_server(setup).await?,
+    };
+
+    // k3s writes a prefix length of 0 for an unused IP family.
+    let (first, length) =
+        networks.into_iter().find(|(first, length)| first.is_ipv4() == dns.is_ipv4() && *length > 0)?;
+    Some(format!("{first}/{length} {dns}"))
+}
+
+fn of_flannel(data_dir: &Path) -> Option<Vec<(IpAddr, u32)>> {
+    let text = files::read_regular(&data_dir.join(NET_CONF), files::SMALL_FILE).ok()?;
+    let conf: Value = serde_json::from_slice(&text).ok()?;
+
+    let network = |key| {
+        let (first, length) = conf[key].as_str()?.split_once('/')?;
+        Some((first.parse().ok()?, length.parse().ok()?))
+    };
+    Some(["Network", "IPv6Network"].into_iter().filter_map(network).collect())
+}
+
+/// Asks a server for its `cluster-cidr`, as k3s does when it starts.
+async fn of_server(setup: &Setup) -> Option<Vec<(IpAddr, u32)>> {
+    let file = |name: &str| setup.data_dir.join("agent").join(name);
+    let credential =
+        Credential::Certificate { certificate: file("client-kubelet.crt"), key: file("client-kubelet.key") };
+    let settings = K3sSettings { credential, ..K3sSettings::with_data(setup.role(), &setup.data_dir) };
+    let identity = Pins::new(&settings).refresh().ok()?;
+
+    let request = Get { path: "/v1-k3s/config", keep: MAX_BODY, limit: LIMIT };
+    let response = Endpoint::new(setup.api, None, LIMIT).get(Some(&identity), request).await.ok()?;
+    let config: Value = serde_json::from_slice(&response.body).ok()?;
+
+    let network = |range: &Value| {
+        let mask = data_encoding::BASE64.decode(range["Mask"].as_str()?.as_bytes()).ok()?;
+        Some((range["IP"].as_str()?.parse().ok()?, mask.into_iter().map(u8::count_ones).sum()))
+    };
+    config["ClusterIPRanges"].as_array()?.iter().map(network).collect()
+}

@@ -1,0 +1,99 @@
+//! Finds the DNS server and the domain that the kubelet gives to pods. A worker gets both from its server, so k3s's
+//! own options do not show them.
+
+use super::eviction::KubeletArguments;
+use super::{Root, drop_ins};
+use crate::settings::is_node_name;
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+use std::path::Path;
+
+/// containerd keeps each pod's `resolv.conf` below this directory, in k3s's data directory.
+const SANDBOXES: &str = "agent/containerd/io.containerd.grpc.v1.cri/sandboxes";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ClusterDns {
+    pub(crate) address: IpAddr,
+    /// The full name of the `kubernetes` Service.
+    pub(crate) name: String,
+}
+
+impl ClusterDns {
+    /// Reads the kubelet's configuration. Before 1.32, k3s writes none, and only running pods show the settings.
+    pub(crate) fn discover(root: &Path, data_dir: &Path, arguments: &KubeletArguments) -> Option<Self> {
+        let root = Root(root);
+        let directory = data_dir.join(drop_ins::KUBELET);
+        if !root.join(directory.join(drop_ins::K3S_DEFAULTS)).exists() {
+            return Self::of_pods(root, data_dir);
+        }
+
+        let mut address = None;
+        let mut domain = None;
+        for path in drop_ins::of_kubelet(root, &directory) {
+            for (key, value) in root.yaml(path).ok()? {
+                match key.as_str() {
+                    "clusterDNS" => address = value.into_scalars().into_iter().next(),
+                    "clusterDomain" => domain = value.into_scalars().into_iter().next(),
+                    _ => {}
+                }
+            }
+        }
+
+        let addresses = arguments.all("cluster-dns").last().or(address.as_deref())?;
+        Self::new(addresses.split(',').next()?, arguments.all("cluster-domain").last().or(domain.as_deref())?)
+    }
+
+    /// A pod can choose its own settings, so all that use a cluster domain must agree.
+    fn of_pods(root: Root<'_>, data_dir: &Path) -> Option<Self> {
+        let directory = data_dir.join(SANDBOXES);
+        let mut all = std::fs::read_dir(root.join(&directory)).ok()?.flatten().filter_map(|pod| {
+            let text = root.read(directory.join(pod.file_name()).join("resolv.conf")).ok()??;
+            let word = |key, index| text.lines().find_map(|line| line.strip_prefix(key)?.split(' ').nth(index));
+            Self::new(word("nameserver ", 0)?, word("search ", 1)?.strip_prefix("svc.")?)
+        });
+
+        all.next().filter(|first| all.all(|other| other == *first))
+    }
+
+    fn new(address: &str, domain: &str) -> Option<Self> {
+        let name = format!("kubernetes.default.svc.{}", domain.trim_end_matches('.').to_ascii_lowercase());
+        let is_valid = is_node_name(&name) && name.split('.').all(|label| (1..64).contains(&label.len()));
+        is_valid.then_some(Self { address: address.parse().ok()?, name })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The files are constructed.
+    #[test]
+    fn the_settings_are_those_that_pods_get() {
+        let kubelet = |name, text: &str| (format!("{}/{name}", drop_ins::KUBELET), text.to_owned());
+        let defaults = || kubelet(drop_ins::K3S_DEFAULTS, "clusterDNS:\n- 10.96.0.10\n- fd00::a\nclusterDomain: k8s\n");
+        let pod =
+            |id, search| (format!("{SANDBOXES}/{id}/resolv.conf"), format!("search {search}\nnameserver fd00::a\n"));
+        let in_cluster = || pod(1, "shop.svc.k8s svc.k8s k8s");
+
+        for (case, files, argument, expected) in [
+            ("k3s's file", vec![defaults(), in_cluster()], "", Some("10.96.0.10 k8s")),
+            ("a drop-in", vec![defaults(), kubelet("50.conf", "clusterDomain: A.b.")], "", Some("10.96.0.10 a.b")),
+            ("a flag", vec![defaults()], "cluster-dns=10.96.0.53,10.96.0.10", Some("10.96.0.53 k8s")),
+            ("an invalid domain", vec![defaults()], "cluster-domain=a..b", None),
+            ("an old k3s", vec![in_cluster(), pod(2, "example.org")], "", Some("fd00::a k8s")),
+            ("pods that disagree", vec![in_cluster(), pod(2, "a svc.example.org")], "", None),
+            ("no kubelet", vec![], "", None),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            for (name, text) in files {
+                let path = root.path().join(name);
+                std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+                std::fs::write(path, text).unwrap();
+            }
+
+            let found = ClusterDns::discover(root.path(), Path::new("/"), &KubeletArguments::of(&[argument.into()]));
+            let found = found.map(|dns| format!("{} {}", dns.address, dns.name.replace("kubernetes.default.svc.", "")));
+            assert_eq!(found.as_deref(), expected, "{case}");
+        }
+    }
+}
