@@ -63,13 +63,13 @@ pub(crate) fn warnings(conditions: &[Condition], is_starting: bool) -> Option<Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::probes::node::{conditions, is_ready};
+    use crate::probes::node::{self, is_ready};
 
     fn warned(listed: &[(&str, &str)], is_starting: bool) -> Option<Vec<String>> {
         let condition = |(kind, status): &(&str, &str)| serde_json::json!({ "type": kind, "status": status, "message": "a\u{1b}[2Jb" });
         let object =
             serde_json::json!({ "status": { "conditions": listed.iter().map(condition).collect::<Vec<_>>() } });
-        let found = warnings(&conditions(object.to_string().as_bytes()).unwrap(), is_starting)?;
+        let found = warnings(&node::status(object.to_string().as_bytes()).unwrap().conditions, is_starting)?;
         Some(found.into_iter().map(|warning| format!("{} {}", warning.key, warning.error.unwrap())).collect())
     }
 
@@ -89,7 +89,8 @@ mod tests {
     /// The conditions were recorded from kubelet 1.34.3 with its file system 97 % full.
     #[test]
     fn a_real_kubelets_disk_pressure_warns_while_the_node_is_ready() {
-        let found = conditions(include_bytes!("../../../../../tests/fixtures/k3s/node-disk-pressure.json")).unwrap();
+        let object = include_bytes!("../../../../../tests/fixtures/k3s/node-disk-pressure.json");
+        let found = node::status(object).unwrap().conditions;
         let keys: Vec<_> = warnings(&found, false).unwrap().into_iter().map(|warning| warning.key).collect();
         assert_eq!((is_ready(&found), keys), (Some(true), vec![DISK_PRESSURE.to_owned()]));
     }

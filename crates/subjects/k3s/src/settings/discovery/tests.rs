@@ -162,3 +162,14 @@ fn only_the_host_of_an_external_datastore_is_kept() {
         assert_eq!(datastore_hosts(endpoint).as_deref(), hosts, "{endpoint}");
     }
 }
+
+#[test]
+fn only_a_worker_whose_options_name_no_address_takes_a_new_one() {
+    assert!(node("/bin/k3s agent", &[]).takes_any_address);
+
+    for arguments in
+        ["server", "agent -i 192.0.2.7", "agent --bind-address 192.0.2.7", "agent --kubelet-arg node-ip=192.0.2.7"]
+    {
+        assert!(!node(&format!("/bin/k3s {arguments}"), &[]).takes_any_address, "{arguments}");
+    }
+}
