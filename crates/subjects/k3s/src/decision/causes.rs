@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 
 /// Names of diagnosis rules that recognise only a symptom. When one of them matches, or a rule marked `general`, k3s's
 /// log is searched for the cause.
-const SYMPTOMS: [&str; 21] = [
+const SYMPTOMS: [&str; 22] = [
     "api-not-alive",
     "api-not-alive-unexplained",
     "api-not-ready",
@@ -36,6 +36,7 @@ const SYMPTOMS: [&str; 21] = [
     "kubelet-refuses",
     "node-not-ready",
     "same-fatal-again",
+    "starting",
     "starts-for-ever",
     "starts-long",
 ];
@@ -145,6 +146,8 @@ pub(crate) fn explain<'a>(
     let has_current = facts.current_errors().next().is_some();
     let may_hold = |error: &ErrorLine| facts.unit == UnitWord::Activating && !(error.has_stopped() && has_current);
     let errors = errors.iter().filter(|error| error.is_current() || may_hold(error));
+    // A good start logs errors too, but does not keep repeating them.
+    let errors = errors.filter(|error| rule.page || rule.moves() || error.is_repeating());
     let errors: Vec<_> = errors.map(|error| error.line.as_str()).collect();
 
     search(table, rule, symptom(&rule.says), line, &errors)

@@ -75,6 +75,18 @@ fn a_stuck_k3s_start_pages_instead_of_restarting_if_the_log_repeats_a_known_erro
 }
 
 #[test]
+fn a_start_gets_advice_for_an_error_that_it_keeps_repeating() {
+    let line = [r#"{"level":"warn","msg":"prober detected unhealthy status","error":"connection refused"}"#.to_owned()];
+    let young = Sample { age: Some(Duration::from_secs(200)), ..silent() };
+
+    for (times, has_advice) in [(1, false), (10, true)] {
+        let finding = driver(Role::Server).samples(4, &logged(&young, 1, &line, times), &unit(UnitWord::Activating));
+        assert_eq!((&*finding.row, finding.page), ("starting", false));
+        assert_eq!(finding.says.contains("etcd cannot reach another member"), has_advice, "{finding}");
+    }
+}
+
+#[test]
 fn an_active_worker_that_has_not_joined_pages_with_its_error() {
     let sample = Sample { kubelet: Probe::Refused, kube_proxy: Probe::Refused, ..worker() };
     let found = |name| driver(Role::Agent).samples(4, &logged(&sample, 1, &fixture(name), 1), &unit(UnitWord::Active));
