@@ -20,6 +20,9 @@ const CLOCK_BEHIND: &str = "clock-behind";
 /// The k3s rule that matches when every probe passes.
 const WELL: &str = "well";
 
+/// The k3s rules that only say what systemd is doing.
+const TRANSITIONS: [&str; 3] = ["starting", "ending", "systemd-restarts-it"];
+
 /// The result of a probe that cannot run. It has a warning of its own.
 const CANNOT_RUN: &str = "cannot-run";
 
@@ -50,6 +53,11 @@ pub(super) fn is_datastore_damaged(view: &QuorumView, samples: &[LookView]) -> b
 pub(super) fn is_k3s_well(view: &QuorumView, samples: &[LookView]) -> bool {
     agreed(view, samples, |one, other| one.row == other.row)
         .is_some_and(|sample| [WELL, clock::RULE].contains(&&*sample.row))
+}
+
+/// Whether a quorum finds only that k3s is starting or stopping.
+pub(super) fn is_in_transition(view: &QuorumView, samples: &[LookView]) -> bool {
+    agreed(view, samples, |one, other| one.row == other.row).is_some_and(|sample| TRANSITIONS.contains(&&*sample.row))
 }
 
 /// One of the reports that are `alike` and come from a quorum. It is the one whose evidence most vendors share.

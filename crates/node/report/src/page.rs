@@ -2,7 +2,7 @@
 
 mod related;
 
-use super::{Listed, Reader, Report, gather, sources};
+use super::{Listed, Reader, Report, findings, gather, sources};
 use crate::client;
 use std::time::Duration;
 use zeta_bft_config::Settings;
@@ -172,7 +172,9 @@ async fn await_finding(
         let page = Paged { cause, outage: notice.outage.as_ref() };
         let report = Report::of(listed, gathered, span.or(Some(span_of(notice))), Some(page));
 
-        let names_cause = report.response.next_step.finding.is_some() && (is_fault || cause != PageCause::Environment);
+        let names_cause = report.response.next_step.finding.is_some()
+            && (is_fault || cause != PageCause::Environment)
+            && !findings::is_in_transition(&overview.view, &report.samples);
         let is_final =
             !is_from_rule || subject.kind != KindName::K3s || listed.problem().is_some_and(|it| it.is_explained);
         if is_final || names_cause || clock::now() >= deadline {

@@ -19,6 +19,8 @@ use zeta_bft_core::protocol::warden::facts::{
 const AUTO_RESTART_WAIT: Duration = Duration::from_secs(60);
 /// The same, and the time to confirm that the last of them has helped.
 const AUTO_RESTART_CONFIRMED: Duration = Duration::from_secs(80);
+/// An agent is silent while it exits to load a new configuration, and systemd's watchdog ends one that hangs after 30 s.
+const AGENT_RESTART_WAIT: Duration = Duration::from_secs(60);
 /// A warning about k3s takes a few seconds to be listed, and belongs in the request to approve its runbook.
 const WARNING_LAG: Duration = Duration::from_secs(10);
 /// The warden reads a wrapper's notes at least every 4 s. They give a page the command that restores a CLI or its settings.
@@ -204,7 +206,12 @@ impl Reader<'_> {
             | Obstacle::Starved
             | Obstacle::StepHangs { .. } => return None,
         };
-        Some(self.plain(cause))
+
+        let mut condition = self.plain(cause);
+        if matches!(self.subject.kind, SubjectKind::Agent(_)) {
+            condition.rule.wait = condition.rule.wait.max(self.context.limit(AGENT_RESTART_WAIT));
+        }
+        Some(condition)
     }
 
     /// The faults that page although a repair may be under way.

@@ -222,3 +222,21 @@ fn a_page_about_a_personas_ticks_or_settings_waits_until_its_wrappers_notes_have
     assert_eq!(Bench::new().fails("otto", EXIT_1, observed()).run(60).sent, ["0 failing"]);
     assert_eq!(Bench::new().is_blocked("k3s", Reason::Setup).run(60).sent, ["0 environment"]);
 }
+
+#[test]
+fn a_silent_agent_that_gets_no_repair_pages_only_if_it_does_not_restart() {
+    let cases = [
+        (Obstacle::CpuTimeUnknown, "cpu_time_unknown"),
+        (Obstacle::ConnectionRefused, "kept_from_answering"),
+        (Obstacle::NoExecutor("the policy differs".into()), "not_asked"),
+    ];
+    for (obstacle, cause) in cases {
+        let next = Next::NoRepair(obstacle);
+        let mut bench = Bench::new();
+        bench.fails("otto/agent", "HANG ping_silent", next.clone()).run(40).recovers("otto/agent").run(60);
+        assert_eq!(bench.sent, NOTHING);
+
+        bench.fails("otto/agent", "HANG ping_silent", next).run(100);
+        assert_eq!(bench.sent, [format!("160 {cause}")]);
+    }
+}

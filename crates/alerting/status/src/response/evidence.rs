@@ -86,11 +86,13 @@ impl<'a> Case<'a> {
         let applies = if self.facts.subject.kind == KindName::Unit {
             finding.is_fault && !is_looping
         } else {
-            // A fault that may still pass has no reason of its own in the verdicts. A start or a stop has no advice.
-            let is_unconfirmed = self.found.reason == Some(Reason::CannotSee)
-                && finding.is_fault
-                && finding.has_rule
-                && finding.advice.is_some();
+            // A fault that may still pass has no reason of its own in the verdicts.
+            let may_pass = self.found.reason == Some(Reason::CannotSee) && finding.advice.is_some();
+            // Every start logs errors, so they count only once it has taken long enough for a page.
+            let is_overdue =
+                self.facts.page.is_some() && self.found.health == Health::Unknown && self.underlying.is_none();
+
+            let is_unconfirmed = finding.is_fault && finding.has_rule && (may_pass || is_overdue);
             (self.found.has_fault() || is_unconfirmed) && !(is_looping && self.details.is_k3s_well)
         };
         (applies || self.details.is_datastore_damaged).then_some(finding)

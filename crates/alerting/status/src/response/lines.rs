@@ -9,13 +9,13 @@ use zeta_bft_settings::duration::span;
 closed_set!(
     /// The heading of a line. The lines come in this order.
     Label {
-        Changed = "Changed",
-        WayBack = "Way back",
         Since = "Since",
         Error = "Error",
         Log = "Log",
         Exit = "Exit",
         Port = "Port",
+        Changed = "Changed",
+        WayBack = "Way back",
         Ticks = "Ticks",
         Cli = "CLI",
         Settings = "Settings",

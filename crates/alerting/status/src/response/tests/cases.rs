@@ -290,6 +290,11 @@ fn of_k3s() -> Vec<(&'static str, Example)> {
         .with_details(blocked(RestartBlocker::Ladder).details)
         .with(|it| it.facts.health = Health::Unproven);
 
+    let waiting = finding("k3s is starting", Some("Check the server's address."), "dial tcp: no route to host");
+    let starting = Example::failing("k3s", Unknown, Reason::JobPending)
+        .with_details(Details { finding: waiting, ..Details::default() })
+        .with(|it| it.facts.health = Health::Unproven);
+
     let slot = || Next::Slot { blocker: Some("node-2 has the slot".into()) };
     vec![
         ("A trial restart is planned", lost_services(Plan::Restart { at: in_minutes(4), is_known_fix: false })),
@@ -297,6 +302,7 @@ fn of_k3s() -> Vec<(&'static str, Example)> {
         ("The fault is back soon after its restart", blocked(RestartBlocker::Ladder)),
         ("The agents object to the trial restart", blocked(RestartBlocker::Agents(Objection::Edited))),
         ("Services failed briefly, and each probe since is doubtful", doubted),
+        ("A start does not finish", starting),
         ("A runbook is planned", bad_edit),
         ("The datastore was copied", copied),
         (

@@ -139,9 +139,9 @@ function drawProblems({ problems }) {
   fill("problems", ...problems.map((p) => el(`article.state.${p.severity}`,
     el("h3", ...prose(p.text)),
     p.since && line("Since", localTime(Date.parse(p.since))),
+    p.error && line("Error", el("samp", p.error)),
     p.changes && line("Changed", ...prose(p.changes.what)),
     p.changes && line("Way back", ...prose(p.changes.way_back)),
-    p.error && line("Error", el("samp", p.error)),
     p.repair && line("Repair", ...prose(p.repair)),
     p.next_step && line("Next step", ...prose(p.next_step)))));
   showSection("problems", problems.length);
