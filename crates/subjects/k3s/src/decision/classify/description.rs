@@ -73,6 +73,11 @@ fn newer_cause<'f>(rule: &Rule, matches: &Matches<'_, 'f>) -> Option<Explanation
 
 /// The most significant error of a k3s that fails.
 fn dominant_error<'f>(rule: &Rule, facts: &Facts<'f>) -> Option<&'f str> {
+    // k3s exits with 0 when a component dies, which looks like a stop.
+    if facts.unit == UnitWord::Stopped {
+        return facts.fatal();
+    }
+
     let sample = facts.sample;
     let is_failing = !facts.is_well() || sample.is_degraded() || sample.lost_link.is_some();
     if !is_failing || rule.class.is_none_or(|class| class == FaultClass::Operator) {
