@@ -6,10 +6,8 @@
 //!
 //! Each round has a new node for each supervisor, all with the same units, and gives up to three subjects one fault
 //! each. All rounds run side by side for `ZETA_BFT_MINUTES` (20). An external cause lasts for 30 % of that time.
-//! k3s's faults follow, on [nodes with real pods](k3s).
 //! No operator helps. `ZETA_BFT_BINARY` measures another build, and `ZETA_BFT_PREVIOUS` adds an earlier one.
 
-mod k3s;
 mod report;
 
 use report::{Outage, Row};
@@ -87,16 +85,13 @@ fn measure(stage: &'static Stage, previous: Option<&'static Stage>, window: Dura
             rows.push(Row { fault: fault.name, subject: subject.name, with, without, earlier: earlier.next() });
         }
     }
-
-    let k3s_faults: Vec<_> = k3s::FAULTS.into_iter().filter(|name| is_wanted(name)).collect();
-    rows.extend(k3s::measure(stage, &k3s_faults, window)?);
     Ok(rows)
 }
 
 /// Whether an argument names the fault, or there is no argument.
 fn is_wanted(fault: &str) -> bool {
     let wanted: Vec<_> = std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
-    wanted.is_empty() || wanted.iter().any(|name| name == fault || name == "k3s" && k3s::FAULTS.contains(&fault))
+    wanted.is_empty() || wanted.iter().any(|name| name == fault)
 }
 
 fn faults() -> impl Iterator<Item = &'static Fault> {

@@ -53,6 +53,8 @@ pub struct Machine<'lab> {
     directory: PathBuf,
     layers: Vec<PathBuf>,
     runs_containers: bool,
+    /// Arguments of `systemd-nspawn` that mount the host's directories.
+    mounts: Vec<String>,
     running: Mutex<Option<Running>>,
 }
 
@@ -71,9 +73,16 @@ impl<'lab> Machine<'lab> {
             fs::create_dir_all(directory.join(part))?;
             fs::set_permissions(directory.join(part), fs::Permissions::from_mode(0o755))?;
         }
-        let machine =
-            Self { lab, name: name.to_owned(), directory, layers, runs_containers: false, running: Mutex::new(None) };
-        let space = lab.own_name(name);
+        let machine = Self {
+            lab,
+            name: name.to_owned(),
+            directory,
+            layers,
+            runs_containers: false,
+            mounts: Vec::new(),
+            running: Mutex::new(None),
+        };
+        let space = machine.network_namespace();
         if lab.is_frugal() {
             must(&["unshare", "--net", "sh", "-c", ADD_SMALL_NETWORK, "sh", &space])?;
         } else {
@@ -89,6 +98,19 @@ impl<'lab> Machine<'lab> {
     /// Allows the system calls that runc needs, from the next boot.
     pub fn allow_containers(&mut self) {
         self.runs_containers = true;
+    }
+
+    /// Keeps a directory outside the machine's overlay, from the next boot, so that it can hold overlays itself.
+    pub fn add_volume(&mut self, path: &str) -> Result<(), Unavailable> {
+        let volume = self.directory.join(format!("volume-{}", self.mounts.len()));
+        fs::create_dir(&volume)?;
+        self.mounts.push(format!("--bind={}:{path}", volume.display()));
+        Ok(())
+    }
+
+    /// The name that `ip netns` has for the machine's network.
+    pub fn network_namespace(&self) -> String {
+        self.lab.own_name(&self.name)
     }
 
     /// Writes a file to the disk before the machine boots. Parent directories keep their owner and mode.
@@ -130,6 +152,7 @@ impl<'lab> Machine<'lab> {
         boot.args(["--quiet", "--register=no", "--keep-unit", "--boot", "--console=read-only", "--resolv-conf=off"]);
         boot.args(["--timezone=off", "--link-journal=no", "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK,CAP_WAKE_ALARM"]);
         boot.args(self.runs_containers.then_some("--system-call-filter=bpf @keyring"));
+        boot.args(&self.mounts);
         boot.arg(format!("--directory={}/root", self.directory.display()));
         boot.arg(format!("--machine={own_name}")).arg(format!("--hostname={}", self.name));
         boot.arg(format!("--network-namespace-path=/run/netns/{own_name}"));
@@ -180,6 +203,12 @@ impl<'lab> Machine<'lab> {
         enter.arg("--kill-after=5").arg(limit.as_secs_f64().to_string());
         enter.args(["sh", "-c", ENTER, "sh"]).arg(self.cgroup().join("exec")).arg(leader.to_string()).args(words);
         run_command(&mut enter, words)
+    }
+
+    /// The text of a script that runs its arguments in the machine as root. It is valid until the machine stops.
+    pub fn exec_script(&self) -> String {
+        let leader = self.leader().expect("the machine runs");
+        format!("#!/bin/sh\nset -- '{}' {leader} \"$@\"{ENTER}", self.cgroup().join("exec").display())
     }
 
     /// The host's path to a file in the running machine. The path must not contain an absolute symbolic link.
