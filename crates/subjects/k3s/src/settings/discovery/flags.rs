@@ -5,8 +5,8 @@ use super::{DiscoveryError, Root};
 use std::collections::BTreeMap;
 
 const DEFAULT_CONFIG: &str = "/etc/rancher/k3s/config.yaml";
-const SWITCHES: [&str; 6] =
-    ["disable-agent", "disable-apiserver", "disable-kube-proxy", "docker", "etcd-s3", "with-node-id"];
+const SWITCHES: [&str; 7] =
+    ["disable-agent", "disable-apiserver", "disable-etcd", "disable-kube-proxy", "docker", "etcd-s3", "with-node-id"];
 const OPTIONS: [&str; 17] = [
     "apiserver-port",
     "bind-address",
