@@ -68,6 +68,10 @@ impl Detected {
         if self == Self::PauseImageMissing {
             return sample.run_log()?.pause_pull_error();
         }
+        if self == Self::Tombstone {
+            let mut lines = sample.run_log()?.errors.iter().map(|error| error.line.as_str());
+            return lines.find(|line| line.contains("removed from the cluster"));
+        }
 
         let reads_log = matches!(self, Self::ContainerdDamaged | Self::ContainerdExited | Self::ContainerdNotStarted);
         sample.containerd_failure().filter(|_| reads_log).map(|failure| &*failure.line)

@@ -248,5 +248,8 @@ fn a_good_start_hides_neither_a_known_cause_nor_later_errors() {
 
 #[test]
 fn a_saved_log_shows_a_removal_however_long_it_goes_on() {
-    assert_eq!(diagnosed(&journal("removed-server")).row, "etcd-member-removed");
+    let finding = diagnosed(&journal("removed-server"));
+
+    assert_eq!(finding.row, "etcd-member-removed");
+    assert!(log_line(&finding).unwrap().contains("permanently removed"), "{finding}");
 }
