@@ -9,7 +9,7 @@ check() {
     local risk
     require_changed_binary
     require_tried_binary
-    risk=$(datastore_risk)
+    risk=$(rollback_risk)
     [[ -n $risk ]] || does_not_apply "the minor version is the same; see roll-back-k3s"
-    echo "the datastore may not survive this rollback: $risk"
+    echo "$risk"
 }

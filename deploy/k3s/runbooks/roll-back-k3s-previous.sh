@@ -14,6 +14,6 @@ check() {
 
     require_changed_binary
     require_tried_binary
-    risk=$(datastore_risk)
+    risk=$(rollback_risk)
     [[ -z $risk ]] || does_not_apply "$risk"
 }

@@ -108,10 +108,22 @@ require_tried_binary() {
     ((EPOCHSECONDS - started / 1000000 >= start_time)) || does_not_apply "the new $program is still starting"
 }
 
-# Prints why the datastore may not survive the rollback, or nothing if it will.
-datastore_risk() {
-    local new old_etcd new_etcd
+# Prints why the rollback needs approval, or nothing if it does not.
+rollback_risk() {
+    local new risk
     new=$(version "$program")
+    if [[ -z $new ]]; then
+        echo "$program does not run, so its version is unknown"
+        return
+    fi
+
+    risk=$(datastore_risk "$new")
+    [[ -z $risk ]] || echo "the datastore may not survive this rollback: $risk"
+}
+
+# Prints why the datastore may not survive a rollback from version $1, or nothing if it will.
+datastore_risk() {
+    local new=$1 old_etcd new_etcd
     if [[ ! -s $healthy.minor || $(<"$healthy.minor") != "${new%.*}" ]]; then
         echo "the minor version differs or is unknown"
         return
@@ -133,7 +145,7 @@ check() {
     local risk
     require_changed_binary
     require_tried_binary
-    risk=$(datastore_risk)
+    risk=$(rollback_risk)
     [[ -z $risk ]] || does_not_apply "$risk; see roll-back-k3s-minor"
 }
 
