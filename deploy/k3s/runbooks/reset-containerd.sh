@@ -87,7 +87,7 @@ check() {
 
 run() {
     # k3s does not import the image archives that this cache lists.
-    if enter "$data/agent/images" && is_regular .cache.json; then write .cache.json </dev/null; fi
+    if enter "$(readlink -m "$data/agent/images")" && is_regular .cache.json; then write .cache.json </dev/null; fi
     enter "$data/agent"
     set_aside containerd
 }

@@ -137,6 +137,11 @@ roll_back_k3s_minor() {
     starts_as v1.3.9
     runbook undo
     starts_as v1.34.0
+
+    head -c 4096 /bin/bash >bin/k3s
+    fails starts_as v1.34.0
+    entry=roll-back-k3s left_alone "does not run"
+    [[ $(runbook check) == "$data/bin/k3s does not run, so its version is unknown" ]]
     roll_back_with_embedded_etcd
 }
 
@@ -210,6 +215,8 @@ reset_containerd() {
     systemd-run --quiet --unit pod --slice kubepods sleep infinity
     left_alone "containers are running"
     systemctl stop pod
+    mv agent/images archives
+    ln -s ../archives agent/images
     echo '{"app.tar":{}}' >agent/images/.cache.json
     repairs
     [[ ! -s agent/images/.cache.json ]]
@@ -438,8 +445,12 @@ raise_inotify_limits() {
 prune_images() {
     local before
     start_containerd
-    for name in unused used untagged pinned mirrored-pause; do image "$name" pulled; done
+    for name in unused used untagged pinned retagged mirrored-pause; do image "$name" pulled; done
     image by-hand imported
+    image from-archive preloaded
+    ctr images tag images.test/retagged:1 local.test/own-name:1
+    # A stand-in for a pull. tests/node/k3s has a real one.
+    install /dev/stdin data/current/bin/crictl <<<$'#!/bin/bash\n'"grep -qxF \"\${!#}\" $data/registry"
     for name in used untagged; do ctr containers create "images.test/$name:1" "$name" true; done
     ctr images remove images.test/untagged:1
     ctr images label images.test/pinned:1 io.cri-containerd.pinned=pinned
@@ -458,7 +469,12 @@ prune_images() {
     options=(air_gapped=false)
     repairs
     [[ $(ctr images list -q) == "$(grep -v /unused <<<"$before")" ]]
-    left_alone "no unused image"
+    left_alone "no unused image could be pulled again"
+    touch -d -25hours "/var/lib/zeta-bft-runbooks/$unit/unavailable-images"
+    runbook check
+    install -D /dev/stdin agent/etc/containerd/certs.d/_default/hosts.toml <<<"client = [[\"$data/agent/client-k3s-controller.crt\"]]"
+    left_alone "embedded registry"
+    rm -r agent/etc
     systemctl stop "$unit"
     exits_with 2 runbook check
     ip link delete wan

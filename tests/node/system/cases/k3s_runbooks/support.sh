@@ -132,7 +132,8 @@ store_sandbox() {
 # Whether process $1 has exactly $2 inotify watches.
 watches() { [[ $(cat /proc/"$1"/fdinfo/* | grep -c ^inotify) == "$2" ]]; }
 
-# Imports a constructed image, and gives it the names that a pull by the kubelet would if $2 is `pulled`.
+# image NAME imported|preloaded|pulled: imports a constructed image, with the names that ctr, k3s or the kubelet would give
+# it. The file `registry` lists the pulled ones.
 image() {
     local layer digest
     mkdir -p build
@@ -144,7 +145,8 @@ image() {
     printf '[{"Config":"config.json","RepoTags":["images.test/%s:1"],"Layers":["layer.tar"]}]' "$1" >build/manifest.json
     tar -cC build layer.tar config.json manifest.json | ctr images import - >/dev/null
     read -r _ _ digest _ < <(ctr images list | grep "/$1:1")
-    [[ $2 != pulled ]] || ctr images tag "images.test/$1:1" "images.test/$1@$digest" >/dev/null
+    [[ $2 == imported ]] || ctr images tag "images.test/$1:1" "images.test/$1@$digest" >/dev/null
+    [[ $2 != pulled ]] || echo "images.test/$1@$digest" >>registry
 }
 
 # Adds a network link whose other end is also in the node.
