@@ -61,7 +61,7 @@ impl Tunnels {
 fn warning(FailingTunnel { server, error, .. }: &FailingTunnel) -> Warning {
     Warning {
         key: server.to_string(),
-        text: format!("the tunnel to the k3s server {server} fails, so `kubectl logs` and `exec` through it cannot reach this node's pods").into(),
+        text: format!("the tunnel to the k3s server {server} has failed for over 5 min, so `kubectl logs` and `exec` through it cannot reach this node's pods").into(),
         next_step: format!(
             "The cluster still lists that server. Let this node reach {server} over TCP, without a proxy. If that is the \
              wrong address, correct the server's `advertise-address` or `node-external-ip`."

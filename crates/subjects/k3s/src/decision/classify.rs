@@ -372,6 +372,12 @@ impl Judge {
             _ if matches.is_stray_symptom(&chosen) && self.config.grace < SLOW_START => {
                 sample.age.filter(|age| *age < SLOW_START).map(|age| Withheld::Grace { age, grace: SLOW_START })
             }
+            // This class pages at once. But etcd's election fails a sample or two, and the first has not asked the `others`.
+            Some(FaultClass::Environment)
+                if soft && sample.readyz.fails() && sample.age.is_some() && !self.config.others.is_empty() =>
+            {
+                self.too_soon(sample, samples)
+            }
             _ if counts.is_some() => sample.age.and_then(|age| self.grace(age)),
             // k3s rewrites these files as it starts, and the collector may have read them before that.
             None if rule.class.is_none() && rule.page && rule.when.asks_key_files() => {

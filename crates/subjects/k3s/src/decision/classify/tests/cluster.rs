@@ -2,12 +2,13 @@
 
 use super::bench::{Driver, at, found, judge, judge_of, ok, silent, unit, well};
 use super::logs::{fixture, logged};
+use crate::decision::classify::Judge;
 use crate::decision::peers::name_failing;
 use crate::probes::sample::split::Split;
 use crate::probes::sample::{Probe, Sample};
 use crate::probes::server_wait::ServerWait;
 use crate::settings::Role;
-use crate::settings::config::GRACE;
+use crate::settings::config::{GRACE, K3sConfig};
 use crate::settings::rules::Act;
 use crate::settings::rules::words::UnitWord;
 use std::net::SocketAddr;
@@ -49,6 +50,18 @@ fn a_fault_names_the_other_servers_that_fail() {
 
     let alone = added(Probe::TimedOut, Probe::Refused);
     assert!(alone.contains("192.0.2.2:6443, 192.0.2.3:6443. This server may be the one that is cut off"), "{alone}");
+}
+
+#[test]
+fn a_server_with_others_waits_out_an_election() {
+    let mut driver = Driver::new(Judge::new(&K3sConfig { others: vec![server(2)], ..K3sConfig::new(Role::Server) }));
+    let sample =
+        Sample { readyz: Probe::Status { code: 500, said: "[-]etcd failed: reason withheld".into() }, ..well() };
+
+    for verdict in [Verdict::Unknown, Verdict::Unknown, Verdict::Down] {
+        let finding = driver.sample(&sample, &unit(UnitWord::Active));
+        assert_eq!((&*finding.row, finding.verdict, finding.act), ("datastore-refuses", verdict, Act::None));
+    }
 }
 
 /// The second of a worker's first page. Its log has the errors of the fixture `log` for a minute longer than the server is down.
