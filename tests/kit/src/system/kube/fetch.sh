@@ -1,6 +1,6 @@
 #!/bin/sh
 # Fetches kube-apiserver, the kubelet, kube-proxy and kubectl from conda-forge into FOLDER/usr. etcd, containerd, runc, the CNI plugins,
-# iptables, busybox and openssl come from Debian 12. The host is not changed.
+# iptables, busybox, nginx and openssl come from Debian 12. The host is not changed.
 #
 #   fetch.sh FOLDER DEBIAN_MIRROR
 set -eu
@@ -23,13 +23,14 @@ APT::Update::Error-Mode "any";
 export APT_CONFIG="$work/apt.conf"
 cd "$work"
 apt-get -q update
-apt-get -q download etcd-server containerd runc containernetworking-plugins busybox-static openssl
+apt-get -q download etcd-server containerd runc containernetworking-plugins busybox-static nginx openssl
 dpkg-deb --fsys-tarfile etcd-server_*.deb | tar -x -C "$place" ./usr/bin/etcd
 dpkg-deb --fsys-tarfile containerd_*.deb | tar -x -C "$place" ./usr/bin/containerd ./usr/bin/containerd-shim-runc-v2 ./usr/bin/ctr
 dpkg-deb --fsys-tarfile runc_*.deb | tar -x -C "$place" ./usr/sbin/runc
 dpkg-deb --fsys-tarfile containernetworking-plugins_*.deb | tar -x -C "$place" ./usr/lib/cni/bridge ./usr/lib/cni/host-local ./usr/lib/cni/loopback
 dpkg-deb --extract busybox-static_*.deb busybox
 install -D busybox/bin/busybox "$place/usr/local/share/busybox"
+dpkg-deb --fsys-tarfile nginx_*.deb | tar -x -C "$place" ./usr/sbin/nginx
 dpkg-deb --fsys-tarfile openssl_*.deb | tar -x -C "$place" ./usr/bin/openssl
 
 apt-get -q download iptables libip4tc2 libip6tc2 libnftnl11 libnetfilter-conntrack3 libnfnetlink0

@@ -64,10 +64,13 @@ leaf "$agent/serving-kubelet" server-ca server /CN=kubelet
 leaf "$agent/client-kubelet" client-ca client "/O=system:nodes/CN=system:node:$(cat /proc/sys/kernel/hostname)"
 leaf "$agent/client-kube-proxy" client-ca client /CN=system:kube-proxy
 leaf "$agent/client-k3s-controller" client-ca client /CN=system:k3s-controller
-# There is no kubelet here; what it would refuse is refused.
-for key in "$agent"/*.key; do
-    openssl pkey -in "$key" -noout 2>/dev/null ||
-        { echo "Error: failed to load $key: tls: failed to find any PEM data in key input" >&2; exit 1; }
+
+# k3s 1.34 has these files whatever its datastore is.
+server=/var/lib/rancher/k3s/server
+mkdir -p "$server/db/etcd"
+[ -e "$server/db/etcd/name" ] || printf node-0a1b2c3d >"$server/db/etcd/name"
+for link in node-token agent-token; do
+    [ -L "$server/$link" ] || ln -s "$server/token" "$server/$link"
 done
 
 # k3s says this first, and lives for seconds whatever is wrong. Of a process that has ended before journald hears it for the first time
@@ -86,6 +89,15 @@ fi
 while [ ! -s "$tls/dynamic-cert.json" ]; do
     echo "time=\"$(date -Is)\" level=error msg=\"dynamiclistener [::]:6443: failed to update cert with connection local address: EOF\""
     sleep 1
+done
+
+# Recorded from k3s 1.34.3, which waits for ever for a key that does not load.
+for key in "$agent"/*.key; do
+    while [ -e "$key" ] && ! openssl pkey -in "$key" -noout 2>/dev/null; do
+        echo "time=\"$(date -Is)\" level=info msg=\"Waiting to retrieve agent configuration; server is not ready: ${key%.key}.crt:" \
+            "failed to create certificate request ${key%.key}.crt: error loading key from $key: <nil>\""
+        sleep 5
+    done
 done
 
 # shellcheck disable=SC2086 # APISERVER_FLAGS is a list of words.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stands in for `k3s agent`: a load balancer in front of the API server, and a real containerd. Like k3s, it exits when containerd does.
+# Stands in for `k3s agent`: a load balancer in front of the API server, and a real containerd. Like k3s, it exits with 0 if that ends.
 set -eu
 agent=/var/lib/rancher/k3s/agent
 state=/run/k3s/containerd
@@ -10,5 +10,4 @@ systemd-socket-activate --listen 127.0.0.1:6444 /lib/systemd/systemd-socket-prox
 # k3s takes seconds to get here. The collector would miss a run that is shorter than its polling interval.
 sleep 1
 containerd --address "$state/containerd.sock" --state "$state" --root "$agent/containerd" >>"$agent/containerd/containerd.log" 2>&1 ||
-    echo "time=\"$(date -Is)\" level=error msg=\"containerd exited: exit status $?\""
-exit 1
+    echo "time=\"$(date -Is)\" level=error msg=\"Shutdown request received: containerd exited: exit status $?\""

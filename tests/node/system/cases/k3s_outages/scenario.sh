@@ -39,6 +39,8 @@ a_service_probe_that_never_passed_is_only_listed() {
 the_credential_reads_only_health_and_nodes() {
     local path credential=(--cert /etc/zeta-bft/k3s/client.crt --key /etc/zeta-bft/k3s/client.key)
 
+    [[ $(http_status ping) == 200 ]]
+    await has_text explain 'well (UP)'
     for path in livez readyz livez/ping readyz/etcd "api/v1/nodes/$HOSTNAME"; do
         [[ $(http_status "$path" "${credential[@]}") == 200 && $(http_status "$path") == 401 ]]
     done

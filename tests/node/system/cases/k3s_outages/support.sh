@@ -5,7 +5,7 @@ ctr() { command ctr --address /run/k3s/containerd/containerd.sock --namespace k8
 kubectl() { command kubectl --kubeconfig /etc/rancher/k3s/k3s.yaml "$@"; }
 unit_has() { [[ $(systemctl show --property "${1%=*}" k3s) == "$1" ]]; }
 # The stand-in's components die a moment after it.
-stop_k3s() { systemctl stop k3s && await fails pgrep --exact 'etcd|kube-apiserver'; }
+stop_k3s() { systemctl stop k3s && await fails pgrep --exact 'etcd|kube-apiserver|nginx'; }
 fails() { ! "$@"; }
 
 report_failure() {
