@@ -169,7 +169,9 @@ fn a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets(
     node.await_healthy();
     node.sh("umask 022; printf '[page]\\nwebhook = \"secret\"\\ncommand = [\"/bin/true\"]\\n' >/etc/zeta-bft/conf.d/page.toml").expect_ok();
     let test = || node.sh("zeta-bft test-page").out;
-    let output = test();
+    // A new warden takes the request before it is connected to systemd.
+    let output = node.sh("systemctl restart zeta-bft-warden; zeta-bft test-page").out;
+    node.await_healthy();
     assert!(
         output.contains("/etc/zeta-bft/keys/page-webhook-url is missing") && output.contains("command: delivered"),
         "{output}"
