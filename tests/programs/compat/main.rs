@@ -6,6 +6,7 @@ mod constructed;
 mod core_adapters;
 mod declared;
 mod diagnosis;
+mod downtime;
 mod features;
 mod listing;
 mod node;
@@ -33,8 +34,9 @@ const V0_3: Release = Release("0.3.0");
 const V0_4: Release = Release("0.4.0");
 const V0_5: Release = Release("0.5.0");
 const V0_6: Release = Release("0.6.0");
+const V0_7: Release = Release("0.7.0");
 /// All releases, oldest first.
-const RELEASES: [Release; 7] = [V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6];
+const RELEASES: [Release; 8] = [V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7];
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {

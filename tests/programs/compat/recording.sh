@@ -27,6 +27,10 @@ wait_for() {
     done
 }
 
+copy_holds() { install -m 644 "$1" "$2" && jq -e "$3" "$2"; }
+# keep NAME FILE CONDITION: waits until the file meets jq's condition, and saves that version as NAME.json.
+keep() { wait_for copy_holds "$2" "$out/$1.json" "$3"; }
+
 # start BINARY OPTION...
 start() {
     env -i PATH="$dir/bin:/usr/bin:/bin" HOME="$dir/home" "$1" --dir "$dir" up "${@:2}" >>log 2>&1 &

@@ -1,10 +1,13 @@
-//! Tests that state written by the first release opens without loss.
+//! Tests that state written by earlier releases opens without loss.
 
 use crate::node::{JOURNAL, Node, json_lines};
-use crate::{Release, V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6};
+use crate::{Release, V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fs;
-use testkit::whole::contains;
+use testkit::whole::{contains, read_whole};
+use zeta_bft_core::protocol::record::RetriesToday;
+use zeta_bft_harness::budget::{Price, Spent};
 
 const VERIFY: &str = "verify state/warden/warden.journal history.jsonl state/agent-vera/last.receipt";
 
@@ -28,6 +31,7 @@ fn released_configurations_keep_their_policy_digests() {
         (V0_4, Node::with_outage(V0_4)),
         (V0_5, Node::with_outage(V0_5)),
         (V0_6, Node::with_outage(V0_6)),
+        (V0_7, Node::with_outage(V0_7)),
     ];
     for (release, node) in nodes {
         let _ = fs::remove_file(node.path("etc/port-offsets.toml"));
@@ -93,4 +97,18 @@ fn an_upgraded_node_keeps_its_history_and_hold_and_continues_to_repair() {
     for file in ["etc/node.toml", "etc/roster", "etc/keys/warden.pem"] {
         assert!(fs::read(node.path(file)).unwrap() == fs::read(V0_1_FIRST.path(file)).unwrap(), "{file} was rewritten");
     }
+}
+
+#[test]
+fn the_released_ledger_records_still_count_their_retries() {
+    let journal = fs::read(Node::with_outage(V0_7).path(JOURNAL)).unwrap();
+    let records = zeta_bft::journal::scan(&journal).records;
+    assert_eq!(records.iter().rev().find_map(|record| RetriesToday::of(&record.encoded)), Some(RetriesToday(0)));
+}
+
+#[test]
+fn the_released_price_of_a_token_still_prices_a_killed_tick() {
+    let prices: BTreeMap<String, Price> = read_whole(&V0_7.read("files/prices.json"));
+    let killed = Spent { unpriced_tokens: 500, ..Spent::default() };
+    assert_eq!(killed.charge(Some(prices["otto/claude"]), None), 1000);
 }

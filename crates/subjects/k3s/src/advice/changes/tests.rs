@@ -422,10 +422,14 @@ fn a_k3s_upgrade_and_an_unclean_reboot_are_detected_in_the_log() {
     assert_eq!(found.unwrap().way_back, "Boot kernel 6.12.1.");
 }
 
-/// Release 0.5.0 wrote the file; see `tests/fixtures/released/README.md`.
+/// Releases 0.5.0 and 0.7.0 wrote the files; see `tests/fixtures/released/README.md`.
 #[test]
 fn a_released_record_is_read_whole_and_still_names_its_change() {
-    let released = include_str!("../../../../../../tests/fixtures/released/0.5.0/files/k3s-stable.json");
+    assert_record_is_kept(include_str!("../../../../../../tests/fixtures/released/0.5.0/files/k3s-stable.json"));
+    assert_record_is_kept(include_str!("../../../../../../tests/fixtures/released/0.7.0/files/k3s-stable.json"));
+}
+
+fn assert_record_is_kept(released: &str) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("k3s.json");
     std::fs::write(&path, released).unwrap();

@@ -1,4 +1,4 @@
-//! Reads the wrapper's files as releases 0.4.0 to 0.6.0 wrote them; see `tests/fixtures/released/README.md`.
+//! Reads the wrapper's files as releases 0.4.0 to 0.7.0 wrote them; see `tests/fixtures/released/README.md`.
 
 use crate::cli::record::Record;
 use crate::cli::store::{Manifest, Store};
@@ -15,7 +15,7 @@ const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixt
 /// Reads the file from the first release that has a recording of this name.
 fn recorded(name: &str) -> String {
     let read = |version| fs::read_to_string(format!("{FIXTURES}/released/{version}/files/{name}.json"));
-    ["0.4.0", "0.5.0", "0.6.0"].into_iter().find_map(|version| read(version).ok()).unwrap()
+    ["0.4.0", "0.5.0", "0.6.0", "0.7.0"].into_iter().find_map(|version| read(version).ok()).unwrap()
 }
 
 /// A directory in which the recording `name` is stored as `file`.
@@ -93,4 +93,12 @@ fn an_update_that_was_set_aside_still_matches_its_outline() {
     let manifest = Manifest::read(&store).unwrap();
     assert_whole(&manifest, &recorded("manifest-replaced"));
     assert_eq!(Store::lock(&store).unwrap().verified(&manifest).unwrap().len(), 1);
+}
+
+#[test]
+fn a_release_that_started_promptly_is_still_known_for_it() {
+    let released: serde_json::Value = serde_json::from_str(&recorded("trial-prompt-starts")).unwrap();
+    let id = released["releases"][0]["id"].as_str().unwrap();
+
+    assert!(trial("trial-prompt-starts").release(id).unwrap().starts_promptly());
 }
