@@ -4,7 +4,7 @@
 //! same functions that will decide when the time has come.
 
 use super::super::{Subject, Warden};
-use super::{Next, Obstacle, Outage};
+use super::{Health, Next, Obstacle, Outage};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::forecast::{Forecast, Objection, TrialRestart};
 use crate::protocol::kernel::ledger::BudgetSpent;
@@ -52,6 +52,12 @@ impl<C: StatementCodec> Warden<C> {
             Next::Step | Next::Slot { .. } | Next::Votes { lacks_voters: false, .. } => true,
             // The agents withdraw their request as soon as the restart's job is queued.
             Next::NoRepair(Obstacle::NoStep(_)) => subject.state.is_committed(),
+            // The restart's first start has exited, as it does after a change of address, and systemd tries again.
+            Next::Nothing => {
+                subject.plan.incidents.repairs.has_run_step
+                    && subject.plan.observed.health == Health::Down
+                    && matches!(restart, Some(TrialRestart::At { at_ns, .. }) if at_ns <= self.now().as_nanos())
+            }
             _ => false,
         };
 

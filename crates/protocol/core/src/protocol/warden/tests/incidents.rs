@@ -347,6 +347,28 @@ fn a_known_fix_pages_only_once_it_has_not_helped() {
 }
 
 #[test]
+fn a_known_fix_whose_first_start_exits_pages_only_when_it_is_overdue() {
+    let mut bench = with_k3s();
+    bench.forecast_restart(true);
+    bench.suffers(NOT_READY, MIN);
+    bench.suffers(LONG_NOT_READY, MIN);
+
+    let due = bench.now + 5 * S;
+    bench.set("k3s", |unit| {
+        unit.activity = Activity::AutoRestart { due, wait: 5 * S };
+        unit.last_exit = LastExit::Code(0);
+    });
+    bench.suffers(Seen(FaultClass::Unknown, Reason::AutoRestart, ""), 4 * S);
+    bench.start("k3s");
+    bench.suffers(Seen(FaultClass::Unknown, Reason::Grace, ""), MIN);
+    assert_eq!(bench.facts("k3s").next, Next::Nothing);
+    assert_eq!((bench.steps(), bench.pages.len()), (vec![RESTART], 0));
+
+    bench.suffers(Seen(FaultClass::Unknown, Reason::Grace, ""), 4 * MIN);
+    assert_eq!(bench.pages, ["wants_human"]);
+}
+
+#[test]
 fn the_plan_counts_on_the_steps_that_a_new_fault_will_get() {
     let mut bench = with_k3s();
     bench.suffers(HANG, MIN);
