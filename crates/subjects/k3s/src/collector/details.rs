@@ -185,6 +185,8 @@ pub(super) struct DetailsWatch {
     /// The containerd probe. It is recreated whenever k3s restarts.
     containerd: Option<ContainerdWatch>,
     pause_pull: PullWatch,
+    /// The last reading, so that a slow disk does not lift the veto.
+    has_tombstone: bool,
     /// The current invocation of k3s or, if k3s is not running, the last one.
     run: Option<InvocationId>,
     tally: Tally,
@@ -229,6 +231,7 @@ impl DetailsWatch {
             disk,
             containerd: None,
             pause_pull: PullWatch::default(),
+            has_tombstone: false,
             run: None,
             tally: Tally::new(pods),
             cursor: None,
@@ -274,8 +277,11 @@ impl DetailsWatch {
 
         let run = self.run;
         let skipped_keys = self.tally.skipped_keys.clone();
-        let (mut details, file_log) =
-            self.disk.work(limit, move |disk| disk.read(run, present, &skipped_keys)).await.unwrap_or_default();
+        let read = self.disk.work(limit, move |disk| disk.read(run, present, &skipped_keys)).await;
+        self.has_tombstone = read.as_ref().map_or(self.has_tombstone, |(details, _)| details.has_tombstone);
+        let (mut details, file_log) = read.unwrap_or_default();
+        details.has_tombstone = self.has_tombstone;
+
         let journal_error = self.journal_error.as_ref().map(|why| format!("the error lines of {}: {why}", self.unit));
         details.log_error = details.log_error.or(journal_error);
         details.unseen.extend(details.log_error.clone());
