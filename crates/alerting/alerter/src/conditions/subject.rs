@@ -5,7 +5,7 @@ use super::super::rules::{Case, MAX_DISAGREEMENT};
 use super::super::time::Moment;
 use super::{Condition, Context, Readiness, Repair};
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::evidence::{DownCause, FaultClass, Reason};
 use zeta_bft_core::protocol::meaning::Meaning;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::statement::ActionKind;
@@ -239,7 +239,15 @@ impl Reader<'_> {
     /// A blocked subject keeps its cause and severity while no quorum reports on it.
     fn still_down(&self) -> Condition {
         let reason = self.blocked_by();
-        self.condition(if reason.is_some() { PageCause::Environment } else { PageCause::StillDown }, reason)
+        let cause = if reason.is_some() { PageCause::Environment } else { PageCause::StillDown };
+
+        // An exit with 0 is not among the faults, so a page that is open for an earlier one would hide it.
+        let needs_start = self.subject.kind == SubjectKind::K3s
+            && matches!(
+                self.subject.next,
+                Next::NoRepair(Obstacle::LeftDown { cause: Some(DownCause::CleanExit), .. })
+            );
+        Condition { request: needs_start.then(|| "start".to_owned()), ..self.condition(cause, reason) }
     }
 
     fn blocked_by(&self) -> Option<Reason> {

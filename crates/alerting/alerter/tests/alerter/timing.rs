@@ -1,6 +1,7 @@
 //! Tests when a problem first pages, and when it is resolved.
 
 use super::*;
+use zeta_bft_core::protocol::evidence::DownCause;
 
 #[test]
 fn a_crash_loop_that_then_spends_the_ladder_is_one_page_with_one_repeat_and_one_end() {
@@ -239,4 +240,15 @@ fn a_silent_agent_that_gets_no_repair_pages_only_if_it_does_not_restart() {
         bench.fails("otto/agent", "HANG ping_silent", next).run(100);
         assert_eq!(bench.sent, [format!("160 {cause}")]);
     }
+}
+
+#[test]
+fn a_k3s_that_exits_with_zero_pages_once_although_an_earlier_page_is_open() {
+    let fault = "UNKNOWN wants_human";
+    let left_down = Obstacle::LeftDown { cause: Some(DownCause::CleanExit), is_job: false, is_forgotten: false };
+    let mut bench = Bench::new();
+
+    bench.fails("k3s", fault, Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman))).run(400);
+    bench.fails("k3s", fault, Next::NoRepair(left_down)).with("k3s", |k3s| k3s.fault = None).run(900);
+    assert_eq!(bench.sent.len(), 2, "{:?}", bench.sent);
 }
