@@ -88,11 +88,13 @@ a_restart_just_after_the_block_is_quiet() {
     throughout 30 has_one_page worker
 }
 
-# s1 has no `server`, because it founded the cluster.
+# The operator rejoins the first server, and forgets to set `server`. If it were still a member, its etcd would panic.
 a_server_founds_an_empty_cluster() {
     forget_messages s1
-    on s1 sh -ec "systemctl stop k3s; mv $data/server/db /root/db; systemctl start k3s"
-    await fails pod_fetches s1 web
+    on s1 systemctl stop k3s
+    kubectl s2 delete node s1
+    on s1 sh -ec "rm -r $data/server/db; systemctl start k3s"
+    await fails pod_sees_ready_node s1
 
     within 420 prints 'Rejoin a server' pages s1
     local node
@@ -103,7 +105,8 @@ a_server_founds_an_empty_cluster() {
     await prints "the k3s server $(api s1) is in another cluster" pages s2
     fails prints 'works again' messages s1
 
-    on s1 sh -ec "systemctl stop k3s; rm -r $data/server/db; mv /root/db $data/server/db; systemctl start k3s"
+    on s1 sed -i "s|^cluster-init:.*|server: https://$(api s2)|" "$config"
+    on s1 sh -ec "k3s-killall.sh; rm -r $data/server/db; systemctl start k3s" &>>"$logs/s1.set-up"
     await works s1
     await is_healthy s1
     await is_resolved s2
