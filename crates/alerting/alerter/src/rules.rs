@@ -218,10 +218,11 @@ impl Case<'_> {
             | PageCause::LeftStopped
             | PageCause::CopiedAside
             | PageCause::NotAsked
-            | PageCause::CpuTimeUnknown
             | PageCause::KeptFromAnswering
             | PageCause::Equivocation => of_subject(Critical, AT_ONCE),
             PageCause::NoQuorum | PageCause::Unheard | PageCause::Aborted => of_subject(Critical, MAX_DISAGREEMENT),
+            // A busy systemd reports a restart late. Until then, the old process is silent and has no statistics.
+            PageCause::CpuTimeUnknown => of_subject(Critical, minutes(1)),
             PageCause::NoVote => of_subject(Critical, ERROR_WAIT),
             // The agents cannot see any unit while systemd reloads.
             PageCause::Unconfirmed => of_subject(Warning, minutes(1)),

@@ -121,6 +121,9 @@ fn a_silent_process_with_unreadable_cpu_time_causes_a_page_instead_of_a_restart(
         let mut bench = Bench::new();
         bench.cpu = before;
         silent(&mut bench, after);
+        assert!(bench.pages.is_empty(), "it may only have been restarted");
+
+        bench.pass_saying(65 * S, &[("otto", FaultClass::Hang)]);
         assert!(bench.acts.is_empty());
         assert_eq!(bench.pages, ["cpu_time_unknown"]);
     }
