@@ -11,10 +11,16 @@ use crate::settings::rules::words::Detected;
 use crate::settings::rules::{Act, Rule, Table};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 
-/// The ways in which a node notices that its servers are gone. It moves between them as errors are
-/// logged and expire, so they are one fault.
-const NO_SERVER: [&str; 5] =
-    ["api-unreachable", "node-status-failing", "others-fail-too", "servers-unreachable", "tunnel-broken"];
+/// The rules for requests to a server that get no answer. A node moves between them as errors are logged and expire, and
+/// as its load varies, so they are one fault.
+const NO_SERVER: [&str; 6] = [
+    "api-unreachable",
+    "host-overloaded",
+    "node-status-failing",
+    "others-fail-too",
+    "servers-unreachable",
+    "tunnel-broken",
+];
 
 /// Whether the rule matches an exit whatever k3s logged.
 pub(super) fn is_any_exit(table: &Table, rule: &Rule) -> bool {

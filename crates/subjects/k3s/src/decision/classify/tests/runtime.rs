@@ -10,6 +10,7 @@ use crate::probes::pressure::Level;
 use crate::probes::sample::CutOff;
 use crate::settings::Role;
 use crate::settings::discovery::eviction::usage::{Resource, Usage};
+use zeta_bft_core::protocol::cpu::Kept;
 
 fn with_runtime(base: Sample, state: State, was_ready: bool, seconds: u64, fault: Option<Fault>) -> Sample {
     let failure = fault.map(|fault| Failure { fault, line: "the reason".into() });
@@ -113,6 +114,7 @@ fn every_symptom_of_a_stopped_server_is_one_fault_of_its_worker() {
         ("others-fail-too", Sample { kubelet: Probe::Refused, others: (1, 1), ..alone.clone() }, true),
         ("node-not-ready", Sample { api_query: Some(ok()), node_ready: Some(false), ..cut_off(5) }, true),
         ("node-not-ready", Sample { api_query: Some(ok()), node_ready: Some(false), ..alone.clone() }, false),
+        ("host-overloaded", Sample { starved: Some(Kept::Starved), ..alone.clone() }, true),
         ("token-or-password", logging("node-password-rejected"), false),
         ("worker-cut-off", cut_off(120), false),
     ] {
