@@ -114,7 +114,7 @@ run() {
     done
 
     read -ra arguments <<<"$removable"
-    [[ -z $removable ]] || ctr images remove --sync "${arguments[@]}"
+    [[ -z $removable ]] || ctr images remove --sync "${arguments[@]}" >/dev/null
     write "$unavailable" <<<"${remaining[*]}"
     echo "unused images: $((${#unused[@]} - ${#remaining[@]})) deleted, and ${#remaining[@]} kept because no registry offered them"
 }
