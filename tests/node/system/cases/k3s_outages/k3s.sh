@@ -90,7 +90,8 @@ write_kubeconfig $agent/kubelet.kubeconfig $agent/client-kubelet
 write_kubeconfig $agent/kubeproxy.kubeconfig $agent/client-kube-proxy
 write_kubeconfig /etc/rancher/k3s/k3s.yaml $data/server/tls/client-admin
 
-start etcd etcd --data-dir $data/server/db/etcd --logger zap --log-level warn --heartbeat-interval 20 --election-timeout 200
+# Unlike k3s's etcd, this one would warn about the file `name`.
+start etcd etcd --data-dir $data/server/db/etcd --logger zap --log-level error --heartbeat-interval 20 --election-timeout 200
 await curl -sf http://127.0.0.1:2379/health
 
 start apiserver env APISERVER_FLAGS='--disable-admission-plugins=ServiceAccount --watch-cache=false --bind-address=127.0.0.3' \

@@ -7,6 +7,9 @@ use testkit::system::stage::Stage;
 use zeta_bft_runbooks::catalogue::{ENTRIES, SCRIPT};
 
 const PASSWORD: &str = "/etc/rancher/node/password";
+/// k3s waits for its keys and does not exit, so the ladder takes over once the start counts as stuck. That time is
+/// shortened like the subject's `grace`.
+const SHORT_START: &str = "[policy.broken_k3s]\nvote_ttl = \"8s\"\nsettle = \"40s\"\n";
 /// Makes the stand-in wait for its password before it reads its keys, as k3s does. The message is constructed.
 const AWAIT_PASSWORD: &str = r#"/^umask/a until [ "$1" != server ] || [ -s /etc/rancher/node/password ]; do \
     echo 'level=info msg="Waiting to retrieve agent configuration: node password not set"'; sleep 5; done"#;
@@ -14,7 +17,7 @@ const AWAIT_PASSWORD: &str = r#"/^umask/a until [ "$1" != server ] || [ -s /etc/
 pub(super) fn a_power_cut_that_empties_the_keys_and_the_node_password_is_repaired(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
-    let mut config = Config::acting().with(&subject_with_budgets(""));
+    let mut config = Config::acting().with(SHORT_START).with(&subject_with_budgets(""));
     for entry in ENTRIES.iter().filter(|entry| entry.is_safe_anywhere) {
         config = config.with(&format!("[runbooks.{}]\n", entry.name));
     }
