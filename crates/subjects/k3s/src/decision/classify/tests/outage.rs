@@ -144,8 +144,8 @@ fn a_removal_that_was_logged_once_stays_the_same_fault() {
 
 #[test]
 fn a_named_cause_gives_way_only_to_evidence() {
-    let cases: [(&str, &[(u64, &str)], &str); 5] = [
-        ("progress", &[(0, REMOVED), (30, PROGRESS)], "etcd-membership"),
+    let cases = [
+        ("progress", &[(0, REMOVED), (30, PROGRESS)][..], "etcd-membership"),
         ("a mere hint", &[(0, REMOVED), (390, PEER)], "etcd-membership"),
         ("another cause", &[(0, REMOVED), (100, DISK)], "disk-was-full"),
         ("silence after a retry loop", &[(0, DISK); 3], "disk-was-full"),
