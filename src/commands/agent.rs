@@ -8,6 +8,7 @@ use zeta_bft_agent::{self as agent, AgentError, Exit, Startup};
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_config::loaded::{self, Daemon};
+use zeta_bft_core::protocol::markers::AGENT_RELOAD_STATUS;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::grpc::error::ServeError;
@@ -52,7 +53,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         };
         if ended.map_err(explained)? == Exit::Outdated {
             // The reason is already logged. Exit with a failure status, so that `Restart=` starts the agent again.
-            *code_after_run = ExitCode::FAILURE;
+            *code_after_run = ExitCode::from(AGENT_RELOAD_STATUS as u8);
         }
         Ok(())
     })?;

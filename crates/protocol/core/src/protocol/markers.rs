@@ -10,6 +10,8 @@ pub use zeta_bft_policy::encoding::ROLLBACK_OUTPUT;
 const ON_TRIAL: u64 = 0;
 /// The `uid` of a fleet-wide hold. No real user has it.
 const FLEET_UID: u32 = u32::MAX;
+/// The exit status of an agent that must restart to load a new roster or configuration: `EX_TEMPFAIL` of sysexits.h.
+pub const AGENT_RELOAD_STATUS: i32 = 75;
 
 /// Whether an update of a persona's CLI may have broken its ticks (docs/vendor-clis.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

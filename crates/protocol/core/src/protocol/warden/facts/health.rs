@@ -6,8 +6,10 @@
 use super::super::{Subject, Warden};
 use super::{Blindness, Health, Obstacle, Outage, Runs, Setback};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Activity, Reason, UnitReading, is_intended};
+use crate::protocol::evidence::{Activity, LastExit, Reason, UnitReading, is_intended};
 use crate::protocol::health::Reported;
+use crate::protocol::markers::AGENT_RELOAD_STATUS;
+use crate::protocol::policy::SubjectKind;
 use crate::protocol::types::{SubjectName, Timestamp, VendorId};
 use std::time::Duration;
 
@@ -138,7 +140,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether systemd or a quorum shows a fault now.
     pub(super) fn shows_fault(&self, subject: &Subject) -> bool {
-        self.kernel.has_crashed(subject) || self.is_down(subject)
+        (self.kernel.has_crashed(subject) || self.is_down(subject)) && !subject.has_exited_to_reload()
     }
 
     pub(super) fn blindness(&self) -> Option<Blindness> {
@@ -162,6 +164,13 @@ impl<C: StatementCodec> Warden<C> {
 }
 
 impl Subject {
+    /// Whether this is an agent that has exited to load new settings. It is not shown to work meanwhile, so it still
+    /// pages if it does not return.
+    fn has_exited_to_reload(&self) -> bool {
+        matches!(self.policy.kind, SubjectKind::Agent(_))
+            && self.unit.is_some_and(|unit| !unit.is_running() && unit.last_exit == LastExit::Code(AGENT_RELOAD_STATUS))
+    }
+
     pub(super) fn is_activating(&self) -> bool {
         self.unit.is_some_and(|unit| unit.activity == Activity::Activating)
     }
