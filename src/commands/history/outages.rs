@@ -12,6 +12,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::{rfc3339_ms, rfc3339_s};
 use zeta_bft_host::paths::Paths;
+use zeta_bft_published::boots::Boot;
 use zeta_bft_published::outages::{Ending, Outage, Record, RepairResult, State, Subject, stored_file};
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::wording;
@@ -35,6 +36,16 @@ enum Line<'a> {
         repair_count: u32,
         paged: bool,
         count: u64,
+        shares_page: bool,
+        spans_reboot: bool,
+    },
+    Boot {
+        at: String,
+        boot_id: &'a str,
+        unclean: bool,
+        last_seen: Option<String>,
+        gap_ms: Option<u64>,
+        gap_exact: bool,
     },
     Total(&'a Total<'a>),
 }
@@ -58,9 +69,15 @@ struct Entry<'a> {
     name: &'a str,
     subject: &'a Subject,
     outage: Outage,
+    spans_reboot: bool,
 }
 
-/// Prints the outages, oldest first, and each subject's totals. Warns if the record is not up to date.
+enum Event<'a> {
+    Outage(Entry<'a>),
+    Boot(&'a Boot),
+}
+
+/// Prints the outages and reboots, oldest first, and each subject's totals. Warns if the record is not up to date.
 pub(super) fn list(paths: &Paths, args: &Args) -> Result<(), Failure> {
     if !args.offline {
         let answer = block_on(async { Ok(ask_view(paths).await) })?;
@@ -80,19 +97,26 @@ pub(super) fn list(paths: &Paths, args: &Args) -> Result<(), Failure> {
     let is_current = !args.offline && record.is_current(now_ms);
     let until_ms = if is_current { now_ms } else { record.alive_ms };
 
-    let mut entries = Vec::new();
+    let mut events = Vec::from_iter(record.boots.iter().filter(|boot| boot.at_ms >= since_ms).map(Event::Boot));
     let mut totals = Vec::new();
     for (name, subject) in &record.subjects {
-        entries.extend(subject.outages_since(since_ms, until_ms).map(|outage| Entry { name, subject, outage }));
+        let outages = if args.json {
+            subject.outages_since(since_ms, until_ms).collect()
+        } else {
+            subject.incidents_since(since_ms, until_ms)
+        };
+        let entry =
+            |outage| Event::Outage(Entry { name, subject, spans_reboot: record.has_reboot_in(&outage), outage });
+        events.extend(outages.into_iter().map(entry));
         totals.push(Total::new(name, subject, since_ms, until_ms));
     }
-    entries.sort_by_key(|entry| entry.outage.start_ms);
+    events.sort_by_key(Event::start_ms);
 
     let text = if args.json {
-        let lines = entries.iter().map(Entry::line).chain(totals.iter().map(Line::Total));
+        let lines = events.iter().map(Event::line).chain(totals.iter().map(Line::Total));
         lines.map(|line| json_line(&line)).collect::<Result<_, _>>()?
     } else {
-        render(&entries, &totals, is_current, Terminal::stdout())
+        render(&events, &totals, is_current, Terminal::stdout())
     };
     print_to_reader(&text)?;
     if !is_current {
@@ -120,8 +144,31 @@ impl<'a> Total<'a> {
             lengths.fold(0, u64::saturating_add)
         };
 
-        let outages = subject.outages_since(since_ms, until_ms).map(|outage| 1 + u64::from(outage.merged)).sum();
+        let outages = subject.outages_since(since_ms, until_ms).map(|outage| outage.count()).sum();
         Self { subject: name, outages, down_ms: time_ms(State::Down), up_ms: time_ms(State::Up) }
+    }
+}
+
+impl Event<'_> {
+    const fn start_ms(&self) -> u64 {
+        match self {
+            Self::Outage(entry) => entry.outage.start_ms,
+            Self::Boot(boot) => boot.at_ms,
+        }
+    }
+
+    fn line(&self) -> Line<'_> {
+        match self {
+            Self::Outage(entry) => entry.line(),
+            Self::Boot(boot) => Line::Boot {
+                at: rfc3339_ms(boot.at_ms),
+                boot_id: &boot.id,
+                unclean: boot.is_unclean,
+                last_seen: boot.last_seen_ms.map(rfc3339_ms),
+                gap_ms: boot.gap_ms(),
+                gap_exact: boot.is_gap_exact,
+            },
+        }
     }
 }
 
@@ -142,26 +189,22 @@ impl Entry<'_> {
             repairs: repairs.collect(),
             repair_count: outage.repair_count,
             paged: outage.paged,
-            count: 1 + u64::from(outage.merged),
+            count: outage.count(),
+            shares_page: outage.shares_page,
+            spans_reboot: self.spans_reboot,
         }
     }
 
     fn headline(&self) -> String {
         let outage = &self.outage;
-        let times =
-            if outage.merged > 0 { format!(" in {} outages", 1 + u64::from(outage.merged)) } else { String::new() };
+        let times = if outage.merged > 0 { format!(" in {} outages", outage.count()) } else { String::new() };
         let reason = outage.cause.as_ref().and_then(|cause| Reason::from_word(&cause.reason));
         let cause = reason.map_or("no cause was confirmed", wording::cause);
 
-        format!(
-            "{}  {} down for {}{times}: {cause}",
-            rfc3339_s(outage.start_ms / 1000),
-            self.name,
-            length(outage.down_ms)
-        )
+        format!("{} down for {}{times}: {cause}", self.name, length(outage.down_ms))
     }
 
-    /// How the outage ended, whether it paged, and its repairs. Equal repairs in a row are listed once.
+    /// How the outage ended, whether it paged, and its repairs.
     fn details(&self, is_current: bool) -> String {
         let end = match self.outage.end.map(|end| (end.by, rfc3339_s(end.at_ms / 1000))) {
             Some((Ending::Recovery, at)) => format!("worked again at {at}"),
@@ -173,17 +216,8 @@ impl Entry<'_> {
         };
         let mut parts = vec![end, if self.outage.paged { "paged" } else { "not paged" }.to_owned()];
 
-        let repairs: Vec<_> = self.subject.repairs_of(&self.outage).map(|it| (&it.action, it.result.text())).collect();
-        match (self.outage.repair_count as usize).saturating_sub(repairs.len()) {
-            0 if repairs.is_empty() => parts.push("no repair".to_owned()),
-            0 => {}
-            dropped => parts.push(format!("older repairs: {dropped}")),
-        }
-        for run in repairs.chunk_by(|one, next| one == next) {
-            let (action, result) = run[0];
-            let times = if run.len() > 1 { format!(" ({} times)", run.len()) } else { String::new() };
-            parts.push(format!("{action}: {result}{times}"));
-        }
+        parts.extend(self.spans_reboot.then(|| "spans a reboot, whose gap is not counted".to_owned()));
+        parts.extend(self.subject.repair_summary(&self.outage));
         parts.join("; ")
     }
 }
@@ -192,10 +226,14 @@ fn length(ms: u64) -> String {
     if ms == 0 { "0 s".to_owned() } else { span(Duration::from_millis(ms)) }
 }
 
-fn render(entries: &[Entry<'_>], totals: &[Total<'_>], is_current: bool, terminal: Terminal) -> String {
-    let mut text = if entries.is_empty() { "no outages found\n".to_owned() } else { String::new() };
-    for entry in entries {
-        let line = format!("{}; {}", entry.headline(), entry.details(is_current));
+fn render(events: &[Event<'_>], totals: &[Total<'_>], is_current: bool, terminal: Terminal) -> String {
+    let mut text = if events.is_empty() { "no outages found\n".to_owned() } else { String::new() };
+    for event in events {
+        let line = match event {
+            Event::Outage(entry) => format!("{}; {}", entry.headline(), entry.details(is_current)),
+            Event::Boot(boot) => boot.text(),
+        };
+        let line = format!("{}  {line}", rfc3339_s(event.start_ms() / 1000));
         text += &(terminal.wrap(&plain(&line), INDENT) + "\n");
     }
 

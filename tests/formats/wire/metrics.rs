@@ -126,6 +126,8 @@ fn every_warden_metric_exists_from_the_start() {
         ("zeta_bft_votes_total", "counter"),
         ("zeta_bft_statements_rejected_total", "counter"),
         ("zeta_bft_repairs_total", "counter"),
+        ("zeta_bft_repair_results_total", "counter"),
+        ("zeta_bft_subject_downtime_seconds_total", "counter"),
         ("zeta_bft_repairs_refused_total", "counter"),
         ("zeta_bft_repair_duration_seconds", "histogram"),
         ("zeta_bft_detection_seconds", "histogram"),

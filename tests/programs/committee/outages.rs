@@ -4,6 +4,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::committee::{Config, Node, PATIENCE, TestDir, tick};
 use testkit::process::kill;
+use zeta_bft::clock;
 
 const FILE: &str = "state/warden/outages.json";
 
@@ -43,6 +44,11 @@ fn a_repaired_crash_is_recorded_and_kept_but_an_apply_is_no_outage() {
     assert!(outage["down_ms"].as_u64() > Some(0), "{outage}");
     assert_eq!(listed(&node, "total", &["lior"])[0]["down_ms"], outage["down_ms"]);
 
+    let down_ms = || 1000.0 * node.metric("zeta_bft_subject_downtime_seconds_total", &["\"lior\""]);
+    node.wait_until(PATIENCE, "the downtime is counted", || down_ms().round() == outage["down_ms"]);
+    let results = ["\"helped\"", "did_not_help"].map(|result| node.metric("zeta_bft_repair_results_total", &[result]));
+    assert_eq!(results, [1.0, 0.0]);
+
     let text = node.ask(&["history", "--outages", "--since", "1h"]);
     assert!(text.contains("  lior down for ") && text.contains("; not paged; restart: helped\n"), "{text}");
     assert_eq!(listed(&node, "outage", &["--since", "2999-01-01"]), Vec::<Value>::new());
@@ -51,6 +57,7 @@ fn a_repaired_crash_is_recorded_and_kept_but_an_apply_is_no_outage() {
     let (_, directory) = node.stop(Signal::TERM);
     let node = directory.up(&config, &[]);
     assert_eq!(listed(&node, "outage", &[]), [outage]);
+    assert_eq!(listed(&node, "boot", &[]), Vec::<Value>::new(), "a stop is no reboot");
 }
 
 #[test]
@@ -71,6 +78,7 @@ fn a_logout_is_one_paged_outage_across_a_killed_warden_until_a_hold_ends_it() {
     node.ask(&["hold", "lior", "--reason", "logging in"]);
     assert_eq!(await_outage(&node, "lior", "/ended_by", "hold")["start"], open["start"]);
     assert_eq!(listed(&node, "outage", &[]).len(), 1);
+    assert_eq!(listed(&node, "boot", &[]), Vec::<Value>::new(), "a crash of the warden is no reboot");
     assert!(!std::fs::read_to_string(node.file(FILE)).unwrap().contains("API key"));
 
     kill(node.pid("otto"), Signal::KILL);
@@ -90,4 +98,85 @@ fn a_record_that_cannot_be_written_stops_no_repair() {
     node.wait_replaced("lior", &old);
     await_outage(&node, "lior", "/repairs/0/action", "restart");
     node.wait_until(PATIENCE, "the warden logs it", || node.log().contains("cannot store the record of outages"));
+}
+
+/// The record and the marker are constructed: lior was down when the power failed, in an earlier boot.
+#[test]
+fn a_power_cut_is_listed_once_with_its_gap_and_in_the_outage_that_spans_it() {
+    let since_boot = clock::now().saturating_since(Default::default());
+    let booted_ms = clock::unix_ms() - u64::try_from(since_boot.as_millis()).unwrap();
+    let alive_ms = booted_ms - 46 * 60_000 - 30_000;
+    let outage = json!({ "start_ms": alive_ms - 20_000, "end": null, "down_ms": 0, "cause": null, "repair_count": 0,
+                         "paged": false, "merged": 0 });
+    let lior = json!({ "spans": [], "state": "down", "since_ms": alive_ms - 20_000, "outages": [outage],
+                       "is_in_outage": true, "repairs": [] });
+    let record = json!({ "version": 1, "alive_ms": alive_ms, "boot_id": "0123", "subjects": { "lior": lior } });
+
+    let config = Config::default().all_personas(&tick("date", "1s"));
+    let (_, directory) = TestDir::new().up(&config, &[]).stop(Signal::TERM);
+    let marker = directory.file("state/warden/running");
+    assert!(!std::fs::exists(&marker).unwrap(), "a stop removes the marker");
+    std::fs::write(marker, "0123").unwrap();
+    std::fs::write(directory.file(FILE), record.to_string()).unwrap();
+    let _ = std::fs::remove_file(directory.file("run/warden/outages.json"));
+
+    let node = directory.up(&config, &[]);
+    let outage = await_outage(&node, "lior", "/ended_by", "recovery");
+    assert!(outage["spans_reboot"] == true && outage["down_ms"].as_u64() < Some(46 * 60_000), "{outage}");
+
+    node.replace_warden();
+    let boots = listed(&node, "boot", &[]);
+    assert_eq!(json!([boots.len(), boots[0]["unclean"], boots[0]["gap_exact"]]), json!([1, true, false]));
+    assert_eq!(boots[0]["gap_ms"].as_u64().unwrap() / 60_000, 46);
+
+    let text = node.ask(&["history", "--outages"]);
+    let lines: Vec<_> = text.lines().collect();
+    assert!(lines[0].ends_with("; not paged; spans a reboot, whose gap is not counted; no repair"), "{text}");
+    assert!(lines[1].ends_with("Z  the node booted without a clean shutdown, after a gap of at most 47 min"), "{text}");
+    assert_eq!(listed(&node, "boot", &["--since", "2999-01-01"]), Vec::<Value>::new());
+}
+
+#[test]
+fn a_subject_that_fails_again_while_its_page_is_open_stays_one_line() {
+    let directory = TestDir::new();
+    let logout = directory.file("logout");
+    let script = format!("test ! -e {logout} && exec date; echo Invalid API key. Please run /login >&2; exit 1");
+    let node = directory.up(&Config::default().persona("lior", tick(&script, "1s")).observing(), &[]);
+    let fail_until = |pointer: &str| {
+        std::fs::write(&logout, "").unwrap();
+        await_outage(&node, "lior", "/end", Value::Null);
+        await_outage(&node, "lior", pointer, true);
+        std::fs::remove_file(&logout).unwrap();
+        await_outage(&node, "lior", "/ended_by", "recovery");
+    };
+
+    fail_until("/paged");
+    node.wait_until(PATIENCE, "the first page is resolved", || node.log().contains("page resolved"));
+
+    // A fault that has returned keeps its page open for a minute, which outlasts the recovery of 10 s.
+    fail_until("/paged");
+    node.wait_until(PATIENCE, "lior has recovered", || {
+        let record: Value = serde_json::from_str(&std::fs::read_to_string(node.file(FILE)).unwrap()).unwrap();
+        record["subjects"]["lior"]["outages"][1]["end"].is_object()
+            && record["subjects"]["lior"]["is_in_outage"] == false
+    });
+    fail_until("/shares_page");
+
+    let shared: Vec<_> = listed(&node, "outage", &["lior"]).iter().map(|row| row["shares_page"].clone()).collect();
+    assert_eq!(shared, [false, false, true]);
+    let text = node.ask(&["history", "--outages", "lior"]);
+    assert!(text.matches("; paged;").count() == 2 && text.matches(" down for ").count() == 2, "{text}");
+    assert!(text.contains(" in 2 outages: not logged in"), "{text}");
+}
+
+#[test]
+fn an_agent_that_exits_to_load_new_settings_says_so_and_has_no_outage() {
+    let node = TestDir::new().up(&Config::default(), &[]);
+    std::fs::create_dir_all(node.file("etc/conf.d")).unwrap();
+    std::fs::write(node.file("etc/conf.d/ladder.toml"), "[[personas.vera.ladder]]\naction = 'page'\n").unwrap();
+
+    node.replace_warden();
+    node.wait_healthy();
+    assert_eq!(node.log().matches("exit=Code(75)").count(), 3, "{}", node.log());
+    assert_eq!(listed(&node, "outage", &[]), Vec::<Value>::new());
 }

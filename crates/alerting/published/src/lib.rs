@@ -4,11 +4,12 @@
 //! |---|---|
 //! | [`wrapper_notes`], with [`settings_note`] and [`recent_ticks`]; [`tick_log`] | A wrapper |
 //! | [`warnings`], with [`sentence`](mod@sentence); [`opinion`] | An agent |
-//! | [`outages`], [`runbooks`] | The warden |
+//! | [`outages`], with [`boots`]; [`runbooks`] | The warden |
 //! | [`staffing`] | The guard posts |
 //!
 //! The status crate decides what these mean for the node, and what the operator should do.
 
+pub mod boots;
 pub mod opinion;
 pub mod outages;
 pub mod recent_ticks;

@@ -1,8 +1,9 @@
-//! The record of outages: when each subject was up or down, why, and which repairs were tried.
+//! The record of outages: when each subject was up or down, why, which repairs were tried, and when the node booted.
 //!
 //! The warden stores it in its private state directory, and publishes a copy in its runtime directory. It holds no text
 //! from a subject, and no repair or page depends on it. All times are Unix milliseconds.
 
+use crate::boots::Boot;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -22,6 +23,12 @@ pub struct Record {
     /// When the warden last looked at its subjects.
     pub alive_ms: u64,
     pub subjects: BTreeMap<String, Subject>,
+    /// The boot in which the warden last started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_id: Option<String>,
+    /// Oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub boots: Vec<Boot>,
 }
 
 /// One subject's history. Each list is sorted oldest first.
@@ -79,8 +86,28 @@ pub struct Outage {
     pub cause: Option<Cause>,
     pub repair_count: u32,
     pub paged: bool,
-    /// How many later outages were merged into this one to save space.
+    /// How many later outages were merged into this one.
     pub merged: u32,
+    /// Whether one page covers both this outage and the one before it, because the subject came and went.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_page: bool,
+}
+
+impl Outage {
+    /// How many outages this one stands for.
+    pub fn count(&self) -> u64 {
+        1 + u64::from(self.merged)
+    }
+
+    /// Extends this outage by the one after it.
+    pub fn merge(&mut self, next: Self) {
+        self.end = next.end;
+        self.down_ms = self.down_ms.saturating_add(next.down_ms);
+        self.cause = self.cause.take().or(next.cause);
+        self.repair_count = self.repair_count.saturating_add(next.repair_count);
+        self.paged |= next.paged;
+        self.merged = self.merged.saturating_add(next.merged).saturating_add(1);
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,7 +167,7 @@ impl RepairResult {
 
 impl Default for Record {
     fn default() -> Self {
-        Self { version: VERSION, alive_ms: 0, subjects: BTreeMap::new() }
+        Self { version: VERSION, alive_ms: 0, subjects: BTreeMap::new(), boot_id: None, boots: Vec::new() }
     }
 }
 
@@ -177,6 +204,17 @@ impl Record {
     /// Whether a warden that answers at `now_ms` keeps this copy up to date. The subjects' states then still hold.
     pub const fn is_current(&self, now_ms: u64) -> bool {
         now_ms.abs_diff(self.alive_ms) <= RENEWAL_MS + RENEWAL_MS / 2
+    }
+
+    /// The boot in which the warden last started, unless the record began in it.
+    pub fn present_boot(&self) -> Option<&Boot> {
+        self.boots.last().filter(|boot| Some(&boot.id) == self.boot_id.as_ref())
+    }
+
+    /// Whether `outage` spans the gap before a boot. Its downtime leaves that gap out.
+    pub fn has_reboot_in(&self, outage: &Outage) -> bool {
+        let time = outage.start_ms..outage.end.map_or(u64::MAX, |end| end.at_ms);
+        self.boots.iter().any(|boot| time.contains(&boot.last_seen_ms.unwrap_or(boot.at_ms)))
     }
 }
 
@@ -217,9 +255,40 @@ impl Subject {
         self.outages.iter().filter(move |outage| outage.end.is_none_or(|end| end.at_ms >= from_ms)).map(completed)
     }
 
+    /// Like [`Self::outages_since`], with the outages that share a page merged into one.
+    pub fn incidents_since(&self, from_ms: u64, until_ms: u64) -> Vec<Outage> {
+        let mut incidents: Vec<Outage> = Vec::new();
+        for outage in self.outages_since(0, until_ms) {
+            match incidents.last_mut() {
+                Some(last) if outage.shares_page => last.merge(outage),
+                _ => incidents.push(outage),
+            }
+        }
+
+        incidents.retain(|incident| incident.end.is_none_or(|end| end.at_ms >= from_ms));
+        incidents
+    }
+
     /// The repairs of `outage` that are still kept.
     pub fn repairs_of(&self, outage: &Outage) -> impl Iterator<Item = &Repair> {
         let time = outage.start_ms..=outage.end.map_or(u64::MAX, |end| end.at_ms);
         self.repairs.iter().filter(move |repair| time.contains(&repair.at_ms))
+    }
+
+    /// The repairs of `outage` in words, such as `restart: did not help (2 times)`. Equal ones in a row are listed once.
+    pub fn repair_summary(&self, outage: &Outage) -> Vec<String> {
+        let repairs: Vec<_> = self.repairs_of(outage).map(|it| (&it.action, it.result.text())).collect();
+        let mut parts = match (outage.repair_count as usize).saturating_sub(repairs.len()) {
+            0 if repairs.is_empty() => vec!["no repair".to_owned()],
+            0 => Vec::new(),
+            dropped => vec![format!("older repairs: {dropped}")],
+        };
+
+        for run in repairs.chunk_by(|one, next| one == next) {
+            let (action, result) = run[0];
+            let times = if run.len() > 1 { format!(" ({} times)", run.len()) } else { String::new() };
+            parts.push(format!("{action}: {result}{times}"));
+        }
+        parts
     }
 }

@@ -64,7 +64,7 @@ impl Observers {
             let collector = (Manager::of(paths) == Manager::Systemd)
                 .then(|| CollectedFile::new(paths.lookout(subject), subject.clone()));
             let boot = collector.as_ref().and_then(|_| clock::boot_id().ok());
-            let record = boot.map(|boot| Record::open(Record::path(paths, &agent.me, subject), boot));
+            let record = boot.map(|boot| Record::open(Record::path(paths, &agent.me, subject), paths, boot));
             let wait = page_after(&settings.policy.timing);
             let restart = restart_trial::Policy { wait, has_fleet: settings.fleet.is_some() };
             let sampler = Sampler::new(subject.clone(), configured.exit_zero, config, collector, record, restart)?;

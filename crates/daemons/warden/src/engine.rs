@@ -547,9 +547,8 @@ impl<B: Backend> Engine<B> {
         let facts = self.parts.forecasts.fresh_facts(&self.core, &self.parts.committee.roster);
         let overview = self.overview(&facts);
         self.parts.metrics.set_overview(&overview);
-        self.parts.outages.recorder.judge_steps(|episode| overview.results.finding(episode));
-        self.parts.outages.write_if_due();
-        set_status(|| inspect::wording::status_line(overview.word(), &overview.view, facts.journal.is_some()));
+        self.parts.outages.on_overview(&overview, &self.parts.tracker, &self.parts.metrics);
+        set_status(|| inspect::wording::status_line(&overview, facts.journal.is_some()));
 
         let is_down = overview.problems.iter().any(|problem| problem.kind == inspect::problems::Kind::ExecutorDown);
         if std::mem::replace(&mut self.is_executor_down, is_down) && !is_down {

@@ -176,7 +176,7 @@ pub async fn run<B: Backend>(
     let paging = pager::run(paging::settings(&settings), pager.clone(), link, page_events, ended(stop.subscribe()));
     let paging = tokio::spawn(paging);
 
-    let (outages, outage_writers) = outages::Outages::open(paths);
+    let (outages, outage_writers) = outages::Outages::open(paths, boot()?);
     let parts = Parts {
         committee,
         backend,

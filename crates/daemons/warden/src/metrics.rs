@@ -10,6 +10,8 @@ use posts::PostsMetrics;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Verdict;
 use zeta_bft_core::protocol::policy::{Mode, Policy};
 use zeta_bft_core::protocol::statement::Outcome;
@@ -19,10 +21,29 @@ use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, Meanings};
 use zeta_bft_net::metrics::{Closed, register, registry, seconds_histogram};
 use zeta_bft_net::v1::QuorumView;
+use zeta_bft_published::outages::RepairResult;
 use zeta_bft_status::Status;
 use zeta_bft_status::health::{Health, assess};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::Severity;
+
+/// The labels of `zeta_bft_repair_results_total`.
+const RESULTS: [&str; 2] = ["helped", "did_not_help"];
+
+/// What the record of outages has gained for one subject.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub(crate) down_ms: u64,
+    pub(crate) helped: u64,
+    pub(crate) did_not_help: u64,
+}
+
+impl Counts {
+    pub(crate) fn add(&mut self, result: RepairResult) {
+        self.helped += u64::from(result == RepairResult::Helped);
+        self.did_not_help += u64::from(result == RepairResult::DidNotHelp);
+    }
+}
 
 /// The warden's metrics. Clones share the values.
 #[derive(Clone, Debug)]
@@ -34,6 +55,8 @@ pub struct WardenMetrics {
     vendors_live: Gauge,
     threshold: Gauge,
     repairs: Closed<Counter, 3>,
+    results: Closed<Counter, 2>,
+    downtime: Closed<Counter<f64, AtomicU64>, 1>,
     refused: Closed<Counter, 1>,
     repair_duration: Histogram,
     detection: Histogram,
@@ -73,9 +96,13 @@ impl WardenMetrics {
             subject.ladder.iter().map(move |step| (name.as_str(), step.action.kind().as_str()))
         });
         let series = steps.flat_map(|(name, action)| Outcome::ALL.iter().map(move |end| [name, action, end.as_str()]));
-        let help = "Finished repairs, by outcome";
+        let help = "Finished repairs, by outcome; ok means that the step ran, whether or not it helped";
         let labels = ["subject", "action", "result"];
         let repairs = Closed::new(&mut r, "zeta_bft_repairs", help, labels, series);
+        let help = "Repairs that ran and were judged, by whether the subject then worked";
+        let results = Closed::per_subject(&mut r, "zeta_bft_repair_results", help, &subjects, "result", &RESULTS);
+        let help = "Time for which the subject was down, as in `zeta-bft history --outages`";
+        let downtime = Closed::of(&mut r, "zeta_bft_subject_downtime_seconds", help, "subject", &subjects);
         let help = "Repairs that were not started, by reason";
         let refused = Closed::of(&mut r, "zeta_bft_repairs_refused", help, "reason", REFUSED);
         let help = "Time from the quorum's decision to the new process";
@@ -108,6 +135,8 @@ impl WardenMetrics {
             vendors_live,
             threshold,
             repairs,
+            results,
+            downtime,
             refused,
             repair_duration,
             detection,
@@ -149,6 +178,18 @@ impl WardenMetrics {
     /// Counts a repair by subject, action and outcome, without timing it.
     pub(crate) fn count_repair(&self, labels: [&str; 3]) {
         self.repairs.count(labels);
+    }
+
+    pub(crate) fn add_counts(&self, subject: &str, counts: Counts) {
+        if let Some(downtime) = self.downtime.series([subject]) {
+            downtime.inc_by(Duration::from_millis(counts.down_ms).as_secs_f64());
+        }
+
+        for (result, count) in RESULTS.into_iter().zip([counts.helped, counts.did_not_help]) {
+            if let Some(counter) = self.results.series([subject, result]) {
+                counter.inc_by(count);
+            }
+        }
     }
 
     /// Counts a page by its cause. The subject is not a label; the log names it.
@@ -200,7 +241,7 @@ impl WardenMetrics {
         let now = zeta_bft_host::clock::unix().as_secs_f64();
         for persona in &view.personas {
             if let Some(age) = persona.heartbeat_age_ms {
-                let age = std::time::Duration::from_millis(age).as_secs_f64();
+                let age = Duration::from_millis(age).as_secs_f64();
                 self.committee.peer_heartbeat.set_float([&persona.persona], now - age);
             }
         }

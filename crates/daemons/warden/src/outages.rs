@@ -1,9 +1,11 @@
 //! Keeps the [record of outages](zeta_bft_published::outages). The engine updates it in memory, and two tasks write it,
 //! so a slow or full disk delays neither the engine nor the published copy.
 
+mod boots;
 mod recorder;
 mod retention;
 
+use crate::metrics::WardenMetrics;
 use recorder::{Recorder, Write};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -13,9 +15,13 @@ use tokio::task::JoinSet;
 use tracing::warn;
 use zeta_bft_alerter::Topic;
 use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::protocol::types::BootId;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::outages::{Record, RepairResult, published_file, stored_file};
+use zeta_bft_status::overview::Overview;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
+use zeta_bft_status::tracker::Tracker;
 
 /// How soon a failed write is tried again, if the record does not change before.
 const RETRY: Duration = Duration::from_secs(60);
@@ -26,6 +32,7 @@ pub(super) struct Outages {
     pub(super) recorder: Recorder,
     to_publish: watch::Sender<Arc<Record>>,
     to_store: watch::Sender<Arc<Record>>,
+    marker: Option<boots::Marker>,
 }
 
 /// The tasks that write the record. They end once the [`Outages`] are dropped.
@@ -40,12 +47,14 @@ impl Writers {
 impl Outages {
     pub(super) fn new(earlier: Record) -> Self {
         let recorder = Recorder::resume(earlier);
-        Self { recorder, to_publish: watch::Sender::default(), to_store: watch::Sender::default() }
+        Self { recorder, to_publish: watch::Sender::default(), to_store: watch::Sender::default(), marker: None }
     }
 
     /// Continues the node's record, and starts its writers.
-    pub(super) fn open(paths: &Paths) -> (Self, Writers) {
-        let mut outages = Self::new(load(paths));
+    pub(super) fn open(paths: &Paths, boot: BootId) -> (Self, Writers) {
+        let mut record = load(paths);
+        let marker = boots::enter(paths, &mut record, boot, recorder::booted_ms(clock::unix_ms(), clock::now()));
+        let mut outages = Self { marker: Some(marker), ..Self::new(record) };
 
         let mut writers = JoinSet::new();
         let published = published_file(paths);
@@ -79,7 +88,21 @@ impl Outages {
         }
     }
 
-    pub(super) fn write_if_due(&mut self) {
+    /// Takes over which repairs helped and which outages a page covers. Then updates the metrics and the files.
+    pub(super) fn on_overview(&mut self, overview: &Overview, tracker: &Tracker, metrics: &WardenMetrics) {
+        self.recorder.judge_steps(|episode| overview.results.finding(episode));
+        for problem in &overview.problems {
+            let Some((name, spells)) = problem.subject.as_deref().zip(problem.earlier) else { continue };
+            if tracker.has_open_page(name) {
+                self.recorder.share_page(name, spells.since_ms);
+            }
+        }
+
+        self.recorder.take_counts(|name, counts| metrics.add_counts(name, counts));
+        self.write_if_due();
+    }
+
+    fn write_if_due(&mut self) {
         let Some(write) = self.recorder.take_write() else { return };
         let record = Arc::new(self.recorder.record().clone());
 
@@ -93,6 +116,7 @@ impl Outages {
     pub(super) fn close(&mut self) {
         self.recorder.interrupt();
         self.write_if_due();
+        self.marker = None;
     }
 }
 
@@ -181,9 +205,12 @@ mod tests {
         let (_directory, paths) = node();
         std::fs::remove_dir_all(paths.state()).unwrap();
 
-        let (outages, writers) = Outages::open(&paths);
+        let (outages, writers) = Outages::open(&paths, BootId([1; 16]));
         drop(outages);
         writers.0.join_all().await;
-        assert_eq!(Record::published(&paths), Some(Record::default()));
+
+        let mut expected = Record::default();
+        expected.boot_id = Some(BootId([1; 16]).to_string());
+        assert_eq!(Record::published(&paths), Some(expected));
     }
 }

@@ -382,9 +382,9 @@ fn an_edit_and_a_power_cut_are_named_first_when_k3s_fails_after_a_reboot(
         });
     }
 
-    // Make the agents notice the coming reboot, by overwriting the boot ID that they saved. They would miss it
+    // Make the warden notice the coming reboot, by overwriting the boot ID that it saved. It would miss it
     // otherwise: sandboxed units in a container see the host's boot ID, which a container reboot does not change.
-    kube.sh("sed -i 's/.*/0/' /var/lib/zeta-bft/agent-*/stable-k3s.running").expect_ok();
+    kube.sh("sed -i 's/.*/0/' /var/lib/zeta-bft/warden/running").expect_ok();
     kube.kill();
     kube.boot_until(&["systemctl", "is-active", "zeta-bft-warden.service"], &["active"])?;
     kube.await_lasting("the power cut is named", || {

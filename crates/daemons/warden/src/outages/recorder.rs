@@ -6,10 +6,12 @@
 //! * Time in which the warden did not run or could not see is neither up nor down.
 
 use super::retention;
+use crate::metrics::Counts;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, RunResult, UnitNote};
 use zeta_bft_core::protocol::meaning::Meaning;
 use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{Facts, Health, SubjectFacts};
 use zeta_bft_core::wire::v1::Finding;
 use zeta_bft_published::outages::{
@@ -19,7 +21,7 @@ use zeta_bft_published::outages::{
 /// The engine reports its facts every few seconds. After a longer silence the warden was suspended, or the clock was set.
 const MAX_SILENCE_MS: u64 = 15_000;
 /// How often an unchanged record is stored. A power cut loses the time since then.
-const SAVE_WHEN_QUIET_MS: u64 = 24 * 3_600_000;
+const SAVE_WHEN_QUIET_MS: u64 = 3_600_000;
 const SAVE_WHEN_DOWN_MS: u64 = 5 * 60_000;
 
 /// Where the record must be written.
@@ -45,6 +47,27 @@ struct Notes {
     has_new_page: bool,
     /// The episode of the subject's last repair, if that was a ladder step that ran.
     episode: Option<String>,
+    /// Whether the result of the subject's last repair is in the metrics. The warden may judge it more than once.
+    is_judged: bool,
+    /// What the metrics still lack.
+    counts: Counts,
+    /// The subject's recorded downtime when the metrics were last updated.
+    counted_down_ms: u64,
+}
+
+impl Notes {
+    /// Sets the result of the subject's last repair, and returns whether that changed it.
+    fn judge(&mut self, repair: &mut Repair, result: RepairResult) -> bool {
+        if result != RepairResult::Unknown && !std::mem::replace(&mut self.is_judged, true) {
+            self.counts.add(result);
+        }
+        std::mem::replace(&mut repair.result, result) != result
+    }
+}
+
+/// When the kernel started, from two readings of the same moment.
+pub(super) fn booted_ms(unix_ms: u64, since_boot: Timestamp) -> u64 {
+    unix_ms.saturating_sub(since_boot.saturating_since(Timestamp::ZERO).as_millis() as u64)
 }
 
 impl Recorder {
@@ -52,6 +75,8 @@ impl Recorder {
     pub(super) fn resume(record: Record) -> Self {
         let mut recorder = Self { record, notes: BTreeMap::new(), has_changed: true, published_ms: 0, stored_ms: 0 };
         recorder.interrupt();
+        // The metrics start at 0.
+        recorder.take_counts(|_, _| {});
         recorder
     }
 
@@ -63,13 +88,14 @@ impl Recorder {
     pub(super) fn interrupt(&mut self) {
         for subject in self.record.subjects.values_mut().filter(|subject| subject.state != State::Unseen) {
             enter(subject, State::Unseen, self.record.alive_ms);
-            self.has_changed = true;
         }
+        self.has_changed = true;
     }
 
     pub(crate) fn observe(&mut self, now_ms: u64, facts: &Facts) {
         if now_ms < self.record.alive_ms || now_ms - self.record.alive_ms > MAX_SILENCE_MS {
             self.interrupt();
+            self.correct_boot_time(booted_ms(now_ms, facts.at));
         }
 
         for (name, subject) in self.record.subjects.iter_mut().filter(|(_, subject)| subject.is_in_outage) {
@@ -88,6 +114,35 @@ impl Recorder {
             let before = summary(subject);
             follow(subject, notes, facts, now_ms);
             self.has_changed |= summary(subject) != before;
+        }
+    }
+
+    /// A node without a hardware clock learns the time only after the warden has started.
+    fn correct_boot_time(&mut self, booted_ms: u64) {
+        let is_wrong = self.record.present_boot().is_some_and(|boot| boot.at_ms.abs_diff(booted_ms) > MAX_SILENCE_MS);
+        if let Some(boot) = self.record.boots.last_mut().filter(|_| is_wrong) {
+            boot.at_ms = booted_ms;
+        }
+    }
+
+    /// Notes that one page covers all of the subject's outages from `since_ms` on.
+    pub(super) fn share_page(&mut self, name: &str, since_ms: u64) {
+        let outages = self.record.subjects.get_mut(name).into_iter().flat_map(|subject| &mut subject.outages);
+        for outage in outages.filter(|outage| outage.end.is_none_or(|end| end.at_ms > since_ms)).skip(1) {
+            self.has_changed |= !std::mem::replace(&mut outage.shares_page, true);
+        }
+    }
+
+    /// Passes on each subject's downtime and judged repairs since the last call.
+    pub(super) fn take_counts(&mut self, mut add: impl FnMut(&str, Counts)) {
+        for (name, subject) in &self.record.subjects {
+            let present_ms = subject.present_span(self.record.alive_ms).map_or(0, |span| span.down_ms);
+            let total_ms = subject.outages.iter().map(|outage| outage.down_ms).fold(present_ms, u64::saturating_add);
+
+            // The total falls when an old outage is forgotten.
+            let notes = self.notes.entry(name.clone()).or_default();
+            let down_ms = total_ms.saturating_sub(std::mem::replace(&mut notes.counted_down_ms, total_ms));
+            add(name, Counts { down_ms, ..std::mem::take(&mut notes.counts) });
         }
     }
 
@@ -116,8 +171,9 @@ impl Recorder {
 
         let is_next_step = episode.is_some() && notes.episode.as_deref() == episode;
         if let Some(last) = subject.repairs.last_mut().filter(|_| is_next_step) {
-            last.result = RepairResult::DidNotHelp;
+            notes.judge(last, RepairResult::DidNotHelp);
         }
+        notes.is_judged = false;
         notes.episode = episode.filter(|_| result == RepairResult::Unknown).map(str::to_owned);
 
         // A command may return after the subject works again, and still belongs to its outage.
@@ -131,17 +187,17 @@ impl Recorder {
     }
 
     /// Takes over the warden's `finding` on the episode of each subject's last step, as `history` shows it.
-    pub(crate) fn judge_steps(&mut self, finding: impl Fn(&str) -> Option<Finding>) {
+    pub(super) fn judge_steps(&mut self, finding: impl Fn(&str) -> Option<Finding>) {
         for (name, subject) in &mut self.record.subjects {
-            let episode = self.notes.get(name).and_then(|notes| notes.episode.as_deref());
-            let Some((episode, last)) = episode.zip(subject.repairs.last_mut()) else { continue };
+            let Some(notes) = self.notes.get_mut(name) else { continue };
+            let Some((episode, last)) = notes.episode.as_deref().zip(subject.repairs.last_mut()) else { continue };
 
             let result = match finding(episode) {
                 Some(Finding::Helped) => RepairResult::Helped,
                 Some(Finding::DidNotHelp) => RepairResult::DidNotHelp,
                 Some(Finding::Pending | Finding::Unspecified) | None => RepairResult::Unknown,
             };
-            self.has_changed |= std::mem::replace(&mut last.result, result) != result;
+            self.has_changed |= notes.judge(last, result);
         }
     }
 
@@ -151,6 +207,7 @@ impl Recorder {
         let last = subject.repairs.iter_mut().rfind(|repair| repair.action == action);
         if let Some(last) = last.filter(|last| last.result == RepairResult::Unknown) {
             last.result = result;
+            self.notes.entry(name.to_owned()).or_default().counts.add(result);
             self.has_changed = true;
         }
     }

@@ -12,9 +12,14 @@ pub(super) const MAX_SUBJECTS: usize = 100;
 pub(super) const MAX_SPANS: usize = 300;
 pub(super) const MAX_OUTAGES: usize = 100;
 pub(super) const MAX_REPAIRS: usize = 100;
+pub(super) const MAX_BOOTS: usize = 100;
 
 pub(super) fn apply(record: &mut Record) {
     let oldest_ms = record.alive_ms.saturating_sub(KEPT_MS);
+    // A boot's time may still be wrong, until the clock is set.
+    record.boots.retain(|boot| boot.at_ms >= oldest_ms || Some(&boot.id) == record.boot_id.as_ref());
+    record.boots.drain(..record.boots.len().saturating_sub(MAX_BOOTS));
+
     for subject in record.subjects.values_mut() {
         subject.spans.retain(|span| span.end_ms >= oldest_ms);
         subject.outages.retain(|outage| outage.end.is_none_or(|end| end.at_ms >= oldest_ms));
@@ -22,7 +27,7 @@ pub(super) fn apply(record: &mut Record) {
         subject.repairs.retain(|repair| repair.at_ms >= oldest_ms);
 
         merge_down_to(MAX_SPANS, &mut subject.spans, |span| span.start_ms, merge_spans);
-        merge_down_to(MAX_OUTAGES, &mut subject.outages, |outage| outage.start_ms, merge_outages);
+        merge_down_to(MAX_OUTAGES, &mut subject.outages, |outage| outage.start_ms, Outage::merge);
         subject.repairs.drain(..subject.repairs.len().saturating_sub(MAX_REPAIRS));
     }
 
@@ -49,13 +54,4 @@ fn merge_spans(span: &mut Span, next: Span) {
     span.up_ms = span.up_ms.saturating_add(next.up_ms);
     span.down_ms = span.down_ms.saturating_add(next.down_ms);
     span.off_ms = span.off_ms.saturating_add(next.off_ms);
-}
-
-fn merge_outages(outage: &mut Outage, next: Outage) {
-    outage.end = next.end;
-    outage.down_ms = outage.down_ms.saturating_add(next.down_ms);
-    outage.cause = outage.cause.take().or(next.cause);
-    outage.repair_count = outage.repair_count.saturating_add(next.repair_count);
-    outage.paged |= next.paged;
-    outage.merged = outage.merged.saturating_add(next.merged).saturating_add(1);
 }

@@ -1,13 +1,16 @@
 use super::*;
-use crate::outages::retention::{MAX_OUTAGES, MAX_REPAIRS, MAX_SPANS, MAX_SUBJECTS};
+use crate::outages::retention::{MAX_BOOTS, MAX_OUTAGES, MAX_REPAIRS, MAX_SPANS, MAX_SUBJECTS};
 use Health::{Down, Recovering, Runs, Unproven, Unseen, Works};
 use zeta_bft_core::fixture;
+use zeta_bft_core::protocol::evidence::{Activity, LastExit, UnitState};
+use zeta_bft_core::protocol::markers::AGENT_RELOAD_STATUS;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::fixture::{key, roster};
-use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
+use zeta_bft_core::protocol::types::{Incarnation, SubjectName};
 use zeta_bft_core::protocol::warden::facts::{self, Fault};
-use zeta_bft_core::protocol::warden::{Warden, WardenConfig};
+use zeta_bft_core::protocol::warden::{Warden, WardenConfig, WardenInput};
 use zeta_bft_core::wire::Proto;
+use zeta_bft_published::boots::Boot;
 use zeta_bft_published::outages::{MAX_BYTES, Span};
 
 const START_MS: u64 = 1_800_000_000_000;
@@ -30,20 +33,24 @@ const fn seconds(ms: u64) -> u64 {
     (ms - START_MS) / 1000
 }
 
+fn warden() -> Warden<Proto> {
+    let config = WardenConfig {
+        key: key("warden"),
+        roster: roster().into(),
+        policy: fixture::policy().into(),
+        boot: Default::default(),
+        codec: Proto,
+        entropy: [7; 32],
+        recovered: Default::default(),
+        options: Default::default(),
+    };
+    Warden::new(config, Timestamp::ZERO, START_MS).0
+}
+
 impl Scene {
     /// Both subjects have worked for 10 s.
     fn new() -> Self {
-        let config = WardenConfig {
-            key: key("warden"),
-            roster: roster().into(),
-            policy: fixture::policy().into(),
-            boot: Default::default(),
-            codec: Proto,
-            entropy: [7; 32],
-            recovered: Default::default(),
-            options: Default::default(),
-        };
-        let mut facts = Warden::new(config, Timestamp::ZERO, START_MS).0.facts();
+        let mut facts = warden().facts();
         let working = SubjectFacts { health: Works, outage: None, ..facts.subjects[0].clone() };
         let named = |name| SubjectFacts { name: SubjectName::new(name).unwrap(), ..working.clone() };
         facts.subjects = vec![named("shop"), named("other")];
@@ -100,6 +107,12 @@ impl Scene {
     fn periods(&self) -> Vec<(State, u64, u64)> {
         let periods = self.shop().periods(0, ms(self.now));
         periods.iter().map(|it| (it.state, seconds(it.start_ms), seconds(it.end_ms))).collect()
+    }
+
+    fn take_counts(&mut self) -> Counts {
+        let mut of_shop = None;
+        self.recorder.take_counts(|name, counts| of_shop = of_shop.or((name == "shop").then_some(counts)));
+        of_shop.unwrap()
     }
 
     fn results(&self) -> Vec<RepairResult> {
@@ -253,6 +266,88 @@ fn an_outage_keeps_its_first_cause_and_each_repair_with_its_result() {
 }
 
 #[test]
+fn the_metrics_count_each_judged_repair_once() {
+    let mut scene = Scene::new();
+    for outcome in [Outcome::Failed, Outcome::WouldAct, Outcome::Ok, Outcome::Ok] {
+        scene.recorder.add_repair(ms(10), "shop", "restart", outcome, Some("1.1"));
+    }
+    assert_eq!(scene.take_counts(), Counts { did_not_help: 1, ..Counts::default() });
+
+    for finding in [Some(Finding::Pending), Some(Finding::DidNotHelp), None, Some(Finding::DidNotHelp)] {
+        scene.recorder.judge_steps(|_| finding);
+    }
+    scene.recorder.add_repair(ms(10), "shop", "runbook unlock", Outcome::Ok, None);
+    scene.recorder.judge_runbook("shop", "runbook unlock", RepairResult::Helped);
+    scene.recorder.judge_runbook("shop", "runbook unlock", RepairResult::DidNotHelp);
+    assert_eq!(scene.take_counts(), Counts { helped: 1, did_not_help: 1, down_ms: 0 });
+    assert_eq!(scene.take_counts(), Counts::default());
+}
+
+#[test]
+fn the_metrics_count_the_downtime_that_this_warden_has_recorded() {
+    let mut scene = Scene::new();
+    scene.play(&[(Unproven, 5), (Down, 21)]);
+    assert_eq!(scene.take_counts().down_ms, 25_000);
+
+    scene.play(&[(Works, 10), (STOPPED, 50), (Down, 4)]);
+    scene.restart(600);
+    assert_eq!(scene.take_counts().down_ms, 0);
+
+    scene.play(&[(Down, 30), (Works, 1)]);
+    assert_eq!(scene.take_counts().down_ms, 30_000);
+}
+
+#[test]
+fn the_outages_that_one_page_covers_are_one_incident() {
+    let mut scene = Scene::new();
+    scene.play(&[(Down, 10), (Works, 980), (Down, 60), (Works, 40), (Down, 60)]);
+    scene.recorder.add_page("shop");
+    scene.play(&[(Down, 10), (Works, 30), (Down, 20)]);
+    scene.recorder.share_page("shop", ms(1000));
+    scene.play(&[(Works, 780), (Down, 5), (Works, 1)]);
+    scene.restart(1);
+
+    let incidents = |from| {
+        let row = |it: &Outage| (seconds(it.start_ms), it.down_ms / 1000, it.count(), it.paged);
+        Vec::from_iter(scene.shop().incidents_since(ms(from), ms(scene.now)).iter().map(row))
+    };
+    assert_eq!(incidents(0), [(10, 10, 1, false), (1000, 150, 3, true), (2000, 5, 1, false)]);
+    assert_eq!(incidents(1210), incidents(0)[1..], "a range that begins within an incident has all of it");
+    assert_eq!(scene.outages().len(), 5);
+}
+
+#[test]
+fn the_time_of_the_present_boot_follows_a_step_of_the_clock() {
+    let mut scene = Scene::new();
+    scene.recorder.record.boot_id = Some("new".into());
+    scene.recorder.record.boots =
+        ["old", "new"].map(|id| Boot { id: id.into(), at_ms: ms(0), ..Boot::default() }).into();
+
+    scene.facts.at = Timestamp::ZERO + std::time::Duration::from_secs(10);
+    scene.now += 3600;
+    scene.pass(1);
+    assert_eq!(Vec::from_iter(scene.recorder.record().boots.iter().map(|boot| seconds(boot.at_ms))), [0, 3600]);
+}
+
+/// On a busy host, systemd shows the unit as failed before it restarts it.
+#[test]
+fn an_agent_that_exits_to_load_new_settings_has_no_outage() {
+    for (is_agent, status, outages) in [(true, AGENT_RELOAD_STATUS, 0), (true, 1, 1), (false, AGENT_RELOAD_STATUS, 1)] {
+        let mut warden = warden();
+        let subjects = warden.facts().subjects;
+        let name = &subjects.iter().find(|it| matches!(it.kind, SubjectKind::Agent(_)) == is_agent).unwrap().name;
+
+        let idle = UnitState::never_started(Incarnation::default());
+        let state = Some(UnitState { activity: Activity::Failed, last_exit: LastExit::Code(status), ..idle });
+        warden.step(Timestamp::ZERO, START_MS, WardenInput::UnitChanged { subject: name.clone(), state });
+
+        let mut recorder = Recorder::resume(Record::default());
+        recorder.observe(START_MS, &warden.facts());
+        assert_eq!(recorder.record().subjects[name.as_str()].outages.len(), outages, "{name} exits with {status}");
+    }
+}
+
+#[test]
 fn every_kind_of_failing_probe_has_the_cause_probe_failed() {
     for fault in ["BROKEN probe_failed", "BROKEN wants_human", "BROKEN cannot_see"] {
         let shop = Scene::new().facts.subjects.remove(0);
@@ -262,12 +357,12 @@ fn every_kind_of_failing_probe_has_the_cause_probe_failed() {
 }
 
 #[test]
-fn a_quiet_node_stores_the_record_once_a_day() {
+fn a_quiet_node_stores_the_record_once_an_hour() {
     let mut scene = Scene::new();
     scene.writes.clear();
     scene.pass(2 * DAY);
 
-    assert_eq!(scene.writes.iter().filter(|write| **write == Write::PublishAndStore).count(), 2);
+    assert_eq!(scene.writes.iter().filter(|write| **write == Write::PublishAndStore).count(), 48);
     assert_eq!(scene.writes.len(), 2 * 24 * 60, "the copy is renewed each minute");
 }
 
@@ -304,6 +399,7 @@ fn the_largest_record_fits_its_size_limit() {
         repair_count: u32::MAX,
         paged: false,
         merged: u32::MAX,
+        shares_page: true,
     };
     let span = Span { start_ms: START_MS, end_ms: START_MS, up_ms: long, down_ms: long, off_ms: long };
     let repair = Repair { at_ms: START_MS, action: "r".repeat(72), result: RepairResult::DidNotHelp };
@@ -316,8 +412,11 @@ fn the_largest_record_fits_its_size_limit() {
 
     let mut record = Record::default();
     record.subjects = (0..2 * MAX_SUBJECTS).map(|number| (format!("{number:070}"), subject.clone())).collect();
+    let boot = Boot { id: "f".repeat(32), at_ms: START_MS, last_seen_ms: Some(START_MS), ..Boot::default() };
+    record.boots = vec![boot; 2 * MAX_BOOTS];
     retention::apply(&mut record);
 
+    assert_eq!(record.boots.len(), MAX_BOOTS);
     assert_eq!(record.subjects.len(), MAX_SUBJECTS);
     assert!(serde_json::to_vec(&record).unwrap().len() as u64 <= MAX_BYTES);
 }

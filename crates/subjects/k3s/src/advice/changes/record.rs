@@ -4,8 +4,7 @@
 //! * The first healthy invocation is recorded as stable at once. One that differs replaces it after a day of health.
 //! * Until then its changes are listed, with how long k3s has worked. Once it has worked at all, they get a way back only
 //!   if the error points at them.
-//! * A marker file holds the boot id while the agent runs. A marker left from another boot shows an unclean shutdown.
-//!   Removing the marker needs no free space, so a full disk is not mistaken for an unclean shutdown.
+//! * An unclean shutdown, by the warden's [record of boots](zeta_bft_published::boots), counts as a change.
 //! * An unreadable record is treated as missing, and a failed write is only logged.
 
 use super::{Change, Changes, Kind, differences};
@@ -23,6 +22,7 @@ use zeta_bft_core::protocol::types::{BootId, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::stored::StoredFile;
+use zeta_bft_published::outages;
 
 /// Maximum size of the file in which a [`Record`] is stored, in bytes.
 const MAX_RECORD: u64 = 256 * 1024;
@@ -39,6 +39,8 @@ struct Stored {
     stable: Option<Fingerprint>,
     /// Whether the node has had an unclean shutdown since k3s was last stable.
     unclean: bool,
+    /// The last boot for which `unclean` was set.
+    unclean_boot: Option<String>,
     worked: Option<Worked>,
     experience: Experience,
 }
@@ -51,8 +53,7 @@ struct Worked {
     seconds: u64,
 }
 
-/// Remembers the fingerprint (binary and configuration) with which k3s last ran stably. It also keeps a marker file,
-/// which is removed on drop. A marker that survives a reboot therefore shows an unclean shutdown.
+/// Remembers the fingerprint (binary and configuration) with which k3s last ran stably.
 #[derive(Debug)]
 pub struct Record {
     path: PathBuf,
@@ -63,6 +64,8 @@ pub struct Record {
     /// Since when k3s has been healthy without a change to `current` (its version, configuration and so on). `None`
     /// while it is unhealthy.
     healthy_since: Option<Timestamp>,
+    /// Where the record of boots is, until it has been read.
+    unread_boots: Option<Paths>,
 }
 
 impl Record {
@@ -71,20 +74,32 @@ impl Record {
         paths.state().join(format!("agent-{persona}/stable-{}.json", subject.as_str().replace('/', "@")))
     }
 
-    pub fn open(path: PathBuf, boot: BootId) -> Self {
+    pub fn open(path: PathBuf, paths: &Paths, boot: BootId) -> Self {
         let mut stored = Stored::file(&path).read().unwrap_or_default();
-        let marker = marker(&path);
+
+        // Up to release 0.7.0, each agent kept a marker of its own with the boot ID.
+        let marker = path.with_extension("running");
         let boot = boot.to_string();
-        let left_by = files::read_text(&marker, 64).ok();
-        if left_by.as_ref().is_some_and(|left_by| *left_by != boot) {
-            stored.unclean = true;
-            stored.worked.iter_mut().for_each(|worked| worked.seconds = 0);
+        if files::read_text(&marker, 64).is_ok_and(|left_by| left_by != boot) {
+            stored.note_unclean(&boot);
             stored.save(&path);
         }
-        if left_by.as_ref() != Some(&boot) {
-            log_failure(&marker, files::replace(&marker, boot.as_bytes(), 0o600));
+        if let Err(error) = files::remove(&marker) {
+            warn!(path = %marker.display(), %error, "cannot remove the marker; a reboot will look unclean");
         }
-        Self { path, saved: stored.clone(), stored, current: Fingerprint::default(), healthy_since: None }
+
+        let unread_boots = Some(paths.clone());
+        Self { path, saved: stored.clone(), stored, current: Fingerprint::default(), healthy_since: None, unread_boots }
+    }
+
+    /// Reads the node's record of boots once. The warden may publish it only after this agent has started.
+    fn read_boots(&mut self) {
+        let Some(record) = self.unread_boots.as_ref().and_then(outages::Record::published) else { return };
+        self.unread_boots = None;
+
+        if let Some(boot) = record.present_boot().filter(|boot| boot.is_unclean) {
+            self.stored.note_unclean(&boot.id);
+        }
     }
 
     pub(crate) fn experience(&self) -> Experience {
@@ -93,6 +108,8 @@ impl Record {
 
     /// Takes the fingerprint of a sample.
     pub(crate) fn follow(&mut self, seen: &Fingerprint) {
+        self.read_boots();
+
         let current = self.as_started(seen);
         let previous = std::mem::replace(&mut self.current, current);
         let is_unchanged = previous.run == self.current.run && self.is_same_as(&previous);
@@ -195,31 +212,22 @@ impl Record {
     }
 }
 
-impl Drop for Record {
-    fn drop(&mut self) {
-        let marker = marker(&self.path);
-        if let Err(error) = files::remove(&marker) {
-            warn!(path = %marker.display(), %error, "cannot remove the marker; a reboot will look unclean");
-        }
-    }
-}
-
 impl Stored {
     fn file(path: &Path) -> StoredFile<Self> {
         StoredFile::new(path).max_bytes(MAX_RECORD)
     }
 
     fn save(&self, path: &Path) {
-        log_failure(path, Self::file(path).write(self));
+        if let Err(error) = Self::file(path).write(self) {
+            warn!(path = %path.display(), %error, "cannot record the last stable run of k3s");
+        }
     }
-}
 
-fn marker(record: &Path) -> PathBuf {
-    record.with_extension("running")
-}
-
-fn log_failure(path: &Path, written: std::io::Result<()>) {
-    if let Err(error) = written {
-        warn!(path = %path.display(), %error, "cannot record the last stable run of k3s");
+    /// Notes that `boot` followed an unclean shutdown, unless that has been noted already.
+    fn note_unclean(&mut self, boot: &str) {
+        if self.unclean_boot.replace(boot.to_owned()).as_deref() != Some(boot) {
+            self.unclean = true;
+            self.worked.iter_mut().for_each(|worked| worked.seconds = 0);
+        }
     }
 }

@@ -10,12 +10,16 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{BootId, Timestamp};
+use zeta_bft_host::paths::Paths;
+use zeta_bft_published::boots::Boot;
+use zeta_bft_published::outages;
 
 const CONFIG: &str = "etc/rancher/k3s/config.yaml";
 const PASSWORD: &str = "etc/rancher/node/password";
 const BINARY: &str = "usr/local/bin/k3s";
 const KERNEL: &str = "proc/sys/kernel/osrelease";
 const HOST_NAME: &str = "proc/sys/kernel/hostname";
+const BOOTS: &str = "run/warden/outages.json";
 const DATA: &str = "/var/lib/rancher/k3s";
 const UNIT: &str = "etc/systemd/system/k3s.service";
 
@@ -70,19 +74,34 @@ impl Node {
     }
 
     fn restart_agent(&mut self) {
-        self.record = None;
-        self.record = Some(Record::open(self.path("state/k3s.json"), BootId([self.boot; 16])));
+        let paths = Paths::below(self.root.path());
+        self.record = Some(Record::open(self.path("state/k3s.json"), &paths, BootId([self.boot; 16])));
+    }
+
+    /// Publishes the record of boots, as the warden does when it starts.
+    fn start_warden(&self, is_unclean: bool) {
+        let id = BootId([self.boot; 16]).to_string();
+        let mut record = outages::Record::default();
+        record.boots.push(Boot { id: id.clone(), is_unclean, ..Boot::default() });
+        record.boot_id = Some(id);
+        self.write(BOOTS, &serde_json::to_string(&record).unwrap());
     }
 
     fn boot(&mut self) {
+        self.boot_without_warden();
+        self.start_warden(false);
+    }
+
+    fn boot_without_warden(&mut self) {
         self.boot += 1;
         self.run += 1;
+        zeta_bft_host::files::remove(&self.path(BOOTS)).unwrap();
         self.restart_agent();
     }
 
     fn cut_power(&mut self) {
-        std::mem::forget(self.record.take());
-        self.boot();
+        self.boot_without_warden();
+        self.start_warden(true);
     }
 
     fn fingerprint(&self) -> Fingerprint {
@@ -333,7 +352,6 @@ fn a_config_edit_made_while_k3s_runs_is_reported_if_the_next_start_fails() {
 fn an_unclean_shutdown_is_reported_until_k3s_is_stable_again() {
     let mut node = Node::new();
     node.sample(1, true);
-    std::mem::forget(node.record.take());
     node.restart_agent();
     assert_eq!(node.fails(), None, "only the agent was killed");
     node.cut_power();
@@ -341,6 +359,37 @@ fn an_unclean_shutdown_is_reported_until_k3s_is_stable_again() {
     node.boot();
     assert!(node.sample(5, true).is_some());
     assert_eq!(node.sample(6, true), None);
+}
+
+#[test]
+fn an_unclean_shutdown_counts_once_even_if_the_warden_starts_late() {
+    let mut node = Node::new();
+    node.sample(1, true);
+    node.boot_without_warden();
+    assert_eq!(node.fails(), None);
+
+    node.start_warden(true);
+    assert!(node.fails().unwrap().contains("without a clean shutdown"));
+
+    node.sample(11, true);
+    node.restart_agent();
+    assert_eq!(node.fails(), None);
+}
+
+/// The marker is constructed, as release 0.7.0 wrote it.
+#[test]
+fn a_marker_of_the_last_release_counts_once_if_it_is_from_another_boot() {
+    for (left_by, is_unclean) in [(1, true), (2, false)] {
+        let mut node = Node::new();
+        node.sample(1, true);
+        node.write("state/k3s.running", &BootId([left_by; 16]).to_string());
+        node.boot();
+        assert_eq!(node.fails().is_some_and(|text| text.contains("without a clean shutdown")), is_unclean);
+
+        node.sample(11, true);
+        node.boot();
+        assert_eq!(node.fails(), None);
+    }
 }
 
 #[test]
@@ -433,7 +482,7 @@ fn assert_record_is_kept(released: &str) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("k3s.json");
     std::fs::write(&path, released).unwrap();
-    let mut record = Record::open(path.clone(), BootId([1; 16]));
+    let mut record = Record::open(path.clone(), &Paths::below(dir.path()), BootId([1; 16]));
 
     let experience = record.experience();
     assert_eq!(Vec::from_iter(&experience.nodes), ["node-1", "node-2"]);

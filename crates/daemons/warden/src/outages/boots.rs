@@ -1,0 +1,127 @@
+//! Adds each reboot to the record, and tells whether the shutdown before it was clean.
+//!
+//! A marker file holds the boot ID while the warden runs, so one from another boot shows an unclean shutdown. Removing
+//! the marker needs no free space, so a full disk is not mistaken for one.
+
+use std::path::PathBuf;
+use tracing::warn;
+use zeta_bft_core::protocol::types::BootId;
+use zeta_bft_host::files;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_published::boots::Boot;
+use zeta_bft_published::outages::{Record, State, stored_file};
+
+/// The marker file, which is removed on drop.
+pub(super) struct Marker(PathBuf);
+
+/// Continues an earlier warden's `record` in the present boot, which began at `booted_ms`.
+pub(super) fn enter(paths: &Paths, record: &mut Record, boot: BootId, booted_ms: u64) -> Marker {
+    let path = paths.journal().with_file_name("running");
+    let id = boot.to_string();
+    let is_unclean = files::read_text(&path, 64).is_ok_and(|left_by| left_by != id);
+    let last_seen_ms = Some(record.alive_ms).filter(|alive_ms| *alive_ms > 0);
+
+    let is_other_boot = match record.boot_id.replace(id.clone()) {
+        Some(earlier) => earlier != id,
+        // Release 0.7.0 stored no boot ID.
+        None => last_seen_ms.is_some_and(|last_seen_ms| last_seen_ms < booted_ms),
+    };
+    if (is_other_boot || is_unclean) && record.present_boot().is_none() {
+        let was_closed = record.subjects.values().all(|subject| subject.state == State::Unseen);
+        let is_gap_exact = was_closed && !is_unclean;
+        record.boots.push(Boot { id: id.clone(), at_ms: booted_ms, last_seen_ms, is_unclean, is_gap_exact });
+
+        // Store it before the old marker is replaced. The record's writer retries and logs a failure.
+        let _ = stored_file(paths).write(record);
+    }
+
+    if let Err(error) = files::replace(&path, id.as_bytes(), 0o600) {
+        warn!(path = %path.display(), %error, "cannot write the marker; an unclean shutdown may go unnoticed");
+    }
+    Marker(path)
+}
+
+impl Drop for Marker {
+    fn drop(&mut self) {
+        if let Err(error) = files::remove(&self.0) {
+            warn!(path = %self.0.display(), %error, "cannot remove the marker; a reboot will look unclean");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zeta_bft_published::outages::Subject;
+
+    const BOOTED_MS: u64 = 9000;
+
+    struct Case {
+        name: &'static str,
+        /// Whether the first warden stopped, and so removed its marker.
+        has_stopped: bool,
+        edit: fn(&mut Record),
+        next_boot: u8,
+        /// The gap, `is_unclean` and `is_gap_exact` of the one boot that is listed.
+        listed: Option<(Option<u64>, bool, bool)>,
+    }
+
+    /// Leaves the record as the warden stores it while it runs.
+    fn leave_open(record: &mut Record) {
+        record.subjects.insert("shop".into(), Subject { state: State::Up, ..Subject::default() });
+    }
+
+    fn lose(record: &mut Record) {
+        *record = Record::default();
+    }
+
+    fn as_released(record: &mut Record) {
+        leave_open(record);
+        record.boot_id = None;
+    }
+
+    fn as_released_in_this_boot(record: &mut Record) {
+        as_released(record);
+        record.alive_ms = BOOTED_MS + 1;
+    }
+
+    #[test]
+    fn each_reboot_is_listed_once_and_is_unclean_only_if_the_warden_still_ran() {
+        let case = |name, has_stopped, edit, next_boot, listed| Case { name, has_stopped, edit, next_boot, listed };
+        let closed: fn(&mut Record) = |_| {};
+
+        for Case { name, has_stopped, edit, next_boot, listed } in [
+            case("a stop of the warden", true, closed, 1, None),
+            case("a crash of the warden", false, leave_open, 1, None),
+            case("a reboot", true, closed, 2, Some((Some(7000), false, true))),
+            case("a reboot with a full disk", true, leave_open, 2, Some((Some(7000), false, false))),
+            case("a power cut", false, leave_open, 2, Some((Some(7000), true, false))),
+            case("a power cut that damaged the record", false, lose, 2, Some((None, true, false))),
+            case("an upgrade", true, as_released_in_this_boot, 1, None),
+            case("an upgrade with a reboot", true, as_released, 2, Some((Some(7000), false, false))),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let paths = Paths::below(directory.path());
+            std::fs::create_dir_all(paths.journal().parent().unwrap()).unwrap();
+
+            let mut record = Record::default();
+            let marker = enter(&paths, &mut record, BootId([1; 16]), 1000);
+            if has_stopped {
+                drop(marker);
+            } else {
+                std::mem::forget(marker);
+            }
+            record.alive_ms = 2000;
+            edit(&mut record);
+
+            // The next warden crashes, and a third one starts.
+            for _ in 0..2 {
+                std::mem::forget(enter(&paths, &mut record, BootId([next_boot; 16]), BOOTED_MS));
+            }
+
+            let boots: Vec<_> = record.boots.iter().map(|it| (it.gap_ms(), it.is_unclean, it.is_gap_exact)).collect();
+            assert_eq!(boots, Vec::from_iter(listed), "{name}");
+            assert_eq!(Record::stored(&paths).unwrap_or_default().boots, record.boots, "{name}");
+        }
+    }
+}
