@@ -43,6 +43,7 @@ impl Browser {
         browser.session = Some(attached["sessionId"].clone());
         browser.call("Log.enable", json!({}));
         browser.call("Runtime.enable", json!({}));
+        browser.call("Emulation.setFocusEmulationEnabled", json!({ "enabled": true }));
         browser.emulate(1000, "light");
         browser.call("Page.navigate", json!({ "url": url }));
         browser
@@ -79,6 +80,27 @@ impl Browser {
 
     pub fn remove_colour(&mut self) {
         self.call("Emulation.setEmulatedVisionDeficiency", json!({ "type": "achromatopsia" }));
+    }
+
+    pub fn hover(&mut self, selector: &str) {
+        let mut event = self.centre(selector);
+        event["type"] = "mouseMoved".into();
+        self.call("Input.dispatchMouseEvent", event);
+    }
+
+    pub fn tap(&mut self, selector: &str) {
+        let point = self.centre(selector);
+        self.call("Input.dispatchTouchEvent", json!({ "type": "touchStart", "touchPoints": [point] }));
+        self.call("Input.dispatchTouchEvent", json!({ "type": "touchEnd", "touchPoints": [] }));
+    }
+
+    /// Scrolls to the first element that matches `selector`, and returns the `x` and `y` of its centre.
+    fn centre(&mut self, selector: &str) -> Value {
+        let element = format!("document.querySelector({selector:?})");
+        self.eval(&format!("{element}.scrollIntoView({{block: 'center'}})"));
+        self.eval(&format!(
+            "(r => ({{x: r.x + r.width / 2, y: r.y + r.height / 2}}))({element}.getBoundingClientRect())"
+        ))
     }
 
     pub fn eval(&mut self, expression: &str) -> Value {

@@ -55,7 +55,8 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     browser.await_text("#summary", "Healthy");
     browser.await_text("#subjects", "otto ok up up up idle");
     browser.await_text("#source", "The warden's view, served by lior's agent · live");
-    browser.await_text("#events", "succeeded");
+    wait_until("a good tick is drawn", || browser.eval("document.querySelector('#lanes .tick.ok') !== null") == true);
+    assert_eq!(browser.text("#events"), "", "good ticks take no row");
     assert!(green_elements(browser) > 0);
     assert_eq!((browser.text("#posts-summary"), browser.text("#fleet-summary")), Default::default());
     let background = "getComputedStyle(document.body).backgroundColor";
@@ -84,12 +85,14 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     assert!(data.contains("[masked]") && !data.contains("Zq7"), "{data}");
     browser.screenshot("failing");
     assert_fits_a_phone(browser, "phone");
+    assert!(browser.eval("document.title").as_str().unwrap().starts_with("otto: failing"));
 
     for persona in ["lior", "vera"] {
         std::fs::write(node.file(&format!("error-{persona}")), "Invalid API key. Please run /login").unwrap();
     }
-    browser.await_text("#summary", "No persona is working");
+    browser.await_text("#summary", "no persona can work");
     browser.await_text("#figures", "0 of 3");
+    browser.await_text("#summary.error strong", "otto: failing");
     browser.await_text("#problems article.error:first-child", "otto: failing");
     assert_fits_a_phone(browser, "none-works-phone");
 
@@ -181,4 +184,42 @@ fn an_undelivered_page_is_shown() {
     std::fs::write(node.file("error-vera"), "Invalid API key. Please run /login").unwrap();
     wait_until("the page is undelivered", || status().contains("1 page is undelivered"));
     assert!(status().contains(r#""status":"degraded""#));
+}
+
+/// Only systemd keeps a persona off on purpose, so the browser gets a real document with constructed fields.
+#[test]
+fn the_headline_and_its_asides_are_drawn_as_given_and_personas_that_are_off_get_no_row() {
+    let node = committee("");
+    let browser = &mut open(&node);
+    browser.await_text("#subjects", "otto ok");
+
+    let mut status: serde_json::Value =
+        serde_json::from_str(&http(&address(&node, "agent-lior"), "GET /status.json", &["localhost"]).unwrap().body)
+            .unwrap();
+    let title = format!("shop: failing: {MARKUP} {}", "x".repeat(80));
+    status["headline"] = serde_json::json!({ "tone": "error", "title": title, "text": "Run `zeta-bft status`." });
+    status["fleet_alert"] = "node-3 is silent".into();
+    status["asides"] = ["3 personas are off"].into();
+    status["problems"] = serde_json::json!([
+        { "severity": "error", "text": "shop: failing", "is_off": false },
+        { "severity": "notice", "text": "otto: stopped", "is_off": true },
+    ]);
+    for subject in status["subjects"].as_array_mut().unwrap() {
+        subject["is_off"] = subject["ticks"].is_array().into();
+    }
+    browser.eval(&format!("void (window.fetch = async () => Response.json({status}))"));
+
+    browser.await_text("#summary.error", &format!("{title} Run zeta-bft status. node-3 is silent 3 personas are off"));
+    assert_eq!(browser.text("#summary .warning"), "node-3 is silent");
+    assert_eq!(browser.text("#problems"), "shop: failing");
+    assert_eq!(browser.eval("document.querySelectorAll('#subjects tbody tr').length"), 3, "only the agents have rows");
+    assert_eq!(browser.eval("document.querySelectorAll('.lane, #summary img').length"), 0);
+
+    assert_fits_a_phone(browser, "headline-phone");
+    browser.emulate(390, "light");
+    assert_eq!(
+        browser.eval("document.querySelector('#problems h3').getBoundingClientRect().bottom < innerHeight"),
+        true
+    );
+    assert_eq!(browser.errors, [""; 0]);
 }

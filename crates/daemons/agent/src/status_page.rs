@@ -32,11 +32,15 @@ use zeta_bft_host::clock;
 /// How long the `/status.json` document is cached.
 const CACHE_LIFE: Duration = Duration::from_secs(1);
 
+const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 /// The static files, each as URL path, media type and content.
-const ASSETS: [(&str, &str, &str); 4] = [
+const ASSETS: [(&str, &str, &str); 7] = [
     ("/", "text/html; charset=utf-8", include_str!("status_page/assets/index.html")),
     ("/status.css", "text/css; charset=utf-8", include_str!("status_page/assets/status.css")),
-    ("/status.js", "text/javascript; charset=utf-8", include_str!("status_page/assets/status.js")),
+    ("/status.js", JAVASCRIPT, include_str!("status_page/assets/status.js")),
+    ("/dom.js", JAVASCRIPT, include_str!("status_page/assets/dom.js")),
+    ("/timeline.js", JAVASCRIPT, include_str!("status_page/assets/timeline.js")),
+    ("/uptime.js", JAVASCRIPT, include_str!("status_page/assets/uptime.js")),
     ("/icon.svg", "image/svg+xml", include_str!("status_page/assets/icon.svg")),
 ];
 

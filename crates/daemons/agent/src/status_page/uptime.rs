@@ -1,48 +1,121 @@
-//! The status page's up and down bars, from the warden's record of outages.
+//! The status page's bars and its list of outages and boots, from the warden's record of outages.
 
 use serde_json::{Value, json};
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::policy::KindName;
-use zeta_bft_host::paths::Paths;
-use zeta_bft_net::v1::QuorumView;
+use zeta_bft_core::protocol::policy::{KindName, Policy};
+use zeta_bft_host::dates::rfc3339_s;
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_net::v1::{QuorumView, SubjectView};
+use zeta_bft_published::boots::Boot;
 use zeta_bft_published::outages::{Outage, Record, Repair, State, Subject};
-use zeta_bft_status::wording;
+use zeta_bft_status::{health, wording};
 
 /// The page's longest bar.
 const SHOWN_MS: u64 = 30 * 24 * 3_600_000;
+/// How much of the log before and after an outage its command shows.
+const LOG_MARGIN_MS: u64 = 60_000;
 
-/// A bar for each persona, service and k3s. `None` if the warden has published no record.
-pub(super) fn bars(paths: &Paths, view: &QuorumView, now_ms: u64) -> Option<Vec<Value>> {
+/// A bar for each persona, service and k3s, and for each agent that had an outage. A persona that is off on purpose has
+/// none. `None` if the warden has published no record.
+pub(super) fn bars(paths: &Paths, policy: &Policy, view: &QuorumView, now_ms: u64) -> Option<Vec<Value>> {
     let record = Record::published(paths)?;
     let is_current = view.verified && record.is_current(now_ms);
     let until_ms = if is_current { now_ms } else { record.alive_ms };
     let from_ms = now_ms.saturating_sub(SHOWN_MS);
 
     let unrecorded = Subject::default();
-    let bar = |name: &str| {
-        let subject = record.subjects.get(name).unwrap_or(&unrecorded);
-        json!({
-            "name": name,
+    let bar = |shown: &SubjectView| {
+        let subject = record.subjects.get(&shown.name).unwrap_or(&unrecorded);
+        let outages = subject.incidents_since(from_ms, until_ms);
+        let is_agent = shown.kind == KindName::Agent;
+        if (is_agent && outages.is_empty()) || health::assess(view, shown).is_declared_stopped(shown) {
+            return None;
+        }
+
+        let configured = policy.subjects.iter().find(|(name, _)| name.as_str() == shown.name);
+        let unit = configured.filter(|_| has_journal(paths)).map(|(_, it)| it.unit.as_str());
+        Some(json!({
+            "name": shown.name,
+            "is_agent": is_agent,
             "state": if is_current { subject.state } else { State::Unseen },
             "periods": subject.periods(from_ms, until_ms),
-            "outages": subject.outages_since(from_ms, until_ms).map(outage).collect::<Vec<_>>(),
+            "outages": outages.iter().map(|it| outage(&record, subject, it, unit)).collect::<Vec<_>>(),
             "repairs": subject.repairs.iter().filter(|it| it.at_ms >= from_ms).map(repair).collect::<Vec<_>>(),
-        })
+        }))
     };
-    Some(view.subjects.iter().filter(|it| it.kind != KindName::Agent).map(|it| bar(&it.name)).collect())
+    Some(view.subjects.iter().filter_map(bar).collect())
 }
 
-fn outage(outage: Outage) -> Value {
+/// The node's reboots within the longest bar, oldest first.
+pub(super) fn boots(paths: &Paths, now_ms: u64) -> Vec<Value> {
+    let describe = |boot: &Boot| {
+        json!({
+            "at_ms": boot.at_ms,
+            "is_unclean": boot.is_unclean,
+            "text": boot.text(),
+            "command": has_journal(paths).then(|| format!("journalctl -e --until {}", journal_time(boot.at_ms))),
+        })
+    };
+
+    let boots = Record::published(paths).unwrap_or_default().boots;
+    boots.iter().filter(|boot| boot.at_ms >= now_ms.saturating_sub(SHOWN_MS)).map(describe).collect()
+}
+
+fn outage(record: &Record, subject: &Subject, outage: &Outage, unit: Option<&str>) -> Value {
     json!({
         "start_ms": outage.start_ms,
+        "end": outage.end,
         "down_ms": outage.down_ms,
-        "count": 1 + u64::from(outage.merged),
-        "cause": outage.cause.and_then(|cause| Reason::from_word(&cause.reason)).map(wording::cause),
+        "count": outage.count(),
+        "cause": outage.cause.as_ref().and_then(|cause| Reason::from_word(&cause.reason)).map(wording::cause),
         "paged": outage.paged,
+        "repairs": subject.repair_summary(outage),
+        "spans_reboot": record.has_reboot_in(outage),
+        "command": unit.map(|unit| log_command(unit, outage)),
     })
 }
 
 fn repair(repair: &Repair) -> Value {
     let text = format!("{}: {}", repair.action, repair.result.text());
     json!({ "at_ms": repair.at_ms, "result": repair.result, "text": text })
+}
+
+fn has_journal(paths: &Paths) -> bool {
+    Manager::of(paths) == Manager::Systemd
+}
+
+fn log_command(unit: &str, outage: &Outage) -> String {
+    // The backslash is the only character of a unit's name that a shell would change.
+    let unit = unit.replace('\\', r"\\");
+    let since = journal_time(outage.start_ms.saturating_sub(LOG_MARGIN_MS));
+    let until = outage.end.map(|end| format!(" --until {}", journal_time(end.at_ms.saturating_add(LOG_MARGIN_MS))));
+
+    format!("journalctl -u {unit} --since {since}{}", until.unwrap_or_default())
+}
+
+/// A quoted time for `journalctl`, which reads RFC 3339 only from systemd 255 on.
+fn journal_time(unix_ms: u64) -> String {
+    format!("'{}'", rfc3339_s(unix_ms / 1000).replace('T', " ").replace('Z', " UTC"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zeta_bft_published::outages::{End, Ending};
+
+    #[test]
+    fn the_log_command_covers_the_outage_and_survives_masking() {
+        let open = Outage { start_ms: 1_800_000_000_500, ..Outage::default() };
+        let ended = Outage { end: Some(End { at_ms: 1_800_000_300_000, by: Ending::Recovery }), ..open.clone() };
+        let shown = |unit, outage| zeta_bft_untrusted::line(&log_command(unit, outage));
+
+        assert_eq!(
+            shown("shop.service", &ended),
+            "journalctl -u shop.service --since '2027-01-15 07:59:00 UTC' --until '2027-01-15 08:06:00 UTC'"
+        );
+        assert_eq!(
+            shown(r"shop@a\x2db.service", &open),
+            r"journalctl -u shop@a\\x2db.service --since '2027-01-15 07:59:00 UTC'"
+        );
+    }
 }
