@@ -4,10 +4,11 @@ use super::daemon;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
-use zeta_bft_config::Settings;
-use zeta_bft_config::loaded::{self, Daemon};
-use zeta_bft_core::protocol::policy::Action;
-use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_config::loaded;
+use zeta_bft_config::wrapper::{WrapperSettings, footprints};
+use zeta_bft_config::{Settings, fallback};
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::Harness;
 use zeta_bft_harness::node_brief::Evidence;
 use zeta_bft_harness::relay::Relay;
@@ -48,17 +49,13 @@ pub struct Args {
 }
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    loaded::publish(paths, &Daemon::Wrapper(args.persona.clone()));
-    let mut settings = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
-    let known: Vec<_> = settings.personas.keys().map(PersonaId::as_str).collect();
-    let mut persona = settings.personas.get(&args.persona).cloned().ok_or_else(|| {
-        Failure::new(format!("persona `{}` is not configured", args.persona))
-            .hint(format!("configured personas: {}", known.join(", ")))
-    })?;
+    let (settings, mode_at_start) = load(paths, &args.persona)?;
+    loaded::publish_wrapper(paths, &args.persona, &settings);
+    let WrapperSettings { mut persona, users, agent_uid, mut posts, ping, broken_ticks, has_custom_repair, rollback } =
+        settings;
     let (relay, written) = Relay::start()?;
     log_through(relay.clone());
 
-    let mut posts = settings.posts.take();
     if let Some(posts) = posts.as_mut().filter(|_| !args.command.is_empty()) {
         posts.presets.remove(args.persona.as_str());
     }
@@ -66,7 +63,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if args.command.is_empty() {
         // Keep a last-known-good copy of the CLI only when running the configured command, because ticks of another
         // command do not show whether the configured CLI works.
-        keeper = Keeper::new(members(&settings), &args.persona);
+        if let Some(rollback) = rollback {
+            keeper = Keeper::new(Members { paths, personas: rollback.personas }, &args.persona, rollback.consent);
+            keeper.settings.halts = mode_at_start == Mode::Act;
+        }
     } else {
         // The command line overrides the configured command. The default probe is derived from the command, so
         // recompute it. Keep a custom probe.
@@ -78,21 +78,17 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         persona.work.ends_with_prompt = false;
         persona.work.reporting = Reporting::default();
     }
-    let users = zeta_bft_net::grpc::limits::unit_users(&settings.policy);
-    let agent_uid = settings.policy.subject(&SubjectName::agent(&args.persona)).and_then(|agent| agent.uid);
-    let posts = posts.map(std::sync::Arc::new);
-    let ping = settings.policy.timing.ping;
-    let has_custom_repair = has_custom_repair(&settings, &args.persona);
+    let own_uid = rustix::process::geteuid().as_raw();
     let config = WrapperConfig {
         persona: args.persona,
         paths: paths.clone(),
         settings: persona,
-        users,
+        users: users.into_iter().map(|uid| uid.unwrap_or(own_uid)).collect(),
         agent_uid,
-        posts,
+        posts: posts.map(std::sync::Arc::new),
         ping,
-        broken_ticks: settings.policy.timing.broken_ticks,
-        mode: settings.policy.mode,
+        broken_ticks,
+        read_mode,
         has_custom_repair,
         brief_evidence: Some(BRIEF_EVIDENCE),
     };
@@ -112,17 +108,28 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     result.map(|()| ExitCode::SUCCESS)
 }
 
-pub(super) fn members(settings: &Settings) -> Members<'_> {
-    Members { paths: &settings.paths, policy: &settings.policy, personas: &settings.personas }
+/// Returns no other setting, because `apply` restarts a wrapper only if its [`WrapperSettings`] change. The wrapper asks
+/// for the mode again whenever that decides whether a tick runs.
+fn load(paths: &Paths, persona: &PersonaId) -> Result<(WrapperSettings, Mode), Failure> {
+    let node = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
+    let known: Vec<_> = node.personas.keys().map(PersonaId::as_str).collect();
+    let settings = WrapperSettings::of(&node, persona).ok_or_else(|| {
+        Failure::new(format!("persona `{persona}` is not configured"))
+            .hint(format!("configured personas: {}", known.join(", ")))
+    })?;
+    Ok((settings, node.policy.mode))
 }
 
-fn has_custom_repair(settings: &Settings, persona: &PersonaId) -> bool {
-    let subject = SubjectName::wrapper(persona);
-    let mut ladder = settings.policy.subject(&subject).into_iter().flat_map(|own| &own.ladder);
+/// The mode in which the warden would start now.
+fn read_mode(paths: &Paths) -> Option<Mode> {
+    if fallback::forbids_repairs(paths) {
+        return Some(Mode::Observe);
+    }
+    Some(zeta_bft_config::load(paths).ok()?.policy.mode)
+}
 
-    ladder
-        .any(|step| matches!(step.action, Action::Run { .. } | Action::RunAsPersona { .. } | Action::MoveAside { .. }))
-        || settings.runbooks.iter().any(|entry| entry.runbook.subject == subject)
+pub(super) fn members(settings: &Settings) -> Members<'_> {
+    Members { paths: &settings.paths, personas: footprints(settings) }
 }
 
 fn explained(error: WrapperError) -> Failure {

@@ -67,7 +67,7 @@ pub async fn run(
         posts: None,
         ping,
         broken_ticks: Timing::default().broken_ticks,
-        mode: zeta_bft_core::protocol::policy::Mode::Observe,
+        read_mode: |_| Some(zeta_bft_core::protocol::policy::Mode::Observe),
         has_custom_repair: false,
         brief_evidence: None,
     };

@@ -1,5 +1,6 @@
 //! Tests the commands `mode`, `apply`, `member` and `rotate-key` while `zeta-bft up` is running.
 
+mod in_force;
 mod invalid;
 
 use rustix::process::Signal;

@@ -174,7 +174,7 @@ impl Draft {
         }
 
         Ok(Self {
-            snapshot: Snapshot::new(&sources, next.roster.digest()),
+            snapshot: Snapshot::new(&sources, &settings, next.roster.digest()),
             current_epoch: current.epoch(),
             roster: next.roster,
             operator_key: next.operator_key,

@@ -15,7 +15,7 @@ use zeta_bft_setup::agent_sandbox::trial;
 /// unrelated edit in force, such as a change of mode. Agents do not read `[page]`, which is in force at once.
 pub(super) fn refuse_pending_edit(committee: &Committee<'_>, settings: &Settings) -> Result<(), Failure> {
     let paths = committee.paths;
-    let on_disk = Snapshot::new(&config::sources(paths)?, roster::read(&paths.roster())?.digest());
+    let on_disk = Snapshot::of_files(&config::sources(paths)?, roster::read(&paths.roster())?.digest());
     let is_outdated = |agent: Daemon| {
         let Ok(State::Running { pid }) = committee.services.state(&agent) else { return false };
         loaded::read(paths, &agent).is_some_and(|loaded| loaded.pid == pid && on_disk.outdates(&loaded, &agent, paths))

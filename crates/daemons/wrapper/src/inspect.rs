@@ -36,8 +36,7 @@ impl Inspector {
         let needs_tick = self.rules.check(&job.wrapper.settings, &runner, keeper).await;
 
         if keeper.is_exposed() {
-            let mode = repair_query::mode(&job.wrapper.paths).await.unwrap_or(job.wrapper.mode);
-            keeper.halts = mode == Mode::Act;
+            keeper.halts = job.wrapper.mode().await != Some(Mode::Observe);
         }
         needs_tick
     }

@@ -77,12 +77,25 @@ pub struct WrapperConfig {
     pub ping: Duration,
     /// The failed ticks in a row after which the agents vote.
     pub broken_ticks: u32,
-    /// The configured mode. It applies while the warden does not answer.
-    pub mode: Mode,
+    /// Reads the configured mode, which applies while the warden does not answer. A change of mode restarts no wrapper.
+    pub read_mode: fn(&Paths) -> Option<Mode>,
     /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
     pub has_custom_repair: bool,
     /// Without this, a brief has only the node's status and its list of problems.
     pub brief_evidence: Option<Evidence>,
+}
+
+impl WrapperConfig {
+    /// The warden's mode, or else the configured one. `None` if neither can be read.
+    async fn mode(&self) -> Option<Mode> {
+        if let Some(mode) = repair_query::mode(&self.paths).await {
+            return Some(mode);
+        }
+
+        let read = self.read_mode;
+        let paths = self.paths.clone();
+        tokio::task::spawn_blocking(move || read(&paths)).await.ok()?
+    }
 }
 
 /// Why a wrapper failed to start or stopped unexpectedly.

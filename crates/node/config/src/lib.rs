@@ -30,6 +30,7 @@ pub mod ports;
 pub mod probe;
 pub mod problems;
 mod program;
+mod released_digest;
 pub mod roster;
 pub mod settings;
 pub mod status_page;
@@ -41,6 +42,7 @@ pub mod timing;
 mod unapplied;
 mod unit_name;
 pub mod users;
+pub mod wrapper;
 
 pub use settings::Settings;
 pub use templates::{default_node_toml, default_up_toml, up_toml};

@@ -3,20 +3,26 @@
 //! A daemon writes `loaded.json` into its runtime directory before it loads the configuration. If the configuration is
 //! edited between those two steps, the worst result is a needless restart, never a missed one. The file holds a digest
 //! of the configuration's values, which ignores comments and layout.
+//!
+//! A wrapper instead records the digest of the [`WrapperSettings`] that it has loaded.
 
 use super::program::Program;
-use super::{fallback, roster};
+use super::wrapper::WrapperSettings;
+use super::{Settings, fallback, released_digest, roster};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
-use toml::{Table, Value};
+use toml::Table;
+use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::{Digest, PersonaId};
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::polled::PolledFile;
+use zeta_bft_posts::layout;
 use zeta_bft_settings::toml_source::Source;
+use zeta_bft_status::problems::Node;
 
 const MAX_BYTES: u64 = 16 * 1024;
 
@@ -53,6 +59,8 @@ pub struct Loaded {
     personas: BTreeSet<String>,
     /// `None` in the files of releases before 0.3.0.
     program: Option<Program>,
+    /// The digest of a wrapper's settings. `None` for other daemons, and in the files of releases up to 0.7.0.
+    wrapper: Option<String>,
 }
 
 impl Loaded {
@@ -61,24 +69,43 @@ impl Loaded {
         let Some(running) = &self.program else { return true };
         Program::installed(paths).is_some_and(|installed| installed.replaces(running))
     }
+
+    /// Whether the daemon runs the same build as this process, and so computes the same digests.
+    pub(crate) fn is_this_build(&self) -> bool {
+        self.program == Program::running()
+    }
 }
 
-/// The values in the configuration files, and the roster's digest.
+/// The values in the configuration files, and the digests of the roster and of each wrapper's settings.
 #[derive(Debug)]
 pub struct Snapshot {
     files: Vec<Table>,
     roster: Digest,
+    wrappers: BTreeMap<PersonaId, String>,
 }
 
 impl Snapshot {
-    /// Takes a snapshot of `sources`. A file with invalid TOML counts as empty; loading the configuration reports the
-    /// error.
-    pub fn new(sources: &[Source], roster: Digest) -> Self {
-        Self { files: sources.iter().map(|source| source.text.parse().unwrap_or_default()).collect(), roster }
+    /// Takes a snapshot of `sources`, from which `settings` were loaded.
+    pub fn new(sources: &[Source], settings: &Settings, roster: Digest) -> Self {
+        let digest = |id: &PersonaId| Some((id.clone(), WrapperSettings::of(settings, id)?.digest()));
+        Self { wrappers: settings.personas.keys().filter_map(digest).collect(), ..Self::of_files(sources, roster) }
+    }
+
+    /// A snapshot for all daemons but the wrappers. A file with invalid TOML counts as empty; loading the configuration
+    /// reports the error.
+    pub fn of_files(sources: &[Source], roster: Digest) -> Self {
+        let files = sources.iter().map(|source| source.text.parse().unwrap_or_default()).collect();
+        Self { files, roster, wrappers: BTreeMap::new() }
     }
 
     /// Whether the daemon that wrote `loaded` must restart to use this snapshot's configuration.
     pub fn outdates(&self, loaded: &Loaded, daemon: &Daemon, paths: &Paths) -> bool {
+        if let (Daemon::Wrapper(persona), Some(digest)) = (daemon, &loaded.wrapper)
+            && !loaded.is_old_version(paths)
+        {
+            return self.wrappers.get(persona) != Some(digest);
+        }
+
         // Under systemd, each agent has its own user, and a wrapper reserves connections for each of those users.
         // Adding a persona adds a user, so every wrapper must restart. Under `zeta-bft up` all agents share one user.
         let reserves = matches!(daemon, Daemon::Wrapper(_)) && Manager::of(paths) == Manager::Systemd;
@@ -99,22 +126,14 @@ impl Snapshot {
     }
 }
 
-/// Returns the part of `file` that `daemon` reads, so that changes to other keys do not restart the daemon. This
-/// matters most for wrappers and guard posts, whose restart must wait for the running tick to end.
+/// Returns the part of `file` that `daemon` reads only at its start, so that changes to other keys do not restart the
+/// daemon. The warden reads `[page]` again before each page, and once a minute.
 fn part_read_by(daemon: &Daemon, file: &Table, has_posts: bool) -> Table {
     let mut part = file.clone();
     match daemon {
-        Daemon::Wrapper(persona) => {
-            part.retain(|key, _| has_posts && matches!(key, "personas" | "posts" | "model_lines"));
-            let mut own = file.get("personas").and_then(|all| all.get(persona.as_str())?.as_table().cloned());
-            own.iter_mut().for_each(|own| own.retain(|key, _| !matches!(key, "budget" | "agent_metrics")));
-            part.extend(own.filter(|own| !own.is_empty()).map(|own| ("own".to_owned(), Value::Table(own))));
-            let port = file.get("metrics").and_then(|metrics| metrics.get("wrappers"));
-            part.extend(port.map(|port| ("port".to_owned(), port.clone())));
-        }
+        Daemon::Wrapper(persona) => return released_digest::part_of_wrapper(persona, file, has_posts),
         Daemon::Post(_) => part.retain(|key, _| !matches!(key, "mode" | "f" | "q" | "page" | "tcp")),
-        Daemon::Executor | Daemon::Agent(_) | Daemon::Fleet => part.retain(|key, _| key != "page"),
-        Daemon::Warden => {}
+        Daemon::Warden | Daemon::Executor | Daemon::Agent(_) | Daemon::Fleet => part.retain(|key, _| key != "page"),
     }
     part
 }
@@ -137,14 +156,24 @@ fn file(paths: &Paths, daemon: &Daemon) -> PolledFile<Loaded> {
 /// Writes `loaded.json`, which tells `zeta-bft apply` which settings this daemon started with. Errors are ignored,
 /// because they cost only one needless restart at the next `apply`.
 pub fn publish(paths: &Paths, daemon: &Daemon) {
+    write(paths, daemon, None);
+}
+
+/// As [`publish`], for a wrapper that has loaded `settings`.
+pub fn publish_wrapper(paths: &Paths, persona: &PersonaId, settings: &WrapperSettings) {
+    write(paths, &Daemon::Wrapper(persona.clone()), Some(settings.digest()));
+}
+
+fn write(paths: &Paths, daemon: &Daemon, wrapper: Option<String>) {
     let write = || -> io::Result<()> {
         let roster = roster::read(&paths.roster()).map_err(io::Error::other)?.digest();
-        let snapshot = Snapshot::new(&fallback::sources_in_force(paths).map_err(io::Error::other)?, roster);
+        let snapshot = Snapshot::of_files(&fallback::sources_in_force(paths).map_err(io::Error::other)?, roster);
         let loaded = Loaded {
             pid: std::process::id(),
             digest: snapshot.digest(daemon),
             personas: snapshot.personas(),
             program: Program::running(),
+            wrapper,
         };
 
         std::fs::DirBuilder::new().recursive(true).mode(0o755).create(directory(paths, daemon))?;
@@ -160,4 +189,27 @@ pub fn publish(paths: &Paths, daemon: &Daemon) {
 /// wrapper's file, but that only affects whether that wrapper counts as outdated.
 pub fn read(paths: &Paths, daemon: &Daemon) -> Option<Loaded> {
     file(paths, daemon).read().ok()
+}
+
+/// The daemons that run now, each with its `loaded.json`.
+pub(crate) fn running(node: &Node) -> Vec<(Daemon, Loaded)> {
+    let with_file = |daemon| read(&node.paths, &daemon).filter(|it| is_running(it.pid)).map(|it| (daemon, it));
+    daemons(node).into_iter().filter_map(with_file).collect()
+}
+
+fn daemons(node: &Node) -> Vec<Daemon> {
+    let mut daemons = vec![Daemon::Warden, Daemon::Fleet];
+    for subject in node.policy.subjects.values() {
+        if let SubjectKind::Wrapper(persona) = &subject.kind {
+            daemons.extend([Daemon::Agent(persona.clone()), Daemon::Wrapper(persona.clone())]);
+        }
+    }
+    daemons.extend((1..=layout::count(&node.policy)).map(Daemon::Post));
+    daemons.sort();
+    daemons
+}
+
+/// A daemon's `loaded.json` can outlive it, and another program can then get its pid.
+fn is_running(pid: u32) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with("zeta-bft"))
 }

@@ -1,8 +1,8 @@
 //! The sources of the warden's problem list that need the configuration, k3s or the guard posts.
 
-use crate::Settings;
 use crate::fallback::{self, Invalid, Substitute};
 use crate::program::Program;
+use crate::{Settings, unapplied};
 use std::sync::{Mutex, PoisonError};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::SubjectName;
@@ -43,17 +43,20 @@ fn k3s_collector_problems(node: &Node) -> Vec<Problem> {
 fn installation_problems(node: &Node) -> Vec<Problem> {
     static IN_ORDER: Mutex<Option<(Stamp, Option<Program>)>> = Mutex::new(None);
     let mut in_order = IN_ORDER.lock().unwrap_or_else(PoisonError::into_inner);
-    let unapplied = || crate::unapplied::problem(node, zeta_bft_host::clock::unix());
 
     let installed = Some((Stamp::take(&node.paths), Program::installed(&node.paths)));
     if *in_order == installed {
-        return Vec::from_iter(unapplied());
+        return Vec::new();
     }
 
     let fault = fault(&node.paths);
-    let old_version = crate::old_version::problems(node);
-    *in_order = installed.filter(|_| fault.is_none() && old_version.is_empty());
-    fault.or_else(unapplied).into_iter().chain(old_version).collect()
+    let running = crate::loaded::running(node);
+    let old_version = crate::old_version::problems(node, &running);
+    let edit = if fault.is_none() { unapplied::problem(node, &running) } else { None };
+    *in_order = installed.filter(|_| fault.is_none() && edit.is_none() && old_version.is_empty());
+
+    let overdue = edit.and_then(|edit| unapplied::if_overdue(edit, &node.paths, zeta_bft_host::clock::unix()));
+    fault.into_iter().chain(overdue).chain(old_version).collect()
 }
 
 /// Returns why the configuration files are invalid, or `None` if they are valid. Files that equal the last valid copy

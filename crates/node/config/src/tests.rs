@@ -17,6 +17,7 @@ mod reference;
 mod runbooks;
 mod tcp;
 mod users;
+mod wrapper;
 mod written;
 
 use super::parse;

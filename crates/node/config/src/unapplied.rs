@@ -1,48 +1,78 @@
-//! Reports a valid edit of the repair policy that the warden has not loaded yet.
+//! Reports a valid edit that a running daemon has not loaded yet.
 //!
-//! Such an edit matters: the executor refuses to run a command or move a file unless the configuration on disk is the
-//! one that authorised the step.
+//! That is a notice, unless the repair policy was edited in act mode: the executor refuses to run a command or move a
+//! file unless the configuration on disk is the one that authorised the step.
 
-use crate::load;
-use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use crate::loaded::{Daemon, Loaded, Snapshot};
+use crate::{check_sources, fallback, roster};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::paths::{Paths, last_valid_config};
+use zeta_bft_host::users::Users;
+use zeta_bft_host::{config_watch, files};
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 
 /// After a configuration edit, how long the operator has to run `zeta-bft apply` before the edit is reported as not
 /// applied.
 const GRACE: Duration = Duration::from_secs(60);
 
-/// Reports a configuration edit that has gone unapplied for at least [`GRACE`], that is, the policy on disk differs
-/// from the warden's. `now` is Unix time.
-pub(crate) fn problem(node: &Node, now: Duration) -> Option<Problem> {
-    // Find when the configuration was last edited. Each valid edit rewrites the saved copy of the last valid
-    // configuration, so use that copy's modification time.
-    let edited = last_valid_config(&node.paths).metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
-    if now.abs_diff(edited) < GRACE || digest_on_disk(&node.paths, edited)? == node.policy.digest {
-        return None;
-    }
+/// Compares the configuration on disk with that of the warden and the other `running` daemons.
+pub(crate) fn problem(node: &Node, running: &[(Daemon, Loaded)]) -> Option<Problem> {
+    let on_disk = OnDisk::cached(&node.paths)?;
+    let has_old_policy = on_disk.policy != node.policy.digest;
+    // A daemon of another build is listed as an old version instead.
+    let outdated = running
+        .iter()
+        .filter(|(daemon, loaded)| loaded.is_this_build() && on_disk.snapshot.outdates(loaded, daemon, &node.paths));
+    let outdated: Vec<_> = outdated.map(|(daemon, _)| daemon.to_string()).collect();
+
     let text = "the configuration was edited but not applied";
-    let (severity, text) = match node.policy.mode {
-        Mode::Act => {
-            (Severity::Warning, format!("{text}, so repair steps that run a command or move a file are refused"))
-        }
-        Mode::Observe => (Severity::Notice, text.to_owned()),
+    let (severity, text) = if has_old_policy && node.policy.mode == Mode::Act {
+        (Severity::Warning, format!("{text}, so repair steps that run a command or move a file are refused"))
+    } else if !outdated.is_empty() {
+        (Severity::Notice, format!("{text} to {}", outdated.join(", ")))
+    } else if has_old_policy {
+        (Severity::Notice, text.to_owned())
+    } else {
+        return None;
     };
-    Some(
-        Problem::new(Kind::Unapplied, severity, text, "Run `zeta-bft apply`.")
-            .since(edited.as_millis().try_into().ok()),
-    )
+    Some(Problem::new(Kind::Unapplied, severity, text, "Run `zeta-bft apply`."))
 }
 
-/// The digest of the policy on disk. It is cached until the next edit, because the warden asks for it repeatedly.
-fn digest_on_disk(paths: &Paths, edited: Duration) -> Option<Digest> {
-    static LAST: Mutex<Option<(PathBuf, Duration, Option<Digest>)>> = Mutex::new(None);
-    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
-    let known = last.take().filter(|(directory, at, _)| directory == paths.config() && *at == edited);
-    let parse = || (paths.config().to_owned(), edited, load(paths).ok().map(|settings| settings.policy.digest));
-    last.insert(known.unwrap_or_else(parse)).2
+/// Dates `problem` from the last edit, and returns it if that is at least [`GRACE`] ago. `now` is Unix time.
+pub(crate) fn if_overdue(problem: Problem, paths: &Paths, now: Duration) -> Option<Problem> {
+    // Each valid edit rewrites the copy of the last valid configuration, within a few seconds.
+    let modified = |file: &std::path::Path| file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
+    let edited = modified(&last_valid_config(paths))?.max(modified(&paths.roster())?);
+
+    let is_overdue = now.abs_diff(edited) >= GRACE && !fallback::is_behind(paths);
+    is_overdue.then(|| problem.since(edited.as_millis().try_into().ok()))
+}
+
+struct OnDisk {
+    policy: Digest,
+    snapshot: Snapshot,
+}
+
+impl OnDisk {
+    /// Loads the configuration only if a file has changed, because the warden asks repeatedly.
+    fn cached(paths: &Paths) -> Option<Arc<Self>> {
+        static LAST: Mutex<Option<(u64, Arc<OnDisk>)>> = Mutex::new(None);
+        let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+        let stamp = files::stamp(config_watch::inputs(paths));
+
+        let known = last.take().filter(|(at, _)| *at == stamp).map(|(_, known)| known);
+        let current = known.or_else(|| Self::load(paths).map(Arc::new))?;
+        *last = Some((stamp, Arc::clone(&current)));
+        Some(current)
+    }
+
+    fn load(paths: &Paths) -> Option<Self> {
+        let sources = fallback::sources_in_force(paths).ok()?;
+        let settings = check_sources(&sources, paths, &Users::OfThisMachine).ok()?;
+        let roster = roster::read(&paths.roster()).ok()?.digest();
+        Some(Self { policy: settings.policy.digest, snapshot: Snapshot::new(&sources, &settings, roster) })
+    }
 }

@@ -7,10 +7,16 @@ use zeta_bft_core::protocol::evidence::Reason;
 
 /// A built-in regular expression. By default it ignores case and uses ASCII character classes, which keeps the compiled
 /// form small.
-#[derive(Debug)]
 pub(super) struct Pattern {
     source: &'static str,
     compiled: OnceLock<Regex>,
+}
+
+/// Shows only the source, because a wrapper's settings are digested in this form.
+impl std::fmt::Debug for Pattern {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.source.fmt(f)
+    }
 }
 
 impl Pattern {

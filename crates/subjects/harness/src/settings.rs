@@ -53,6 +53,19 @@ impl PersonaSettings {
     }
 }
 
+/// A persona's user, program and files: all that a rollback may know about it.
+#[derive(Clone, Debug)]
+pub struct Footprint {
+    /// `None` under `zeta-bft up`, which runs everything as one user.
+    pub uid: Option<u32>,
+    /// The first word of the command.
+    pub program: String,
+    pub likely_cli: Option<Harness>,
+    pub working_dir: Option<PathBuf>,
+    pub install_paths: Vec<PathBuf>,
+    pub settings_files: Vec<PathBuf>,
+}
+
 /// A persona's `when`, `[progress]` and `[limits]` settings.
 #[derive(Clone, Debug, Default)]
 pub struct WorkSettings {

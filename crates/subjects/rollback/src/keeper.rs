@@ -4,7 +4,7 @@ use crate::cli::{self, CliKeeper};
 use crate::settings::{Fingerprint, SettingsKeeper};
 use crate::target::{Members, Target};
 use zeta_bft_core::protocol::policy::Consent;
-use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::preset;
 
 /// Identifies an installation of the CLI together with its settings.
@@ -22,13 +22,11 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// The keeper does nothing unless the persona's ladder has a `rollback` step.
-    pub fn new(members: Members<'_>, persona: &PersonaId) -> Self {
-        let ladder = members.policy.subject(&SubjectName::wrapper(persona)).map_or(&[][..], |own| &own.ladder);
-        let Some(step) = ladder.iter().find(|step| step.action.is_rollback()) else { return Self::default() };
-        let needs_approval = step.consent == Consent::QuorumAndOperator;
-        let switch = members.personas[persona].likely_cli().and_then(preset::update_switch);
-        match Target::new(members, persona, &std::env::var_os("PATH").unwrap_or_default()) {
+    /// A keeper for a persona whose ladder has a `rollback` step with this `consent`.
+    pub fn new(members: Members<'_>, persona: &PersonaId, consent: Consent) -> Self {
+        let needs_approval = consent == Consent::QuorumAndOperator;
+        let switch = members.personas[persona].likely_cli.and_then(preset::update_switch);
+        match Target::new(members.clone(), persona, &std::env::var_os("PATH").unwrap_or_default()) {
             Ok(target) if target.uid == rustix::process::geteuid().as_raw() => {
                 let settings = SettingsKeeper::new(&target, members, persona, needs_approval);
                 let mut cli = CliKeeper::of(target, switch);

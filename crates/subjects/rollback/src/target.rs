@@ -5,18 +5,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::PathBuf;
-use zeta_bft_core::protocol::policy::Policy;
-use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
-use zeta_bft_harness::settings::PersonaSettings;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::settings::Footprint;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Login;
 
 /// All personas of the node. A rollback must know the other personas, so that it does not touch their files.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Members<'a> {
     pub paths: &'a Paths,
-    pub policy: &'a Policy,
-    pub personas: &'a BTreeMap<PersonaId, PersonaSettings>,
+    pub personas: BTreeMap<PersonaId, Footprint>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,10 +44,10 @@ impl Target {
     /// Works out where a persona's CLI is installed and where its copy for rollback is kept. The CLI is looked up in
     /// `search_path`.
     pub fn new(members: Members<'_>, persona: &PersonaId, search_path: &OsStr) -> Result<Self, RollbackError> {
-        let uid_of = |id| members.policy.subject(&SubjectName::wrapper(id)).and_then(|subject| subject.uid);
+        let uid_of = |id: &PersonaId| members.personas[id].uid;
         let cli_of = |id: &PersonaId| {
             let configured = &members.personas[id];
-            let program = match (&configured.command[0], &configured.working_dir) {
+            let program = match (&configured.program, &configured.working_dir) {
                 (program, Some(dir)) if program.contains('/') => dir.join(program),
                 (program, _) => program.into(),
             };

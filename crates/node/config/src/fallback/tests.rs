@@ -1,5 +1,8 @@
 use super::*;
-use crate::{default_up_toml, load};
+use crate::loaded::{self, Daemon};
+use crate::wrapper::WrapperSettings;
+use crate::{default_up_toml, load, unapplied};
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{last_valid_config, with_fallback};
 
 struct Node {
@@ -157,11 +160,45 @@ fn an_edit_of_the_policy_is_reported_after_a_minute_until_it_is_applied() {
     };
     let after = |seconds, warden: &_| {
         let now = zeta_bft_host::clock::unix() + std::time::Duration::from_secs(seconds);
-        crate::unapplied::problem(warden, now).map(|problem| (problem.kind.as_str(), problem.severity.as_str()))
+        let problem = unapplied::if_overdue(unapplied::problem(warden, &[])?, &node.paths, now)?;
+        Some((problem.kind.as_str(), problem.severity.as_str()))
     };
     let started = warden(&node.paths);
     node.write("conf.d/a.toml", &per_day(7));
     assert_eq!(after(0, &started), None);
     assert_eq!(after(61, &started), Some(("config_unapplied", "warning")));
     assert_eq!(after(61, &warden(&node.paths)), None);
+}
+
+#[test]
+fn a_wrapper_with_old_settings_is_a_notice_unless_it_runs_another_build() {
+    let node = Node::new();
+    let paths = &node.paths;
+    let policy = load(paths).unwrap().policy;
+    let warden = zeta_bft_status::problems::Node { paths: paths.clone(), policy, undelivered: Default::default() };
+    let otto = PersonaId::new("otto").unwrap();
+    let wrapper = Daemon::Wrapper(otto.clone());
+    let start = || loaded::publish_wrapper(paths, &otto, &WrapperSettings::of(&load(paths).unwrap(), &otto).unwrap());
+    let after = |seconds| {
+        let running = [(wrapper.clone(), loaded::read(paths, &wrapper).unwrap())];
+        let now = zeta_bft_host::clock::unix() + std::time::Duration::from_secs(seconds);
+        let problem = unapplied::if_overdue(unapplied::problem(&warden, &running)?, paths, now)?;
+        Some(format!("{}: {}", problem.severity.as_str(), problem.text))
+    };
+    let notice = Some("notice: the configuration was edited but not applied to otto's wrapper".to_owned());
+
+    start();
+    assert_eq!(after(61), None);
+    fs::write(paths.conf_d().join("a.toml"), "personas.otto.tick_interval = '1h'").unwrap();
+    assert_eq!(after(61), None, "the edit has no date until it is saved");
+    save(paths).unwrap();
+    assert_eq!(after(0), None);
+    assert_eq!(after(61), notice);
+
+    let file = paths.run().join("wrap-otto/loaded.json");
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace("\"bytes\":", "\"bytes\":1")).unwrap();
+    assert_eq!(after(61), None);
+
+    start();
+    assert_eq!(after(61), None);
 }

@@ -9,7 +9,6 @@ use crate::target::{Members, Target};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::clock;
 use zeta_bft_judge::{Attempt, Blame, SettingsFacts, TickResult, Verdict};
@@ -41,11 +40,7 @@ pub struct SettingsKeeper {
 impl SettingsKeeper {
     pub(crate) fn new(target: &Target, members: Members<'_>, persona: &PersonaId, needs_approval: bool) -> Self {
         let Some(files) = Files::of(members, persona) else { return Self::default() };
-        Self {
-            needs_approval,
-            halts: members.policy.mode == Mode::Act,
-            ..Self::of(Trial { dir: target.store.join(DIRECTORY), files })
-        }
+        Self { needs_approval, ..Self::of(Trial { dir: target.store.join(DIRECTORY), files }) }
     }
 
     pub(super) fn of(trial: Trial) -> Self {

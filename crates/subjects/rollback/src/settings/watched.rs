@@ -10,9 +10,9 @@ use crate::tree;
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::path::{Path, PathBuf};
-use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::Harness;
-use zeta_bft_harness::settings::PersonaSettings;
+use zeta_bft_harness::settings::Footprint;
 use zeta_bft_harness::settings_files::{Places, RuleDir, SHELL_FILES, SettingsFile};
 
 /// The most files that are read from one directory of rules.
@@ -66,13 +66,12 @@ impl Files {
         });
 
         let mut rule_dirs = rule_dirs_of(own, places);
-        let uid_of = |id| members.policy.subject(&SubjectName::wrapper(id)).and_then(|subject| subject.uid);
         let mut shares_working_dir = false;
-        for (id, peer) in members.personas.iter().filter(|(id, _)| *id != persona) {
+        for (_, peer) in members.personas.iter().filter(|(id, _)| *id != persona) {
             shares_working_dir |= peer.working_dir.is_some() && peer.working_dir == own.working_dir;
 
             // Another user's home holds none of these files, so its real path does not matter.
-            let has_same_user = uid_of(id) == uid_of(persona);
+            let has_same_user = peer.uid == own.uid;
             let elsewhere = Places { home: Path::new("/"), working_dir: Path::new("/"), variable: |_| None };
             let base = if has_same_user { Places { working_dir: &default_dir, ..places } } else { elsewhere };
             let working_dir = peer.working_dir.as_deref().unwrap_or(base.working_dir);
@@ -88,9 +87,9 @@ impl Files {
 
         let shell_files = SHELL_FILES.iter().map(|name| home.join(name)).chain(path_variable("BASH_ENV"));
         let of_cli =
-            own.likely_cli().into_iter().flat_map(|cli| [places.instructions(cli), places.logins(cli)]).flatten();
+            own.likely_cli.into_iter().flat_map(|cli| [places.instructions(cli), places.logins(cli)]).flatten();
         let others = shell_files.chain(of_cli).collect();
-        let working = Harness::of_command(&own.command).map(|_| working_dir.to_owned());
+        let working = Harness::of_command(std::slice::from_ref(&own.program)).map(|_| working_dir.to_owned());
         let working_dir = working_dir.to_owned();
         Some(Self {
             settings,
@@ -187,8 +186,8 @@ impl Files {
     }
 }
 
-fn settings_of(persona: &PersonaSettings, places: Places<'_>) -> Vec<SettingsFile> {
-    let mut files = persona.likely_cli().map(|cli| places.settings(cli)).unwrap_or_default();
+fn settings_of(persona: &Footprint, places: Places<'_>) -> Vec<SettingsFile> {
+    let mut files = persona.likely_cli.map(|cli| places.settings(cli)).unwrap_or_default();
     for path in &persona.settings_files {
         if files.iter().all(|file| file.path != *path) {
             files.push(SettingsFile::edited(path.clone()));
@@ -197,8 +196,8 @@ fn settings_of(persona: &PersonaSettings, places: Places<'_>) -> Vec<SettingsFil
     files
 }
 
-fn rule_dirs_of(persona: &PersonaSettings, places: Places<'_>) -> Vec<RuleDir> {
-    persona.likely_cli().map(|cli| places.rule_dirs(cli)).unwrap_or_default()
+fn rule_dirs_of(persona: &Footprint, places: Places<'_>) -> Vec<RuleDir> {
+    persona.likely_cli.map(|cli| places.rule_dirs(cli)).unwrap_or_default()
 }
 
 pub(super) fn files_in(dir: &RuleDir) -> BTreeSet<PathBuf> {
