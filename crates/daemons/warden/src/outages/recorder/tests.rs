@@ -6,7 +6,7 @@ use zeta_bft_core::protocol::evidence::{Activity, LastExit, UnitState};
 use zeta_bft_core::protocol::markers::AGENT_RELOAD_STATUS;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::fixture::{key, roster};
-use zeta_bft_core::protocol::types::{Incarnation, SubjectName};
+use zeta_bft_core::protocol::types::{Incarnation, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::facts::{self, Fault};
 use zeta_bft_core::protocol::warden::{Warden, WardenConfig, WardenInput};
 use zeta_bft_core::wire::Proto;
@@ -33,11 +33,18 @@ const fn seconds(ms: u64) -> u64 {
     (ms - START_MS) / 1000
 }
 
+/// A new warden, whose subjects are three personas and otto's agent.
 fn warden() -> Warden<Proto> {
+    let otto = PersonaId::new("otto").unwrap();
+    let mut policy = fixture::policy();
+    let mut agent = policy.subjects[&SubjectName::wrapper(&otto)].clone();
+    agent.kind = SubjectKind::Agent(otto.clone());
+    policy.subjects.insert(SubjectName::agent(&otto), agent);
+
     let config = WardenConfig {
         key: key("warden"),
         roster: roster().into(),
-        policy: fixture::policy().into(),
+        policy: policy.into(),
         boot: Default::default(),
         codec: Proto,
         entropy: [7; 32],
