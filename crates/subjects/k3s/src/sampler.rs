@@ -340,7 +340,11 @@ impl Sampler {
     }
 
     fn publish_dns(&mut self, board: &Board, sample: &Sample) {
-        let Some(reading) = &self.dns_reading else { return };
+        let Some(reading) = &self.dns_reading else {
+            // The probe is off, and starts anew if it is turned on again.
+            self.experience.is_dns_down = false;
+            return;
+        };
         let backend = self.observer.network.flannel.as_ref().and_then(|flannel| flannel.backend.as_deref());
         board.set(
             PageCause::ClusterDns,

@@ -38,6 +38,9 @@ set_address() {
 }
 
 flannels_routes_are_deleted() { is_repaired flannel-routes-lost on worker ip route flush dev flannel.1; }
+flannels_link_goes_down_and_up() {
+    is_repaired flannel-routes-lost on worker sh -ec 'ip link set flannel.1 down; ip link set flannel.1 up'
+}
 the_workers_address_changes() { is_repaired node-address-changed set_address worker 192.0.2.99; }
 forwarding_is_turned_off() { is_repaired ip-forwarding-off on worker sysctl --quiet net.ipv4.ip_forward=0; }
 
@@ -74,5 +77,5 @@ a_servers_lost_address_only_pages() {
     repairs_are server
 }
 
-steps set_up flannels_routes_are_deleted the_workers_address_changes forwarding_is_turned_off \
+steps set_up flannels_routes_are_deleted flannels_link_goes_down_and_up the_workers_address_changes forwarding_is_turned_off \
     a_server_without_workers_has_lost_no_route_even_if_dns_times_out a_servers_lost_address_only_pages

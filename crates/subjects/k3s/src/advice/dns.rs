@@ -68,7 +68,8 @@ fn outage(reading: &Reading, failure: Failure, backend: Option<&str>) -> Warning
         Failure::TimedOut | Failure::Blocked | Failure::Other(_) => format!("{firewall}, then {coredns}"),
     };
 
-    let text = format!("the cluster's DNS does not work from this node: a query to {} {failure}", reading.dns.address);
+    let address = reading.dns.address;
+    let text = format!("the cluster's DNS has failed from this node for over 5 min: a query to {address} {failure}");
     let next_step =
         format!("Check {checks}. If DNS works in pods, a NetworkPolicy may keep the host out. {}", how_to_turn_off());
     warning::page(KEY, text, next_step)

@@ -4,6 +4,8 @@
 //! * IP forwarding counts only with k3s's own flannel, because another plugin may not need it.
 //! * A route is lost if DNS times out, and flannel's VXLAN link still has the peer as a permanent neighbour. flannel
 //!   deletes that entry with the route when a node leaves.
+//! * A link that goes down loses its neighbours too. A worker has a server as its peer, so there it is enough that the
+//!   link had routes in this run and now has none.
 
 #[cfg(test)]
 mod tests;
@@ -15,12 +17,13 @@ use super::service::SELF_REPAIR;
 use super::source_address;
 use crate::collector::flannel::Created;
 use crate::collector::report::RootDetails;
-use crate::collector::report::network::unrouted_neighbour;
+use crate::collector::report::network::{routed_through, unrouted_neighbour};
+use crate::settings::Role;
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::cluster_dns::ClusterDns;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
@@ -62,12 +65,22 @@ pub(crate) struct Watch {
     proc: PathBuf,
     wait: Duration,
     ignored: Vec<String>,
+    is_worker: bool,
+    /// The network of a peer to which this worker has had a route in this run of k3s.
+    routed_peer: Option<Ipv4Addr>,
     since: Option<Timestamp>,
 }
 
 impl Watch {
     pub(crate) fn new(config: &K3sConfig) -> Self {
-        Self { proc: "/proc".into(), wait: config.grace.min(SELF_REPAIR), ignored: config.ignored.clone(), since: None }
+        Self {
+            proc: "/proc".into(),
+            wait: config.grace.min(SELF_REPAIR),
+            ignored: config.ignored.clone(),
+            is_worker: config.role == Role::Agent,
+            routed_peer: None,
+            since: None,
+        }
     }
 
     pub(crate) fn probe(
@@ -78,10 +91,16 @@ impl Watch {
         held: &mut Option<HeldAddresses>,
     ) -> Option<NetworkFault> {
         let run = sample.run?.invocation.to_string();
-        held.take_if(|held| held.run != run);
+        if held.take_if(|held| held.run != run).is_some() {
+            self.routed_peer = None;
+        }
         let held = held.get_or_insert(HeldAddresses { run, addresses: BTreeSet::new() });
 
         let flannel = facts.flannel.as_ref();
+        if self.is_worker && self.routed_peer.is_none() {
+            self.routed_peer = flannel.and_then(|flannel| self.routes(flannel)?.pop_first());
+        }
+
         let found = [
             lost_address(facts, &mut held.addresses),
             flannel.and_then(|flannel| self.lost_forwarding(flannel)),
@@ -100,7 +119,13 @@ impl Watch {
     }
 
     fn lost_route(&self, flannel: &Created) -> Option<Lost> {
-        unrouted_neighbour(&self.proc.join("self/net"), flannel.links.first()?).map(Lost::Route)
+        let has_no_route = || self.routes(flannel).is_some_and(|routes| routes.is_empty());
+        let unrouted = unrouted_neighbour(&self.proc.join("self/net"), flannel.links.first()?);
+        unrouted.or_else(|| self.routed_peer.filter(|_| has_no_route())).map(Lost::Route)
+    }
+
+    fn routes(&self, flannel: &Created) -> Option<BTreeSet<Ipv4Addr>> {
+        routed_through(&self.proc.join("self/net"), flannel.links.first()?)
     }
 }
 

@@ -93,6 +93,13 @@ pub(crate) fn unrouted_neighbour(tables: &Path, link: &str) -> Option<Ipv4Addr> 
     table("arp")?.lines().filter_map(neighbour).filter(|address| !routed.contains(&address.to_bits())).min()
 }
 
+/// The networks that are routed through `link`. `None` if the table cannot be read.
+pub(crate) fn routed_through(tables: &Path, link: &str) -> Option<BTreeSet<Ipv4Addr>> {
+    let table = files::read_text(&tables.join("route"), MAX_TABLE).ok()?;
+    let routes = table.lines().filter_map(Route::parse).filter(|route| route.link == link);
+    Some(routes.map(|route| Ipv4Addr::from_bits(route.destination)).collect())
+}
+
 fn is_of_containers(link: &str) -> bool {
     CONTAINER_LINKS.iter().any(|start| link.starts_with(start))
 }

@@ -22,6 +22,7 @@ struct Node {
     forwards: bool,
     has_route: bool,
     has_peer: bool,
+    is_worker: bool,
 }
 
 impl Node {
@@ -41,6 +42,7 @@ impl Node {
             forwards: true,
             has_route: true,
             has_peer: true,
+            is_worker: true,
         }
     }
 
@@ -74,6 +76,10 @@ impl Node {
 
 /// The rule and the time of a worker's restart or, without one, the rule after 10 minutes. `fault` gets its age in seconds.
 fn outcome(fault: impl Fn(&mut Node, u64)) -> String {
+    outcome_from(Node::healthy, fault)
+}
+
+fn outcome_from(healthy: fn() -> Node, fault: impl Fn(&mut Node, u64)) -> String {
     let proc = tempfile::tempdir().unwrap();
     let config = K3sConfig::new(Role::Agent);
     let mut watch = Watch { proc: proc.path().into(), ..Watch::new(&config) };
@@ -84,7 +90,8 @@ fn outcome(fault: impl Fn(&mut Node, u64)) -> String {
     let mut last = String::new();
 
     for second in (0..=FAULT_AT + 600).step_by(5) {
-        let mut node = Node::healthy();
+        let mut node = healthy();
+        watch.is_worker = node.is_worker;
         node.sample.at = node.sample.at + Duration::from_secs(second);
         if second >= FAULT_AT {
             fault(&mut node, second - FAULT_AT);
@@ -118,10 +125,18 @@ fn a_route_is_lost_only_with_vxlan_a_dns_time_out_and_a_peer() {
     assert_eq!(outcome(|node, _| _ = node.lose_route()), "flannel-routes-lost restarts after 60 s");
 
     assert_eq!(outcome(|node, _| node.lose_route().has_route = true), "well", "DNS alone");
-    assert_eq!(outcome(|node, _| node.lose_route().has_peer = false), "well");
     assert_eq!(outcome(|node, _| node.lose_route().dns.result = Some(Err(Failure::Refused))), "well");
     assert_eq!(outcome(|node, _| node.lose_route().dns.has_ever_passed = false), "well");
     assert_eq!(outcome(|node, _| node.lose_route().facts.flannel = Some(Created::default())), "well");
+}
+
+#[test]
+fn routes_that_vanish_with_their_neighbours_are_lost_only_on_a_worker_that_had_some() {
+    let vanish = |node: &mut Node, _| node.lose_route().has_peer = false;
+    assert_eq!(outcome(vanish), "flannel-routes-lost restarts after 60 s");
+
+    assert_eq!(outcome_from(|| Node { is_worker: false, ..Node::healthy() }, vanish), "well");
+    assert_eq!(outcome_from(|| Node { has_route: false, has_peer: false, ..Node::healthy() }, vanish), "well");
 }
 
 #[test]
