@@ -198,7 +198,7 @@ pub const ENTRIES: &[Entry] = &[
     },
     Entry {
         name: PRUNE_IMAGES,
-        description: "Delete unused images that came from a registry, when the disk fills up.",
+        description: "Delete unused images that a registry still has, when the disk fills up.",
         rules: &["disk-full", "inodes-used-up"],
         symptoms: &[&["disk-was-full"], NODE],
         warning: Some(DISK_WARNING),

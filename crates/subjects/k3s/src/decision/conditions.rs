@@ -144,7 +144,8 @@ impl When {
         }
         if let Some(least) = self.ended_runs {
             require(facts.ended_runs >= least)?;
-            why.push(format!("{} runs ended since it was last healthy", facts.ended_runs));
+            let runs = if facts.ended_runs == 1 { "run" } else { "runs" };
+            why.push(format!("{} {runs} ended since it was last healthy", facts.ended_runs));
         }
         Some(())
     }

@@ -36,7 +36,9 @@ static DROPPED: LazyLock<Regex> = LazyLock::new(|| {
 static NOISE: LazyLock<Regex> = LazyLock::new(|| {
     pattern(concat!(
         r"\bavailable_controller\.go:|failed calling webhook|TLS handshake error|metrics\.k8s\.io|",
-        r"createTransport failed [ -~]*operation was canceled"
+        r"createTransport failed [ -~]*operation was canceled|",
+        // A server logs this whenever a worker goes away.
+        r"error in remotedialer server"
     ))
 });
 

@@ -4,7 +4,7 @@
 use super::Kind;
 use crate::settings::rules::is_damage;
 
-/// The rules that find the cause in the host, in a damaged file or in the cluster.
+/// The rules that find the cause in the host, a damaged file, the cluster or the operator's choice.
 const OUTSIDE: &[&str] = &[
     "certificate-cache-damaged",
     "clock-behind",
@@ -22,6 +22,7 @@ const OUTSIDE: &[&str] = &[
     "inotify-instances",
     "inotify-limit",
     "ip-forwarding-off",
+    "left-alone",
     "node-address-changed",
     "node-address-lost",
     "webhook-blocks-node",
@@ -35,7 +36,6 @@ const OUTSIDE_OR_SETTING: &[&str] = &[
     "certificate-refused",
     "cluster-reset-left-on",
     "cluster-unconfirmed",
-    "cluster-unconfirmed",
     "data-directory-missing",
     "database-refuses",
     "database-unreachable",
@@ -47,7 +47,6 @@ const OUTSIDE_OR_SETTING: &[&str] = &[
     "flannel-port-taken",
     "key-unreadable",
     "kms-away",
-    "new-cluster",
     "new-cluster",
     "node-status-failing",
     "port-taken",
@@ -77,11 +76,17 @@ impl Kind {
 pub(super) fn no_way_back(rule: &str) -> &'static str {
     if is_damage(rule) {
         "None. Undoing a change does not repair a damaged datastore."
-    } else if Kind::Binary.may_cause(rule) {
+    } else if Kind::Setting.may_cause(rule) {
         "Probably not needed. The error does not point at a change."
     } else {
         "Not needed. The cause lies elsewhere."
     }
+}
+
+#[test]
+fn an_edit_that_k3s_has_survived_is_not_ruled_out_if_it_can_cause_the_fault() {
+    assert!(no_way_back("token-or-password").starts_with("Probably not needed."));
+    assert!(no_way_back("disk-full").starts_with("Not needed."));
 }
 
 #[test]

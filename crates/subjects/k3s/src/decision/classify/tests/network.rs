@@ -80,6 +80,7 @@ fn a_minor_line_is_quoted_only_if_k3s_fails_with_no_other_error_and_it_vetoes_no
         r#"E0102 03:04:05.678901 1 replica_set.go:9] sync "a/node-exporter" failed: failed calling webhook "b""#,
         "E0102 03:04:05.678901 1 x.go:9] v1beta1.metrics.k8s.io failed with: no route to host",
         "http: TLS handshake error from 192.0.2.1:1: remote error: tls: bad certificate",
+        r#"time="2027-01-03T01:28:04Z" level=info msg="error in remotedialer server [400]: websocket: close 1006 (abnormal closure): unexpected EOF""#,
     ] {
         let alone = found(&logged(&silent(), 1, &[line.into()], 9));
         assert_eq!((log_line(&alone), alone.act), (Some(line), Act::Restart));
