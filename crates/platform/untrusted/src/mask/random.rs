@@ -138,7 +138,18 @@ fn is_token(stretch: &[Run<'_>]) -> bool {
 }
 
 fn is_password(stretch: &[Run<'_>]) -> bool {
-    stretch[1..].iter().any(|run| run.gap.contains(PASSWORD_MARKS)) && is_odd(stretch)
+    let is_marked = |at: usize| stretch[at].gap.contains(PASSWORD_MARKS) && !is_module_version(&stretch[at..]);
+    (1..stretch.len()).any(is_marked) && is_odd(stretch)
+}
+
+/// Whether the runs begin like `@v1.2.3` in the path of a Go module.
+fn is_module_version(runs: &[Run<'_>]) -> bool {
+    let [major, minor, patch, ..] = runs else { return false };
+    let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+
+    [major.gap, minor.gap, patch.gap] == ["@", ".", "."]
+        && major.text.strip_prefix('v').is_some_and(is_digits)
+        && [minor.text, patch.text].into_iter().all(is_digits)
 }
 
 fn is_odd(stretch: &[Run<'_>]) -> bool {
