@@ -143,7 +143,7 @@ async fn explain(
     paths: &Paths,
     about: &str,
     mut explanation: Explanation,
-    Overview { view, results, problems: mut warnings }: Overview,
+    Overview { view, results, problems: mut warnings, .. }: Overview,
     detail: Detail,
     json: bool,
 ) -> Result<(), Failure> {

@@ -17,7 +17,7 @@ use zeta_bft_setup::outside::{self, RuleFile};
 use zeta_bft_setup::systemctl::{self, UnitStatus};
 use zeta_bft_setup::{self as setup, SetupError, activation};
 use zeta_bft_status::problems::{Kind, Severity};
-use zeta_bft_status::{tracker, wording};
+use zeta_bft_status::tracker;
 
 const DAY: Duration = Duration::from_hours(24);
 const START_POLL: Duration = Duration::from_millis(200);
@@ -190,7 +190,7 @@ fn await_start(paths: &Paths) -> Result<(), Failure> {
             let waits = overview.problems.iter().any(|p| p.kind == Kind::Starting && p.severity > Severity::Notice);
             if !waits || clock::is_past(deadline) {
                 let more = if overview.problems.is_empty() { "" } else { "; see `zeta-bft status`" };
-                say!("\n{}: {}{more}", plain(overview.word()), wording::counts(&overview.view));
+                say!("\n{}: {}{more}", plain(overview.word()), overview.totals());
                 break;
             }
             tokio::time::sleep(START_POLL).await;

@@ -19,9 +19,9 @@ use zeta_bft_net::v1::{QuorumRequest, QuorumView};
 use zeta_bft_report::{Listed, Reader, Report};
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::{Kind, Problem, Severity, slowness};
-use zeta_bft_status::wording;
+use zeta_bft_status::overview::{Overview, off_personas};
+use zeta_bft_status::problems::{Problem, Severity, slowness};
+use zeta_bft_status::response::error_text;
 
 /// The exit code when the warden cannot be asked.
 const UNKNOWN: u8 = 3;
@@ -128,8 +128,8 @@ async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Over
         starting: overview.is_starting(),
         node: Some(view.node.clone()),
         mode: Some(view.mode.to_string()),
-        summary: wording::counts(view) + &staffing.unwrap_or_default(),
-        problems: problems::with_details(paths, settings, overview).await,
+        summary: overview.totals() + &staffing.unwrap_or_default(),
+        problems: problems::with_details(paths, overview).await,
         notes,
         view: view.clone(),
     }
@@ -163,22 +163,17 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
         text += &terminal.fit(&format!("{}\n", plain(note)));
     }
 
-    let is_declared_stop = |problem: &&Problem| problem.kind == Kind::Stopped && problem.severity == Severity::Notice;
-    let problems = fold::missing_agents(&answer.problems, &answer.view);
-    let (stopped, problems): (Vec<_>, Vec<_>) = problems.iter().partition(is_declared_stop);
-    let stopped: Vec<_> = stopped.iter().filter_map(|problem| problem.subject.as_deref()).collect();
-    if let Some(first) = stopped.first() {
-        let line = format!("{}: stopped by the configuration; see `zeta-bft explain {first}`", stopped.join(", "));
+    if let Some(line) = off_personas(&answer.problems) {
         text += &terminal.fit(&format!("{}\n", plain(&line)));
     }
 
-    for problem in problems {
+    for problem in fold::missing_agents(&answer.problems, &answer.view).iter().filter(|problem| !problem.is_off()) {
         let tone = if problem.severity == Severity::Error { Tone::Bad } else { Tone::Warning };
         text += &format!("\n{}\n", terminal.paint(tone, &terminal.wrap(&plain(&problem.text), 2)));
 
         let since = problem.span().map(|span| span.text(now_ms));
         let action = Some(problem.attention()).filter(|it| *it != Attention::NotNeeded).map(|it| it.text().to_owned());
-        let error = problem.error.as_ref().map(|line| format!("\"{line}\""));
+        let error = error_text(problem.error.as_deref(), problem.is_error_unread);
         let details = [
             ("Since", &since),
             ("Error", &error),

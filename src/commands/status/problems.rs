@@ -12,22 +12,19 @@ use zeta_bft_net::grpc::client::ConnectError;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_posts as posts;
 use zeta_bft_report::{Listed, Reader, Report, unit_down_since};
-use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::warden::Absence;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 use zeta_bft_status::wording;
 
-const CHECK_CONFIG: &str = "Run `zeta-bft check-config` and fix the error.";
 /// Each report opens two connections to the warden, which allows each user 24.
 const REPORTS_AT_ONCE: usize = 8;
 
 /// Adds error lines and more exact start times to the overview's problems, keeping their order.
-pub(super) async fn with_details(paths: &Paths, settings: Option<&Settings>, overview: &Overview) -> Vec<Problem> {
+pub(super) async fn with_details(paths: &Paths, overview: &Overview) -> Vec<Problem> {
     let shared = Arc::new(overview.clone());
-    let details =
-        |problem: &Problem| add_details(paths.clone(), settings.is_some(), Arc::clone(&shared), problem.clone());
+    let details = |problem: &Problem| add_details(paths.clone(), Arc::clone(&shared), problem.clone());
     let mut detailed = Vec::new();
     for problems in overview.problems.chunks(REPORTS_AT_ONCE) {
         let tasks: Vec<_> = problems.iter().map(details).map(tokio::spawn).collect();
@@ -39,15 +36,12 @@ pub(super) async fn with_details(paths: &Paths, settings: Option<&Settings>, ove
 }
 
 /// Adds the error line, start time and next step to one problem.
-async fn add_details(paths: Paths, is_config_valid: bool, overview: Arc<Overview>, problem: Problem) -> Problem {
+async fn add_details(paths: Paths, overview: Arc<Overview>, problem: Problem) -> Problem {
     let Overview { view, problems, .. } = &*overview;
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());
-    // If the subject works, only the agents know why it needs attention.
-    let has_details =
-        problem.kind.is_health() || (problem.kind == Kind::Repair && problem.attention() == Attention::Needed);
 
     match (problem.kind, subject) {
-        (_, Some(subject)) if has_details => {
+        (_, Some(subject)) if problem.takes_details() => {
             let report = Report::collect(Reader::Operator, &paths, Listed { view, problems, subject }, PATIENCE).await;
             let text = match &report.changes {
                 Some(changes) => format!("{}. {changes}", problem.text.trim_end_matches('.')),
@@ -60,10 +54,6 @@ async fn add_details(paths: Paths, is_config_valid: bool, overview: Arc<Overview
             let is_fleet_hold = view.holds.iter().any(wording::is_fleet_hold) && problem.subject.is_none();
             let placed = since::hold(&paths, problem.subject.as_deref()).filter(|_| !is_fleet_hold);
             problem.since(placed)
-        }
-        // An invalid configuration makes every page fail, even if the destination is fine.
-        (Kind::PagesUndelivered, _) if !is_config_valid => {
-            Problem { next_step: Some(CHECK_CONFIG.to_owned()), ..problem }
         }
         _ => problem,
     }
@@ -112,10 +102,8 @@ pub(in crate::commands) async fn no_warden(paths: &Paths, bad_config: Option<&Co
         _ => Absence::NoAnswer,
     };
 
-    let problem = absence.problem(paths).since(unit_down_since(paths, "zeta-bft-warden.service", PATIENCE).await);
-    let Some(bad_config) = bad_config else { return problem };
-    let error = bad_config.to_string().lines().next().map(str::to_owned);
-    Problem { error, next_step: Some(CHECK_CONFIG.to_owned()), ..problem }
+    let config_error = bad_config.and_then(|error| error.to_string().lines().next().map(str::to_owned));
+    absence.problem(paths, config_error).since(unit_down_since(paths, "zeta-bft-warden.service", PATIENCE).await)
 }
 
 /// Lists holds on personas that are not committee members. The warden does not know these personas.

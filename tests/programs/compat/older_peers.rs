@@ -186,7 +186,7 @@ async fn an_older_wardens_problem_list_is_read_from_a_query_and_from_a_watch() {
         ..Problem::new(Kind::Journal, Severity::Error, "text", "next step").about("otto").since(Some(7))
     };
     let expected = [full, Problem { next_step: None, ..Problem::new(Kind::Freeze, Severity::Notice, "bare", "") }];
-    for Overview { view, problems, results } in [queried, Overview::decode(watched)] {
+    for Overview { view, problems, results, .. } in [queried, Overview::decode(watched)] {
         assert_eq!(view.notes, ["a note"]);
         assert_eq!(problems, expected);
         assert_eq!(results.newest_runbook_receipt, 9);

@@ -85,6 +85,13 @@ impl Alerter {
     pub fn starts(&self) -> Starts {
         let mut starts = Starts::default();
         for (key, group) in &self.groups {
+            if let Key::Subject(name) = key
+                && group.is_open()
+                && group.is_outage()
+            {
+                starts.open_pages.insert(name.clone(), group.downtime.tally.map(|tally| tally.spells));
+            }
+
             let Some(since) = group.since else { continue };
             let (subject, topic) = match key {
                 Key::Subject(name) => {
@@ -117,6 +124,8 @@ pub struct Starts {
     pub outages: BTreeMap<String, u64>,
     /// The earlier bad spells of each subject that is down again.
     pub earlier_spells: BTreeMap<String, Spells>,
+    /// Each subject whose outage has an open page, with the bad spells that have ended.
+    pub open_pages: BTreeMap<String, Option<Spells>>,
     /// A subject's outage counts once it has paged. A problem that is over is left out, so that its return gets a new start.
     pub problems: BTreeMap<Topic, u64>,
 }

@@ -39,6 +39,8 @@ pub struct Notes {
     pub is_silent: bool,
     pub obstacle: Option<Obstacle>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub login_fault: Option<LoginFault>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub calls: Option<CallsNote>,
     /// Whether the last tick's error line names files that have changed since the last working tick.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -126,6 +128,14 @@ pub enum Obstacle {
     WorkingDir,
     /// The prompt and the CLI's instruction files do not fit into the model's context.
     RequestTooLarge,
+}
+
+/// Why the last tick's login was refused, if logging in again may not help.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LoginFault {
+    AccountNotServed,
+    ModelUnknown,
 }
 
 fn file(paths: &Paths, persona: &PersonaId) -> PolledFile<Notes> {

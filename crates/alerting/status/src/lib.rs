@@ -10,6 +10,7 @@ pub mod agreement;
 pub mod attention;
 pub mod committee;
 mod compat;
+mod headline;
 pub mod health;
 pub mod history_fields;
 mod missing_votes;
@@ -110,7 +111,7 @@ pub fn without_status(
     let Background { roster, policy, isolation, .. } = background;
     let subjects: Vec<_> =
         view.subjects.iter().map(|status| subject_view(status, background, last_action(&status.subject))).collect();
-    v1::QuorumView {
+    let mut shown = v1::QuorumView {
         node: roster.node().to_string(),
         roster_epoch: roster.epoch(),
         f: count(roster.f()),
@@ -128,7 +129,14 @@ pub fn without_status(
         personas: view.personas.iter().map(|persona| persona_view(persona, background)).collect(),
         notes: Vec::new(),
         problem_list: None,
+    };
+
+    let assessments: Vec<_> = shown.subjects.iter().map(|subject| health::assess(&shown, subject)).collect();
+    for (subject, found) in shown.subjects.iter_mut().zip(assessments) {
+        subject.health = Some(found.health.to_string());
+        subject.health_reason = found.reason.map(|reason| reason.to_string());
     }
+    shown
 }
 
 /// The agents' verdicts on the current invocation of the subject's unit, plus those of agents that cannot see the unit.
@@ -144,6 +152,7 @@ fn resume_at(status: &SubjectStatus) -> Option<u64> {
     *times.iter().max_by_key(|time| times.iter().filter(|other| other == time).count())?
 }
 
+/// The view of one subject, without its health, which depends on the agents that can vote.
 pub fn subject_view(
     status: &SubjectStatus,
     background: Background<'_>,
@@ -172,6 +181,8 @@ pub fn subject_view(
         margin: status.margin,
         resume_at: resume_at(status).map(rfc3339_s),
         deadline_ms: status.deadline.map(|at| millis(at.saturating_since(background.now))),
+        health: None,
+        health_reason: None,
     }
 }
 

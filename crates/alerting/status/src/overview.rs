@@ -1,11 +1,11 @@
-//! The warden's status report together with its list of problems, and their conversion to and from a `QuorumView`.
+//! The warden's view with its headline, counts and problems, and their conversion to and from a `QuorumView`.
 
-use super::Status;
 use super::problems::{self, Kind, Problem, Severity};
 use super::results::Results;
+use super::{Status, headline};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::wire::Known;
-use zeta_bft_core::wire::v1::{ProblemList, QuorumRequest, QuorumView};
+use zeta_bft_core::wire::v1::{Counts, Headline, ProblemList, QuorumRequest, QuorumView};
 use zeta_bft_net::grpc::older_peers;
 
 #[derive(Clone, Debug, Default)]
@@ -15,6 +15,8 @@ pub struct Overview {
     /// The node's problems, most important first.
     pub problems: Vec<Problem>,
     pub results: Results,
+    pub headline: Headline,
+    pub counts: Counts,
 }
 
 impl Overview {
@@ -28,7 +30,30 @@ impl Overview {
         };
         view.status = Known(status);
         view.notes = problems.iter().flat_map(notes).chain(settings_notes(&view).map(str::to_owned)).collect();
-        Self { view, problems, results }
+        Self::with_status(view, problems, results)
+    }
+
+    /// Decides the counts and the headline of a view that has its status, such as an older warden's or an agent's own.
+    pub fn with_status(view: QuorumView, problems: Vec<Problem>, results: Results) -> Self {
+        let counts = headline::counts(&view, &problems);
+        let overview = Self { view, problems, results, counts, headline: Headline::default() };
+        Self { headline: headline::decide(&overview), ..overview }
+    }
+
+    /// The counts in words, such as `5 of 6 subjects ok, 3 of 3 vendors can vote`.
+    pub fn totals(&self) -> String {
+        let Counts { subjects, ok, recovering, vendors, .. } = self.counts;
+        let idle = if self.has_no_working_persona() { "no persona can work; " } else { "" };
+        let recovering = if recovering == 0 { String::new() } else { format!("{recovering} recovering, ") };
+
+        format!(
+            "{idle}{ok} of {subjects} subjects ok, {recovering}{} of {vendors} vendors can vote",
+            self.view.vendors_live
+        )
+    }
+
+    pub(crate) const fn has_no_working_persona(&self) -> bool {
+        self.counts.personas > 0 && self.counts.personas_down == self.counts.personas
     }
 
     /// The problem that lists a subject's health or repair, with the response to it.
@@ -37,13 +62,13 @@ impl Overview {
         self.problems.iter().find(is_of_state)
     }
 
-    /// The overview as it would be without the warnings about a k3s node's resources, pods and rollback.
+    /// The overview as it would be without the warnings that leave every subject working.
     pub fn without_warnings(mut self) -> Self {
         self.problems.retain(|problem| !is_mere_warning(problem));
         Self::new(self.view, self.problems, self.results)
     }
 
-    /// Whether the node is degraded, but only by warnings about a k3s node's resources and pods, or by a rollback of k3s.
+    /// Whether the node is degraded, but only by warnings that leave every subject working.
     pub fn has_only_warnings(&self) -> bool {
         let mut degrading = self.problems.iter().filter(|problem| problem.severity > Severity::Notice).peekable();
         self.view.status == Status::Degraded && degrading.peek().is_some() && degrading.all(is_mere_warning)
@@ -72,6 +97,8 @@ impl Overview {
             problems: self.problems.into_iter().map(Into::into).collect(),
             results: self.results.encode(),
             newest_runbook_receipt: self.results.newest_runbook_receipt,
+            headline: Some(self.headline),
+            counts: Some(self.counts),
         };
         QuorumView { problem_list: Some(list), ..self.view }
     }
@@ -79,11 +106,16 @@ impl Overview {
     /// Reverses [`Self::encode`]. If the view has no problem list, problems are built from its plain-text notes.
     pub fn decode(mut view: QuorumView) -> Self {
         let Some(list) = view.problem_list.take() else {
-            return Self { problems: problems_of_notes(&view), view, results: Results::default() };
+            let problems = problems_of_notes(&view);
+            return Self::with_status(view, problems, Results::default());
         };
 
         let problems = list.problems.into_iter().map(Into::into).collect();
-        Self { view, problems, results: Results::decode(&list.results, list.newest_runbook_receipt) }
+        let results = Results::decode(&list.results, list.newest_runbook_receipt);
+        match list.headline.zip(list.counts) {
+            Some((headline, counts)) => Self { view, problems, results, headline, counts },
+            None => Self::with_status(view, problems, results),
+        }
     }
 
     pub fn of_response(response: tonic::Response<QuorumView>) -> Self {
@@ -119,5 +151,11 @@ pub fn settings_notes(view: &QuorumView) -> impl Iterator<Item = &'static str> +
 
 /// Whether the problem leaves every subject and the committee working.
 fn is_mere_warning(problem: &Problem) -> bool {
-    problem.kind.is_node_warning() || problem.kind == Kind::RolledBack
+    problem.kind.is_node_warning() || matches!(problem.kind, Kind::RolledBack | Kind::Recovering)
+}
+
+/// One line for all personas that are off on purpose. `None` if `problems` has none.
+pub fn off_personas(problems: &[Problem]) -> Option<String> {
+    let names: Vec<_> = problems.iter().filter(|it| it.is_off()).filter_map(|it| it.subject.as_deref()).collect();
+    Some(format!("{}: stopped by the configuration; see `zeta-bft explain {}`", names.join(", "), names.first()?))
 }

@@ -33,6 +33,7 @@ pub mod journal;
 mod overrides;
 mod pages;
 pub mod posts;
+pub(crate) mod recovering;
 mod rollout;
 pub mod slowness;
 pub mod ticks;
@@ -54,6 +55,9 @@ use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::UndeliveredPages;
 use zeta_bft_host::paths::Paths;
+
+/// The next step while no configuration can be loaded.
+const CHECK_CONFIG: &str = "Run `zeta-bft check-config` and fix the error.";
 
 /// The facts about a node that the checks for problems can read.
 #[derive(Clone, Debug)]
@@ -132,6 +136,8 @@ closed_set!(
         Unknown = "unknown",
         /// The subject is healthy now, but its repair is still in progress or is paused.
         Repair = "repair",
+        /// The subject works now, but the page about its outage is still open.
+        Recovering = "recovering",
         /// A runbook has put back an earlier k3s or configuration, which still replaces the installed one.
         RolledBack = "rolled_back",
         TooFewVotes = "too_few_votes",
@@ -190,6 +196,8 @@ pub struct Problem {
     pub earlier: Option<Spells>,
     /// An error message from the subject or from a page destination. It is untrusted text.
     pub error: Option<String>,
+    /// Whether a reader ran out of time before it had the error.
+    pub is_error_unread: bool,
     /// The repair state, as a sentence.
     pub repair: Option<String>,
     /// The repairs that have run for this problem.
@@ -244,6 +252,16 @@ impl Problem {
         Some(Span { since_ms: self.since_ms?, earlier: self.earlier })
     }
 
+    /// Whether it only says that a persona is off on purpose.
+    pub fn is_off(&self) -> bool {
+        self.kind == Kind::Stopped && self.severity == Severity::Notice
+    }
+
+    /// Whether a subject's details can add to it. If the subject works, only the agents know why it needs attention.
+    pub fn takes_details(&self) -> bool {
+        self.kind.is_health() || (self.kind == Kind::Repair && self.attention() == Attention::Needed)
+    }
+
     pub fn attention(&self) -> Attention {
         self.attention.unwrap_or(Attention::usual(self.kind, self.severity))
     }
@@ -257,6 +275,7 @@ impl Problem {
             "text": self.text,
             "since": self.since_ms.map(|ms| zeta_bft_host::dates::rfc3339_s(ms / 1000)),
             "error": self.error,
+            "error_unread": self.is_error_unread,
             "repair": self.repair,
             "tried": self.tried,
             "action": self.attention().as_str(),
@@ -270,15 +289,16 @@ pub fn sort(problems: &mut [Problem]) {
     problems.sort_by_key(|problem| (std::cmp::Reverse(problem.severity), problem.kind));
 }
 
-/// Collects problems with the executor, slow agents, page delivery and the wrappers. Reads files, so it may block.
-pub fn survey(node: &Node) -> Vec<Problem> {
+/// Collects problems with the executor, slow agents, page delivery and the wrappers. `found` are those of the other
+/// sources. Reads files, so it may block.
+pub fn survey(node: &Node, found: &[Problem]) -> Vec<Problem> {
     let slowness = slowness::problem(&node.paths, &node.policy);
     slowness
         .into_iter()
         .chain(fleet::problems(node))
         .chain(disk::problems(node))
         .chain(overrides::problems(node))
-        .chain(pages::problems(node))
+        .chain(pages::problems(node, found))
         .chain(rollout::problem(node))
         .chain(wrappers::problems(node))
         .collect()

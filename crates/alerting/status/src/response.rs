@@ -5,11 +5,14 @@
 //!    [`Details`] that the warden may not read.
 //! 2. **Decide.** [`respond`] is pure. Nothing changes its result.
 //! 3. **Render.** Pages ([`crate::page_text`]), the problem list and `explain` choose which parts to show.
+//!
+//! [`node`] does the second step for the pages that are no subject's outage.
 
 pub mod details;
 mod evidence;
 mod lines;
 mod next_step;
+pub(crate) mod node;
 mod observed;
 mod remedy;
 #[cfg(test)]
@@ -17,7 +20,7 @@ mod tests;
 mod tried;
 
 pub use evidence::Evidence;
-pub use lines::Label;
+pub use lines::{Label, error_text};
 pub use next_step::NextStep;
 pub(crate) use observed::{Cause, Observed};
 pub use tried::summary as tried;
@@ -130,6 +133,8 @@ fn underlying<'a>(facts: Situation<'a>, found: Assessment, listing: Option<(Kind
         }
         // A job that has not succeeded since it failed, or a unit that is down while there is no quorum.
         Kind::Failing => true,
+        // A page says that in its own words.
+        Kind::Recovering => facts.page.is_none() && listing.is_none(),
         _ => false,
     };
 
@@ -146,7 +151,8 @@ impl<'a> Case<'a> {
 
     /// Whether stating only the agents' view of the subject would hide `problem`.
     fn is_stated(self, problem: &Problem) -> bool {
-        problem.kind == Kind::Failing || (self.found.health == Health::Ok && problem.severity == Severity::Error)
+        matches!(problem.kind, Kind::Failing | Kind::Recovering)
+            || (self.found.health == Health::Ok && problem.severity == Severity::Error)
     }
 
     /// Whether the subject fails, and neither the operator nor the state of its unit rules out a step.
@@ -204,6 +210,7 @@ impl Response {
 
         Problem {
             error: self.evidence.error_line.clone(),
+            is_error_unread: self.evidence.is_error_unread,
             tried: self.tried.clone(),
             repair: self.repair.clone(),
             attention: self.attention,

@@ -178,7 +178,7 @@ fn a_persona_without_a_good_tick_is_not_counted_as_ok() {
     ] {
         let found = tracked(&tracker(), &with_otto(Verdict::Up, None, reason), now(), 0);
         assert_eq!((found.word(), found.view.status.as_str(), kinds(&found)), (word, status, vec![kind]));
-        assert!(wording::counts(&found.view).starts_with("2 of 3 subjects ok"));
+        assert!(found.totals().starts_with("2 of 3 subjects ok"));
     }
 }
 
@@ -545,8 +545,8 @@ fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
     tracker.set_facts(Facts { subjects, ..Facts::default() });
     tracker.set_starts(zeta_bft_alerter::Starts {
         outages: [("lior/agent".to_owned(), 1000), ("vera/agent".to_owned(), 2000)].into(),
-        earlier_spells: [].into(),
         problems: [(Topic::of_node("no_quorum"), 2000)].into(),
+        ..Default::default()
     });
 
     let starts = after_start(&tracker, &without_quorum()).problems.into_iter().map(|it| (it.kind, it.since_ms));
@@ -640,4 +640,72 @@ fn a_silent_fleet_process_and_problems_of_etcd_are_listed() {
     assert_eq!(listed(15, 15, &[]), [problems::fleet::SILENT_PROCESS]);
     assert_eq!(listed(0, 15, &[]), ["fleet_unreachable"]);
     assert_eq!(listed(0, 0, &[PageCause::FleetStale, PageCause::FleetEtcdAlarm]), ["fleet_etcd_alarm"]);
+}
+
+#[test]
+fn a_subject_that_works_while_its_page_is_open_is_recovering() {
+    let tracker = tracker();
+    let spells = Some(zeta_bft_alerter::Spells { since_ms: 60_000, down_ms: 540_000 });
+    tracker.set_starts(zeta_bft_alerter::Starts { open_pages: [("otto".into(), spells)].into(), ..Default::default() });
+
+    let overview = tracked(&tracker, &all_well(), now(), 1_080_000);
+    let text = "otto works now, but its page is still open: it was down for 9 min of the last 17 min";
+    assert_eq!((overview.word(), overview.headline.title.as_str()), ("degraded", text));
+    assert_eq!(overview.totals(), "2 of 3 subjects ok, 1 recovering, 3 of 3 vendors can vote");
+    assert_eq!(overview.view.subjects[1].health.as_deref(), Some("ok"));
+    assert!(overview.has_only_warnings());
+    assert_eq!((overview.problems[0].since_ms, overview.problems[0].page_cause()), (Some(60_000), None));
+
+    let down = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
+    assert_eq!(kinds(&tracked(&tracker, &down, now(), 1_080_000)), [Kind::Failing]);
+}
+
+#[test]
+fn the_headline_and_the_counts_reach_a_client_that_asks_for_one_subject() {
+    let mut sent = tracked(&tracker(), &with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed), now(), 7);
+    keep_only(&mut sent.view, Some(&subject("vera")));
+
+    let received = Overview::decode(sent.encode());
+    let headline = v1::Headline {
+        tone: "error".into(),
+        title: "otto: failing: the process was killed by a signal (2 vendors agree)".into(),
+        text: "Degraded: 2 of 3 subjects ok, 3 of 3 vendors can vote.".into(),
+    };
+    assert_eq!((received.headline, received.counts.personas_down), (headline, 1));
+}
+
+#[test]
+fn a_subjects_view_has_its_health_although_no_repair_is_under_way() {
+    let otto = shown(&with_otto(Verdict::Up, Some(FaultClass::Environment), Reason::Quota)).subjects.remove(1);
+
+    let shown = (otto.state.as_str(), otto.health.as_deref(), otto.health_reason.as_deref());
+    assert_eq!(shown, ("healthy", Some("blocked"), Some("quota")));
+}
+
+#[test]
+fn an_error_that_could_not_be_read_in_time_is_not_dropped_in_silence() {
+    use response::details::{Details, Run};
+
+    let view = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
+    let Overview { mut view, problems, .. } = tracked(&tracker(), &view, now(), 0);
+    view.subjects[1].pid = None;
+    let situation = response::Situation {
+        view: &view,
+        subject: &view.subjects[1],
+        prospect: &prospect::Prospect::default(),
+        problems: &problems,
+        site: &Site::default(),
+        span: None,
+        page: None,
+        now_ms: 0,
+    };
+
+    let late = Details { is_error_late: true, ..Details::default() };
+    let unread = response::respond(situation, Some(&late));
+    assert!(unread.line(response::Label::Error, 0).unwrap().starts_with("could not be read in time"));
+    assert!(unread.in_problem(problems[0].clone()).is_error_unread);
+
+    let failed_run = Some(Run { error_line: Some("fatal".into()), ..Run::default() });
+    let read = response::respond(situation, Some(&Details { failed_run, ..late }));
+    assert!(!read.in_problem(problems[0].clone()).is_error_unread);
 }

@@ -4,7 +4,7 @@
 use super::Background;
 use super::committee::{self, Knowledge};
 use super::overview::Overview;
-use super::problems::{Kind, Problem, Severity, crashes, fleet, jobs, unchecked};
+use super::problems::{Kind, Problem, Severity, crashes, fleet, jobs, recovering, unchecked};
 use super::results::Results;
 use super::site::Site;
 use super::span::Span;
@@ -81,6 +81,11 @@ impl Tracker {
         self.state().starts = starts;
     }
 
+    /// Whether a page about the subject's outage is open.
+    pub fn has_open_page(&self, subject: &str) -> bool {
+        self.state().starts.open_pages.contains_key(subject)
+    }
+
     /// Stores the subjects that have neither a process nor a probe, each with the units that are part of it.
     pub fn set_unchecked<'a>(&self, subjects: impl Iterator<Item = (&'a SubjectName, &'a [Part])>) {
         self.state().unchecked = subjects.filter_map(|(name, parts)| unchecked::problem(name, parts)).collect();
@@ -122,6 +127,7 @@ impl Tracker {
         let mut problems = committee::problems(&view, snapshot, at, known);
         problems.extend(others);
         problems.extend(view.subjects.iter().filter_map(|subject| state.of_budget(&view, subject, at)));
+        problems.extend(recovering::problems(&view, &state.starts.open_pages, &problems, &state.site, unix_ms));
 
         state.fold_start(&mut problems, &view, at.now);
         let problems = state.date(problems, unix_ms);

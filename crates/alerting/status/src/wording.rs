@@ -3,8 +3,8 @@
 pub use super::history_fields::outcome;
 
 use super::health::{self, Assessment, FirstTick, Health};
+use super::overview::Overview;
 use super::runbooks::progress;
-use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::markers::Holder;
@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::why::Why;
 use zeta_bft_core::wire::Known;
-use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView, VerdictView};
+use zeta_bft_core::wire::v1::{HoldView, SubjectView, VerdictView};
 use zeta_bft_settings::duration::span;
 use zeta_bft_settings::platform::platform;
 
@@ -74,33 +74,6 @@ pub(crate) const fn past_fault(class: FaultClass) -> &'static str {
     }
 }
 
-/// Whether a subject that works now has not yet worked for long enough to end its repair.
-fn is_recovering(subject: &SubjectView) -> bool {
-    use StateName::{Reconciling, Settling, Unconfirmed};
-    matches!(subject.state, Known(Settling | Unconfirmed | Reconciling)) || subject.is_out_of_repairs()
-}
-
-/// The node's totals, such as `5 of 6 subjects ok, 3 of 3 vendors can vote`.
-pub fn counts(view: &QuorumView) -> String {
-    let working = view.subjects.iter().filter(|subject| health::assess(view, subject).health == Health::Ok);
-    let recovering = working.clone().filter(|subject| is_recovering(subject)).count();
-    let ok = working.count() - recovering;
-    let recovering = if recovering == 0 { String::new() } else { format!("{recovering} recovering, ") };
-    let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
-
-    let should_work = |subject: &&SubjectView| !health::assess(view, subject).is_declared_stopped(subject);
-    let expected = view.subjects.iter().filter(should_work);
-    let personas: Vec<_> = expected.clone().filter(|subject| subject.kind == KindName::Persona).collect();
-    let is_down = |persona: &&SubjectView| health::assess(view, persona).is_down();
-    let idle = if !personas.is_empty() && personas.iter().all(is_down) { "no persona can work; " } else { "" };
-
-    format!(
-        "{idle}{ok} of {} subjects ok, {recovering}{} of {vendors} vendors can vote",
-        expected.count(),
-        view.vendors_live
-    )
-}
-
 /// A start time and its age, such as `2026-12-25T21:58:04Z (12 min ago)`. Both times are Unix milliseconds.
 pub(crate) fn since(since_ms: u64, now_ms: u64) -> String {
     let age = span(Duration::from_secs((now_ms.saturating_sub(since_ms) / 1000).max(1)));
@@ -108,8 +81,9 @@ pub(crate) fn since(since_ms: u64, now_ms: u64) -> String {
 }
 
 /// The warden's line in `systemctl status`. It contains no ages or countdowns, so it changes only when the state does.
-pub fn status_line(status: &str, view: &QuorumView, journal_trouble: bool) -> String {
-    let mut parts = vec![format!("{status}: {}", counts(view))];
+pub fn status_line(overview: &Overview, journal_trouble: bool) -> String {
+    let view = &overview.view;
+    let mut parts = vec![format!("{}: {}", overview.word(), overview.totals())];
     parts.extend(journal_trouble.then(|| "repairs paused: the journal cannot be written".to_owned()));
     parts.extend((view.mode == Mode::Observe).then(|| "observe mode".to_owned()));
     parts.extend(view.holds.iter().map(|hold| format!("{} held", hold.subject.as_deref().unwrap_or("everything"))));

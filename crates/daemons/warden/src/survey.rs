@@ -79,6 +79,7 @@ fn collect(settings: &Settings, node: &Node, metrics: &WardenMetrics, own_parts:
     let is_executor_failing = *own_parts.is_executor_failing.borrow();
     let executor = executor::problem(node, is_executor_failing);
 
-    let others = settings.sources.problems.iter().flat_map(|source| source(node));
-    others.chain(executor).chain(survey(node)).chain(lost_journal).collect()
+    let others: Vec<_> = settings.sources.problems.iter().flat_map(|source| source(node)).collect();
+    let surveyed = survey(node, &others);
+    others.into_iter().chain(executor).chain(surveyed).chain(lost_journal).collect()
 }

@@ -67,6 +67,7 @@ impl Judge {
             duration: finished.run.duration,
             error_line: finished.report.error_line.as_deref(),
             obstacle: findings.obstacle,
+            login_fault: finished.report.login_fault,
             has_known_cause: matches_pattern(job, &finished.report),
             is_vendor_cli: job.wrapper.settings.cli().is_some(),
             ends_wrapper: finished.ends_wrapper,

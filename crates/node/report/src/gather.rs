@@ -8,6 +8,7 @@ use zeta_bft_core::protocol::policy::{KindName, Policy};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::wire::Known;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_net::v1::LookView;
@@ -66,13 +67,16 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
 
     let (receipts, ticks, observations, last_exit, crash, is_frozen, down_since_ms) = tokio::join!(
         receipts,
-        sources::ticks(reader, paths, subject, limit),
-        sources::observations(paths, subject, limit),
+        timed(limit, sources::ticks(reader, paths, subject, limit)),
+        timed(limit, sources::observations(paths, subject, limit)),
         last_exit,
-        crash,
+        timed(limit, crash),
         is_frozen,
         down_since
     );
+    let (ticks, are_ticks_late) = ticks;
+    let (observations, is_an_agent_late) = observations;
+    let (crash, is_crash_late) = crash;
 
     let samples: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
     let finding = findings::finding(view, &samples);
@@ -85,14 +89,17 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
         None => None,
     };
 
+    // A wrapper that hangs is silent for that reason.
+    let is_wrapper_late = are_ticks_late && found.reason != Some(Reason::PingSilent);
+    let is_late = is_crash_late || is_wrapper_late || (is_an_agent_late && finding.is_none());
+
     let site = Site::read(paths, policy);
     let persona =
         PersonaId::new(&subject.name).ok().filter(|_| subject.kind == KindName::Persona && subject.pid.is_some());
     let notes = persona.as_ref().and_then(|persona| Notes::read(paths, persona)).unwrap_or_default();
-    let tick_error = ticks.as_ref().and_then(|ticks| ticks.failure.as_ref()?.error_line.as_deref());
 
     let details = Details {
-        login_advice: tick_error.and_then(zeta_bft_harness::login_remedy),
+        login_advice: notes.login_fault.map(zeta_bft_harness::login_advice),
         login_command: persona.as_ref().and_then(|id| login::command(settings.as_ref()?, &site, id)),
         settings_advice: persona.and_then(|id| settings_advice(&id, &notes, policy.filter(|_| site.on_systemd))),
         ticks,
@@ -100,6 +107,7 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
         last_exit,
         failed_run: crash.map(run),
         probed_run: probed_run.map(run),
+        is_error_late: is_late && reader == Reader::Operator && found.has_fault(),
         is_frozen,
         down_since_ms,
         finding,
@@ -115,6 +123,13 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
         node_facts: node_facts.map(|fact| zeta_bft_untrusted::line(fact)).collect(),
         samples,
     }
+}
+
+/// The result of `read`, and whether it has taken all of `limit`.
+async fn timed<T>(limit: Duration, read: impl Future<Output = T>) -> (T, bool) {
+    let deadline = clock::deadline(limit);
+    let result = read.await;
+    (result, clock::is_past(deadline))
 }
 
 fn run(Crash { exit_code, signal, at_ms, error_line, port_holder, last_lines }: Crash) -> Run {

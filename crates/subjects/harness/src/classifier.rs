@@ -29,6 +29,7 @@ use super::{cause, remedy, resume};
 use jiff::Zoned;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_published::wrapper_notes::LoginFault;
 
 /// If a command exits 0, fault patterns are matched only if it printed at most this many bytes.
 const SHORT_OUTPUT: u64 = 300;
@@ -43,6 +44,8 @@ pub struct Report {
     pub reading: Reading,
     /// The line that best explains a failure. It is untrusted: sanitise it before showing it.
     pub error_line: Option<String>,
+    /// The fault that `error_line` explains in our own words.
+    pub login_fault: Option<LoginFault>,
     /// Tokens and cost, if the CLI reported them.
     pub usage: Option<Usage>,
 }
@@ -51,7 +54,7 @@ impl Report {
     const GOOD: Self = Self::new(reading::GOOD, None);
 
     pub const fn new(reading: Reading, error_line: Option<String>) -> Self {
-        Self { reading, error_line, usage: None }
+        Self { reading, error_line, login_fault: None, usage: None }
     }
 }
 
@@ -112,7 +115,8 @@ impl<'a> Classifier<'a> {
             report.reading.resume_at = reported.or(report.reading.resume_at);
         }
         if report.reading.reason == Reason::Auth {
-            report.error_line = report.error_line.map(remedy::explain);
+            report.login_fault = report.error_line.as_deref().and_then(remedy::find);
+            report.error_line = report.login_fault.map(remedy::explain).or(report.error_line);
         }
         Report { usage: capture.meter.usage(), ..report }
     }

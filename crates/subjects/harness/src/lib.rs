@@ -58,7 +58,7 @@ pub use preset::default_patterns;
 pub use preset::{BLOCKED_RETRY_MAX, Harness, Invocation, Permissions, Unsupported};
 pub use probe::{Probe, probed, wants_probe};
 pub use reading::Reading;
-pub use remedy::login_remedy;
+pub use remedy::login_advice;
 pub use resume::resume_at;
 pub use retries::RetryWatch;
 pub use script::script_interpreter;

@@ -59,7 +59,7 @@ pub fn summary(overview: &Overview) -> String {
     let view = &overview.view;
     let working = view.subjects.iter().filter(|subject| assess(view, subject).health == Health::Ok);
     let working: Vec<_> = working.map(|subject| subject.name.as_str()).collect();
-    let mut lines = vec![format!("Status: {}. Mode: {}. {}.", overview.word(), view.mode, wording::counts(view))];
+    let mut lines = vec![format!("Status: {}. Mode: {}. {}.", overview.word(), view.mode, overview.totals())];
     if !working.is_empty() {
         lines.push(format!("Working: {}.", working.join(", ")));
     }

@@ -1,35 +1,40 @@
 //! Advice for login errors that logging in again does not fix.
 
-struct Remedy {
-    /// The remedy applies if the error line contains any of these strings.
-    markers: &'static [&'static str],
-    explanation: &'static str,
-    next_step: &'static str,
-}
+use zeta_bft_published::wrapper_notes::LoginFault;
 
-const REMEDIES: &[Remedy] = &[
-    Remedy {
-        markers: &["IneligibleTierError", "no longer supported for Gemini Code Assist"],
-        explanation: "IneligibleTierError: Gemini CLI does not serve this account. It stopped serving personal Google \
-                      logins on 2026-06-18, so a new login will not help.",
-        next_step: "Set GEMINI_API_KEY, select API key authentication and restart the persona, or switch to \
-                    harness = \"agy\".",
-    },
-    Remedy {
-        markers: &["unknown model id"],
-        explanation: "grok reports \"unknown model id\", which it also does when it cannot list its models.",
-        next_step: "Check the login or API key and the network, then `model`. A new key or model needs a restart.",
-    },
+/// The texts in a CLI's error line that show each fault.
+const MARKERS: [(&str, LoginFault); 3] = [
+    ("IneligibleTierError", LoginFault::AccountNotServed),
+    ("no longer supported for Gemini Code Assist", LoginFault::AccountNotServed),
+    ("unknown model id", LoginFault::ModelUnknown),
 ];
 
-/// Replaces a known misleading login error with an explanation and advice. Other lines are returned unchanged.
-pub(super) fn explain(error_line: String) -> String {
-    let remedy = REMEDIES.iter().find(|remedy| remedy.markers.iter().any(|marker| error_line.contains(marker)));
-    remedy.map_or(error_line, |remedy| format!("{} {}", remedy.explanation, remedy.next_step))
+pub(super) fn find(error_line: &str) -> Option<LoginFault> {
+    MARKERS.iter().find(|(marker, _)| error_line.contains(marker)).map(|(_, fault)| *fault)
 }
 
-/// Returns the advice for an error line that [`explain`] rewrote, or `None` for any other line. It replaces the usual
-/// advice to log in again.
-pub fn login_remedy(error_line: &str) -> Option<&'static str> {
-    REMEDIES.iter().find(|remedy| error_line.starts_with(remedy.explanation)).map(|remedy| remedy.next_step)
+/// The line that replaces the CLI's misleading one.
+pub(super) fn explain(fault: LoginFault) -> String {
+    let explanation = match fault {
+        LoginFault::AccountNotServed => {
+            "IneligibleTierError: Gemini CLI does not serve this account. It stopped serving personal Google logins on \
+             2026-06-18, so a new login will not help."
+        }
+        LoginFault::ModelUnknown => {
+            "grok reports \"unknown model id\", which it also does when it cannot list its models."
+        }
+    };
+    format!("{explanation} {}", login_advice(fault))
+}
+
+/// The advice that replaces the usual one to log in again.
+pub const fn login_advice(fault: LoginFault) -> &'static str {
+    match fault {
+        LoginFault::AccountNotServed => {
+            "Set GEMINI_API_KEY, select API key authentication and restart the persona, or switch to harness = \"agy\"."
+        }
+        LoginFault::ModelUnknown => {
+            "Check the login or API key and the network, then `model`. A new key or model needs a restart."
+        }
+    }
 }

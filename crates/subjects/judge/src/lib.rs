@@ -320,6 +320,7 @@ impl Case<'_> {
             verdict.obstacle.get_or_insert(Obstacle::RequestTooLarge);
         }
 
+        verdict.login_fault = self.run.login_fault;
         verdict.names_changes = settings.changes.is_some();
         verdict.error_line = match (error, &settings.changes) {
             (Some(error), Some(changes)) => {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::{Ended, Reading, ToolUse};
-use zeta_bft_published::wrapper_notes::Obstacle;
+use zeta_bft_published::wrapper_notes::{LoginFault, Obstacle};
 
 #[derive(Clone, Debug, Default)]
 pub struct Observed<'a> {
@@ -41,6 +41,7 @@ pub struct Run<'a> {
     pub duration: Duration,
     pub error_line: Option<&'a str>,
     pub obstacle: Option<Obstacle>,
+    pub login_fault: Option<LoginFault>,
     /// Whether the operator's pattern names the cause.
     pub has_known_cause: bool,
     /// Whether the program is a vendor's CLI, which has no login while the operator logs in again.

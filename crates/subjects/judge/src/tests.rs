@@ -195,6 +195,7 @@ fn run(event: Event) -> Run<'static> {
         duration: Duration::from_secs(3),
         error_line: reading.fault.map(|_| reading.reason.as_str()),
         obstacle: None,
+        login_fault: None,
         has_known_cause: false,
         is_vendor_cli: true,
         ends_wrapper: false,

@@ -4,7 +4,7 @@ use super::observed::Blame;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::{Reading, reading};
-use zeta_bft_published::wrapper_notes::Obstacle;
+use zeta_bft_published::wrapper_notes::{LoginFault, Obstacle};
 
 /// How much a failure counts with the agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +24,7 @@ pub struct Verdict {
     /// Whether `rollback` should run before any other step.
     pub asks_for_rollback: bool,
     pub obstacle: Option<Obstacle>,
+    pub login_fault: Option<LoginFault>,
     /// How soon the next tick should run. `None` if the usual wait applies.
     pub next_tick_in: Option<Duration>,
     pub is_about_damage: bool,
@@ -45,6 +46,7 @@ impl Verdict {
             standing: Standing::Usual,
             asks_for_rollback: false,
             obstacle: None,
+            login_fault: None,
             next_tick_in: None,
             is_about_damage: false,
             names_changes: false,

@@ -33,6 +33,7 @@ mod outcomes;
 mod persona_guide;
 mod posts;
 mod probes;
+mod readers;
 mod real_services;
 mod released;
 mod restart_modes;
@@ -108,6 +109,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         doctor::TESTS,
         logs::TESTS,
         outages::TESTS,
+        readers::TESTS,
         machines::TESTS,
         fleet::TESTS,
         vendor_presets::TESTS,

@@ -83,3 +83,14 @@ fn earlier_spells_do_not_page_a_persona_whose_first_tick_after_a_repair_is_runni
         assert_eq!(bench.sent.len(), expected, "{:?}", bench.sent);
     }
 }
+
+#[test]
+fn an_open_page_is_reported_with_its_spells_until_it_is_resolved() {
+    let mut bench = Bench::new();
+    let open_page = |bench: &mut Bench| bench.alerter.starts().open_pages.remove("db");
+    assert_eq!(open_page(bench.fails("db", EXIT_1, Next::Step).run(5).recovers("db").run(700)), None, "not paged");
+
+    assert_eq!(open_page(bench.fails("db", EXIT_1, GIVEN_UP).run(100).recovers("db").run(5)), Some(seconds(705, 100)));
+    assert_eq!(open_page(bench.restart_warden().run(1)), Some(seconds(705, 100)));
+    assert_eq!(open_page(bench.run(300)), None);
+}

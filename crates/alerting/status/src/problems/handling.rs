@@ -46,14 +46,11 @@ impl Problem {
             Kind::CheckFails => degrades.then_some(PageCause::CheckFails),
             Kind::Credential => degrades.then_some(PageCause::Credential),
             Kind::K3sConfig => degrades.then_some(PageCause::K3sConfig),
-            Kind::ClusterDns => degrades.then_some(PageCause::ClusterDns),
             Kind::Disk => degrades.then_some(PageCause::DiskFull),
             Kind::TicksFail => degrades.then_some(PageCause::TicksFail),
-            // These kinds have several causes, so the problem's source names one.
-            Kind::Pressure | Kind::Workload | Kind::K3sCluster => self.cause.filter(|_| degrades),
-            Kind::Post | Kind::Fleet | Kind::Idle => self.cause,
-            // Only the rollback of a configuration pages, because it takes back the operator's own edit.
-            Kind::RolledBack => self.cause,
+            // The problem's source names the cause of these.
+            Kind::Pressure | Kind::Workload | Kind::ClusterDns | Kind::K3sCluster => self.cause.filter(|_| degrades),
+            Kind::Post | Kind::Fleet | Kind::Idle | Kind::RolledBack => self.cause,
             // The operator's own doing.
             Kind::Hold | Kind::Unapplied | Kind::RolloutFailed | Kind::OldVersion | Kind::Unchecked => None,
             // The alerter has a subject's health from the protocol core.
@@ -61,6 +58,8 @@ impl Problem {
             // The subject is paged if one of these gets in the way of its repair.
             Kind::Agent | Kind::TooFewVotes | Kind::Freeze => None,
             Kind::Budget | Kind::Repair | Kind::BadUpdate => None,
+            // It only reports a page that is open.
+            Kind::Recovering => None,
             // Only a command sees these.
             Kind::NotSetUp | Kind::NoAccess => None,
             Kind::Starting | Kind::CliChanged | Kind::Other => None,
@@ -78,7 +77,7 @@ impl Attention {
             }
             (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::Idle, _) => Self::NotNeeded,
             (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked, _) => Self::Needed,
-            (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes, _) => Self::IfItLasts,
+            (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes | Kind::Recovering, _) => Self::IfItLasts,
             (Kind::Budget | Kind::BadUpdate | Kind::CrashesOften, _) | (Kind::Post, Severity::Warning) => {
                 Self::IfItLasts
             }

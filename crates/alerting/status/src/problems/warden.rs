@@ -1,7 +1,7 @@
 //! The problem of a warden that is down, and the error with which it last exited. The warden leaves that in a file,
 //! because the process that pages for it may not read the system's log.
 
-use super::{Kind, Problem, Severity, journal};
+use super::{CHECK_CONFIG, Kind, Problem, Severity, journal};
 use serde::{Deserialize, Serialize};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
@@ -19,12 +19,14 @@ pub enum Absence {
 }
 
 impl Absence {
-    pub fn problem(self, paths: &Paths) -> Problem {
+    /// `config_error` says why no configuration can be loaded, if the caller knows that.
+    pub fn problem(self, paths: &Paths, config_error: Option<String>) -> Problem {
         const START: &str =
             "See why with `systemctl status zeta-bft-warden`, then run `systemctl start zeta-bft-warden.service`.";
 
         let state = if self == Self::NoAnswer { "does not answer" } else { "is not running" };
         let next_step = match (self, Manager::of(paths)) {
+            _ if config_error.is_some() => CHECK_CONFIG.to_owned(),
             (Self::NotRunning { .. }, Manager::Up) => "Start `zeta-bft up`, with the same --dir if any.".to_owned(),
             (Self::NotRunning { start_step }, Manager::Systemd) => {
                 let fix = Fault::of_node(paths).map(|fault| fault.next_step(paths));
@@ -40,7 +42,7 @@ impl Absence {
         };
 
         let text = format!("the warden {state}, so nothing is repaired");
-        let error = LastError::read(paths).map(|error| error.line);
+        let error = config_error.or_else(|| LastError::read(paths).map(|error| error.line));
         Problem { error, ..Problem::new(Kind::WardenDown, Severity::Error, text, next_step) }
     }
 }

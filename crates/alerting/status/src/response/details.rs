@@ -22,6 +22,8 @@ pub struct Details {
     pub failed_run: Option<Run>,
     /// The run of a service whose probe fails.
     pub probed_run: Option<Run>,
+    /// Whether a source of the error line has missed its time limit.
+    pub is_error_late: bool,
     pub is_frozen: bool,
     /// When the unit stopped being active, in Unix milliseconds.
     pub down_since_ms: Option<u64>,

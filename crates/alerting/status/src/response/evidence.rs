@@ -18,6 +18,8 @@ const NO_LINE: &str = "no new error in the journal; the service may have a log f
 pub struct Evidence {
     /// The text is untrusted, and has passed through [`zeta_bft_untrusted::line`].
     pub error_line: Option<String>,
+    /// Whether it is missing only because it could not be read in time.
+    pub is_error_unread: bool,
     /// For a page: what the journal adds to a failing probe, or that it has no error.
     pub log: Option<String>,
     /// Of the last failed tick, or of the crashed process.
@@ -60,6 +62,7 @@ impl Evidence {
         };
 
         Self {
+            is_error_unread: error_line.is_none() && details.is_error_late,
             error_line,
             log,
             exit_code,

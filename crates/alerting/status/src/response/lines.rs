@@ -29,6 +29,12 @@ closed_set!(
     }
 );
 
+/// The line `Error`: the subject's own words in quotes, or why they are missing.
+pub fn error_text(line: Option<&str>, is_unread: bool) -> Option<String> {
+    let unread = || is_unread.then(|| "could not be read in time; the host may be busy, so try again".to_owned());
+    line.map(|line| format!("\"{line}\"")).or_else(unread)
+}
+
 impl Response {
     /// Every line that the response has.
     pub fn lines(&self, now_ms: u64) -> impl Iterator<Item = (Label, String)> {
@@ -43,7 +49,7 @@ impl Response {
             Label::Changed => evidence.change.as_ref().map(|change| change.what.clone()),
             Label::WayBack => evidence.change.as_ref().map(|change| change.way_back.clone()),
             Label::Since => self.span.map(|span| span.text(now_ms)),
-            Label::Error => evidence.error_line.as_ref().map(|line| format!("\"{line}\"")),
+            Label::Error => error_text(evidence.error_line.as_deref(), evidence.is_error_unread),
             Label::Log => evidence.log.clone(),
             Label::Exit => evidence.exit_code.map(|code| format!("status {code}")).or_else(|| evidence.kill()),
             Label::Port => evidence.port_holder.clone(),

@@ -5,6 +5,7 @@
 
 mod cases;
 mod example;
+mod of_node;
 
 use crate::page_text::{Field, SEPARATOR};
 use crate::response::details::{Details, Run, Ticks};
@@ -16,8 +17,8 @@ use zeta_bft_core::protocol::warden::PageCause;
 fn the_gallery_has_a_page_for_every_cause_of_an_outage() {
     let mut gallery = String::new();
     let mut causes = BTreeSet::new();
-    for (title, example) in cases::all() {
-        let (cause, page) = example.page();
+    let of_subjects = cases::all().map(|(title, example)| (title, example.page()));
+    for (title, (cause, page)) in of_subjects.chain(of_node::pages()) {
         gallery += &format!("# {title} ({cause})\n{}\n\n", page.to_string().replace(SEPARATOR, "\n  "));
         causes.insert(cause);
     }

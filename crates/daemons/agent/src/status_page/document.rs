@@ -1,26 +1,31 @@
 //! Builds `/status.json`. Its only reader is `assets/status.js`, which declares the same shape.
 //!
-//! The status and the problems come from the warden, as in `zeta-bft status`. Secrets are masked in every string.
+//! The headline, the counts and the problems come from the warden, as in `zeta-bft status`. Secrets are masked in every string.
 
 use super::sources::Facts;
 use super::tick_log::Ticks;
 use super::uptime;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd};
-use zeta_bft_core::protocol::policy::KindName;
-use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_diagnosis::store;
 use zeta_bft_host::clock;
 use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_net::v1::{HistoryEntry, SubjectView};
 use zeta_bft_posts::status::{self, Summary};
 use zeta_bft_posts::{diagnoses, layout};
+use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_status::health::{self, Health};
-use zeta_bft_status::overview::settings_notes;
+use zeta_bft_status::overview::{Overview, off_personas, settings_notes};
 use zeta_bft_status::problems::{Kind, Problem};
+use zeta_bft_status::prospect::Prospect;
+use zeta_bft_status::response::details::{self, Details, Run};
+use zeta_bft_status::response::{Situation, respond};
 use zeta_bft_status::results::Followed;
 use zeta_bft_status::runbooks::record::RunbookRecord;
+use zeta_bft_status::site::Site;
 use zeta_bft_status::step_names::StepNames;
 use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
@@ -30,10 +35,10 @@ pub(super) fn build(facts: Facts) -> Value {
     let count = layout::count(&facts.policy);
     let staffing = (count > 0).then(|| status::summary(&facts.paths, count));
     let facts = &facts;
-    let view = &facts.overview.view;
 
-    let personas = view.subjects.iter().filter(|subject| subject.kind == KindName::Persona);
-    let personas: Vec<_> = personas.map(|persona| health::assess(view, persona)).collect();
+    let Overview { view, headline, counts, problems, .. } = &facts.overview;
+    let site = Site::read(&facts.paths, Some(&facts.policy));
+    let fleet = facts.fleet.as_ref().map(fleet);
 
     let notes: Vec<_> = settings_notes(view).collect();
     let subjects: Vec<_> = view.subjects.iter().map(|view| subject(facts, view)).collect();
@@ -42,8 +47,6 @@ pub(super) fn build(facts: Facts) -> Value {
         json!({ "name": agent.persona, "vendor": agent.vendor, "votes": !view.verified || health::can_vote(agent) })
     });
 
-    let no_warden = facts.warden_absence.clone().map(|absence| absence.problem(&facts.paths));
-    let problems = no_warden.iter().chain(&facts.overview.problems).map(|found| problem(facts, found));
     let now_ms = clock::unix_ms();
 
     let mut document = json!({
@@ -53,12 +56,16 @@ pub(super) fn build(facts: Facts) -> Value {
         "at_ms": now_ms,
         "status": if view.verified { view.status.as_str() } else { "unverified" },
         "starting": facts.overview.is_starting(),
-        "problems": problems.collect::<Vec<_>>(),
-        "personas": personas.len(),
-        "personas_ok": personas.iter().filter(|found| found.health == Health::Ok).count(),
-        "personas_down": personas.iter().filter(|found| found.is_down()).count(),
+        "headline": { "tone": headline.tone, "title": headline.title, "text": headline.text },
+        "fleet_alert": fleet.as_ref().map(|fleet| &fleet["alert"]),
+        "asides": Vec::from_iter(off_personas(problems)),
+        "figures": figures(&facts.overview),
+        "problems": Vec::from_iter(problems.iter().map(|listed| problem(facts, &site, listed, now_ms))),
+        "personas": counts.personas,
+        "personas_ok": counts.personas_ok,
+        "personas_down": counts.personas_down,
         "mode": view.mode,
-        "vendors": view.personas.iter().map(|agent| &agent.vendor).collect::<BTreeSet<_>>().len(),
+        "vendors": counts.vendors,
         "vendors_live": view.vendors_live,
         "threshold": view.threshold,
         "margin": view.margin,
@@ -66,10 +73,11 @@ pub(super) fn build(facts: Facts) -> Value {
         "notes": notes,
         "agents": agents.collect::<Vec<_>>(),
         "subjects": subjects,
-        "bars": uptime::bars(&facts.paths, view, now_ms),
+        "bars": uptime::bars(&facts.paths, &facts.policy, view, now_ms),
+        "boots": uptime::boots(&facts.paths, now_ms),
         "repairs": facts.repairs.as_ref().map(|repairs| repair_list(facts, repairs)),
         "posts": staffing.map(|summary| posts(facts, summary)),
-        "fleet": facts.fleet.as_ref().map(fleet),
+        "fleet": fleet,
     });
     mask(&mut document);
     // These are masked already, and a second pass would shorten their lines.
@@ -77,18 +85,53 @@ pub(super) fn build(facts: Facts) -> Value {
     document
 }
 
-/// Converts a problem to JSON, with any recent k3s changes. If a running persona is failing or blocked, adds its last
-/// tick's error line and, for a login error, the remedy.
-fn problem(facts: &Facts, problem: &Problem) -> Value {
-    let is_about_ticks = matches!(problem.kind, Kind::Failing | Kind::NoGoodTick | Kind::Blocked);
-    let mut running = facts.overview.view.subjects.iter().filter(|subject| is_about_ticks && subject.pid.is_some());
-    let subject = running.find(|subject| Some(&subject.name) == problem.subject.as_ref());
-    let error = subject.and_then(|subject| ticks_of(facts, subject)?.error_line.clone());
-    let remedy = error.as_deref().and_then(zeta_bft_harness::login_remedy).map(str::to_owned);
-    let next_step = remedy.or_else(|| problem.next_step.clone());
-    let mut json = Problem { error: error.or_else(|| problem.error.clone()), next_step, ..problem.clone() }.to_json();
-    json["changes"] = changes(&facts.changes, problem).unwrap_or_default();
+/// The labels and values of the tiles. Without the warden there are none, because no vote counts.
+fn figures(Overview { view, counts, .. }: &Overview) -> Vec<(String, String)> {
+    if !view.verified {
+        return Vec::new();
+    }
+
+    let personas = ("Personas ok".to_owned(), format!("{} of {}", counts.personas_ok, counts.personas));
+    let spare = view.spare_votes();
+    let of_committee = [
+        (
+            format!("Vendors ({} must agree)", view.threshold),
+            format!("{} of {} live", view.vendors_live, counts.vendors),
+        ),
+        (if spare < 0 { "Votes missing" } else { "Votes to spare" }.to_owned(), spare.unsigned_abs().to_string()),
+        ("Mode".to_owned(), if view.mode == Mode::Act { "act".to_owned() } else { format!("{} only", view.mode) }),
+    ];
+    (counts.personas > 0).then_some(personas).into_iter().chain(of_committee).collect()
+}
+
+/// Converts a problem to JSON, with any recent k3s changes.
+fn problem(facts: &Facts, site: &Site, listed: &Problem, now_ms: u64) -> Value {
+    let mut json = with_details(facts, site, listed, now_ms).as_ref().unwrap_or(listed).to_json();
+    json["changes"] = changes(&facts.changes, listed).unwrap_or_default();
+    json["is_off"] = listed.is_off().into();
     json
+}
+
+/// Decides a running persona's problem again, with what its wrapper publishes. Any local user can read the page, so it
+/// gets nothing from a unit's log.
+fn with_details(facts: &Facts, site: &Site, listed: &Problem, now_ms: u64) -> Option<Problem> {
+    let Overview { view, problems, .. } = &facts.overview;
+    let subject = view.subjects.iter().find(|subject| Some(&subject.name) == listed.subject.as_ref())?;
+    let ticks = ticks_of(facts, subject).filter(|_| listed.takes_details() && subject.pid.is_some())?;
+
+    let notes = PersonaId::new(&subject.name).ok().and_then(|persona| Notes::read(&facts.paths, &persona));
+    let notes = notes.unwrap_or_default();
+    let failure = ticks.error_line.clone().map(|line| Run { error_line: Some(line), ..Run::default() });
+    let details = Details {
+        ticks: Some(details::Ticks { failure, ..details::Ticks::default() }),
+        login_advice: notes.login_fault.map(zeta_bft_harness::login_advice),
+        notes,
+        ..Details::default()
+    };
+
+    let prospect = &listed.prospect.clone().unwrap_or_else(|| Prospect::of_view(view, subject, site));
+    let situation = Situation { view, subject, prospect, problems, site, span: listed.span(), page: None, now_ms };
+    Some(respond(situation, Some(&details)).in_problem(listed.clone()))
 }
 
 /// If `problem` is about k3s's own health, returns what changed since k3s was last stable, and how to undo it.
@@ -139,6 +182,7 @@ fn subject(facts: &Facts, subject: &SubjectView) -> Value {
     json!({
         "name": subject.name,
         "health": found.health.as_str(),
+        "is_off": facts.overview.of_subject(&subject.name).is_some_and(Problem::is_off),
         // Omit the repair state if the warden did not answer, because the agent's copy is out of date.
         "state": view.verified.then(|| wording::repair_state(subject)),
         "budget": view.verified.then_some(subject.budget),

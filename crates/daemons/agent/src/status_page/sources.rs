@@ -21,6 +21,7 @@ use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{ActionView, HistoryEntry, HistoryRequest, QuorumRequest};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::warden::Absence;
+use zeta_bft_status::results::Results;
 use zeta_bft_status::runbooks::record::is_checkpoint;
 
 const LIMIT: Duration = Duration::from_secs(2);
@@ -33,9 +34,9 @@ pub(super) struct Facts {
     pub(super) policy: Arc<Policy>,
     pub(super) agent: PersonaId,
     pub(super) now: Timestamp,
-    /// The warden's view of the node. If `warden_absence` is set, this is the agent's own view instead.
+    /// The warden's view of the node. If the warden does not answer, that is the only problem, and the view is the
+    /// agent's own.
     pub(super) overview: Overview,
-    pub(super) warden_absence: Option<Absence>,
     /// The repair history, newest first; `None` if the warden did not provide it.
     pub(super) repairs: Option<Vec<HistoryEntry>>,
     pub(super) ticks: BTreeMap<SubjectName, Ticks>,
@@ -73,12 +74,12 @@ impl Sources {
         // outdated, because `fleet join` does not restart the agents.
         let fleet = async { Some(within(fleet_view(&paths)).await).filter(|view| in_fleet || view.is_ok()) };
         let (warden, fleet) = tokio::join!(self.ask_warden(), fleet);
-        let (overview, repairs, warden_absence) = match warden {
-            Ok((overview, repairs)) => (overview, repairs, None),
+        let (overview, repairs) = match warden {
+            Ok(answer) => answer,
             Err(absence) => {
                 let own = within(async { self.inspector.quorum_of(None).await.map_err(message) }).await;
                 let view = own.map_err(|own| format!("no status from the warden or this agent ({own})"))?;
-                (Overview { view, ..Overview::default() }, None, Some(absence))
+                (Overview::with_status(view, vec![absence.problem(&paths, None)], Results::default()), None)
             }
         };
         let policy = Arc::clone(&self.inspector.policy);
@@ -86,7 +87,7 @@ impl Sources {
         let ticks = self.ticks.snapshot();
         let changes = self.inspector.probe_results.changes();
         let now = clock::now();
-        Ok(Facts { paths, policy, agent, now, overview, warden_absence, repairs, ticks, changes, fleet })
+        Ok(Facts { paths, policy, agent, now, overview, repairs, ticks, changes, fleet })
     }
 
     async fn ask_warden(&mut self) -> Result<(Overview, Option<Vec<HistoryEntry>>), Absence> {

@@ -33,6 +33,7 @@ impl NotesFile {
     /// Adds what the last ticks showed to `notes`, and writes them if they have changed.
     pub async fn write(&mut self, wrapper: &WrapperConfig, mut notes: Notes) {
         notes.obstacle = self.verdict.as_ref().and_then(|verdict| verdict.obstacle);
+        notes.login_fault = self.verdict.as_ref().and_then(|verdict| verdict.login_fault);
         notes.names_changes = self.verdict.as_ref().is_some_and(|verdict| verdict.names_changes);
         notes.is_silent = self.is_silent;
         notes.failing_ticks = self.recent.report();

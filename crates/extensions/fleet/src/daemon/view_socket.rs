@@ -6,7 +6,7 @@
 use crate::connection::{Fleet, etcd_failed};
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
-use crate::view::FleetView;
+use crate::view::{FleetView, trouble};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
@@ -64,7 +64,9 @@ async fn read(paths: &FleetPaths, settings: &FleetSettings, fleet: &mut Option<F
     let mut view = FleetView::read(fleet).await.map_err(etcd_failed)?;
     let total = view.nodes.len();
     let healthy = view.nodes.iter().filter(|node| node.is_healthy()).count();
+    let alert = trouble::silent_nodes(&view, settings.node.as_str());
+
     view.nodes.sort_by_key(|node| node.is_healthy());
     view.nodes.truncate(MAX_NODES);
-    Ok(json!({ "view": view, "total": total, "healthy": healthy }))
+    Ok(json!({ "view": view, "total": total, "healthy": healthy, "alert": alert }))
 }

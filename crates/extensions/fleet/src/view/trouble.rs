@@ -1,4 +1,4 @@
-//! The fleet's problems, for `zeta-bft status`.
+//! The fleet's problems, for `zeta-bft status` and the status page.
 
 use crate::connection::Fleet;
 use crate::members::{ALARM_ADVICE, JOIN_ADVICE, RESTRICTED, RESTRICTED_ADVICE};
@@ -78,6 +78,15 @@ fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
         add(format!("fleet nodes that are not healthy ({}): {}", nodes.len(), nodes.join(", ")), None, next_step, None);
     }
     troubles
+}
+
+/// Names the other nodes that have stopped reporting. They cannot say so on their own status pages.
+pub(crate) fn silent_nodes(view: &FleetView, own_node: &str) -> Option<String> {
+    let is_silent = |it: &&NodeView| it.enrolled && it.stale && !it.never_reported && it.node != own_node;
+    let names: Vec<_> = view.nodes.iter().filter(is_silent).map(|it| it.node.as_str()).collect();
+
+    let verb = if names.len() == 1 { "has" } else { "have" };
+    (!names.is_empty()).then(|| format!("In the fleet, {} {verb} stopped reporting.", names.join(", ")))
 }
 
 fn advice(node: &NodeView) -> &'static str {

@@ -67,7 +67,8 @@ mod tests {
             assert_eq!(read.encoded_len(), sent.encoded_len());
 
             let json = serde_json::to_string(&sent).unwrap();
-            assert_eq!(serde_json::to_string(&read).unwrap(), json);
+            let with_later_keys = json.replace('}', r#","health":null,"health_reason":null}"#);
+            assert_eq!(serde_json::to_string(&read).unwrap(), with_later_keys);
             assert_eq!(serde_json::from_str::<SubjectView>(&json).unwrap(), read);
         }
     }

@@ -342,12 +342,13 @@ fn an_ineligible_gemini_account_is_not_told_to_log_in_again() {
                   Gemini CLI is not running in a trusted directory.";
     for ended in [Exited(1), Exited(55)] {
         let report = read(Gemini, ended, "", stderr);
+        let advice = login_advice(report.login_fault.unwrap());
         let line = zeta_bft_untrusted::line(&report.error_line.unwrap());
         assert_eq!(report.reading.reason, Auth);
-        assert!(line.contains("a new login will not help") && line.ends_with(login_remedy(&line).unwrap()), "{line}");
+        assert!(line.contains("a new login will not help") && line.ends_with(advice), "{line}");
         assert!(line.ends_with("harness = \"agy\"."), "{line}");
     }
-    assert_eq!(login_remedy("Please set an Auth method"), None);
+    assert_eq!(read(Gemini, Exited(41), "", "Please set an Auth method").login_fault, None);
 }
 
 #[test]

@@ -33,6 +33,7 @@ pub(crate) fn run_with(reading: Reading) -> Run<'static> {
         duration: Duration::ZERO,
         error_line: None,
         obstacle: None,
+        login_fault: None,
         has_known_cause: false,
         is_vendor_cli: false,
         ends_wrapper: false,

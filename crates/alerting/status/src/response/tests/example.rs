@@ -147,7 +147,7 @@ impl Example {
         (cause, PageText::of_response(queued, &response, now_ms))
     }
 
-    fn overview(&self, facts: &Facts, site: &Site, now_ms: u64) -> Overview {
+    pub(super) fn overview(&self, facts: &Facts, site: &Site, now_ms: u64) -> Overview {
         let tracker = Tracker::new(site.clone(), Timestamp::ZERO);
         tracker.set_surveyed(self.others.clone());
         tracker.set_facts(facts.clone());
@@ -165,7 +165,7 @@ impl Example {
 }
 
 /// The first page about these facts, and its Unix time in milliseconds.
-fn first_page(facts: &Facts) -> (Page, u64) {
+pub(super) fn first_page(facts: &Facts) -> (Page, u64) {
     let at = |second: u64| Now { boot: now() + Duration::from_secs(second), unix_ms: START_MS + second * 1000 };
     let settings = alerter::Settings { fleet_wait: Duration::from_mins(5), ..alerter::Settings::default() };
     let mut alerter = Alerter::new(settings, at(0));
@@ -175,5 +175,5 @@ fn first_page(facts: &Facts) -> (Page, u64) {
             Notice::Page(page) => Some((page, at(second).unix_ms)),
             _ => None,
         };
-    (0..3600).find_map(page_at).unwrap_or_else(|| panic!("no page about {facts:?}"))
+    (0..7200).find_map(page_at).unwrap_or_else(|| panic!("no page about {facts:?}"))
 }

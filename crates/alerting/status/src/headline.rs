@@ -1,0 +1,81 @@
+//! Decides a node's headline and counts its subjects. Readers only draw the results.
+
+use crate::health::{self, Health};
+use crate::overview::Overview;
+use crate::problems::{Kind, Problem, Severity};
+use crate::{Status, count};
+use std::collections::BTreeSet;
+use zeta_bft_core::protocol::policy::KindName;
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::wire::Known;
+use zeta_bft_core::wire::v1::{Counts, Headline, QuorumView, SubjectView};
+
+pub(crate) fn counts(view: &QuorumView, problems: &[Problem]) -> Counts {
+    let vendors: BTreeSet<_> = view.personas.iter().map(|agent| &agent.vendor).collect();
+    let mut counts = Counts { vendors: count(vendors.len()), ..Counts::default() };
+
+    for subject in &view.subjects {
+        let found = health::assess(view, subject);
+        if found.is_declared_stopped(subject) {
+            continue;
+        }
+        let works = found.health == Health::Ok;
+        let is_recovering = works && is_recovering(subject, problems);
+
+        counts.subjects += 1;
+        counts.ok += u32::from(works && !is_recovering);
+        counts.recovering += u32::from(is_recovering);
+        if subject.kind == KindName::Persona {
+            counts.personas += 1;
+            counts.personas_ok += u32::from(works);
+            counts.personas_down += u32::from(found.is_down());
+        }
+    }
+    counts
+}
+
+/// Whether a subject that works now has not yet worked for long enough to end its repair or its page.
+fn is_recovering(subject: &SubjectView, problems: &[Problem]) -> bool {
+    use StateName::{Reconciling, Settling, Unconfirmed};
+
+    matches!(subject.state, Known(Settling | Unconfirmed | Reconciling))
+        || subject.is_out_of_repairs()
+        || problems.iter().any(|it| it.kind == Kind::Recovering && it.subject.as_ref() == Some(&subject.name))
+}
+
+pub(crate) fn decide(overview: &Overview) -> Headline {
+    let Overview { view, problems, .. } = overview;
+    let headline = |tone: &str, title: &str, text: &str| Headline {
+        tone: tone.to_owned(),
+        title: title.to_owned(),
+        text: text.to_owned(),
+    };
+    let unknown = Problem::default();
+    let worst = problems.first().unwrap_or(&unknown);
+
+    if worst.kind == Kind::WardenDown {
+        let next_step = worst.next_step.as_deref().unwrap_or_default();
+        headline("error", "Warden unreachable: nothing is repaired", next_step)
+    } else if overview.is_starting() {
+        let start = problems.iter().find(|problem| problem.kind == Kind::Starting);
+        headline("starting", "Starting", &start.unwrap_or(worst).text)
+    } else if view.status == Status::Healthy {
+        headline("healthy", "Healthy", "Every subject is working, and every agent can vote.")
+    } else if view.status == Status::Lost {
+        let QuorumView { vendors_live, threshold, .. } = view;
+        let text =
+            format!("{vendors_live} of {} vendors can vote, and {threshold} must agree.", overview.counts.vendors);
+        headline("lost", "Quorum lost: nothing can be repaired", &text)
+    } else {
+        let tone = if overview.has_no_working_persona() { Severity::Error } else { worst.severity };
+        headline(tone.as_str(), &worst.text, &of_degraded(overview))
+    }
+}
+
+fn of_degraded(overview: &Overview) -> String {
+    let more = match overview.problems.iter().filter(|problem| problem.severity > Severity::Notice).count() {
+        0 | 1 => String::new(),
+        problems => format!(" There are {problems} problems."),
+    };
+    format!("Degraded: {}.{more}", overview.totals())
+}

@@ -1,0 +1,55 @@
+//! The pages of the gallery that are no subject's outage, and that no listed problem explains.
+
+use super::example::{Example, first_page};
+use crate::page_text::PageText;
+use crate::site::Site;
+use std::time::Duration;
+use zeta_bft_core::fixture::now;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::roster::fixture::{persona, roster, subject};
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::{Blindness, Facts, Fleet, Health, JournalFault};
+use zeta_bft_core::protocol::warden::gate::FleetAlert;
+
+pub(super) fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageText))> {
+    let vendor = |name| roster().member(&persona(name)).unwrap().vendor.clone();
+    let none = Facts::default;
+    let stalled = Some(JournalFault::Stalled(Duration::from_secs(30)));
+
+    let cases = [
+        ("a write to the journal hangs", Facts { journal: stalled, ..none() }),
+        ("systemd does not answer", Facts { blindness: Some(Blindness::NoUnitStates), ..none() }),
+        ("too few agents vote", Facts { blindness: Some(Blindness::TooFewVoters), ..none() }),
+        ("most subjects seem down", Facts { is_mass_accused: true, ..none() }),
+        ("two vendors accuse each other", Facts { disputes: vec![(vendor("lior"), vendor("otto"))], ..none() }),
+        ("one agent disagrees", Facts { dissents: vec![(persona("otto"), subject("shop"))], ..none() }),
+        ("the fleet process is silent", of_fleet(Vec::new())),
+        ("a node of the fleet is silent", of_fleet(vec![silent_node()])),
+    ];
+    let working = cases.into_iter().map(|(title, facts)| (title, page(&Example::working("shop"), &facts)));
+    working.chain([("a service stays stopped", of_stop())])
+}
+
+/// The fleet process words its alerts itself. This text is constructed.
+fn silent_node() -> FleetAlert {
+    let text = "node-3 has stopped reporting. Check the machine.".to_owned();
+    FleetAlert { cause: PageCause::FleetStale, text, since_ms: None, absences: Vec::new() }
+}
+
+fn of_fleet(alerts: Vec<FleetAlert>) -> Facts {
+    Facts { fleet: Some(Fleet { reported_at: now(), reachable_at: now(), alerts, cleared: None }), ..Facts::default() }
+}
+
+fn of_stop() -> (PageCause, PageText) {
+    let mut example = Example::failing("shop", FaultClass::Operator, Reason::Stopped);
+    example.facts.health = Health::Stopped { is_own_stop: true };
+    example.facts.outage = None;
+
+    page(&example, &Facts { subjects: vec![example.facts.clone()], ..Facts::default() })
+}
+
+fn page(example: &Example, facts: &Facts) -> (PageCause, PageText) {
+    let (page, now_ms) = first_page(facts);
+    let overview = example.overview(facts, &Site::of(Some(&example.policy), true), now_ms);
+    (page.topic.known_cause().unwrap(), PageText::of_page(&page, &overview, facts, now_ms))
+}
