@@ -58,7 +58,11 @@ flushed_iptables() { compare 240 'iptables --flush; iptables --table nat --flush
 a_lost_cni_configuration() { compare 240 "rm $data/agent/etc/cni/net.d/10-flannel.conflist" "$cure"; }
 a_hang() { compare 240 'systemctl kill --kill-whom main --signal STOP k3s' "$cure"; }
 an_empty_key() { compare 240 ": >$key; $restart" "[ -s $key ] || rm $key; $cure"; }
-a_bad_edit() { compare 780 "echo 'cluster-cidr: 10.42.0.0/61' >>$config; $restart" "sed -i /cluster-cidr/d $config; $cure"; }
+
+a_bad_edit() {
+    within 600 on guarded test -e /var/lib/zeta-bft-runbooks/k3s.service/config/run
+    compare 780 "echo 'kubelet-arg+: [max-podz=50]' >>$config; $restart" "sed -i /max-podz/d $config; $cure"
+}
 
 steps set_up flushed_iptables a_lost_cni_configuration a_hang an_empty_key a_bad_edit
 say "repairs: $(repairs guarded)"
