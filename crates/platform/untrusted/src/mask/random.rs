@@ -138,8 +138,17 @@ fn is_token(stretch: &[Run<'_>]) -> bool {
 }
 
 fn is_password(stretch: &[Run<'_>]) -> bool {
-    let is_marked = |at: usize| stretch[at].gap.contains(PASSWORD_MARKS) && !is_module_version(&stretch[at..]);
-    (1..stretch.len()).any(is_marked) && is_odd(stretch)
+    let is_marked =
+        |runs: &[Run<'_>]| runs[0].gap.contains(PASSWORD_MARKS) && !is_module_version(runs) && !is_query(runs);
+    (1..stretch.len()).any(|at| is_marked(&stretch[at..])) && is_odd(stretch)
+}
+
+/// Whether the runs begin like `?timeout=15s` in a URL.
+fn is_query(runs: &[Run<'_>]) -> bool {
+    let [name, value, ..] = runs else { return false };
+    [name.gap, value.gap] == ["?", "="]
+        && name.text.len() >= 4
+        && name.text.bytes().all(|byte| byte.is_ascii_lowercase())
 }
 
 /// Whether the runs begin like `@v1.2.3` in the path of a Go module.
