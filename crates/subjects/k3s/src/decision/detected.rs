@@ -9,9 +9,11 @@ use crate::probes::sample::network_fault::{Lost, NetworkFault};
 use crate::probes::sample::split::Split;
 use crate::probes::sample::{Probe, Sample, shown};
 use crate::settings::rules::words::{Detected, Port};
-use rustix::process::Signal;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::LastExit;
+
+/// SIGILL, SIGBUS and SIGSEGV on amd64 and arm64.
+const FAULT_SIGNALS: [i32; 3] = [4, 7, 11];
 
 /// How long datastore compaction must have been failing to count as stuck. kine, k3s's SQL datastore layer, compacts
 /// every five minutes, so this covers at least two retries.
@@ -171,11 +173,10 @@ impl Detected {
 /// they end only a binary that is truncated, or built for another CPU.
 fn failure_to_run(sample: &Sample, exit: LastExit) -> Option<String> {
     let has_started = sample.run_log().is_some_and(|log| log.version.is_some());
-    let is_fault = |number| [Signal::SEGV, Signal::BUS, Signal::ILL].map(Signal::as_raw).contains(&number);
 
     match exit {
         LastExit::Code(203) => Some("systemd reports status 203/EXEC".to_owned()),
-        LastExit::Signal(number) if is_fault(number) && !has_started => {
+        LastExit::Signal(number) if FAULT_SIGNALS.contains(&number) && !has_started => {
             Some(format!("signal {number} ended it before it logged its start"))
         }
         _ => None,

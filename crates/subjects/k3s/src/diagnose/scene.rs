@@ -142,8 +142,11 @@ fn live_state(role: Role, log: &Runs) -> (State, &'static str) {
     const GUESS: &str = "a guess: the log shows no start or exit";
 
     let config = K3sConfig::new(role);
-    let is_up = log.lifecycle.phase == Some(Phase::Up);
-    let run = log.runs.last().map(|run| if is_up { log.warm_up.remove_from(run) } else { run.clone() });
+    let mut run = log.runs.last().cloned();
+    if let Some(run) = run.as_mut().filter(|_| log.lifecycle.phase == Some(Phase::Up)) {
+        log.warm_up.remove_from(&mut run.log.errors);
+    }
+
     let is_explained = |state| diagnose(&config, state, run.as_slice()).says != diagnose(&config, state, &[]).says;
     let repeats_error = run.as_ref().is_some_and(|run| run.log.errors.iter().any(ErrorLine::is_repeating));
 

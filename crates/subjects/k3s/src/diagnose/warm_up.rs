@@ -3,7 +3,6 @@
 //! k3s reports that it is up before its kubelet and controllers run. As those start, they log errors and overload the
 //! API server, and a saved log has no probe results to show that this has passed.
 
-use super::input::Run;
 use crate::decision::causes::names_cause;
 use crate::log::ErrorLine;
 use crate::log::record::{Record, Severity};
@@ -31,9 +30,9 @@ impl WarmUp {
         self.failures += usize::from(record.severity > Severity::Waiting);
     }
 
-    /// `run` without the errors that ended within the grace period. One stays if it names a cause, or if it repeats in a
+    /// Removes the errors that ended within the grace period. One stays if it names a cause, or if it repeats in a
     /// log that has little but errors.
-    pub(super) fn remove_from(self, run: &Run) -> Run {
+    pub(super) fn remove_from(self, errors: &mut Vec<ErrorLine>) {
         let table = Table::built_in();
         let mostly_fails = self.failures * 2 > self.records;
         let shows_fault = |error: &ErrorLine| {
@@ -41,8 +40,6 @@ impl WarmUp {
             is_late || (mostly_fails && error.is_recurring()) || names_cause(&table, &error.line)
         };
 
-        let mut run = run.clone();
-        run.log.errors.retain(shows_fault);
-        run
+        errors.retain(shows_fault);
     }
 }

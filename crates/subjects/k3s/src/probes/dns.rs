@@ -16,6 +16,8 @@ use zeta_bft_core::protocol::types::Timestamp;
 
 const PORT: u16 = 53;
 const INTERVAL: Duration = Duration::from_secs(15);
+/// The interval after a query that has passed, which keeps an idle agent cheap.
+const QUIET_INTERVAL: Duration = Duration::from_secs(40);
 const RETRIES: usize = 2;
 
 /// What is known of the cluster's DNS at one sample.
@@ -39,7 +41,7 @@ impl Reading {
 pub(crate) struct Prober {
     dns: Option<ClusterDns>,
     running: JoinSet<Result<(), Failure>>,
-    due: Timestamp,
+    asked_at: Option<Timestamp>,
     result: Option<Result<(), Failure>>,
 }
 
@@ -56,8 +58,9 @@ impl Prober {
         }
 
         let has_ever_passed = *passed == self.dns;
-        if self.running.is_empty() && now >= self.due {
-            self.due = now + INTERVAL;
+        let interval = if self.result == Some(Ok(())) { QUIET_INTERVAL } else { INTERVAL };
+        if self.running.is_empty() && self.asked_at.is_none_or(|at| now >= at + interval) {
+            self.asked_at = Some(now);
             let retries = if has_ever_passed { RETRIES } else { 0 };
             self.running.spawn(resolve(SocketAddr::new(dns.address, PORT), dns.name.clone(), retries));
         }
