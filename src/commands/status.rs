@@ -90,9 +90,8 @@ async fn examine(paths: &Paths, subject: Option<&str>) -> (Answer, u8) {
     }
 
     if let Some(wanted) = subject {
-        let all = answer.problems.len();
-        answer.problems.retain(|problem| problem.subject.as_deref().is_none_or(|subject| subject == wanted));
-        match all - answer.problems.len() {
+        let is_of_another = |problem: &mut Problem| problem.subject.as_deref().is_some_and(|subject| subject != wanted);
+        match answer.problems.extract_if(.., is_of_another).filter(|problem| !problem.is_off()).count() {
             0 => {}
             1 => answer.notes.push("1 problem of another subject is not shown; run `zeta-bft status`".to_owned()),
             n => answer.notes.push(format!("{n} problems of other subjects are not shown; run `zeta-bft status`")),

@@ -118,7 +118,7 @@ impl Downtime {
             self.past.clear();
         }
 
-        if is_excused {
+        if is_excused && !has_paged {
             self.tally = None;
         } else if let Some(spell) = counted.or(seen.filter(|it| it.fault.is_some())) {
             let ended_ms = spell.up_since.unwrap_or(ended).unix_ms;

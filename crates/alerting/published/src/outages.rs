@@ -5,7 +5,7 @@
 
 use crate::boots::Boot;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
@@ -275,7 +275,7 @@ impl Subject {
         self.repairs.iter().filter(move |repair| time.contains(&repair.at_ms))
     }
 
-    /// The repairs of `outage` in words, such as `restart: did not help (2 times)`. Equal ones in a row are listed once.
+    /// The repairs of `outage` in words, such as `restart: did not help (2 times)`. Equal ones are listed once.
     pub fn repair_summary(&self, outage: &Outage) -> Vec<String> {
         let repairs: Vec<_> = self.repairs_of(outage).map(|it| (&it.action, it.result.text())).collect();
         let mut parts = match (outage.repair_count as usize).saturating_sub(repairs.len()) {
@@ -284,9 +284,10 @@ impl Subject {
             dropped => vec![format!("older repairs: {dropped}")],
         };
 
-        for run in repairs.chunk_by(|one, next| one == next) {
-            let (action, result) = run[0];
-            let times = if run.len() > 1 { format!(" ({} times)", run.len()) } else { String::new() };
+        let mut listed = BTreeSet::new();
+        for repair @ (action, result) in repairs.iter().filter(|repair| listed.insert(**repair)) {
+            let count = repairs.iter().filter(|other| *other == repair).count();
+            let times = if count > 1 { format!(" ({count} times)") } else { String::new() };
             parts.push(format!("{action}: {result}{times}"));
         }
         parts

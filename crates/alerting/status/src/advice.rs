@@ -7,6 +7,7 @@ use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::wire::v1::{HoldView, SubjectView};
 use zeta_bft_settings::platform::platform;
 
+pub(crate) const CHECK_HOST: &str = "Check the host's load, memory, disk and network.";
 pub(crate) const RESET_DAILY_LIMITS: &str =
     "To reset the daily limits and resume all paused repairs now, run `zeta-bft release --all`.";
 

@@ -1,5 +1,6 @@
 //! Lists the problems that the protocol core knows about: journal, quorum, agents, subjects, budgets and holds.
 
+use crate::advice::CHECK_HOST;
 use crate::attention::Attention;
 use crate::health;
 use crate::problems::{Kind, Problem, Severity, slowness};
@@ -24,8 +25,6 @@ const RESTORE_JOURNAL: &str = "restore the journal from a backup and restart the
 
 /// A page has room for the next steps of this many agents.
 const MAX_AGENT_STEPS: usize = 2;
-
-pub(crate) const CHECK_HOST: &str = "Check the host's load, memory, disk and network.";
 
 /// What the warden knows besides its view.
 #[derive(Clone, Copy)]

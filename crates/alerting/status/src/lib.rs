@@ -10,7 +10,6 @@ pub mod agreement;
 pub mod attention;
 pub mod committee;
 mod compat;
-mod headline;
 pub mod health;
 pub mod history_fields;
 mod missing_votes;

@@ -1,8 +1,11 @@
 //! The warden's view with its headline, counts and problems, and their conversion to and from a `QuorumView`.
 
+mod headline;
+
+use super::Status;
+use super::health::{self, Health};
 use super::problems::{self, Kind, Problem, Severity};
 use super::results::Results;
-use super::{Status, headline};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{Counts, Headline, ProblemList, QuorumRequest, QuorumView};
@@ -52,7 +55,24 @@ impl Overview {
         )
     }
 
-    pub(crate) const fn has_no_working_persona(&self) -> bool {
+    /// The warden's line in `systemctl status`. It contains no ages or countdowns, so it changes only when the state does.
+    pub fn status_line(&self, journal_trouble: bool) -> String {
+        let view = &self.view;
+        let mut parts = vec![format!("{}: {}", self.word(), self.totals())];
+        parts.extend(journal_trouble.then(|| "repairs paused: the journal cannot be written".to_owned()));
+        parts.extend((view.mode == Mode::Observe).then(|| "observe mode".to_owned()));
+        parts.extend(view.holds.iter().map(|hold| format!("{} held", hold.subject.as_deref().unwrap_or("everything"))));
+        for subject in &view.subjects {
+            let health = health::assess(view, subject).health;
+            parts.extend(
+                (!matches!(health, Health::Ok | Health::Unknown))
+                    .then(|| format!("{}: {}", subject.name, health.as_str())),
+            );
+        }
+        parts.join("; ")
+    }
+
+    const fn has_no_working_persona(&self) -> bool {
         self.counts.personas > 0 && self.counts.personas_down == self.counts.personas
     }
 
@@ -62,9 +82,11 @@ impl Overview {
         self.problems.iter().find(is_of_state)
     }
 
-    /// The overview as it would be without the warnings that leave every subject working.
-    pub fn without_warnings(mut self) -> Self {
-        self.problems.retain(|problem| !is_mere_warning(problem));
+    /// The overview as it would be without the warnings that leave every subject working, except for the open page of
+    /// `subject`.
+    pub fn without_warnings(mut self, subject: &str) -> Self {
+        let is_its_page = |it: &Problem| it.kind == Kind::Recovering && it.subject.as_deref() == Some(subject);
+        self.problems.retain(|problem| !is_mere_warning(problem) || is_its_page(problem));
         Self::new(self.view, self.problems, self.results)
     }
 

@@ -405,11 +405,11 @@ fn a_warning_degrades_the_node_but_no_subject() {
     tracker.set_warnings(vec![workload_warning("web")]);
     let warned = tracked(&tracker, &all_well(), now(), 0);
     assert_eq!((before.has_only_warnings(), warned.has_only_warnings(), warned.word()), (false, true, "degraded"));
-    assert_eq!(warned.without_warnings().view, before.view);
+    assert_eq!(warned.without_warnings("k3s").view, before.view);
 
     let failing = tracked(&tracker, &with_otto(Verdict::Down, Some(FaultClass::Broken), Reason::TickFailed), now(), 0);
     assert!(!failing.has_only_warnings());
-    assert_eq!(failing.without_warnings().word(), "degraded");
+    assert_eq!(failing.without_warnings("k3s").word(), "degraded");
 }
 
 #[test]
@@ -655,6 +655,11 @@ fn a_subject_that_works_while_its_page_is_open_is_recovering() {
     assert_eq!(overview.view.subjects[1].health.as_deref(), Some("ok"));
     assert!(overview.has_only_warnings());
     assert_eq!((overview.problems[0].since_ms, overview.problems[0].page_cause()), (Some(60_000), None));
+    assert_eq!(["otto", "vera"].map(|name| overview.clone().without_warnings(name).problems.len()), [1, 0]);
+
+    let mut settling = all_well();
+    settling.subjects[1].state = StateName::Settling;
+    assert_eq!(tracked(&tracker, &settling, now(), 1_080_000).headline.title, text);
 
     let down = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
     assert_eq!(kinds(&tracked(&tracker, &down, now(), 1_080_000)), [Kind::Failing]);

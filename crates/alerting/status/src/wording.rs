@@ -2,13 +2,12 @@
 
 pub use super::history_fields::outcome;
 
-use super::health::{self, Assessment, FirstTick, Health};
-use super::overview::Overview;
+use super::health::{Assessment, FirstTick, Health};
 use super::runbooks::progress;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::markers::Holder;
-use zeta_bft_core::protocol::policy::{Action, KindName, Mode};
+use zeta_bft_core::protocol::policy::{Action, KindName};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::why::Why;
@@ -78,22 +77,6 @@ pub(crate) const fn past_fault(class: FaultClass) -> &'static str {
 pub(crate) fn since(since_ms: u64, now_ms: u64) -> String {
     let age = span(Duration::from_secs((now_ms.saturating_sub(since_ms) / 1000).max(1)));
     format!("{} ({age} ago)", zeta_bft_host::dates::rfc3339_s(since_ms / 1000))
-}
-
-/// The warden's line in `systemctl status`. It contains no ages or countdowns, so it changes only when the state does.
-pub fn status_line(overview: &Overview, journal_trouble: bool) -> String {
-    let view = &overview.view;
-    let mut parts = vec![format!("{}: {}", overview.word(), overview.totals())];
-    parts.extend(journal_trouble.then(|| "repairs paused: the journal cannot be written".to_owned()));
-    parts.extend((view.mode == Mode::Observe).then(|| "observe mode".to_owned()));
-    parts.extend(view.holds.iter().map(|hold| format!("{} held", hold.subject.as_deref().unwrap_or("everything"))));
-    for subject in &view.subjects {
-        let health = health::assess(view, subject).health;
-        parts.extend(
-            (!matches!(health, Health::Ok | Health::Unknown)).then(|| format!("{}: {}", subject.name, health.as_str())),
-        );
-    }
-    parts.join("; ")
 }
 
 /// The display text for a verdict's reason.

@@ -548,7 +548,7 @@ impl<B: Backend> Engine<B> {
         let overview = self.overview(&facts);
         self.parts.metrics.set_overview(&overview);
         self.parts.outages.on_overview(&overview, &self.parts.tracker, &self.parts.metrics);
-        set_status(|| inspect::wording::status_line(&overview, facts.journal.is_some()));
+        set_status(|| overview.status_line(facts.journal.is_some()));
 
         let is_down = overview.problems.iter().any(|problem| problem.kind == inspect::problems::Kind::ExecutorDown);
         if std::mem::replace(&mut self.is_executor_down, is_down) && !is_down {

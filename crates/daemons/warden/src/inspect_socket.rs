@@ -78,8 +78,8 @@ impl Committee {
         overview.results.newest_runbook_receipt = receipts::newest_runbook_receipt(facts.receipts, facts.durable);
         // When the query is about one subject, leave out node warnings such as a full disk or a failing pod, so that
         // they do not make the answer "degraded".
-        if subject.is_some() {
-            overview = overview.without_warnings();
+        if let Some(subject) = subject {
+            overview = overview.without_warnings(subject.as_str());
         }
         inspect::keep_only(&mut overview.view, subject);
         overview

@@ -165,6 +165,7 @@ fn every_reader_gives_the_same_verdict(stage: &'static Stage) -> Result<(), Unav
     await_headline(&node, "worker works now, but its page is still open");
     await_verdict(&node, "worker", "degraded", "ok");
     assert_eq!(node.quorum().view["only_warnings"], true);
+    assert!(node.ask(&["sh", "-c", "zeta-bft quorum worker --json || true"]).contains(r#""status":"degraded""#));
     await_verdict(&node, "worker", "healthy", "ok");
 
     node.ask(&["systemctl", "stop", "shop"]);

@@ -92,5 +92,6 @@ fn an_open_page_is_reported_with_its_spells_until_it_is_resolved() {
 
     assert_eq!(open_page(bench.fails("db", EXIT_1, GIVEN_UP).run(100).recovers("db").run(5)), Some(seconds(705, 100)));
     assert_eq!(open_page(bench.restart_warden().run(1)), Some(seconds(705, 100)));
+    assert_eq!(open_page(bench.with("db", |db| db.is_held = true).run(1)), Some(seconds(705, 100)));
     assert_eq!(open_page(bench.run(300)), None);
 }

@@ -11,7 +11,7 @@ use zeta_bft_alerter::Spells;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 use zeta_bft_settings::duration::span;
 
-/// Leaves out a subject whose state is already `listed` as a warning or an error.
+/// Leaves out a subject whose health is already `listed` as a problem.
 pub(crate) fn problems(
     view: &QuorumView,
     open_pages: &BTreeMap<String, Option<Spells>>,
@@ -21,8 +21,7 @@ pub(crate) fn problems(
 ) -> Vec<Problem> {
     let seems_well = |subject: &SubjectView| {
         let mut own = listed.iter().filter(|problem| problem.subject.as_ref() == Some(&subject.name));
-        health::assess(view, subject).health == Health::Ok
-            && !own.any(|problem| problem.kind.is_of_state() && problem.severity > Severity::Notice)
+        health::assess(view, subject).health == Health::Ok && !own.any(|problem| problem.kind.is_health())
     };
 
     let of_subject = |subject: &SubjectView| {

@@ -2,8 +2,8 @@
 //!
 //! A listed problem has those already. The others show only in the protocol core's facts, and get theirs here.
 
+use crate::advice;
 use crate::attention::Attention;
-use crate::committee;
 use crate::overview::Overview;
 use crate::problems::{Kind, Problem, Severity, fleet};
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(crate) fn decide(page: &Page, cause: PageCause, overview: &Overview, facts: 
             let text = facts.journal.as_ref().map(ToString::to_string).unwrap_or_default();
             error(text, "Look for disk errors in `journalctl -k`.")
         }
-        MassAccusation => error("most subjects are reported down at once", committee::CHECK_HOST),
+        MassAccusation => error("most subjects are reported down at once", advice::CHECK_HOST),
         MutualAccusation => of_disputes(facts),
         NoQuorum if is_of_node => error("no quorum: nothing is repaired", "See `zeta-bft quorum`."),
         // Every other page of this cause is listed.

@@ -53,7 +53,7 @@ pub(super) fn boots(paths: &Paths, now_ms: u64) -> Vec<Value> {
             "at_ms": boot.at_ms,
             "is_unclean": boot.is_unclean,
             "text": boot.text(),
-            "command": has_journal(paths).then(|| format!("journalctl -e --until {}", journal_time(boot.at_ms))),
+            "command": has_journal(paths).then(|| format!("journalctl -r -n 100 --until {}", journal_time(boot.at_ms))),
         })
     };
 

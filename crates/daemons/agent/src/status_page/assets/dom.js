@@ -46,8 +46,8 @@ export const prose = (text) => text.split("`").map((part, index) => (index % 2 ?
 export function span(ms) {
   if (ms < 1e3) return `${Math.round(ms)} ms`;
   if (ms < 12e4) return `${Math.round(ms / 1e3)} s`;
-  if (ms < 72e5) return `${Math.round(ms / 6e4)} min`;
-  return ms < 72 * 36e5 ? `${Math.round(ms / 36e5)} h` : `${Math.round(ms / 864e5)} days`;
+  if (ms < 72e5) return `${Math.floor(ms / 6e4)} min`;
+  return ms < 72 * 36e5 ? `${Math.floor(ms / 36e5)} h` : `${Math.floor(ms / 864e5)} days`;
 }
 
 /** @param {number} count @param {string} noun */

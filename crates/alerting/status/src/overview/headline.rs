@@ -1,7 +1,7 @@
 //! Decides a node's headline and counts its subjects. Readers only draw the results.
 
+use super::{Overview, notes};
 use crate::health::{self, Health};
-use crate::overview::Overview;
 use crate::problems::{Kind, Problem, Severity};
 use crate::{Status, count};
 use std::collections::BTreeSet;
@@ -68,8 +68,15 @@ pub(crate) fn decide(overview: &Overview) -> Headline {
         headline("lost", "Quorum lost: nothing can be repaired", &text)
     } else {
         let tone = if overview.has_no_working_persona() { Severity::Error } else { worst.severity };
-        headline(tone.as_str(), &worst.text, &of_degraded(overview))
+        headline(tone.as_str(), &title(worst, problems), &of_degraded(overview))
     }
+}
+
+/// The text of a [`Kind::Repair`] problem calls its subject healthy, so the open page or the repair takes its place.
+fn title(worst: &Problem, problems: &[Problem]) -> String {
+    let is_its_page = |it: &&Problem| it.kind == Kind::Recovering && it.subject == worst.subject;
+    let shown = problems.iter().find(is_its_page).filter(|_| worst.kind == Kind::Repair).unwrap_or(worst);
+    notes(shown).next().unwrap_or_default()
 }
 
 fn of_degraded(overview: &Overview) -> String {
