@@ -341,7 +341,7 @@ impl Sampler {
 
     fn publish_dns(&mut self, board: &Board, sample: &Sample) {
         let Some(reading) = &self.dns_reading else {
-            // The probe is off, and starts anew if it is turned on again.
+            // The probe is off. If it is turned on again, a failure must last its full time.
             self.experience.is_dns_down = false;
             return;
         };

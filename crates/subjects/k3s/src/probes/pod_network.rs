@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
-use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 
 /// The latest facts about this node's network. They outlast a failed query, and a gap in the collector's reports.
 #[derive(Debug, Default)]
@@ -66,7 +66,8 @@ pub(crate) struct Watch {
     wait: Duration,
     ignored: Vec<String>,
     is_worker: bool,
-    /// The network of a peer to which this worker has had a route in this run of k3s.
+    run: Option<Incarnation>,
+    /// The network of a peer to which this worker has had a route in that run of k3s.
     routed_peer: Option<Ipv4Addr>,
     since: Option<Timestamp>,
 }
@@ -78,6 +79,7 @@ impl Watch {
             wait: config.grace.min(SELF_REPAIR),
             ignored: config.ignored.clone(),
             is_worker: config.role == Role::Agent,
+            run: None,
             routed_peer: None,
             since: None,
         }
@@ -91,18 +93,20 @@ impl Watch {
         held: &mut Option<HeldAddresses>,
     ) -> Option<NetworkFault> {
         let run = sample.run?.invocation.to_string();
-        if held.take_if(|held| held.run != run).is_some() {
+        let mut addresses = held.take().filter(|held| held.run == run).unwrap_or_default().addresses;
+        let lost_address = lost_address(facts, &mut addresses);
+        *held = (!addresses.is_empty()).then_some(HeldAddresses { run, addresses });
+
+        if std::mem::replace(&mut self.run, sample.run) != sample.run {
             self.routed_peer = None;
         }
-        let held = held.get_or_insert(HeldAddresses { run, addresses: BTreeSet::new() });
-
         let flannel = facts.flannel.as_ref();
         if self.is_worker && self.routed_peer.is_none() {
             self.routed_peer = flannel.and_then(|flannel| self.routes(flannel)?.pop_first());
         }
 
         let found = [
-            lost_address(facts, &mut held.addresses),
+            lost_address,
             flannel.and_then(|flannel| self.lost_forwarding(flannel)),
             flannel.filter(|_| dns.is_some_and(Reading::may_time_out)).and_then(|flannel| self.lost_route(flannel)),
         ];
