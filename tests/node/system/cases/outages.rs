@@ -44,7 +44,7 @@ fn outages_of_services_are_recorded_across_an_apply_and_a_reboot(stage: &'static
 
     node.ask(&["touch", "/run/broken"]);
     await_outage(&node, &["shop down", "health checks fail; still down"]);
-    await_page(&node, r#""cause":"health checks fail","count":1"#);
+    await_page(&node, r#""cause":"health checks fail","command":"journalctl "#);
     node.ask(&["systemctl", "stop", "shop.service"]);
     await_outage(&node, &["shop down", "stopped at"]);
 

@@ -163,7 +163,7 @@ impl Detected {
                 None => Some("k3s's certificates cannot be read".to_owned()),
             },
             Self::ExecFailed => failure_to_run(sample, exit),
-            Self::Tombstone => sample.has_tombstone.then(|| format!("{TOMBSTONE} exists")),
+            Self::Tombstone => sample.has_tombstone.then(|| format!("{TOMBSTONE} is present")),
             Self::EmptyPassword => sample.empty_password.then(|| format!("{NODE_PASSWORD} is empty")),
         }
     }
