@@ -19,6 +19,8 @@ is_repaired() {
     refill_budget worker
     # A restart waits for the grace period after the last start.
     throughout 120 is_quiet server worker
+    # A fault that returns before the last repair has settled shows that a restart does not help, and pages.
+    await prints '"state":"healthy"' on worker zeta-bft quorum k3s --json
 
     started=$SECONDS
     "${@:2}"
