@@ -13,8 +13,8 @@ use testkit::protocol::runbook_node::{Move, Node, Setup};
 use testkit::rng::Rng;
 use zeta_bft_core::fixture::said;
 use zeta_bft_core::protocol::evidence::{
-    Activity, Attestation, DownCause, DownUnit, Enablement, FaultClass, JobTrouble, LastExit, Reason, StopStage,
-    UnitContext, UnitNote, UnitState, Verdict,
+    Activity, Attestation, DownCause, DownUnit, Enablement, FaultClass, JobTrouble, LastExit, Reason, RunLimit,
+    StopStage, UnitContext, UnitNote, UnitState, Verdict,
 };
 use zeta_bft_core::protocol::policy::{Mode, WrittenKeys};
 use zeta_bft_core::protocol::record::OperatorOrder;
@@ -180,7 +180,7 @@ impl Run {
             ..UnitContext::default()
         };
 
-        let job_trouble = context.is_job.then_some(JobTrouble::LongRun);
+        let job_trouble = context.is_job.then_some(JobTrouble::LongRun(RunLimit::Start));
         let note =
             (activity == Deactivating).then_some(UnitNote::SlowStop { stage: StopStage::Signalled, until: None });
         self.set_unit(unit, UnitContext { job_trouble, note, ..context });

@@ -176,12 +176,13 @@ impl Prober {
                 resumed_at = now;
             }
             let start = run.active_since.max(resumed_at);
-            let excused = run.has_job || began < start + self.probe.grace;
+            let is_in_grace = began < start + self.probe.grace;
+            let excuse = is_in_grace.then_some(Status::Starting).or(run.has_job.then_some(Status::JobPending));
             if outcome == Outcome::Passed && !streak.has_passed() {
                 self.first_pass.save();
             }
             streak.runs_since(start);
-            let status = streak.record(began, &outcome, excused, &self.probe);
+            let status = streak.record(began, &outcome, excuse, &self.probe);
 
             if let Outcome::Failed(_, error) = &outcome {
                 last_failure = Some((now, error.clone()));

@@ -7,7 +7,7 @@ mod context;
 mod states;
 mod unit;
 
-pub use context::{DownCause, DownUnit, JobTrouble, Part, UnitContext, UnitNote};
+pub use context::{DownCause, DownUnit, JobTrouble, Part, Pending, RunLimit, UnitContext, UnitNote};
 pub use states::{ActiveState, RunResult, StopStage, SubState};
 pub use unit::{
     AUTO_RESTART_LEFT, AUTO_RESTART_SHORT, Activity, Enablement, ExitZero, LastExit, UnitReading, UnitState,

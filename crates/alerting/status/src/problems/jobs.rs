@@ -2,8 +2,9 @@
 
 use super::{Kind, Problem, Severity};
 use crate::site::Site;
-use zeta_bft_core::protocol::evidence::JobTrouble;
+use zeta_bft_core::protocol::evidence::{JobTrouble, RunLimit};
 use zeta_bft_core::protocol::warden::facts::{Facts, SubjectFacts};
+use zeta_bft_settings::platform::platform;
 
 pub(crate) fn problems(facts: &Facts, site: &Site) -> Vec<Problem> {
     let working = facts.subjects.iter().filter(|job| job.health.is_up());
@@ -28,10 +29,27 @@ fn problem(job: &SubjectFacts, trouble: &JobTrouble, site: &Site) -> Problem {
                 "Remove RemainAfterExit= from {unit}, then run `systemctl daemon-reload` and `systemctl restart {unit}`."
             ),
         ),
-        JobTrouble::LongRun => (
-            format!("{name}'s job has been running for over an hour, and has no time limit"),
-            format!("See `journalctl -u {unit}`. If a run may take this long, set its TimeoutStartSec=."),
+        JobTrouble::LongRun(limit) => (
+            format!(
+                "{name}'s job has been running for over an hour with no time limit; further runs are skipped until it ends"
+            ),
+            format!("See `journalctl -u {unit}`. {}", for_long_run(name, unit, *limit)),
         ),
     };
     Problem { is_explained: true, ..Problem::new(Kind::Stalled, Severity::Warning, text, next_step).about(name) }
+}
+
+fn for_long_run(name: &str, unit: &str, limit: RunLimit) -> String {
+    let stop = format!("To end this run, run `systemctl stop {unit}`. If a run may take this long, set its");
+    match limit {
+        RunLimit::Start => format!("{stop} TimeoutStartSec=."),
+        RunLimit::Runtime => format!(
+            "{stop} RuntimeMaxSec=. If it is a daemon, set `exit0 = \"fault\"` in {} and {}.",
+            platform().table(&format!("subjects.{name}")),
+            platform().apply()
+        ),
+        RunLimit::Stop => format!(
+            "It hangs while it stops. To end this run, run `systemctl kill --signal=KILL {unit}`. Set its TimeoutStopSec=."
+        ),
+    }
 }

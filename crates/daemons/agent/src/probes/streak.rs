@@ -36,8 +36,10 @@ impl Patience {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Status {
     Passing,
-    /// The probe fails, but within the grace period or during a reload.
+    /// The probe fails, but within the grace period.
     Starting,
+    /// The probe fails while systemd reloads the unit or is about to stop it.
+    JobPending,
     /// The probe has failed this many times in a row, which is still below the threshold.
     Failing(u32),
     /// The failure threshold is reached, but the service runs, and has been silent for less than this time.
@@ -92,20 +94,26 @@ impl Streak {
         self.has_passed && self.failures >= probe.failures
     }
 
-    /// Records one outcome and returns the new status. `excused` means that failures are expected now, for example
-    /// during the grace period after a start. An excused failure resets the failure count.
-    pub(super) fn record(&mut self, began: Timestamp, outcome: &Outcome, excused: bool, probe: &Probe) -> Status {
+    /// Records one outcome and returns the new status. `excused` is the status of a failure if failures are expected
+    /// now, as in the grace period after a start. An excused failure resets the failure count.
+    pub(super) fn record(
+        &mut self,
+        began: Timestamp,
+        outcome: &Outcome,
+        excused: Option<Status>,
+        probe: &Probe,
+    ) -> Status {
         self.silent_since = match outcome {
             Outcome::Failed(Failure::Silent | Failure::Starved, _) => self.silent_since.or(Some(began)),
             Outcome::Passed | Outcome::Failed(Failure::Unavailable | Failure::Unclear, _) => None,
             Outcome::Failed(Failure::Dead, _) | Outcome::Unable(_) => self.silent_since,
         };
 
-        let status = match outcome {
-            Outcome::Passed => Status::Passing,
-            Outcome::Unable(_) => Status::Unable,
-            Outcome::Failed(..) if excused => Status::Starting,
-            Outcome::Failed(failure, _) => return self.count(began, *failure, probe),
+        let status = match (outcome, excused) {
+            (Outcome::Passed, _) => Status::Passing,
+            (Outcome::Unable(_), _) => Status::Unable,
+            (Outcome::Failed(..), Some(status)) => status,
+            (Outcome::Failed(failure, _), None) => return self.count(began, *failure, probe),
         };
 
         self.has_passed |= status == Status::Passing;
@@ -147,7 +155,9 @@ impl Status {
             Self::Unclear => (Verdict::Down, Some(FaultClass::Broken), Reason::CannotSee),
             Self::Starved => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::HostInDoubt),
             Self::Starting => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::Grace),
-            Self::Failing(_) | Self::Silent(_) => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::ProbeFailed),
+            Self::JobPending | Self::Failing(_) | Self::Silent(_) => {
+                (Verdict::Unknown, Some(FaultClass::Unknown), Reason::ProbeFailed)
+            }
             Self::NeverPassed => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::WantsHuman),
             Self::Unable => (Verdict::Unknown, Some(FaultClass::Unknown), Reason::CannotSee),
         }
@@ -158,7 +168,7 @@ impl Status {
         match self {
             Self::Passing => "passing",
             Self::Starting => "starting",
-            Self::Failing(_) | Self::Silent(_) => "failing",
+            Self::JobPending | Self::Failing(_) | Self::Silent(_) => "failing",
             Self::Broken | Self::Unavailable | Self::Unclear => "broken",
             Self::Starved => "starved",
             Self::NeverPassed => "never-passed",
@@ -171,9 +181,12 @@ impl Status {
         match self {
             Self::Passing => "The probe passes.".into(),
             Self::Starting => format!(
-                "The probe fails, which does not count during a reload or within {} of a start.",
+                "The probe fails, which does not count within {} of a start.",
                 humantime::format_duration(probe.grace)
             ),
+            Self::JobPending => {
+                "The probe fails, which causes no restart during a reload or another systemd job.".into()
+            }
             Self::Failing(count) => format!("The probe fails (failure {count} of {threshold})."),
             Self::Silent(limit) => {
                 format!("The probe gets no answer. The service counts as hung once that has lasted {}.", span(limit))

@@ -160,6 +160,7 @@ enum Event {
     Pass,
     Fail(Failure),
     FailInGrace,
+    FailInReload,
     CannotRun,
     Restart,
     DaemonReload,
@@ -182,7 +183,7 @@ fn status_with(written: WrittenKeys, events: &[Event]) -> Status {
         let outcome = match event {
             Event::Pass => Outcome::Passed,
             Event::Fail(failure) => Outcome::Failed(*failure, String::new()),
-            Event::FailInGrace => Outcome::Failed(Dead, String::new()),
+            Event::FailInGrace | Event::FailInReload => Outcome::Failed(Dead, String::new()),
             Event::CannotRun => Outcome::Unable(String::new()),
             Event::Restart => {
                 streak.interrupt();
@@ -194,7 +195,12 @@ fn status_with(written: WrittenKeys, events: &[Event]) -> Status {
                 continue;
             }
         };
-        status = streak.record(now, &outcome, matches!(event, Event::FailInGrace), &probe);
+        let excused = match event {
+            Event::FailInGrace => Some(Status::Starting),
+            Event::FailInReload => Some(Status::JobPending),
+            _ => None,
+        };
+        status = streak.record(now, &outcome, excused, &probe);
         assert!(streak.has_reached_threshold(&probe) || status.verdict().1 != Some(FaultClass::Broken));
     }
     status
@@ -218,6 +224,14 @@ fn a_service_is_broken_only_if_its_probe_once_passed_and_now_fails_repeatedly() 
     ] {
         assert_eq!(status_after(events, false), expected, "{events:?}");
     }
+}
+
+#[test]
+fn a_probe_that_fails_during_a_reload_is_reported_as_failing_but_never_as_broken() {
+    let events = [&[Event::Pass][..], &[Event::FailInReload; 1000]].concat();
+    let (_, class, reason) = status_after(&events, false).verdict();
+
+    assert_eq!((class, reason.as_str()), (Some(FaultClass::Unknown), "probe_failed"));
 }
 
 #[test]

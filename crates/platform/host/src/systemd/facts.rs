@@ -21,6 +21,7 @@
 //!   down.
 //! * `RestartUSecNext` changes without a D-Bus signal, so a unit with `RestartSteps=` is read again when it starts to
 //!   wait for a restart.
+//! * In systemd 262, `start-limit-hit` replaces the result of a crash loop's last run. Its exit status is still there.
 //! * With `RestartMode=direct` a unit does not pass through `inactive`. `InactiveExitTimestamp` stays that of the first run, and
 //!   the start job of a run that crashed stays installed. That job is not an operator's request.
 
@@ -210,7 +211,7 @@ impl Facts {
             "TimeoutStopUSec" => self.stop_limit = limit(value),
             "TimeoutAbortUSec" => self.abort_limit = limit(value),
             "TimersMonotonic" | "TimersCalendar" => self.repeats |= timer::repeats(value),
-            "RuntimeMaxUSec" => self.runtime_limit = some_number(value),
+            "RuntimeMaxUSec" => self.runtime_limit = limit(value),
             "RestartPreventExitStatus" => self.prevent_restart.set(value),
             "SuccessExitStatus" => self.successes.set(value),
             "LoadState" => text(&mut self.load_state, value),
@@ -373,7 +374,7 @@ impl Facts {
 
     pub(super) fn last_exit(&self) -> LastExit {
         match self.result() {
-            _ if self.hit_start_limit() => LastExit::StartLimit,
+            _ if self.hit_start_limit() && !self.main_process_crashed() => LastExit::StartLimit,
             _ if self.check_failed() => LastExit::Dependency,
             Some(RunResult::Success) if self.main_code == 0 => LastExit::None,
             _ if self.exited_cleanly() => LastExit::Code(0),

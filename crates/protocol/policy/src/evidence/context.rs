@@ -15,7 +15,10 @@ pub struct UnitContext {
     pub is_own_stop: bool,
     /// A timer or a path unit starts the unit, and each run ends by itself.
     pub is_job: bool,
+    /// The unit is a job, or a socket starts it. It counts as running between its runs.
+    pub is_triggered: bool,
     pub job_trouble: Option<JobTrouble>,
+    pub pending: Option<Pending>,
     /// The last run of this boot has ended with success, and no other has begun.
     pub has_succeeded: bool,
     /// systemd ended the last run because of `RuntimeMaxSec=`.
@@ -33,6 +36,11 @@ pub struct UnitContext {
 }
 
 impl UnitContext {
+    /// Whether systemd's start limit has refused the last start.
+    pub fn hit_start_limit(&self) -> bool {
+        self.note == Some(UnitNote::Failed(RunResult::StartLimitHit))
+    }
+
     /// Why a start of the unit would undo the operator's work, if it would. The operator's holds are not known here.
     pub fn side_effect(&self) -> Option<String> {
         let stopped = self.would_start.iter().find(|other| other.is_stopped);
@@ -41,7 +49,7 @@ impl UnitContext {
     }
 }
 
-/// What systemd shows of a unit that is not running, beyond its exit status. No repair rule reads it.
+/// What systemd shows of a unit that is not running, beyond its exit status.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum UnitNote {
     /// The last run has ended with this result.
@@ -59,12 +67,31 @@ pub enum JobTrouble {
     TimerElapsed(String),
     /// This timer is meant to repeat, but waits for a job that stays active because of `RemainAfterExit=`.
     TimerBlocked(String),
-    /// A run without a time limit has taken over [`Self::LONG_RUN`].
-    LongRun,
+    /// A stage of a run has taken over [`Self::LONG_RUN`], and lacks this time limit.
+    LongRun(RunLimit),
 }
 
 impl JobTrouble {
     pub const LONG_RUN: Duration = Duration::from_hours(1);
+}
+
+/// The setting by which systemd ends a stage of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum RunLimit {
+    /// `TimeoutStartSec=`, which covers the whole run of a oneshot.
+    Start,
+    /// `RuntimeMaxSec=`.
+    Runtime,
+    /// `TimeoutStopSec=`.
+    Stop,
+}
+
+/// What systemd has yet to finish for a unit that is neither starting nor stopping.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Pending {
+    Reload,
+    /// A start, stop or reload that waits for another unit's job.
+    QueuedJob,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

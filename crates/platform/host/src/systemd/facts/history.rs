@@ -2,7 +2,7 @@
 //! any type. Times are monotonic microseconds.
 
 use super::{CLD_EXITED, Clocks, Exits, Facts};
-use zeta_bft_policy::evidence::{ActiveState, Enablement, RunResult, SubState};
+use zeta_bft_policy::evidence::{ActiveState, Enablement, Pending, RunLimit, RunResult, SubState};
 use zeta_bft_policy::types::Timestamp;
 
 /// Two units that left `active` within this many microseconds are taken to have been stopped together.
@@ -85,17 +85,26 @@ impl Facts {
 
     /// Whether the main process of the active unit ended cleanly, and only `ExecStop=` or `ExecStopPost=` failed.
     pub(super) fn only_cleanup_failed(&self) -> bool {
-        let is_clean = match self.exit_signal() {
-            Some(signal) => CLEAN_SIGNALS.contains(&signal),
-            None => self.main_code == CLD_EXITED && self.main_status == 0,
-        };
         let ended_while_active = self.active_enter_at < self.main_exit_at && self.main_exit_at <= self.active_exit_at;
 
         matches!(
             self.result(),
             Some(RunResult::ExitCode | RunResult::Signal | RunResult::CoreDump | RunResult::Timeout)
         ) && ended_while_active
-            && (is_clean || self.exit_is_in(&self.successes))
+            && self.has_clean_exit_status()
+    }
+
+    fn has_clean_exit_status(&self) -> bool {
+        let is_clean = match self.exit_signal() {
+            Some(signal) => CLEAN_SIGNALS.contains(&signal),
+            None => self.main_code == CLD_EXITED && self.main_status == 0,
+        };
+        is_clean || self.exit_is_in(&self.successes)
+    }
+
+    /// Whether the main process failed without having been told to stop. This does not rely on the unit's result.
+    pub(super) fn main_process_crashed(&self) -> bool {
+        self.main_code != 0 && !self.has_clean_exit_status() && !self.left_before_exit()
     }
 
     pub(super) fn exited_cleanly(&self) -> bool {
@@ -117,6 +126,14 @@ impl Facts {
 
     pub(in crate::systemd) fn is_reloading(&self) -> bool {
         matches!(self.active(), Some(ActiveState::Reloading | ActiveState::Refreshing))
+    }
+
+    pub(in crate::systemd) fn pending(&self) -> Option<Pending> {
+        match self.phase() {
+            Phase::Up if self.is_reloading() => Some(Pending::Reload),
+            Phase::Up | Phase::Down => (self.job != 0).then_some(Pending::QueuedJob),
+            Phase::Starting | Phase::Stopping | Phase::Waiting => None,
+        }
     }
 
     /// Whether the unit is active although its process has ended, or it never had one.
@@ -193,9 +210,15 @@ impl Facts {
         self.load_state == "not-found"
     }
 
-    /// Whether `TimeoutStartSec=` is finite.
-    pub(in crate::systemd) fn has_start_limit(&self) -> bool {
-        self.start_limit.is_some()
+    /// The setting that would end the present stage of a run, if it is `infinity`.
+    pub(in crate::systemd) fn missing_limit(&self) -> Option<RunLimit> {
+        let (setting, limit) = match self.phase() {
+            Phase::Starting => (RunLimit::Start, self.start_limit),
+            Phase::Up => (RunLimit::Runtime, self.runtime_limit),
+            Phase::Stopping => (RunLimit::Stop, self.stop_limit),
+            Phase::Waiting | Phase::Down => return None,
+        };
+        limit.is_none().then_some(setting)
     }
 
     pub(in crate::systemd) fn can_start(&self) -> bool {

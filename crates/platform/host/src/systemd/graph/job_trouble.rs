@@ -1,9 +1,9 @@
 //! Finds a job that counts as working, although its timer will not start it again or its run does not end.
 
-use super::{Graph, Reading, Unit};
+use super::{Expectations, Graph, Reading, Unit};
 use crate::systemd::facts::{Clocks, Phase};
 use std::time::Duration;
-use zeta_bft_policy::evidence::JobTrouble;
+use zeta_bft_policy::evidence::{ExitZero, JobTrouble};
 use zeta_bft_policy::types::Timestamp;
 
 /// A timer with only `OnUnitActiveSec=` has no next run until its job has run once, which may follow in a moment.
@@ -16,15 +16,19 @@ impl Graph {
         name: &str,
         unit: &Unit,
         reading: &Reading,
+        expected: Expectations,
         clocks: Clocks,
     ) -> Option<(JobTrouble, Timestamp)> {
         let facts = &unit.facts;
+        // systemd ends a stage that has a time limit. One without it may hang for ever.
+        let long_run = |since: Option<Timestamp>| {
+            Some((JobTrouble::LongRun(facts.missing_limit()?), since? + JobTrouble::LONG_RUN))
+        };
+
         match unit.phase {
             _ if !reading.state.is_running() => None,
-            // systemd ends a run that has a time limit. One without it may hang for ever.
-            Phase::Starting if !facts.has_start_limit() => {
-                Some((JobTrouble::LongRun, reading.state.began_at? + JobTrouble::LONG_RUN))
-            }
+            Phase::Starting => long_run(reading.state.began_at),
+            Phase::Stopping => long_run(Some(facts.changed_at(clocks))),
             Phase::Down if facts.job() == 0 => {
                 let all_elapsed = self.active_triggers(name, unit).all(|(_, trigger)| trigger.facts.has_elapsed());
                 let (timer, since) = self.repeating_timer(name, unit, clocks).filter(|_| all_elapsed)?;
@@ -34,8 +38,16 @@ impl Graph {
                 let (timer, since) = self.repeating_timer(name, unit, clocks)?;
                 Some((JobTrouble::TimerBlocked(timer), since + TIMER_GRACE))
             }
-            _ => None,
+            Phase::Up if reading.context.is_job && expected.exit_zero != Some(ExitZero::Fault) => {
+                long_run(reading.state.active_since.filter(|_| self.is_started_repeatedly(name, unit)))
+            }
+            Phase::Up | Phase::Waiting | Phase::Down => None,
         }
+    }
+
+    /// Whether a path unit or a repeating timer starts the unit. A timer that fires once may have started a daemon.
+    fn is_started_repeatedly(&self, name: &str, unit: &Unit) -> bool {
+        self.active_triggers(name, unit).any(|(trigger, known)| trigger.ends_with(".path") || known.facts.repeats())
     }
 
     /// An active timer of the unit that is meant to repeat, and when it or the unit last changed.

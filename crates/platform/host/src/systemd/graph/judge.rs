@@ -80,7 +80,7 @@ impl Graph {
             self.judge_triggered(name, unit, clocks, &mut reading);
         }
 
-        let (trouble, trouble_at) = self.job_trouble(name, unit, &reading, clocks).unzip();
+        let (trouble, trouble_at) = self.job_trouble(name, unit, &reading, expected, clocks).unzip();
         reading.context.job_trouble = trouble.filter(|_| trouble_at <= Some(clocks.boot));
         let coming =
             [trouble_at, unit.facts.stop_is_slow_at(clocks)].into_iter().flatten().filter(|at| *at > clocks.boot);
@@ -226,10 +226,12 @@ impl Graph {
             cause: None,
             note: unit.facts.note(clocks),
             job_trouble: None,
+            pending: unit.facts.pending(),
             is_own_stop: false,
             has_no_process: unit.facts.remains_without_process() || is_group,
             parts,
             is_job: self.is_job(name, unit),
+            is_triggered: self.is_triggered(name, unit),
             has_succeeded: unit.facts.has_succeeded(),
             ran_out_of_time: last_ended.ran_out_of_time(),
             is_forgotten: unit.facts.links.wanted_by.is_empty() && self.triggers(name, unit).next().is_none(),

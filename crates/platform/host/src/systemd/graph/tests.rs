@@ -18,12 +18,13 @@ struct Systemd {
     /// Monotonic microseconds.
     now: u64,
     jobs: u32,
+    expected: Expectations,
 }
 
 impl Systemd {
     /// Both units run, and `app` has this dependency on `db`.
     fn with(dependency: &str) -> Self {
-        let mut systemd = Self { graph: Graph::default(), now: 1_000_000, jobs: 0 };
+        let mut systemd = Self { graph: Graph::default(), now: 1_000_000, jobs: 0, expected: Expectations::default() };
         systemd.graph.watch(APP, &SubjectName::new("app").unwrap(), None);
         for unit in [DB, APP] {
             let mut facts = Facts::default();
@@ -115,7 +116,7 @@ impl Systemd {
         let clocks = Clocks { boot: now, monotonic: now };
         self.graph.guess_endings(clocks);
         let state = self.graph.units[APP].facts.state(Memory::default(), BootId::default(), clocks).unwrap();
-        self.graph.judge(APP, state, false, Expectations::default(), clocks)
+        self.graph.judge(APP, state, false, self.expected, clocks)
     }
 
     fn read(&mut self) -> (UnitReading, Option<DownCause>) {

@@ -97,7 +97,8 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(super) fn is_down(&self, subject: &Subject) -> bool {
-        self.quorum_means(subject, Meaning::is_fault)
+        // Agents that did not see the stop of a failed unit report it as crashed.
+        (self.quorum_means(subject, Meaning::is_fault) && !subject.is_unseen_since_stop())
             || self.kernel.is_crash_looping(subject)
             || self.is_left_down(subject)
     }

@@ -68,6 +68,11 @@ impl Subject {
         &self.plan.circumstances.context
     }
 
+    /// Whether the unit's state is unknown, as while systemd reloads, and its last known run was left alone.
+    pub(super) fn is_unseen_since_stop(&self) -> bool {
+        self.unit.is_none() && self.plan.circumstances.stopped_run == Some(self.episode.incarnation)
+    }
+
     /// Whether only a pass of its probe shows that a start has ended. A written `grace` says how long a start takes.
     fn may_start_slowly(&self) -> bool {
         self.policy.kind == SubjectKind::Unit && self.policy.written.grace.is_none()
@@ -169,7 +174,8 @@ impl<C: StatementCodec> Warden<C> {
             known.context.cause,
             Some(DownCause::FailureOf(_) | DownCause::AnnouncedStop | DownCause::PreventsRestart)
         );
-        let was_refused_start = subject.unit.is_some_and(|unit| unit.last_exit == LastExit::StartLimit);
+        let was_refused_start =
+            known.context.hit_start_limit() || subject.unit.is_some_and(|unit| unit.last_exit == LastExit::StartLimit);
         self.kernel.has_crashed(subject)
             && (shows_failure || was_refused_start || known.stopped_run != Some(subject.episode.incarnation))
     }

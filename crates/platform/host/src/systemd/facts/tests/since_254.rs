@@ -75,3 +75,19 @@ fn a_pending_job_is_ignored_only_if_it_is_left_over_from_a_start_that_crashed() 
 fn reaching_the_start_limit_in_direct_restart_mode_is_a_crash_and_not_an_operator_stop() {
     assert_eq!(read(&of_257("direct_start_limit")), UnitReading::Crashed(Reason::Exited));
 }
+
+/// The result is constructed. In systemd 262, `service_enter_dead` lets it replace that of the last run.
+#[test]
+fn a_crash_loop_keeps_its_exit_status_if_its_result_is_the_start_limit() {
+    for mut facts in [recorded("start_limit"), of_257("direct_start_limit")] {
+        let exit = facts.last_exit();
+        assert!(matches!(exit, LastExit::Code(1..)), "{exit:?}");
+
+        facts.set("Result", &"start-limit-hit".into());
+        assert_eq!(facts.last_exit(), exit);
+        assert!(facts.hit_start_limit() && !state_soon_after(&facts).stop_requested);
+
+        facts.set("ExecMainStatus", &0.into());
+        assert_eq!(facts.last_exit(), LastExit::StartLimit, "nothing but the limit has failed");
+    }
+}

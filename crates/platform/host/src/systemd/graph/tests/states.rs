@@ -2,7 +2,7 @@
 
 use super::*;
 use zbus::wire::Structure;
-use zeta_bft_policy::evidence::{JobTrouble, RunResult, StopStage, UnitNote};
+use zeta_bft_policy::evidence::{JobTrouble, Pending, RunLimit, RunResult, StopStage, UnitNote};
 
 const TIMER: &str = "app.timer";
 const MINUTE: u64 = 60_000_000;
@@ -128,7 +128,7 @@ fn a_job_that_remains_active_blocks_its_repeating_timer() {
 
 #[test]
 fn a_running_job_works_and_is_trouble_after_an_hour_unless_it_has_a_time_limit() {
-    for (limit, trouble) in [(u64::MAX, Some(JobTrouble::LongRun)), (120 * MINUTE, None)] {
+    for (limit, trouble) in [(u64::MAX, Some(JobTrouble::LongRun(RunLimit::Start))), (120 * MINUTE, None)] {
         let mut systemd = Systemd::with_timer("running", "OnCalendar", Some("*-*-* 03:00:00"));
         let running = vec![
             ("ActiveState", "activating".into()),
@@ -141,6 +141,63 @@ fn a_running_job_works_and_is_trouble_after_an_hour_unless_it_has_a_time_limit()
 
         assert_eq!(systemd.job_after(59 * MINUTE), (true, None));
         assert_eq!(systemd.job_after(MINUTE), (true, trouble));
+    }
+}
+
+#[test]
+fn a_simple_job_is_trouble_after_an_hour_unless_it_has_a_time_limit_or_may_be_a_daemon() {
+    let repeating = "OnUnitActiveUSec";
+    for (case, setting, limit, exit_zero, is_trouble) in [
+        ("no limit", repeating, u64::MAX, None, true),
+        ("RuntimeMaxSec=", repeating, 120 * MINUTE, None, false),
+        ("exit0 = fault", repeating, u64::MAX, Some(ExitZero::Fault), false),
+        ("a timer that fires once", "OnBootUSec", u64::MAX, None, false),
+    ] {
+        let mut systemd = Systemd::with_timer("running", setting, None);
+        systemd.expected = Expectations { exit_zero };
+        let limits = [("RuntimeMaxUSec", limit.into()), ("TimeoutStartUSec", MINUTE.into())];
+        systemd.signal(APP, limits.into_iter().chain([("Type", "simple".into())]).collect());
+        systemd.start(APP);
+
+        assert_eq!(systemd.job_after(59 * MINUTE), (true, None), "{case}");
+        assert_eq!(systemd.judge().expires_at.is_some(), is_trouble, "{case}");
+        let trouble = is_trouble.then_some(JobTrouble::LongRun(RunLimit::Runtime));
+        assert_eq!(systemd.job_after(MINUTE), (true, trouble), "{case}");
+    }
+}
+
+#[test]
+fn a_job_that_is_stopping_is_trouble_after_an_hour_unless_its_stop_has_a_time_limit() {
+    for (limit, trouble) in [(u64::MAX, Some(JobTrouble::LongRun(RunLimit::Stop))), (120 * MINUTE, None)] {
+        let mut systemd = Systemd::with_timer("running", "OnUnitActiveUSec", None);
+        systemd.now += 120 * MINUTE;
+        let stopping = vec![
+            ("ActiveState", "deactivating".into()),
+            ("SubState", "stop-post".into()),
+            ("TimeoutStopUSec", limit.into()),
+        ];
+        systemd.signal(APP, stopping);
+
+        assert_eq!(systemd.job_after(59 * MINUTE), (true, None));
+        assert_eq!(systemd.job_after(MINUTE), (true, trouble));
+    }
+}
+
+#[test]
+fn a_reload_or_a_queued_job_is_pending_but_a_start_or_stop_that_has_begun_is_not() {
+    for (state, job, pending) in [
+        ("active", 0, None),
+        ("reloading", 9, Some(Pending::Reload)),
+        ("reloading", 0, Some(Pending::Reload)),
+        ("active", 9, Some(Pending::QueuedJob)),
+        ("inactive", 9, Some(Pending::QueuedJob)),
+        ("activating", 9, None),
+        ("deactivating", 9, None),
+    ] {
+        let mut systemd = Systemd::with_timer("running", "OnUnitActiveUSec", None);
+        systemd.set_job(APP, job);
+        systemd.signal(APP, vec![("ActiveState", state.into())]);
+        assert_eq!(systemd.judge().context.pending, pending, "{state} {job}");
     }
 }
 

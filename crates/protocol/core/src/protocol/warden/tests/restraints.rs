@@ -2,7 +2,7 @@
 
 use super::bench::*;
 use super::*;
-use crate::protocol::evidence::{DownCause, DownUnit, Enablement, UnitContext};
+use crate::protocol::evidence::{DownCause, DownUnit, Enablement, RunResult, UnitContext, UnitNote};
 use crate::protocol::statement::ActionKind;
 
 const MIN: Duration = Duration::from_secs(60);
@@ -126,6 +126,33 @@ fn a_unit_that_only_looked_stopped_is_shown_as_crashed_once_its_cause_is_known()
         report(&mut bench, FaultClass::Crash, 70 * S);
         assert_eq!((bench.state("web"), bench.acts.len()), (state, 0), "{cause:?}");
     }
+}
+
+#[test]
+fn a_stopped_unit_that_the_agents_take_for_crashed_is_not_down_while_systemd_reloads() {
+    for is_stopped in [true, false] {
+        let mut bench = with_units(|_| {});
+        bench.kill("web");
+        bench.set("web", |unit| unit.stop_requested = is_stopped);
+        bench.pass_saying(2 * S, &[("web", FaultClass::Crash)]);
+
+        bench.make_unreadable("web");
+        bench.pass_saying(2 * S, &[("web", FaultClass::Crash)]);
+        assert_eq!(bench.facts("web").health == facts::Health::Down, !is_stopped, "stopped: {is_stopped}");
+    }
+}
+
+#[test]
+fn a_crashed_unit_that_was_stopped_is_repaired_once_the_start_limit_refuses_its_start() {
+    let mut bench = with_units(|_| {});
+    bench.kill("web");
+    bench.set("web", |unit| unit.stop_requested = true);
+
+    let note = Some(UnitNote::Failed(RunResult::StartLimitHit));
+    set_context(&mut bench, UnitContext { note, ..UnitContext::default() });
+    bench.set("web", |unit| unit.stop_requested = false);
+    report(&mut bench, FaultClass::Crash, 5 * S);
+    assert_eq!(bench.acts.len(), 1);
 }
 
 #[test]
