@@ -5,7 +5,7 @@ mod rules_check;
 mod shell_test;
 mod stale_lock;
 
-use crate::job::Job;
+use crate::job::{Job, Role};
 use crate::process::Runner;
 use crate::repair_query;
 use crate::run::Finished;
@@ -54,7 +54,7 @@ impl Inspector {
         self.rules.record(&finished.run.capture.rule_errors(), is_good, &job.runner());
 
         let mut findings = Findings::default();
-        if job.is_own_persona() {
+        if job.role != Role::Guest {
             findings.obstacle = obstacle::find(job, finished, cli, &mut self.stale_lock).await;
         }
         if is_good && (tools.shell.total > 0 || history.shell_has_worked()) {

@@ -12,12 +12,24 @@ use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::Reporting;
 use zeta_bft_harness::{Harness, preset};
 
+/// Whose tick a job is, and on which CLI it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The wrapper's persona on its own CLI. Only such a tick tests the installation, counts towards the wrapper's
+    /// schedule, and is shown to the agents.
+    Own,
+    /// The wrapper's persona on another of its CLIs, at a guard post's request. It is judged with the persona's history
+    /// and settings.
+    OwnOnOtherCli,
+    /// Another persona, at a guard post's request. It is not blamed for this wrapper's CLI or settings.
+    Guest,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Job {
     pub wrapper: Arc<WrapperConfig>,
     pub persona: PersonaId,
-    /// Whether a guard post asks for another persona or another CLI than the wrapper's own.
-    pub is_guest: bool,
+    pub role: Role,
     pub argv: Vec<String>,
     pub probe: Option<Vec<String>>,
     pub harness: Option<Harness>,
@@ -45,7 +57,7 @@ impl Job {
     pub fn own(wrapper: Arc<WrapperConfig>, relay: Relay, stopped: watch::Receiver<bool>) -> Self {
         Self {
             persona: wrapper.persona.clone(),
-            is_guest: false,
+            role: Role::Own,
             argv: wrapper.settings.command.clone(),
             probe: wrapper.settings.probe.clone(),
             harness: wrapper.settings.harness,
@@ -61,11 +73,6 @@ impl Job {
             relay,
             stopped,
         }
-    }
-
-    /// True even if the persona is a guest on another of its wrapper's CLIs.
-    pub fn is_own_persona(&self) -> bool {
-        self.persona == self.wrapper.persona
     }
 
     /// Whether the command is a preset that prints events while it runs.

@@ -1,7 +1,7 @@
 //! Gathers what a tick showed, has [`zeta_bft_judge`] give its verdict, and stores the new history.
 
 use crate::inspect::{Findings, obstacle};
-use crate::job::Job;
+use crate::job::{Job, Role};
 use crate::process::silence::Start;
 use crate::run::{Finished, failed_call};
 use crate::{WrapperConfig, counts_file};
@@ -41,8 +41,10 @@ impl Judge {
 
     /// Whether the job's model may be started with these settings.
     pub fn allows_run(&mut self, job: &Job, settings: &SettingsFacts) -> bool {
-        let is_allowed =
-            if job.is_own_persona() { may_run(self.history(&job.persona), settings) } else { !settings.is_halted };
+        let is_allowed = match job.role {
+            Role::Own | Role::OwnOnOtherCli => may_run(self.history(&job.persona), settings),
+            Role::Guest => !settings.is_halted,
+        };
         // A CLI cannot start without its directory, and the attempt names that.
         is_allowed || obstacle::lacks_working_dir(&job.wrapper.settings)
     }
@@ -83,7 +85,7 @@ impl Judge {
         let mut observed =
             Observed { run: Some(run), task: task(job), now_ms: clock::unix_ms(), ..Observed::default() };
         let Keeper { cli, settings } = keeper;
-        if !job.is_own_persona() {
+        if job.role == Role::Guest {
             observed.settings.changes = settings.after_tick(TickResult::Unrelated).await.changes;
             return self.decide(job, &mut history, &observed).await;
         }
@@ -131,7 +133,7 @@ impl Judge {
 }
 
 fn task(job: &Job) -> Task {
-    let guest = job.wrapper.posts.as_ref().filter(|_| !job.is_own_persona());
+    let guest = job.wrapper.posts.as_ref().filter(|_| job.role == Role::Guest);
     let text = match guest.and_then(|posts| posts.profiles.get(job.persona.as_str())) {
         Some(profile) => format!("{}\0{}", profile.permissions.as_str(), profile.prompt.as_deref().unwrap_or("")),
         None => job.wrapper.settings.command.join("\0"),

@@ -6,7 +6,7 @@ pub mod login;
 pub mod quiet;
 pub mod work;
 
-use crate::job::Job;
+use crate::job::{Job, Role};
 use zeta_bft_host::clock;
 use zeta_bft_rollback::Keeper;
 use zeta_bft_status::overview::Overview;
@@ -29,7 +29,7 @@ impl Schedule {
     /// `None` if the job is stopped first.
     pub async fn decide(&mut self, job: &Job, overview: Option<&Overview>, keeper: &mut Keeper) -> Option<Due> {
         let is_due = self.quiet.is_due(job, overview);
-        if job.is_guest {
+        if job.role != Role::Own {
             return Some(if is_due { Due::Now } else { Due::Quiet });
         }
 

@@ -2,7 +2,7 @@
 //! stopped first.
 
 use crate::inspect::Inspector;
-use crate::job::Job;
+use crate::job::{Job, Role};
 use crate::judge::Judge;
 use crate::process::silence::{SilenceWatch, Start};
 use crate::process::{Watches, probe, program};
@@ -57,7 +57,7 @@ impl Parts {
 
     pub async fn tick(&mut self, job: &mut Job) -> Option<Tick> {
         self.prepare(job).await?;
-        if !job.is_guest && !self.settings_allow_run(job).await {
+        if job.role == Role::Own && !self.settings_allow_run(job).await {
             return Some(self.refuse(job).await);
         }
 
@@ -84,7 +84,7 @@ impl Parts {
         let findings = self.inspector.after_run(job, &mut finished, history, &self.keeper.cli).await;
 
         let mut verdict = self.judge.verdict(job, &finished, findings, &mut self.keeper).await;
-        if job.is_own_persona() {
+        if job.role != Role::Guest {
             self.check_settings(job).await;
             verdict = conclude(verdict, self.judge.history(&job.persona), &self.keeper.settings.facts());
             self.schedule.login.review(verdict.reading, is_new_program);
@@ -111,14 +111,14 @@ impl Parts {
         // A guest shares the CLI's installation, and so must not update it either.
         job.env.extend(self.keeper.cli.update_hold().await);
 
-        if !job.is_guest && self.keeper.settings.wants_rejected_back() && may_repair(job).await {
+        if job.role == Role::Own && self.keeper.settings.wants_rejected_back() && may_repair(job).await {
             self.keeper.settings.put_rejected_back().await;
         }
         (!*job.stopped.borrow()).then_some(())
     }
 
     fn add_notices(&self, job: &mut Job) {
-        if !job.is_guest {
+        if job.role == Role::Own {
             job.add_notice("ZETA_BFT_STALLED", self.schedule.work.stall_notice());
             job.add_notice("ZETA_BFT_RESTORED", self.keeper.settings.notice());
         }
@@ -139,7 +139,7 @@ impl Parts {
         let verdict = self.judge.refusal(job, self.keeper.settings.facts()).await;
         let finished = Finished::without_run(Report::new(verdict.reading, None));
         self.publish(job, &finished, &verdict).await;
-        if !job.is_guest {
+        if job.role == Role::Own {
             self.count(job, None, &finished, &verdict).await;
         }
         Tick::Judged(finished.into(), verdict)
@@ -158,7 +158,7 @@ impl Parts {
         self.progress.begin(clock::now());
         brief::add(job, overview, !self.progress.has_result()).await;
 
-        if !job.is_guest {
+        if job.role == Role::Own {
             let may_undo = self.keeper.cli.wants_update_back() && may_repair(job).await;
             job.unless_stopped(self.keeper.cli.before_tick(may_undo)).await?;
             if let Some(runs) = self.keeper.cli.fatal_runs().await {
@@ -176,9 +176,10 @@ impl Parts {
         if self.settings_allow_run(job).await {
             let mut finished = self.run_model(job).await?;
             self.spending.settle(job, budget, &mut finished).await;
-            outcome = Outcome::Finished(Finished { program: program.filter(|_| !job.is_guest), ..finished }.into());
+            outcome =
+                Outcome::Finished(Finished { program: program.filter(|_| job.role == Role::Own), ..finished }.into());
         }
-        if !job.is_guest {
+        if job.role == Role::Own {
             self.keeper.cli.end_run().await;
         }
         Some(outcome)
@@ -202,7 +203,7 @@ impl Parts {
 
     async fn run_model(&mut self, job: &Job) -> Option<Finished> {
         self.keeper.settings.begin_run().await;
-        let retries = RetryWatch::new(job.is_own_persona() && self.keeper.settings.has_changed());
+        let retries = RetryWatch::new(job.role != Role::Guest && self.keeper.settings.has_changed());
         let must_be_prompt = job.harness == job.wrapper.settings.harness && self.keeper.cli.must_start_promptly();
         let (start, changes) = watch::channel(Start::Pending);
         let silence = SilenceWatch { must_be_prompt, run_dir: job.wrapper.paths.run().to_owned(), start };
@@ -220,7 +221,7 @@ impl Parts {
         };
 
         self.notes.is_silent &= finished.run.ended == Ended::TimedOut;
-        if !job.is_guest {
+        if job.role == Role::Own {
             self.keeper.cli.record_run(finished.start.is_prompt()).await;
         }
         Some(finished)
@@ -240,7 +241,7 @@ impl Parts {
 
     async fn publish(&mut self, job: &Job, finished: &Finished, verdict: &Verdict) {
         // Write the notes first, because `status` uses them to explain the result.
-        if !job.is_guest {
+        if job.role == Role::Own {
             self.notes.verdict = Some(verdict.clone());
         }
         self.write_notes(&job.wrapper).await;
@@ -255,7 +256,7 @@ impl Parts {
             self.schedule.quiet.demand_tick(&job.persona);
         }
 
-        if !job.is_guest {
+        if job.role == Role::Own {
             let capture = &finished.run.capture;
             // A report on the brief needs no tool, and rightly stays the same on a healthy node.
             let plain_answer = (capture.tool_calls() == Some(0) && !job.reporting.brief).then(|| capture.answer());

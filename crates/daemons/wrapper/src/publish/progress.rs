@@ -1,7 +1,7 @@
 //! The state of the wrapper's ticks, which the agents read through its gRPC service.
 
 use super::metrics::WrapperMetrics;
-use crate::job::Job;
+use crate::job::{Job, Role};
 use crate::process::Run;
 use crate::run::Finished;
 use std::pin::Pin;
@@ -84,7 +84,7 @@ impl Progress {
     pub(crate) fn publish(&self, job: &Job, Finished { run, report, .. }: &Finished, verdict: &Verdict) {
         let number = self.begin(run.began_at);
         self.metrics.add_usage(report.usage);
-        if job.is_guest {
+        if job.role != Role::Own {
             return self.end_without_result();
         }
 

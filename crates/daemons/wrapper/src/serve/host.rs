@@ -11,7 +11,7 @@ mod unattended;
 
 pub(crate) use service::HostService;
 
-use crate::job::Job;
+use crate::job::{Job, Role};
 use crate::process::own_secrets;
 use crate::tick::{Parts, Tick};
 use crate::until;
@@ -155,7 +155,7 @@ async fn run_one(parts: &mut Parts, host: &Host, tick: &Accepted) -> Option<(Hos
             return None;
         }
     };
-    if job.is_guest {
+    if job.role != Role::Own {
         let member = &job.wrapper.persona;
         tracing::info!(%member, %persona, instance, result = verdict.reading.reason.as_str(), "guest tick ended");
     }
@@ -170,7 +170,7 @@ async fn run_one(parts: &mut Parts, host: &Host, tick: &Accepted) -> Option<(Hos
         cost_micros: finished.charge_micros,
         diagnosis: diagnosis.chars().take(MAX_DIAGNOSIS_CHARS).collect(),
     };
-    let slow_down = if job.is_guest { 1 } else { parts.schedule.work.slow_down() };
+    let slow_down = if job.role == Role::Own { parts.schedule.work.slow_down() } else { 1 };
     Some((result, Pace { skipped: false, slow_down, confirm_in: verdict.next_tick_in }))
 }
 

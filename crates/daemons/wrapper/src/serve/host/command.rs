@@ -1,7 +1,7 @@
 //! Builds the command for a tick that a guard post requests. The post supplies only names, such as those of the persona
 //! and the CLI. The command line comes from the wrapper's configuration.
 
-use crate::job::Job;
+use crate::job::{Job, Role};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::Reporting;
 use zeta_bft_harness::{Harness, Invocation, Permissions, preset};
@@ -42,9 +42,16 @@ pub(super) fn build(
     let token = profile.token_for(line).map(|allowed| (allowed.env.as_str(), token.map(Into::into)));
     let reporting = if placement.own { own.reporting } else { profile.reporting };
     let introduction = introduction(&tick.persona, profile, workspace);
+    let role = if placement.own {
+        Role::Own
+    } else if tick.persona == name {
+        Role::OwnOnOtherCli
+    } else {
+        Role::Guest
+    };
     let mut job = Job {
         persona: PersonaId::new(&tick.persona).ok()?,
-        is_guest: !placement.own,
+        role,
         limit: profile.tick_limit.min(own.limit),
         // A `command` has no prompt that could take the brief.
         reporting: Reporting { brief: false, ..reporting },
