@@ -8,7 +8,7 @@ pub type Graph = BTreeMap<String, BTreeSet<String>>;
 
 /// Builds the import graph from pairs of a file's path and its code without comments. Test code is left out.
 pub fn graph<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> Graph {
-    let production = files.filter(|(name, _)| !name.contains("/tests") && !name.ends_with("fixture.rs"));
+    let production = files.filter(|(name, _)| is_production(name));
     let modules: BTreeMap<_, _> = production.map(|(name, code)| (module_of(name), without_tests(code))).collect();
     let imports_of = |module: &String, code: &str| {
         let owner = |path: Vec<&str>| {
@@ -25,7 +25,11 @@ fn module_of(file: &str) -> String {
     file.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/lib").replace('/', "::")
 }
 
-fn without_tests(code: &str) -> &str {
+pub fn is_production(file: &str) -> bool {
+    !file.contains("/tests") && !file.ends_with("fixture.rs")
+}
+
+pub fn without_tests(code: &str) -> &str {
     code.split("mod tests {").next().unwrap_or_default()
 }
 

@@ -1,5 +1,6 @@
 //! Rules about the sources that the compiler does not enforce.
 
+mod cli_names;
 mod documents;
 mod imports;
 mod k3s_stages;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{Harness, default_family, model_family, preset, selected_model};
+use zeta_bft_harness::{default_family, model_family, preset, selected_model};
 use zeta_bft_untrusted as untrusted;
 
 pub const SHARED_FAMILY_FIX: &str = "set `model` so that each member runs a different vendor's model";
@@ -45,8 +45,10 @@ fn families_of<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<(&'
     };
     let own = match selected_model(&persona.command).filter(|model| !model.eq_ignore_ascii_case("auto")) {
         Some(model) => named(model),
-        None if cli == Harness::Kiro => (default_family(cli), Some("kiro, which can choose Claude".to_owned())),
-        None => (default_family(cli), Some(cli.name().to_owned())),
+        None => {
+            let choice = preset::adapter(cli).foreign_default.map(|model| format!(", which can choose {}", model.name));
+            (default_family(cli), Some(format!("{}{}", cli.name(), choice.unwrap_or_default())))
+        }
     };
     let tiers = settings.posts.iter().filter_map(|posts| posts.catalogue.models.get(vendor));
     [own].into_iter().chain(tiers.flat_map(BTreeMap::values).map(|model| named(model))).collect()
@@ -56,19 +58,16 @@ fn families_of<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<(&'
 /// the kind of login.
 pub fn notes(settings: &Settings) -> Vec<String> {
     let note = |(id, persona): (&PersonaId, &PersonaSettings)| {
-        let text = match persona.cli()? {
-            Harness::Gemini => {
-                "Gemini CLI has not served personal Google logins since 2026-06-18; use GEMINI_API_KEY, \
-                                Vertex AI or harness = \"agy\""
-                    .to_owned()
-            }
-            Harness::Kiro => "kiro needs KIRO_API_KEY for headless runs, and serves no Nova model".to_owned(),
-            cli if preset::stops_at_denial(cli) && !preset::grants_shell(cli, &persona.command) => format!(
+        let cli = persona.cli()?;
+        let adapter = preset::adapter(cli);
+        let text = match adapter.note {
+            Some(note) => note.to_owned(),
+            None if adapter.stops_at_denial && !preset::grants_shell(cli, &persona.command) => format!(
                 "{} ends a tick at the first tool that needs approval; a prompt that needs shell commands also needs \
                  permissions = \"full\" or allow rules in the CLI's settings",
                 cli.name()
             ),
-            _ => return None,
+            None => return None,
         };
         Some(format!("{id}: {text}"))
     };

@@ -4,7 +4,8 @@
 //! An unknown option is an error. Dropping it could lift a restriction on the CLI, and copying it could pass one
 //! persona's instructions to another.
 
-use zeta_bft_harness::{Harness, Permissions};
+use zeta_bft_harness::adapter::Flag;
+use zeta_bft_harness::{Harness, Permissions, preset};
 
 /// A wrapper's CLI settings. They also apply when that wrapper runs another persona's tick.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,15 +40,10 @@ pub enum Unrecognised {
 
 impl CommandLine {
     pub fn parse(argv: &[String]) -> Result<Self, Unrecognised> {
-        use Harness::{Agy, Claude, Codex, Gemini, Grok, Kiro, Qwen};
         let harness = Harness::of_command(argv).ok_or(Unrecognised::NotACli)?;
         let mut words = argv[1..].iter().map(String::as_str);
-        let has_subcommand = match harness {
-            Codex => matches!(words.next(), Some("exec" | "e")),
-            Kiro => words.next() == Some("chat"),
-            _ => true,
-        };
-        if !has_subcommand {
+        let adapter = preset::adapter(harness);
+        if !adapter.subcommands.is_empty() && !words.next().is_some_and(|word| adapter.subcommands.contains(&word)) {
             return Err(Unrecognised::NoPrompt);
         }
 
@@ -65,30 +61,19 @@ impl CommandLine {
             let (name, attached) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
             let unknown = || Unrecognised::Option(name.to_owned());
             let mut value = || attached.or_else(|| words.next()).ok_or_else(unknown);
-            match (harness, name) {
-                (_, "--") => prompts.extend(words.by_ref()),
-                (Gemini | Qwen, "-p" | "--prompt") | (Grok, "-p" | "--single") | (Agy, "-p") => prompts.push(value()?),
-                (_, "--model") | (Gemini | Qwen | Codex, "-m") => model = Some(value()?.to_owned()),
-                (Claude, "--max-turns") => extra_args.extend([name, value()?].map(str::to_owned)),
-                // Discard this option and its value, because zeta-bft sets the output format when it builds the CLI's
-                // command line.
-                (Claude | Gemini | Qwen | Grok | Agy, "--output-format") => _ = value()?,
-                (Claude | Grok, "--permission-mode")
-                | (Gemini | Qwen, "--approval-mode")
-                | (Codex, "-s" | "--sandbox")
-                | (Agy, "--mode")
-                | (Kiro, "--trust-tools") => permissions = mode(value()?).ok_or_else(unknown)?,
-                _ if attached.is_some() => return Err(unknown()),
-                (Claude, "-p" | "--print" | "--verbose")
-                | (Codex, "--json" | "--skip-git-repo-check")
-                | (Kiro, "--no-interactive") => {}
-                (Codex, "--full-auto") => permissions = Permissions::Edit,
-                (Claude | Agy, "--dangerously-skip-permissions")
-                | (Gemini | Qwen, "-y" | "--yolo")
-                | (Codex, "--yolo" | "--dangerously-bypass-approvals-and-sandbox")
-                | (Grok, "--yolo" | "--always-approve")
-                | (Kiro, "-a" | "--trust-all-tools") => permissions = Permissions::Full,
-                _ => return Err(unknown()),
+            let flag = adapter.options.iter().find(|(_, names)| names.contains(&name)).map(|(flag, _)| *flag);
+            match flag.or((name == "--model").then_some(Flag::Model)) {
+                None if name == "--" => prompts.extend(words.by_ref()),
+                None => return Err(unknown()),
+                Some(Flag::Prompt) => prompts.push(value()?),
+                Some(Flag::Model) => model = Some(value()?.to_owned()),
+                Some(Flag::Kept) => extra_args.extend([name, value()?].map(str::to_owned)),
+                Some(Flag::Format) => _ = value()?,
+                Some(Flag::Mode) => permissions = mode(value()?).ok_or_else(unknown)?,
+                Some(Flag::Headless | Flag::Edit | Flag::Full) if attached.is_some() => return Err(unknown()),
+                Some(Flag::Headless) => {}
+                Some(Flag::Edit) => permissions = Permissions::Edit,
+                Some(Flag::Full) => permissions = Permissions::Full,
             }
         }
 
@@ -100,16 +85,14 @@ impl CommandLine {
     }
 }
 
-/// Converts the value of a CLI option such as `--permission-mode` or `--sandbox`. Returns `None` for an unsupported
-/// value.
+/// Converts the value of a CLI option such as `--permission-mode` or `--sandbox`. Returns `None` for a value that no
+/// preset passes.
 fn mode(value: &str) -> Option<Permissions> {
-    match value {
-        "acceptEdits" | "accept-edits" | "auto_edit" | "auto-edit" | "workspace-write" | "fs_read,fs_write" => {
-            Some(Permissions::Edit)
-        }
-        "bypassPermissions" | "yolo" | "danger-full-access" => Some(Permissions::Full),
-        _ => None,
-    }
+    let passes = |arguments: &[&str]| arguments.iter().flat_map(|word| word.split('=')).nth(1) == Some(value);
+    let edits = preset::adapters().filter_map(|adapter| adapter.edit).any(passes);
+    let is_full = preset::adapters().any(|adapter| passes(adapter.full));
+
+    edits.then_some(Permissions::Edit).or(is_full.then_some(Permissions::Full))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::daily::DAY_MS;
+use zeta_bft_harness::{Harness, preset};
 use zeta_bft_host::permissions::shell_word;
 use zeta_bft_host::{clock, dates};
 use zeta_bft_published::wrapper_notes::Notes;
@@ -41,7 +42,7 @@ fn quoted(word: &str) -> String {
     shell_word(Path::new(word))
 }
 
-/// The claude logins that end soon.
+/// The logins that end soon.
 pub fn problems(node: &Node) -> Vec<Problem> {
     let problem = |kind: &SubjectKind| match kind {
         SubjectKind::Wrapper(persona) => of_persona(node, persona),
@@ -58,30 +59,38 @@ fn of_persona(node: &Node, persona: &PersonaId) -> Option<Problem> {
         return None;
     }
 
-    let command = recent_command(node, persona);
+    let Configured { cli, command } = recently_configured(node, persona);
     let how = command.map_or_else(|| "as the persona's user".to_owned(), |command| format!("with `{command}`"));
 
-    let text = format!("{persona}'s claude login is valid only until {}", dates::rfc3339_s(ends_ms / 1000));
-    let next_step = format!(
-        "Log in again {how}. For a long-lived token, run `claude setup-token` in the same way, and set \
-         CLAUDE_CODE_OAUTH_TOKEN in the persona's environment."
-    );
+    let login = cli.map_or_else(|| "login".to_owned(), |cli| format!("{} login", cli.name()));
+    let advice = cli.and_then(|cli| preset::adapter(cli).login.end.as_ref()).map(|end| format!(" {}", end.advice));
+
+    let text = format!("{persona}'s {login} is valid only until {}", dates::rfc3339_s(ends_ms / 1000));
+    let next_step = format!("Log in again {how}.{}", advice.unwrap_or_default());
     let problem = Problem::new(Kind::Credential, Severity::Warning, text, next_step).about(persona.as_str());
     Some(Problem { key: Some("login".to_owned()), ..problem })
 }
 
+/// A persona's CLI and its login command. Neither is known if the configuration cannot be loaded.
+#[derive(Clone, Default)]
+struct Configured {
+    cli: Option<Harness>,
+    command: Option<String>,
+}
+
 /// The warden asks every second for days, so the configuration is loaded only once a minute.
-fn recent_command(node: &Node, persona: &PersonaId) -> Option<String> {
-    static COMMANDS: Mutex<BTreeMap<(u64, PersonaId), Option<String>>> = Mutex::new(BTreeMap::new());
+fn recently_configured(node: &Node, persona: &PersonaId) -> Configured {
+    static LOADED: Mutex<BTreeMap<(u64, PersonaId), Configured>> = Mutex::new(BTreeMap::new());
     let minute = clock::unix().as_secs() / 60;
-    let mut commands = COMMANDS.lock().unwrap_or_else(PoisonError::into_inner);
-    commands.retain(|(loaded_in, _), _| *loaded_in == minute);
+    let mut loaded = LOADED.lock().unwrap_or_else(PoisonError::into_inner);
+    loaded.retain(|(loaded_in, _), _| *loaded_in == minute);
 
     let load = || {
-        let settings = zeta_bft_config::load(&node.paths).ok()?;
-        command(&settings, &Site::read(&node.paths, Some(&node.policy)), persona)
+        let Ok(settings) = zeta_bft_config::load(&node.paths) else { return Configured::default() };
+        let cli = settings.personas.get(persona).and_then(|persona| persona.likely_cli());
+        Configured { cli, command: command(&settings, &Site::read(&node.paths, Some(&node.policy)), persona) }
     };
-    commands.entry((minute, persona.clone())).or_insert_with(load).clone()
+    loaded.entry((minute, persona.clone())).or_insert_with(load).clone()
 }
 
 #[cfg(test)]

@@ -1,4 +1,13 @@
-//! Describes how to run one vendor CLI and how to read its errors. Each file under `clis/` defines one such adapter.
+//! Describes one vendor CLI: how to run it, how to read its errors, and where it keeps its files. Each file under
+//! `clis/` defines one such adapter. No field has a default, so that a forgotten one does not compile.
+
+mod files;
+mod login;
+mod question;
+
+pub use files::{Files, GivenId, Installation, MovedBy, Rules, Sessions, Storage, UserDir};
+pub use login::{Login, LoginEnd};
+pub use question::{Asking, EmptyHome, Extras, Hooks, Isolation, QuestionMode};
 
 use super::pattern::{Pattern, Rule};
 use zeta_bft_core::protocol::evidence::Reason;
@@ -13,7 +22,7 @@ pub(super) const PROMPT_WITHOUT_SHELL: &str = "Check the health of this node and
     need an approval that cannot be given in this run.";
 
 #[derive(Debug)]
-pub(super) struct Adapter {
+pub struct Adapter {
     /// The value of the `harness` setting.
     pub name: &'static str,
     pub program: &'static str,
@@ -30,8 +39,8 @@ pub(super) struct Adapter {
     /// Flags and flag values that let the model write files or run commands.
     pub grants: &'static [&'static str],
     /// The CLI's structured output format, if any.
-    pub format: Option<Format>,
-    pub layout: Layout,
+    pub(crate) format: Option<Format>,
+    pub(crate) layout: Layout,
     /// Whether the CLI can exit 0 with no output after an API error.
     pub hides_api_errors: bool,
     /// Whether the CLI exits with the HTTP status modulo 256 after an API error.
@@ -40,11 +49,73 @@ pub(super) struct Adapter {
     pub exit_codes: &'static [(i32, Reason)],
     /// Matches output that is an error even though the CLI exits 0. The pattern must be specific enough never to match
     /// a model's answer.
-    pub error_output: Pattern,
+    pub(crate) error_output: Pattern,
     /// Patterns that map the CLI's error text to a cause, such as quota or login.
-    pub rules: &'static [Rule],
+    pub(crate) rules: &'static [Rule],
     /// Matches the CLI's internal errors, which it reports as if the API had refused the request.
-    pub internal_errors: Option<Pattern>,
+    pub(crate) internal_errors: Option<Pattern>,
+    /// The models that it runs by default, if they are not its own vendor's.
+    pub foreign_default: Option<ForeignModel>,
+    /// A requirement that cannot be checked from the configuration, such as the kind of login.
+    pub note: Option<&'static str>,
+    /// The names of its headless subcommand. Empty if it has none.
+    pub subcommands: &'static [&'static str],
+    /// The options of a hand-written command that a preset can reproduce.
+    pub options: &'static [(Flag, &'static [&'static str])],
+    /// The flags in `extra_args` that replace `headless`.
+    pub overridable: &'static [&'static str],
+    pub extra_directory: ExtraDirectory,
+    /// The flag that limits a run's cost, in US dollars.
+    pub budget_flag: Option<&'static str>,
+    /// The flag with which `stream-json` output reports hooks.
+    pub hook_flag: Option<&'static str>,
+    /// The arguments with which it loads its settings and stops, for lack of a prompt. `None` if it needs no such check.
+    pub validation: Option<&'static [&'static str]>,
+    /// Whether it exits when a tool call needs approval, instead of only failing that call.
+    pub stops_at_denial: bool,
+    /// Whether it runs its commands in the user's login shell. The others start a plain bash.
+    pub uses_login_shell: bool,
+    pub files: Files,
+    pub sessions: Sessions,
+    pub login: Login,
+    pub question: QuestionMode,
+    pub installation: Installation,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct ForeignModel {
+    pub vendor: &'static str,
+    pub name: &'static str,
+}
+
+/// What an option on a CLI's command line does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flag {
+    /// Its value is the prompt.
+    Prompt,
+    /// Its value is the model, as that of `--model` always is.
+    Model,
+    /// It is passed on with its value.
+    Kept,
+    /// Its value is the output format, which a preset sets itself.
+    Format,
+    /// Its value selects the permissions.
+    Mode,
+    /// It has no value, and a preset passes it anyway.
+    Headless,
+    /// It has no value, and lets the model edit files.
+    Edit,
+    /// It has no value, and lets the model use every tool.
+    Full,
+}
+
+/// When a CLI needs a flag to let the model use another directory like its working directory.
+#[derive(Clone, Copy, Debug)]
+pub enum ExtraDirectory {
+    Never,
+    Always(&'static str),
+    /// It reads any directory, and needs the flag only to write there with `permissions = "edit"`.
+    ToEdit(&'static str),
 }
 
 impl Adapter {

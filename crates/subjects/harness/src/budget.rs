@@ -6,21 +6,19 @@ use crate::Harness;
 use crate::adapter::{listed_flags, option_words};
 use serde::{Deserialize, Serialize};
 
-const FLAG: &str = "--max-budget-usd";
-
-/// Whether a budget may be added to this command line. The operator's own stays.
-pub fn may_be_added(cli: Harness, argv: &[String]) -> bool {
-    cli == Harness::Claude && !option_words(argv).contains(&FLAG)
+/// The flag with which a budget may be added to this command line. The operator's own stays.
+pub fn flag(cli: Harness, argv: &[String]) -> Option<&'static str> {
+    cli.adapter().budget_flag.filter(|flag| !option_words(argv).contains(flag))
 }
 
 /// Whether the CLI that printed this `help` takes a budget.
-pub fn is_listed(help: &str) -> bool {
-    listed_flags(help).contains(&FLAG)
+pub fn is_listed(flag: &str, help: &str) -> bool {
+    listed_flags(help).contains(&flag)
 }
 
 /// The arguments that set a budget. claude refuses 0, and makes one request with the least other value.
-pub fn arguments(budget: u64) -> [String; 2] {
-    [FLAG.to_owned(), (budget.max(1) as f64 / 1e6).to_string()]
+pub fn arguments(flag: &str, budget: u64) -> [String; 2] {
+    [flag.to_owned(), (budget.max(1) as f64 / 1e6).to_string()]
 }
 
 /// What a run's output says about its cost.

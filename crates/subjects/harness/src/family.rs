@@ -34,7 +34,5 @@ pub fn selected_model(argv: &[String]) -> Option<&str> {
 
 /// The vendor of the model that this CLI uses by default.
 pub fn default_family(cli: Harness) -> &'static str {
-    // Kiro is Amazon's CLI, but counts as Anthropic: its default model setting, "Auto", picks from a list of mostly
-    // Claude models. It offers none of Amazon's own Nova models.
-    if cli == Harness::Kiro { Harness::Claude.vendor() } else { cli.vendor() }
+    cli.adapter().foreign_default.map_or(cli.vendor(), |model| model.vendor)
 }

@@ -8,7 +8,7 @@
 //! All output is untrusted: memory is bounded and no input can cause a panic.
 
 mod activity;
-mod adapter;
+pub mod adapter;
 pub mod brief;
 pub mod budget;
 mod capture;

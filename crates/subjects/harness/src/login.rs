@@ -1,21 +1,9 @@
 //! A CLI's login: how to start it, whether it is there, and when it ends.
 
+use super::adapter::LoginEnd;
 use super::settings::PersonaSettings;
 use super::{Ended, Harness, Outcome};
 use serde_json::Value;
-
-/// The variables with which claude does not use its stored login. Other `CLAUDE_CODE_USE_` variables select no provider.
-const CLAUDE_OVERRIDES: [&str; 9] = [
-    "ANTHROPIC_API_KEY",
-    "ANTHROPIC_AUTH_TOKEN",
-    "CLAUDE_CODE_OAUTH_TOKEN",
-    "CLAUDE_CODE_USE_ANTHROPIC_AWS",
-    "CLAUDE_CODE_USE_ANTHROPIC_GOOGLE_CLOUD",
-    "CLAUDE_CODE_USE_BEDROCK",
-    "CLAUDE_CODE_USE_FOUNDRY",
-    "CLAUDE_CODE_USE_MANTLE",
-    "CLAUDE_CODE_USE_VERTEX",
-];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Login {
@@ -30,13 +18,7 @@ pub enum Login {
 /// The command that logs the persona's CLI in on a node without a browser. `None` if the CLI is unknown, or needs a key.
 pub fn command(persona: &PersonaSettings) -> Option<Vec<String>> {
     let cli = persona.cli()?;
-    let arguments: &[&str] = match cli {
-        Harness::Claude => &["auth", "login"],
-        Harness::Codex => &["login", "--device-auth"],
-        Harness::Grok => &["login", "--device-code"],
-        Harness::Gemini | Harness::Agy => &[],
-        Harness::Qwen | Harness::Kiro => return None,
-    };
+    let arguments = cli.adapter().login.start?;
 
     let runs_cli = persona.work.ends_with_prompt || Harness::of_command(&persona.command).is_some();
     let program = match (persona.command.first().filter(|_| runs_cli), &persona.working_dir) {
@@ -48,13 +30,8 @@ pub fn command(persona: &PersonaSettings) -> Option<Vec<String>> {
 }
 
 /// The arguments that print the state of the login. `None` if the CLI has no such command.
-pub const fn arguments(cli: Harness) -> Option<&'static [&'static str]> {
-    match cli {
-        // Without a flag that it rejects, a release from before `auth` would take these words for a prompt.
-        Harness::Claude => Some(&["auth", "status", "--json"]),
-        Harness::Codex => Some(&["login", "status"]),
-        Harness::Gemini | Harness::Qwen | Harness::Grok | Harness::Kiro | Harness::Agy => None,
-    }
+pub fn arguments(cli: Harness) -> Option<&'static [&'static str]> {
+    cli.adapter().login.status
 }
 
 /// Reads the output of that command. `None` if it did not finish.
@@ -70,20 +47,20 @@ pub fn read(run: Outcome<'_>) -> Option<Login> {
     })
 }
 
-/// Whether claude ignores its stored login, given the contents of its `settings` files and its environment.
-pub fn claude_has_other_credential(settings: &[Vec<u8>], variable: impl Fn(&str) -> Option<String>) -> bool {
+/// Whether a CLI ignores its stored login, given the contents of its `settings` files and its environment.
+pub fn has_other_credential(end: &LoginEnd, settings: &[Vec<u8>], variable: impl Fn(&str) -> Option<String>) -> bool {
     let is_on = |value: &str| !["", "0", "false", "no", "off"].contains(&value.to_ascii_lowercase().as_str());
     let is_set = |value: &Value| value.as_str().map_or(*value == 1 || *value == true, is_on);
     let mut files = settings.iter().flat_map(|content| serde_json::from_slice::<Value>(content));
+    let overrides = || end.overriding_variables.iter().copied();
 
-    CLAUDE_OVERRIDES.into_iter().filter_map(variable).any(|value| is_on(&value))
-        || files.any(|file| is_set(&file["apiKeyHelper"]) || CLAUDE_OVERRIDES.iter().any(|it| is_set(&file["env"][it])))
+    overrides().filter_map(variable).any(|value| is_on(&value))
+        || files.any(|file| is_set(&file[end.overriding_setting]) || overrides().any(|it| is_set(&file["env"][it])))
 }
 
-/// When the login in claude's `.credentials.json` ends, in Unix milliseconds. claude 2.1.358 shows the same date in
-/// `auth status`.
-pub fn claude_ends_at_ms(credentials: &[u8]) -> Option<u64> {
-    serde_json::from_slice::<Value>(credentials).ok()?["claudeAiOauth"]["refreshTokenExpiresAt"].as_u64()
+/// When the login in the file `credentials` ends, in Unix milliseconds.
+pub fn ends_at_ms(end: &LoginEnd, credentials: &[u8]) -> Option<u64> {
+    (end.at_ms)(&serde_json::from_slice(credentials).ok()?)
 }
 
 #[cfg(test)]
@@ -103,7 +80,8 @@ mod tests {
             ("{}", "CLAUDE_CODE_USE_POWERSHELL_TOOL", "1", false),
         ] {
             let variable = |wanted: &str| (wanted == name).then(|| value.to_owned());
-            assert_eq!(claude_has_other_credential(&[settings.into()], variable), expected, "{settings} {name}");
+            let end = Harness::Claude.adapter().login.end.as_ref().unwrap();
+            assert_eq!(has_other_credential(end, &[settings.into()], variable), expected, "{settings} {name}");
         }
     }
 

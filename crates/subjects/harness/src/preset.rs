@@ -1,6 +1,6 @@
 //! The supported CLIs and their command lines.
 
-use super::adapter::{Adapter, PROMPT_WITHOUT_SHELL, option_words};
+use super::adapter::{Adapter, ExtraDirectory, PROMPT_WITHOUT_SHELL, option_words};
 use super::pattern::FaultPattern;
 use super::{clis, wordings};
 use std::time::Duration;
@@ -135,10 +135,9 @@ impl Harness {
         Ok(argv)
     }
 
-    /// Whether the user may pass `flag` in `extra_args` to override the value that the preset sets. Only
-    /// `--output-format` of the Antigravity CLI (`agy`) is allowed, because older configurations pass it that way.
+    /// Whether the user may pass `flag` in `extra_args` to override the value that the preset sets.
     pub(crate) fn lets_override(self, flag: &str) -> bool {
-        self == Self::Agy && flag == "--output-format"
+        self.adapter().overridable.contains(&flag)
     }
 
     /// The command that checks whether the CLI starts.
@@ -170,15 +169,19 @@ pub fn of_vendor(vendor: &str) -> Option<Harness> {
     Harness::ALL.iter().copied().find(|harness| harness.vendor() == vendor)
 }
 
+/// All that is known about `cli`. This is no method, because those of [`Harness`] are public API.
+pub fn adapter(cli: Harness) -> &'static Adapter {
+    cli.adapter()
+}
+
+/// The adapter of every CLI.
+pub fn adapters() -> impl Iterator<Item = &'static Adapter> {
+    Harness::ALL.iter().map(|cli| cli.adapter())
+}
+
 /// The environment variable that turns a CLI's self-update off. The other CLIs do not update themselves in headless runs.
-pub const fn update_switch(cli: Harness) -> Option<(&'static str, &'static str)> {
-    match cli {
-        Harness::Claude => Some(("DISABLE_AUTOUPDATER", "1")),
-        Harness::Grok => Some(("GROK_DISABLE_AUTOUPDATER", "1")),
-        Harness::Kiro => Some(("KIRO_NO_AUTO_UPDATE", "1")),
-        Harness::Agy => Some(("AGY_CLI_DISABLE_AUTO_UPDATE", "true")),
-        Harness::Codex | Harness::Gemini | Harness::Qwen => None,
-    }
+pub fn update_switch(cli: Harness) -> Option<(&'static str, &'static str)> {
+    cli.adapter().installation.update_switch
 }
 
 /// Whether `command` has the CLI print events while it runs. `--output-format json` prints only the result.
@@ -196,23 +199,15 @@ pub fn default_prompt(cli: Harness) -> &'static str {
 pub fn default_prompt_for(cli: Harness, invocation: &Invocation<'_>) -> &'static str {
     let extra_argv = [&[String::new()], invocation.extra_args].concat();
     let has_shell = invocation.permissions == Permissions::Full || grants_shell(cli, &extra_argv);
-    if stops_at_denial(cli) && !has_shell { PROMPT_WITHOUT_SHELL } else { default_prompt(cli) }
-}
-
-/// Whether the headless CLI exits when a tool call needs approval, instead of only failing that call.
-pub fn stops_at_denial(cli: Harness) -> bool {
-    matches!(cli, Harness::Grok | Harness::Agy)
+    if cli.adapter().stops_at_denial && !has_shell { PROMPT_WITHOUT_SHELL } else { default_prompt(cli) }
 }
 
 /// The argument that lets the model use `dir` like its working directory, if the CLI needs one.
 pub fn extra_directory(cli: Harness, dir: &std::path::Path, permissions: Permissions) -> Option<String> {
-    let flag = match cli {
-        Harness::Claude | Harness::Agy => "--add-dir",
-        // Codex needs the flag only with `edit` permissions, to make the directory writable. It can already read
-        // any directory.
-        Harness::Codex if permissions == Permissions::Edit => "--add-dir",
-        Harness::Gemini | Harness::Qwen => "--include-directories",
-        Harness::Codex | Harness::Grok | Harness::Kiro => return None,
+    let flag = match cli.adapter().extra_directory {
+        ExtraDirectory::Always(flag) => flag,
+        ExtraDirectory::ToEdit(flag) if permissions == Permissions::Edit => flag,
+        ExtraDirectory::ToEdit(_) | ExtraDirectory::Never => return None,
     };
     Some(format!("{flag}={}", dir.display()))
 }

@@ -7,7 +7,6 @@ use super::events::text;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-const HOOK_FLAG: &str = "--include-hook-events";
 /// The most hooks whose result is kept from one run.
 const MAX_HOOKS: usize = 32;
 const NOTICES: [&str; 8] = [
@@ -49,7 +48,7 @@ impl RuleErrors {
 /// The flag with which the command `argv` would report its hooks.
 pub fn hook_flag(cli: Harness, argv: &[String]) -> Option<&'static str> {
     let words = option_words(argv);
-    (cli == Harness::Claude && words.contains(&"stream-json") && !words.contains(&HOOK_FLAG)).then_some(HOOK_FLAG)
+    cli.adapter().hook_flag.filter(|flag| words.contains(&"stream-json") && !words.contains(flag))
 }
 
 /// The first line of `stderr` about rules that were not loaded.

@@ -1,11 +1,6 @@
-//! How to keep each CLI from storing a session, and which files it leaves nevertheless.
-//!
-//! The paths were observed with the versions in docs/vendor-clis.md. agy's come from
-//! <https://github.com/tenequm/pond/issues/201> and <https://github.com/subinium/agf/pull/95>. kiro's are unknown.
-//!
-//! grok's own log is not removed, and grew by about 27 KiB a tick in tests.
+//! Keeps a CLI from storing a session, and tells whether a command needs stored ones.
 
-use super::adapter::option_words;
+use super::adapter::{GivenId, option_words};
 use super::error_text::has_transcript;
 use super::pattern::Pattern;
 use super::{Capture, Harness};
@@ -27,83 +22,9 @@ const SESSION_ARGUMENTS: &[&str] = &[
 static USAGE_ERROR: Pattern =
     Pattern::new(r"^(error: )?(unknown|unexpected|unrecognized|found|the) (option|argument|flag)|^error: --");
 
-/// A directory in which a CLI stores sessions.
-#[derive(Debug)]
-pub struct Storage {
-    /// The environment variables that move the directory, in order of precedence.
-    pub variables: &'static [&'static str],
-    /// The directory without those variables. A relative path is in the home directory.
-    pub default: &'static str,
-    /// The files of a session. `*` stands for any part of a name, `{id}` for the session's id, and `{short}` for the
-    /// id's first group.
-    pub sessions: &'static [&'static str],
-    /// What the CLI creates for each working directory. `{dir}` stands for that directory's name.
-    pub projects: &'static [&'static str],
-}
-
-pub const fn storage(cli: Harness) -> &'static [Storage] {
-    match cli {
-        Harness::Claude => &[
-            Storage {
-                variables: &["CLAUDE_CONFIG_DIR"],
-                default: ".claude",
-                sessions: &[
-                    "projects/*/{id}.jsonl",
-                    "projects/*/{id}",
-                    "session-env/{id}",
-                    "telemetry/1p_failed_events.{id}.*",
-                ],
-                projects: &["projects/*{dir}"],
-            },
-            Storage {
-                variables: &["CLAUDE_CODE_TMPDIR", "TMPDIR"],
-                default: "/tmp",
-                sessions: &["claude-*/*/{id}"],
-                projects: &["claude-*/*{dir}"],
-            },
-        ],
-        Harness::Codex => &[Storage {
-            variables: &["CODEX_HOME"],
-            default: ".codex",
-            sessions: &["sessions/*/*/*/rollout-*-{id}.jsonl"],
-            projects: &[],
-        }],
-        Harness::Gemini => &[Storage {
-            variables: &["GEMINI_CLI_HOME"],
-            default: ".",
-            sessions: &[".gemini/tmp/*/chats/session-*-{short}.jsonl", ".gemini/tmp/*/chats/session-*-{short}.json"],
-            projects: &[],
-        }],
-        Harness::Qwen => &[Storage {
-            variables: &["QWEN_RUNTIME_DIR", "QWEN_HOME"],
-            default: ".qwen",
-            sessions: &["projects/*/chats/{id}.jsonl"],
-            projects: &["projects/*{dir}"],
-        }],
-        Harness::Grok => &[Storage {
-            variables: &["GROK_HOME"],
-            default: ".grok",
-            sessions: &["sessions/*/{id}"],
-            projects: &["sessions/*{dir}"],
-        }],
-        Harness::Agy => &[Storage {
-            variables: &[],
-            default: ".gemini/antigravity-cli",
-            sessions: &["conversations/{id}.*", "brain/{id}"],
-            projects: &[],
-        }],
-        Harness::Kiro => &[],
-    }
-}
-
 /// Whether this command line of `cli` relies on stored sessions.
 pub fn are_used_by(cli: Harness, argv: &[String]) -> bool {
-    let short_flags: &[char] = match cli {
-        // codex resumes with a subcommand. Its `-c` sets an option.
-        Harness::Codex => &[],
-        Harness::Grok => &['c', 'r', 's'],
-        _ => &['c', 'r'],
-    };
+    let short_flags = cli.adapter().sessions.short_flags;
     let has_short_flag =
         |word: &str| word.strip_prefix('-').is_some_and(|flags| !flags.starts_with('-') && flags.contains(short_flags));
 
@@ -114,20 +35,17 @@ pub fn are_used_by(cli: Harness, argv: &[String]) -> bool {
 /// `id`, so that the session's files can be found.
 pub fn flags(cli: Harness, argv: &[String], id: &str) -> Vec<String> {
     let words = option_words(argv);
-    let has = |names: &[&str]| names.iter().any(|name| words.contains(name));
-    let is_plain = !cli.adapter().selects_json(argv);
+    let sessions = &cli.adapter().sessions;
+    if !sessions.needs.is_empty() && !sessions.needs.iter().any(|name| words.contains(name)) {
+        return Vec::new();
+    }
 
-    let (switch, sets_id) = match cli {
-        Harness::Claude if has(&["--print", "-p"]) => (Some("--no-session-persistence"), is_plain),
-        Harness::Codex if has(&["exec", "e"]) => (Some("--ephemeral"), false),
-        Harness::Qwen => (Some("--chat-recording=false"), false),
-        Harness::Gemini => (None, is_plain),
-        // grok prints the id only when it succeeds.
-        Harness::Grok => (None, true),
-        _ => (None, false),
+    let sets_id = match sessions.given_id {
+        GivenId::Never => false,
+        GivenId::WithPlainOutput => !cli.adapter().selects_json(argv),
+        GivenId::Always => true,
     };
-
-    let switch = switch.filter(|switch| !words.contains(switch)).map(str::to_owned);
+    let switch = sessions.switch.filter(|switch| !words.contains(switch)).map(str::to_owned);
     switch.into_iter().chain(sets_id.then(|| format!("--session-id={id}"))).collect()
 }
 

@@ -1,6 +1,7 @@
 //! Tests on made-up CLI output, with expected results chosen by a model. For recorded output see
 //! `tests/formats/recordings/vendor.rs`.
 
+mod adapters;
 mod cut_short;
 mod plain_commands;
 mod retries;

@@ -9,6 +9,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
+use zeta_bft_harness::preset;
 use zeta_bft_host::files;
 
 pub(super) const BYTES_MAX: u64 = 2 << 30;
@@ -18,18 +19,8 @@ const BLOCK: u64 = 4096;
 /// How much of a program that rewrites itself is read in each scan.
 const START_BYTES: u64 = 1 << 20;
 
-/// Names of credential files and directories, which are never copied.
-const CREDENTIALS: &[&str] = &[
-    ".aws",
-    ".claude.json",
-    ".credentials.json",
-    ".env",
-    ".git-credentials",
-    ".netrc",
-    ".npmrc",
-    ".ssh",
-    "oauth_creds.json",
-];
+/// Names of credential files and directories, which are never copied. Each CLI adds its own.
+const CREDENTIALS: &[&str] = &[".aws", ".env", ".git-credentials", ".netrc", ".npmrc", ".ssh"];
 /// File names that probably hold credentials, and so are left out of the CLI's saved copy. The exception is below
 /// `node_modules`, where packages ship ordinary data under such names.
 const LIKELY_CREDENTIALS: &[&str] = &["auth.json", "credentials", "credentials.json"];
@@ -349,6 +340,7 @@ pub(super) fn check_size<'a>(trees: impl IntoIterator<Item = &'a Tree>) -> Resul
 pub(super) fn is_credential(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     CREDENTIALS.contains(&name)
+        || preset::adapters().any(|adapter| adapter.installation.never_copied.contains(&name))
         || name.starts_with(".env.")
         || (LIKELY_CREDENTIALS.contains(&name) && !path.iter().any(|part| part == "node_modules"))
 }

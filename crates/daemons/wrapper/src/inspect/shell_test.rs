@@ -4,7 +4,7 @@ use crate::process::Runner;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_harness::settings_files::SHELL_FILES;
-use zeta_bft_harness::{Ended, Harness, ToolUse};
+use zeta_bft_harness::{Ended, Harness, ToolUse, preset};
 use zeta_bft_host::files;
 use zeta_bft_judge::shorten;
 use zeta_bft_rollback::home::cli_home;
@@ -50,9 +50,8 @@ fn stamp_files() -> u64 {
     files::stamp(paths)
 }
 
-/// Whether the CLI runs its commands in the user's login shell. The others start a plain bash.
 fn uses_login_shell(cli: Option<Harness>) -> bool {
-    !matches!(cli, Some(Harness::Gemini | Harness::Qwen))
+    cli.is_none_or(|cli| preset::adapter(cli).uses_login_shell)
 }
 
 fn shell(cli: Option<Harness>) -> String {

@@ -4,14 +4,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, fs};
+use zeta_bft_harness::preset;
 use zeta_bft_host::{clock, files};
 use zeta_bft_rollback::home::cli_home;
 
-/// How old a lock of git or claude must be when the tick begins, unless `tick_interval` is shorter.
+/// How old a lock of git or of a CLI's login must be when the tick begins, unless `tick_interval` is shorter.
 pub(crate) const MIN_AGE: Duration = Duration::from_secs(60);
 /// How old any other lock must be. It may guard a long job that leaves no other trace.
 const MIN_AGE_OF_OTHERS: Duration = Duration::from_hours(1);
-pub(crate) const CLAUDE_LOCK: &str = ".oauth_refresh.lock";
 const MAX_PID_FILE: u64 = 256;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -33,7 +33,8 @@ pub(crate) fn check(path: &Path, working_dir: &Path, min_age: Duration) -> Optio
         || path.starts_with(working_dir)
         || path.starts_with(cli_home());
 
-    let is_brief = path.ends_with("index.lock") || path.ends_with(CLAUDE_LOCK) || path.iter().any(|dir| dir == ".git");
+    let is_of_login = preset::adapters().filter_map(|adapter| adapter.login.lock).any(|lock| path.ends_with(lock));
+    let is_brief = path.ends_with("index.lock") || is_of_login || path.iter().any(|dir| dir == ".git");
     let min_age = if is_brief { min_age } else { min_age.max(MIN_AGE_OF_OTHERS) };
 
     // A lock that is dated in the future is from before the clock was set back.

@@ -9,8 +9,9 @@ use crate::process::{Limits, Purpose, Run, Watches};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs, io};
+use zeta_bft_harness::adapter::Storage;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{Classifier, Ended, Harness, rule_errors, sessions};
+use zeta_bft_harness::{Classifier, Ended, Harness, preset, rule_errors, sessions};
 use zeta_bft_host::clock;
 use zeta_bft_rollback::home::cli_home;
 
@@ -43,8 +44,8 @@ pub(crate) async fn run_tick(job: &Job, limits: Limits, watches: &Watches, class
     if matches!(run.ended, Ended::Exited(1..)) && sessions::rejects(cli, &run.capture, &flags) {
         tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
         run = runner.run_as(Purpose::Tick(watches), command, limits, classifier.capture()).await?;
-    } else if cli == Harness::Codex {
-        // codex has stored nothing, and a search through its old sessions can be slow.
+    } else if preset::adapter(cli).sessions.switch_leaves_nothing {
+        // A search through old sessions can be slow.
         return Some(run);
     }
 
@@ -56,8 +57,8 @@ pub(crate) async fn run_tick(job: &Job, limits: Limits, watches: &Watches, class
 }
 
 async fn direct_cli(settings: &PersonaSettings, harness: Option<Harness>, command: &[String]) -> Option<DirectCli> {
-    let preset = harness.filter(|_| settings.work.ends_with_prompt);
-    let cli = preset.or_else(|| Harness::of_command(command))?;
+    let of_preset = harness.filter(|_| settings.work.ends_with_prompt);
+    let cli = of_preset.or_else(|| Harness::of_command(command))?;
     if settings.keep_sessions || sessions::are_used_by(cli, command) {
         return Some(DirectCli { cli, keeps_sessions: true });
     }
@@ -91,7 +92,7 @@ impl Session {
     pub(crate) async fn remove(self, id: Option<&str>, scratch: Option<&Path>) {
         let scratch = scratch.and_then(|dir| dir.file_name()?.to_str());
         let mut searches = Vec::new();
-        for storage in sessions::storage(self.cli) {
+        for storage in preset::adapter(self.cli).sessions.storage {
             if let Some(id) = id {
                 let short = id.split('-').next().unwrap_or(id);
                 let fill = |pattern: &str| pattern.replace("{id}", id).replace("{short}", short);
@@ -122,7 +123,7 @@ impl Session {
     }
 }
 
-fn directory(storage: &sessions::Storage) -> PathBuf {
+fn directory(storage: &Storage) -> PathBuf {
     let moved = storage.variables.iter().filter_map(env::var_os).find(|dir| !dir.is_empty());
     moved.map_or_else(|| cli_home().join(storage.default), PathBuf::from)
 }

@@ -27,20 +27,21 @@ impl Spending {
     /// Adds a budget to the job's command if its CLI takes one, and returns it.
     pub async fn add_budget(&mut self, job: &mut Job) -> Option<u64> {
         let left = job.cost_left_micros?;
-        let cli = job.harness.filter(|cli| job.is_preset && budget::may_be_added(*cli, &job.argv))?;
-        if !job.unless_stopped(self.takes_budget(job, cli)).await?? {
+        let cli = job.harness.filter(|_| job.is_preset)?;
+        let flag = budget::flag(cli, &job.argv)?;
+        if !job.unless_stopped(self.takes_budget(job, cli, flag)).await?? {
             return None;
         }
 
-        job.argv = sessions::with_flags(cli, &job.argv, &budget::arguments(left));
+        job.argv = sessions::with_flags(cli, &job.argv, &budget::arguments(flag, left));
         Some(left)
     }
 
     /// `None` if the program is missing.
-    async fn takes_budget(&mut self, job: &Job, cli: Harness) -> Option<bool> {
+    async fn takes_budget(&mut self, job: &Job, cli: Harness, flag: &str) -> Option<bool> {
         let name = job.argv.first()?;
         // The operator's own flag may be in a shell script.
-        if Program::find(name, job.working_dir()).await?.passing_commands().any(|it| !budget::may_be_added(cli, &it)) {
+        if Program::find(name, job.working_dir()).await?.passing_commands().any(|it| budget::flag(cli, &it).is_none()) {
             return Some(false);
         }
 
@@ -50,7 +51,7 @@ impl Spending {
                 whole_output::of(&question::help_command(cli, name), job.working_dir(), HELP_LIMIT).await
         {
             self.asked = current;
-            self.lists_flag = budget::is_listed(&help);
+            self.lists_flag = budget::is_listed(flag, &help);
         }
         Some(self.lists_flag)
     }

@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::login::{self, Login};
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::settings_files::{Places, managed_rules};
-use zeta_bft_harness::{Harness, Reading};
+use zeta_bft_harness::{Reading, preset};
 use zeta_bft_host::files;
 use zeta_bft_rollback::home::{cli_home, path_variable};
 
@@ -92,21 +92,24 @@ impl LoginWatch {
     }
 }
 
-/// When the login of a claude subscription ends, in Unix milliseconds. Nothing else in its file leaves this function.
+/// When the CLI's stored login ends, in Unix milliseconds. Nothing else in its file leaves this function.
 pub(crate) async fn ends_at_ms(settings: &PersonaSettings) -> Option<u64> {
-    let cli = settings.likely_cli().filter(|cli| *cli == Harness::Claude)?;
+    let cli = settings.likely_cli()?;
+    let end = preset::adapter(cli).login.end.as_ref()?;
     let working_dir = settings.working_dir.clone().unwrap_or_default();
     let read = move || {
         let places = Places { home: &cli_home(), working_dir: &working_dir, variable: path_variable };
         let content = |path: PathBuf| files::read_regular(&path, files::SMALL_FILE);
-        let ends_ms = places.logins(cli).into_iter().flat_map(content).find_map(|it| login::claude_ends_at_ms(&it))?;
+        let ends_ms = places.logins(cli).into_iter().flat_map(content).find_map(|it| login::ends_at_ms(end, &it))?;
 
-        let (managed, dir) = managed_rules(cli)?;
-        let drop_ins = dir.path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-        let own = places.settings(cli).into_iter().filter(|file| !file.is_state).map(|file| file.path);
-        let paths = own.chain(managed.iter().map(PathBuf::from)).chain(drop_ins.filter(|path| dir.covers(path)));
-        let settings: Vec<_> = paths.flat_map(content).collect();
-        (!login::claude_has_other_credential(&settings, |name| std::env::var(name).ok())).then_some(ends_ms)
+        let mut paths: Vec<_> =
+            places.settings(cli).into_iter().filter(|file| !file.is_state).map(|file| file.path).collect();
+        if let Some((managed, dir)) = managed_rules(cli) {
+            let drop_ins = dir.path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+            paths.extend(managed.iter().map(PathBuf::from).chain(drop_ins.filter(|path| dir.covers(path))));
+        }
+        let settings: Vec<_> = paths.into_iter().flat_map(content).collect();
+        (!login::has_other_credential(end, &settings, |name| std::env::var(name).ok())).then_some(ends_ms)
     };
     tokio::task::spawn_blocking(read).await.ok()?
 }

@@ -2,7 +2,10 @@
 //!
 //! This preset has not been run against the real program.
 
-use crate::adapter::{Adapter, Format, HEALTH_PROMPT, Layout};
+use crate::adapter::{
+    Adapter, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation, Isolation, Layout,
+    Login, MovedBy, QuestionMode, Sessions, Storage, UserDir,
+};
 use crate::pattern::{Pattern, rules};
 
 pub(crate) static ADAPTER: Adapter = Adapter {
@@ -36,4 +39,72 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         VendorSilent: r"\b(timed out|timeout) waiting for response\b|\bprint timeout after\b",
     ],
     internal_errors: None,
+    foreign_default: None,
+    note: None,
+    subcommands: &[],
+    options: &[
+        (Flag::Prompt, &["-p"]),
+        (Flag::Format, &["--output-format"]),
+        (Flag::Mode, &["--mode"]),
+        (Flag::Full, &["--dangerously-skip-permissions"]),
+    ],
+    // Older configurations pass this in `extra_args`.
+    overridable: &["--output-format"],
+    extra_directory: ExtraDirectory::Always("--add-dir"),
+    budget_flag: None,
+    hook_flag: None,
+    validation: None,
+    stops_at_denial: true,
+    uses_login_shell: true,
+    files: Files {
+        user_dir: UserDir { name: ".gemini", moved_by: MovedBy::Nothing },
+        state: None,
+        settings: &["antigravity-cli/settings.json", "config/mcp_config.json"],
+        local_settings: &[],
+        project_settings: &[],
+        rules: None,
+        project_rules: None,
+        managed: None,
+        instructions: &["GEMINI.md", "AGENTS.md"],
+        project_variable: None,
+    },
+    sessions: Sessions {
+        // From https://github.com/tenequm/pond/issues/201 and https://github.com/subinium/agf/pull/95.
+        storage: &[Storage {
+            variables: &[],
+            default: ".gemini/antigravity-cli",
+            sessions: &["conversations/{id}.*", "brain/{id}"],
+            projects: &[],
+        }],
+        short_flags: &['c', 'r'],
+        needs: &[],
+        switch: None,
+        switch_leaves_nothing: false,
+        given_id: GivenId::Never,
+    },
+    login: Login {
+        start: Some(&[]),
+        status: None,
+        files: &["oauth_creds.json", ".env"],
+        reads_dot_env: false,
+        lock: None,
+        end: None,
+    },
+    question: QuestionMode {
+        // This is reported to stop its edits, but not its shell, its read tools or its MCP servers.
+        flags: &["--mode", "plan"],
+        hidden_flags: &[],
+        is_without_tools: false,
+        changes_directory: false,
+        keeps_option: |_, _| false,
+        extras: Extras::json_schema,
+        stdin_flag: None,
+        isolation: Isolation::Flags,
+    },
+    installation: Installation {
+        update_switch: Some(("AGY_CLI_DISABLE_AUTO_UPDATE", "true")),
+        home_binary: None,
+        companions: &[],
+        never_copied: &["oauth_creds.json"],
+    },
 };

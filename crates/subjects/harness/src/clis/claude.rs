@@ -1,6 +1,9 @@
 //! Claude Code (`@anthropic-ai/claude-code`). Sources: recordings of 2.1.330 and its error reference.
 
-use crate::adapter::{Adapter, Format, Layout};
+use crate::adapter::{
+    Adapter, ExtraDirectory, Extras, Files, Flag, Format, GivenId, Installation, Isolation, Layout, Login, LoginEnd,
+    MovedBy, QuestionMode, Rules, Sessions, Storage, UserDir,
+};
 use crate::pattern::{Pattern, rules};
 
 pub(crate) static ADAPTER: Adapter = Adapter {
@@ -52,4 +55,109 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         Setup: r"\breached max(imum number of)? turns\b|\bexceeded usd budget\b",
     ],
     internal_errors: Some(Pattern::new(r"^execution error")),
+    foreign_default: None,
+    note: None,
+    subcommands: &[],
+    options: &[
+        (Flag::Kept, &["--max-turns"]),
+        (Flag::Format, &["--output-format"]),
+        (Flag::Mode, &["--permission-mode"]),
+        (Flag::Headless, &["-p", "--print", "--verbose"]),
+        (Flag::Full, &["--dangerously-skip-permissions"]),
+    ],
+    overridable: &[],
+    extra_directory: ExtraDirectory::Always("--add-dir"),
+    budget_flag: Some("--max-budget-usd"),
+    hook_flag: Some("--include-hook-events"),
+    // claude goes on without a file that has one invalid value.
+    validation: Some(&["--print", "--no-session-persistence"]),
+    stops_at_denial: false,
+    uses_login_shell: true,
+    files: Files {
+        user_dir: UserDir { name: ".claude", moved_by: MovedBy::Dir("CLAUDE_CONFIG_DIR") },
+        state: Some(".claude.json"),
+        settings: &["settings.json"],
+        local_settings: &[".claude/settings.local.json"],
+        project_settings: &[".claude/settings.json", ".mcp.json"],
+        rules: None,
+        project_rules: None,
+        managed: Some((
+            &["/etc/claude-code/managed-settings.json"],
+            Rules { dir: "/etc/claude-code/managed-settings.d", extension: "json" },
+        )),
+        instructions: &["CLAUDE.md", "CLAUDE.local.md", ".claude/CLAUDE.md", "AGENTS.md"],
+        project_variable: Some("CLAUDE_PROJECT_DIR"),
+    },
+    sessions: Sessions {
+        storage: &[
+            Storage {
+                variables: &["CLAUDE_CONFIG_DIR"],
+                default: ".claude",
+                sessions: &[
+                    "projects/*/{id}.jsonl",
+                    "projects/*/{id}",
+                    "session-env/{id}",
+                    "telemetry/1p_failed_events.{id}.*",
+                ],
+                projects: &["projects/*{dir}"],
+            },
+            Storage {
+                variables: &["CLAUDE_CODE_TMPDIR", "TMPDIR"],
+                default: "/tmp",
+                sessions: &["claude-*/*/{id}"],
+                projects: &["claude-*/*{dir}"],
+            },
+        ],
+        short_flags: &['c', 'r'],
+        needs: &["--print", "-p"],
+        switch: Some("--no-session-persistence"),
+        switch_leaves_nothing: false,
+        given_id: GivenId::WithPlainOutput,
+    },
+    login: Login {
+        start: Some(&["auth", "login"]),
+        // Without a flag that it rejects, a release from before `auth` would take these words for a prompt.
+        status: Some(&["auth", "status", "--json"]),
+        files: &[".credentials.json"],
+        reads_dot_env: false,
+        // https://github.com/anthropics/claude-code/issues/95236
+        lock: Some(".oauth_refresh.lock"),
+        end: Some(LOGIN_END),
+    },
+    question: QuestionMode {
+        flags: &["--safe-mode", "--tools=", "--strict-mcp-config", "--no-session-persistence"],
+        hidden_flags: &[],
+        is_without_tools: true,
+        changes_directory: false,
+        keeps_option: |flag, _| flag == "--settings",
+        extras: Extras::json_schema,
+        stdin_flag: None,
+        isolation: Isolation::Flags,
+    },
+    installation: Installation {
+        update_switch: Some(("DISABLE_AUTOUPDATER", "1")),
+        home_binary: None,
+        companions: &[],
+        never_copied: &[".claude.json", ".credentials.json"],
+    },
+};
+
+/// claude 2.1.358 shows the same date in `auth status`.
+const LOGIN_END: LoginEnd = LoginEnd {
+    at_ms: |credentials| credentials["claudeAiOauth"]["refreshTokenExpiresAt"].as_u64(),
+    // Other `CLAUDE_CODE_USE_` variables select no provider.
+    overriding_variables: &[
+        "ANTHROPIC_API_KEY",
+        "ANTHROPIC_AUTH_TOKEN",
+        "CLAUDE_CODE_OAUTH_TOKEN",
+        "CLAUDE_CODE_USE_ANTHROPIC_AWS",
+        "CLAUDE_CODE_USE_ANTHROPIC_GOOGLE_CLOUD",
+        "CLAUDE_CODE_USE_BEDROCK",
+        "CLAUDE_CODE_USE_FOUNDRY",
+        "CLAUDE_CODE_USE_MANTLE",
+        "CLAUDE_CODE_USE_VERTEX",
+    ],
+    overriding_setting: "apiKeyHelper",
+    advice: "For a long-lived token, run `claude setup-token` in the same way, and set CLAUDE_CODE_OAUTH_TOKEN in the \
+             persona's environment.",
 };

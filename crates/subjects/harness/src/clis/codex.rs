@@ -1,7 +1,15 @@
 //! Codex CLI (`@openai/codex`). Sources: recordings of 0.169.0 and `codex-rs/protocol/src/error.rs`.
 
-use crate::adapter::{Adapter, Format, HEALTH_PROMPT, Layout};
+use crate::adapter::{
+    Adapter, Asking, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation, Isolation,
+    Layout, Login, MovedBy, QuestionMode, Rules, Sessions, Storage, UserDir,
+};
 use crate::pattern::{Pattern, rules};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+const FEATURES: &str = "--config=features={shell_tool=false,memories=false,hooks=false,apps=false,plugins=false,\
+    multi_agent=false,view_image=false,image_generation=false,goals=false,sleep_tool=false}";
 
 pub(crate) static ADAPTER: Adapter = Adapter {
     name: "codex",
@@ -45,4 +53,112 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         r"|duplicate tool|no thread with|agent thread|session configured|timeout waiting for child|task \d+)",
         r"|\b(sandbox|landlock|seccomp|os error \d+|at line \d+ column|channel closed|unexpectedly)\b",
     ))),
+    foreign_default: None,
+    note: None,
+    subcommands: &["exec", "e"],
+    options: &[
+        (Flag::Model, &["-m"]),
+        (Flag::Mode, &["-s", "--sandbox"]),
+        (Flag::Headless, &["--json", "--skip-git-repo-check"]),
+        (Flag::Edit, &["--full-auto"]),
+        (Flag::Full, &["--yolo", "--dangerously-bypass-approvals-and-sandbox"]),
+    ],
+    overridable: &[],
+    extra_directory: ExtraDirectory::ToEdit("--add-dir"),
+    budget_flag: None,
+    hook_flag: None,
+    validation: None,
+    stops_at_denial: false,
+    uses_login_shell: true,
+    files: Files {
+        user_dir: UserDir { name: ".codex", moved_by: MovedBy::Dir("CODEX_HOME") },
+        state: None,
+        settings: &["config.toml", "hooks.json"],
+        local_settings: &[],
+        project_settings: &[".codex/config.toml", ".codex/hooks.json"],
+        rules: Some(Rules { dir: "rules", extension: "rules" }),
+        project_rules: Some(Rules { dir: ".codex/rules", extension: "rules" }),
+        managed: Some((
+            &["/etc/codex/requirements.toml", "/etc/codex/managed_config.toml", "/etc/codex/config.toml"],
+            Rules { dir: "/etc/codex/rules", extension: "rules" },
+        )),
+        instructions: &["AGENTS.md", "AGENTS.override.md"],
+        project_variable: None,
+    },
+    sessions: Sessions {
+        storage: &[Storage {
+            variables: &["CODEX_HOME"],
+            default: ".codex",
+            sessions: &["sessions/*/*/*/rollout-*-{id}.jsonl"],
+            projects: &[],
+        }],
+        // codex resumes with a subcommand. Its `-c` sets an option.
+        short_flags: &[],
+        needs: &["exec", "e"],
+        switch: Some("--ephemeral"),
+        switch_leaves_nothing: true,
+        given_id: GivenId::Never,
+    },
+    login: Login {
+        start: Some(&["login", "--device-auth"]),
+        status: Some(&["login", "status"]),
+        files: &["auth.json", ".env"],
+        reads_dot_env: false,
+        lock: None,
+        end: None,
+    },
+    question: QuestionMode {
+        // An automatic reviewer would approve writes beyond the sandbox, and the `notify` program gets the prompt.
+        flags: &[
+            "--sandbox=read-only",
+            "--ephemeral",
+            "--ignore-rules",
+            "--config=approval_policy=never",
+            "--config=approvals_reviewer=user",
+            "--config=notify=[]",
+            "--config=project_doc_max_bytes=0",
+            "--config=web_search=disabled",
+            FEATURES,
+            // Newer models get subagents whatever `features` says, and skills are a kind of memory.
+            "--config=agents.enabled=false",
+            "--config=skills.include_instructions=false",
+        ],
+        hidden_flags: &[],
+        is_without_tools: true,
+        changes_directory: true,
+        keeps_option: selects_endpoint,
+        extras: question_extras,
+        stdin_flag: None,
+        isolation: Isolation::Flags,
+    },
+    installation: Installation { update_switch: None, home_binary: None, companions: &[], never_copied: &[] },
 };
+
+fn selects_endpoint(flag: &str, value: &str) -> bool {
+    match flag {
+        "--profile" | "-p" => true,
+        "--config" | "-c" => value.starts_with("model=") || value.starts_with("model_provider"),
+        _ => false,
+    }
+}
+
+fn question_extras(asking: &Asking<'_>) -> Extras {
+    let arguments = vec![
+        format!("--cd={}", asking.directory.display()),
+        format!("--output-schema={}", asking.directory.join("schema.json").display()),
+        without_servers(asking),
+    ];
+    Extras { arguments, file: Some(("schema.json", asking.schema.to_owned())) }
+}
+
+/// Builds an option that disables each configured MCP server by name, because Codex cannot turn MCP off as a whole.
+fn without_servers(asking: &Asking<'_>) -> String {
+    let profiles = asking.kept.iter().filter(|[flag, _]| matches!(*flag, "--profile" | "-p"));
+    let mut entries = BTreeSet::new();
+    for file in profiles.map(|[_, name]| format!("{name}.config.toml")).chain(["config.toml".to_owned()]) {
+        let config: toml::Table = (asking.read_config)(&file).parse().unwrap_or_default();
+        let servers = config.get("mcp_servers").and_then(toml::Value::as_table).into_iter().flatten();
+        entries.extend(servers.map(|(name, _)| format!("{}={{enabled=false}}", json!(name))));
+    }
+    format!("--config=mcp_servers={{{}}}", Vec::from_iter(entries).join(","))
+}

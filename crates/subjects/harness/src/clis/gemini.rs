@@ -1,7 +1,10 @@
 //! How to run Gemini CLI (`@google/gemini-cli`) and read its output. Based on recorded output and on the error classes
 //! in version 0.61.0.
 
-use crate::adapter::{Adapter, Format, HEALTH_PROMPT, Layout};
+use crate::adapter::{
+    Adapter, EmptyHome, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation, Isolation,
+    Layout, Login, MovedBy, QuestionMode, Rules, Sessions, Storage, UserDir,
+};
 use crate::pattern::{Pattern, rules};
 use zeta_bft_core::protocol::evidence::Reason;
 
@@ -14,6 +17,17 @@ pub(super) const EXIT_CODES: &[(i32, Reason)] = &[
     (53, Reason::Setup), // turn limit
     (55, Reason::Setup), // untrusted workspace (Qwen Code: run budget)
 ];
+
+/// Qwen Code has these too.
+pub(super) const OPTIONS: &[(Flag, &[&str])] = &[
+    (Flag::Prompt, &["-p", "--prompt"]),
+    (Flag::Model, &["-m"]),
+    (Flag::Format, &["--output-format"]),
+    (Flag::Mode, &["--approval-mode"]),
+    (Flag::Full, &["-y", "--yolo"]),
+];
+
+const DENY_ALL: &str = "[[rule]]\ntoolName = \"*\"\ndecision = \"deny\"\npriority = 999\n";
 
 pub(crate) static ADAPTER: Adapter = Adapter {
     name: "gemini",
@@ -48,4 +62,89 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         Auth: r"^opening authentication page\b",
     ],
     internal_errors: None,
+    foreign_default: None,
+    note: Some(
+        "Gemini CLI has not served personal Google logins since 2026-06-18; use GEMINI_API_KEY, Vertex AI or \
+         harness = \"agy\"",
+    ),
+    subcommands: &[],
+    options: OPTIONS,
+    overridable: &[],
+    extra_directory: ExtraDirectory::Always("--include-directories"),
+    budget_flag: None,
+    hook_flag: None,
+    validation: None,
+    stops_at_denial: false,
+    uses_login_shell: false,
+    files: Files {
+        user_dir: UserDir { name: ".gemini", moved_by: MovedBy::Home("GEMINI_CLI_HOME") },
+        state: None,
+        settings: &["settings.json"],
+        local_settings: &[],
+        project_settings: &[".gemini/settings.json"],
+        rules: Some(Rules { dir: "policies", extension: "toml" }),
+        project_rules: None,
+        managed: Some((
+            &["/etc/gemini-cli/settings.json", "/etc/gemini-cli/system-defaults.json"],
+            Rules { dir: "/etc/gemini-cli/policies", extension: "toml" },
+        )),
+        instructions: &["GEMINI.md", "AGENTS.md"],
+        project_variable: Some("GEMINI_PROJECT_DIR"),
+    },
+    sessions: Sessions {
+        storage: &[Storage {
+            variables: &["GEMINI_CLI_HOME"],
+            default: ".",
+            sessions: &[".gemini/tmp/*/chats/session-*-{short}.jsonl", ".gemini/tmp/*/chats/session-*-{short}.json"],
+            projects: &[],
+        }],
+        short_flags: &['c', 'r'],
+        needs: &[],
+        switch: None,
+        switch_leaves_nothing: false,
+        given_id: GivenId::WithPlainOutput,
+    },
+    login: Login {
+        start: Some(&[]),
+        status: None,
+        files: &["oauth_creds.json", ".env"],
+        reads_dot_env: true,
+        lock: None,
+        end: None,
+    },
+    question: QuestionMode {
+        flags: &[
+            "--skip-trust",
+            "--approval-mode=default",
+            "--policy=policy.toml",
+            "--extensions=none",
+            "--allowed-mcp-server-names=none",
+        ],
+        hidden_flags: &[],
+        is_without_tools: true,
+        changes_directory: false,
+        keeps_option: |_, _| false,
+        extras: |_| Extras { arguments: Vec::new(), file: Some(("policy.toml", DENY_ALL.to_owned())) },
+        stdin_flag: None,
+        isolation: Isolation::EmptyHome(EmptyHome {
+            variable: "GEMINI_CLI_HOME",
+            linked: &[
+                ".env",
+                ".gemini/.env",
+                ".gemini/oauth_creds.json",
+                ".gemini/google_accounts.json",
+                ".gemini/gemini-credentials.json",
+            ],
+            settings: ".gemini/settings.json",
+            // Others run commands or record the prompt: hooks, tools, telemetry.
+            kept: &["admin", "advanced", "billing", "general", "model", "modelConfigs", "privacy", "security"],
+            hooks_table: "hooksConfig",
+        }),
+    },
+    installation: Installation {
+        update_switch: None,
+        home_binary: None,
+        companions: &[],
+        never_copied: &["oauth_creds.json"],
+    },
 };

@@ -1,6 +1,9 @@
 //! Kiro CLI. Sources: kiro.dev/docs and public bug reports. This preset has not been run against the real program.
 
-use crate::adapter::{Adapter, HEALTH_PROMPT, Layout};
+use crate::adapter::{
+    Adapter, ExtraDirectory, Extras, Files, Flag, ForeignModel, GivenId, HEALTH_PROMPT, Installation, Isolation,
+    Layout, Login, MovedBy, QuestionMode, Sessions, UserDir,
+};
 use crate::pattern::{Pattern, rules};
 use zeta_bft_core::protocol::evidence::Reason;
 
@@ -38,4 +41,59 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         NetworkDown: r"\bdispatch failure\b",
     ],
     internal_errors: None,
+    // Its default model setting, "Auto", picks from a list of mostly Claude models. It offers no Nova model.
+    foreign_default: Some(ForeignModel { vendor: "anthropic", name: "Claude" }),
+    note: Some("kiro needs KIRO_API_KEY for headless runs, and serves no Nova model"),
+    subcommands: &["chat"],
+    options: &[
+        (Flag::Mode, &["--trust-tools"]),
+        (Flag::Headless, &["--no-interactive"]),
+        (Flag::Full, &["-a", "--trust-all-tools"]),
+    ],
+    overridable: &[],
+    extra_directory: ExtraDirectory::Never,
+    budget_flag: None,
+    hook_flag: None,
+    validation: None,
+    stops_at_denial: false,
+    uses_login_shell: true,
+    files: Files {
+        user_dir: UserDir { name: ".kiro", moved_by: MovedBy::Nothing },
+        state: None,
+        settings: &["settings/cli.json", "settings/mcp.json"],
+        local_settings: &[],
+        project_settings: &[".kiro/settings/mcp.json"],
+        rules: None,
+        project_rules: None,
+        managed: None,
+        instructions: &["AGENTS.md"],
+        project_variable: None,
+    },
+    sessions: Sessions {
+        // Where it stores them is unknown.
+        storage: &[],
+        short_flags: &['c', 'r'],
+        needs: &[],
+        switch: None,
+        switch_leaves_nothing: false,
+        given_id: GivenId::Never,
+    },
+    login: Login { start: None, status: None, files: &[], reads_dot_env: false, lock: None, end: None },
+    question: QuestionMode {
+        // It keeps its read tools and MCP servers.
+        flags: &["--trust-tools="],
+        hidden_flags: &[],
+        is_without_tools: false,
+        changes_directory: false,
+        keeps_option: |_, _| false,
+        extras: |_| Extras::default(),
+        stdin_flag: None,
+        isolation: Isolation::Flags,
+    },
+    installation: Installation {
+        update_switch: Some(("KIRO_NO_AUTO_UPDATE", "1")),
+        home_binary: None,
+        companions: &["kiro-cli-chat", "kiro-cli-term"],
+        never_copied: &[],
+    },
 };

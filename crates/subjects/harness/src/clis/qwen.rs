@@ -1,7 +1,10 @@
 //! The adapter for Qwen Code (`@qwen-code/qwen-code`), based on the recorded output and the error classes of version
 //! 0.24.4.
 
-use crate::adapter::{Adapter, Format, HEALTH_PROMPT, Layout};
+use crate::adapter::{
+    Adapter, ExtraDirectory, Extras, Files, Format, GivenId, HEALTH_PROMPT, Installation, Isolation, Layout, Login,
+    MovedBy, QuestionMode, Sessions, Storage, UserDir,
+};
 use crate::pattern::{Pattern, rules};
 
 pub(crate) static ADAPTER: Adapter = Adapter {
@@ -32,4 +35,64 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         Setup: r"\bdata_?inspection_?failed\b|\brange of input length\b",
     ],
     internal_errors: None,
+    foreign_default: None,
+    note: None,
+    subcommands: &[],
+    options: super::gemini::OPTIONS,
+    overridable: &[],
+    extra_directory: ExtraDirectory::Always("--include-directories"),
+    budget_flag: None,
+    hook_flag: None,
+    validation: None,
+    stops_at_denial: false,
+    uses_login_shell: false,
+    files: Files {
+        user_dir: UserDir { name: ".qwen", moved_by: MovedBy::Dir("QWEN_HOME") },
+        state: None,
+        settings: &["settings.json"],
+        local_settings: &[],
+        project_settings: &[".qwen/settings.json"],
+        rules: None,
+        project_rules: None,
+        managed: None,
+        instructions: &["QWEN.md", "AGENTS.md"],
+        project_variable: Some("QWEN_PROJECT_DIR"),
+    },
+    sessions: Sessions {
+        storage: &[Storage {
+            variables: &["QWEN_RUNTIME_DIR", "QWEN_HOME"],
+            default: ".qwen",
+            sessions: &["projects/*/chats/{id}.jsonl"],
+            projects: &["projects/*{dir}"],
+        }],
+        short_flags: &['c', 'r'],
+        needs: &[],
+        switch: Some("--chat-recording=false"),
+        switch_leaves_nothing: false,
+        given_id: GivenId::Never,
+    },
+    login: Login {
+        start: None,
+        status: None,
+        files: &["oauth_creds.json", ".env"],
+        reads_dot_env: true,
+        lock: None,
+        end: None,
+    },
+    question: QuestionMode {
+        flags: &["--safe-mode", "--approval-mode=default", "--max-tool-calls=0", "--chat-recording=false"],
+        hidden_flags: &[],
+        is_without_tools: true,
+        changes_directory: false,
+        keeps_option: |flag, _| matches!(flag, "--auth-type" | "--openai-base-url"),
+        extras: Extras::json_schema,
+        stdin_flag: None,
+        isolation: Isolation::Flags,
+    },
+    installation: Installation {
+        update_switch: None,
+        home_binary: None,
+        companions: &[],
+        never_copied: &["oauth_creds.json"],
+    },
 };

@@ -3,6 +3,7 @@
 use super::*;
 use crate::{Classifier, Invocation, Permissions};
 use proptest::prelude::*;
+use serde_json::json;
 use zeta_bft_core::protocol::runbook::question::{self as runbook, NONE};
 
 const VALID: &str = r#"{"runbook":"fix","why":"stale"}"#;

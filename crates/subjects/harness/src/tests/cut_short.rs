@@ -121,7 +121,7 @@ fn a_run_ends_at_our_budget_only_if_it_has_spent_that() {
 
 #[test]
 fn a_budget_is_a_positive_decimal_and_never_replaces_the_operators() {
-    assert_eq!([0, 19_750_000].map(|left| budget::arguments(left)[1].clone()), ["0.000001", "19.75"]);
+    assert_eq!([0, 19_750_000].map(|left| budget::arguments("--budget", left)[1].clone()), ["0.000001", "19.75"]);
 
     for (cli, command, expected) in [
         (Claude, "claude --print -- --max-budget-usd", true),
@@ -129,7 +129,7 @@ fn a_budget_is_a_positive_decimal_and_never_replaces_the_operators() {
         (Qwen, "qwen", false),
     ] {
         let argv: Vec<_> = command.split(' ').map(str::to_owned).collect();
-        assert_eq!(budget::may_be_added(cli, &argv), expected, "{command}");
+        assert_eq!(budget::flag(cli, &argv).is_some(), expected, "{command}");
     }
 }
 

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::preset;
 
 /// Interpreters and launchers, which start a CLI installed elsewhere. Listed without version suffix.
 const LAUNCHERS: &[&str] = &[
@@ -33,15 +34,9 @@ const LAUNCHERS: &[&str] = &[
     "volta-shim",
     "zsh",
 ];
-/// CLIs whose npm package launches a binary stored elsewhere. Each pair is the end of the launcher script's path, and
-/// the binary's path relative to the user's home.
-const HOME_BINARIES: &[(&str, &str)] = &[("@xai-official/grok/bin/grok", ".grok/bin/grok")];
-/// Each CLI that runs helper programs from its own directory, with their names.
-const COMPANIONS: &[(&str, &[&str])] = &[("kiro-cli", &["kiro-cli-chat", "kiro-cli-term"])];
-/// Directories that hold logins and settings. A rollback may replace a directory inside one of these, but never the
-/// whole directory, because that would also roll back the logins and settings.
-const SETTINGS_DIRS: &[&str] =
-    &[".claude", ".codex", ".config", ".gemini", ".grok", ".kiro", ".local", ".local/share", ".qwen"];
+/// Directories that hold logins and settings, as each CLI's own directory does. A rollback may replace a directory inside
+/// one of these, but never the whole directory, because that would also roll back the logins and settings.
+const SETTINGS_DIRS: [&str; 3] = [".config", ".local", ".local/share"];
 
 struct Layout {
     executable: PathBuf,
@@ -170,15 +165,16 @@ fn layout(target: &Target) -> Result<Layout, RollbackError> {
 }
 
 fn home_binary(target: &Target, executable: &Path) -> Option<Resolved> {
-    let (_, binary) = HOME_BINARIES.iter().find(|(script, _)| executable.ends_with(script))?;
+    let mut known = preset::adapters().filter_map(|adapter| adapter.installation.home_binary);
+    let (_, binary) = known.find(|(script, _)| executable.ends_with(script))?;
     program::resolve(&target.home.as_ref()?.join(binary)).ok()
 }
 
 /// Finds the CLI's helper programs beside the executable and beside each link to it.
 fn companions(executable: &Path, links: &[PathBuf]) -> Vec<Resolved> {
     let places = || links.iter().map(PathBuf::as_path).chain([executable]);
-    let known = COMPANIONS.iter().filter(|(front_end, _)| places().any(|place| place.ends_with(front_end)));
-    let names = known.flat_map(|(_, names)| *names);
+    let known = preset::adapters().filter(|adapter| places().any(|place| place.ends_with(adapter.program)));
+    let names = known.flat_map(|adapter| adapter.installation.companions);
     names.flat_map(|name| places().flat_map(move |place| program::resolve(&place.with_file_name(name)))).collect()
 }
 
@@ -198,7 +194,8 @@ fn check_owner(target: &Target, root: &Path) -> Result<(), RollbackError> {
 /// Checks that replacing `root` affects only this persona's CLI.
 pub(super) fn check_scope(target: &Target, root: &Path) -> Result<(), RollbackError> {
     let contains = |dir: &PathBuf| dir.starts_with(root) || dir.canonicalize().is_ok_and(|dir| dir.starts_with(root));
-    let is_settings = SETTINGS_DIRS.iter().any(|name| root.ends_with(name));
+    let user_dirs = preset::adapters().map(|adapter| adapter.files.user_dir.name);
+    let is_settings = user_dirs.chain(SETTINGS_DIRS).any(|name| root.ends_with(name));
     if is_settings || tree::is_credential(root) || target.protected.iter().any(contains) {
         return Err(RollbackError::TooBroad(root.to_owned()));
     }

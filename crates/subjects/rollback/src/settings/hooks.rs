@@ -13,7 +13,7 @@ use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use zeta_bft_harness::script_interpreter;
+use zeta_bft_harness::{preset, script_interpreter};
 use zeta_bft_host::files;
 
 /// Programs whose first argument is a script. Listed without version suffix.
@@ -22,7 +22,6 @@ const INTERPRETERS: &[&str] = &["bash", "dash", "perl", "python", "ruby", "sh", 
 const RUNNERS: &[&str] = &["bun", "deno", "node", "tsx", "uv"];
 /// The events whose hooks run before a tool, and can refuse it.
 pub(super) const GUARD_EVENTS: [&str; 4] = ["PreToolUse", "preToolUse", "BeforeTool", "PermissionRequest"];
-const PROJECT_VARIABLES: [&str; 3] = ["CLAUDE_PROJECT_DIR", "GEMINI_PROJECT_DIR", "QWEN_PROJECT_DIR"];
 
 /// The directories against which a hook's command is resolved.
 #[derive(Clone, Debug)]
@@ -256,7 +255,8 @@ impl Directories {
 
     /// Replaces the known variables. `None` if any other shell syntax is left.
     fn expand(&self, command: &str) -> Option<String> {
-        let project = self.working.iter().flat_map(|dir| PROJECT_VARIABLES.map(|name| (name, dir)));
+        let variables = || preset::adapters().filter_map(|adapter| adapter.files.project_variable);
+        let project = self.working.iter().flat_map(|dir| variables().map(move |name| (name, dir)));
         let mut command = command.trim().to_owned();
 
         for (name, dir) in project.chain([("HOME", &self.home)]) {

@@ -2,14 +2,14 @@
 //!
 //! The tick must have run into the lock, and the lock must have outlasted both the wait before the tick and the tick.
 
-use crate::inspect::stale_lock::{CLAUDE_LOCK, MIN_AGE, StaleLock, check};
+use crate::inspect::stale_lock::{MIN_AGE, StaleLock, check};
 use crate::run::Finished;
 use std::env;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_harness::Harness;
+use zeta_bft_harness::preset;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_rollback::home::cli_home;
+use zeta_bft_rollback::home::{cli_home, path_variable};
 
 /// The stale lock that blocks this tick. `known` remembers a lock that an otherwise good tick ran into. That lock blocks
 /// until it is gone, or else a persona that commits only now and then would cause a new page each time.
@@ -42,11 +42,11 @@ pub(super) async fn find_stale(
 
 /// The locks that the tick may have run into.
 fn suspects(settings: &PersonaSettings, finished: &Finished) -> Vec<PathBuf> {
-    // claude's error does not name this lock (https://github.com/anthropics/claude-code/issues/95236).
     let is_about_login = finished.report.error_line.as_ref().is_some_and(|line| line.contains("OAuth"));
-    if is_about_login && settings.likely_cli() == Some(Harness::Claude) {
-        let dir = env::var_os("CLAUDE_CONFIG_DIR").map_or_else(|| cli_home().join(".claude"), PathBuf::from);
-        return vec![dir.join(CLAUDE_LOCK)];
+    if let Some(adapter) = settings.likely_cli().filter(|_| is_about_login).map(preset::adapter)
+        && let Some(lock) = adapter.login.lock
+    {
+        return vec![adapter.files.user_dir.path(&cli_home(), path_variable).join(lock)];
     }
     if finished.report.reading.fault == Some(FaultClass::Environment) && finished.report.reading.reason != Reason::Setup
     {

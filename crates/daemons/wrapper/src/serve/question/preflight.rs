@@ -7,14 +7,15 @@ use crate::process::whole_output;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use zeta_bft_harness::{Harness, question};
+use zeta_bft_harness::{Harness, preset, question};
 
 /// Returns `launch` with the program and the search path that its ticks use, or why the CLI must not be asked. `limit`
 /// applies to each of the two commands that this may run.
 pub(super) async fn check(mut launch: Launch, limit: Duration) -> Result<Launch, String> {
     let Some(cli) = launch.cli else { return Ok(launch) };
-    if cli == Harness::Grok && isolation::grok_has_hooks() {
-        return Err("not asked: grok would pass the question to the hooks in its settings".to_owned());
+    let adapter = preset::adapter(cli);
+    if isolation::has_hooks(adapter) {
+        return Err(format!("not asked: {} would pass the question to the hooks in its settings", cli.name()));
     }
 
     let checkout = launch.checkout();
@@ -29,7 +30,7 @@ pub(super) async fn check(mut launch: Launch, limit: Duration) -> Result<Launch,
         return Err(refusal(cli, flag));
     }
 
-    if !question::changes_directory(cli) {
+    if !adapter.question.changes_directory {
         launch.search_path = bypass_shims(&mut program, checkout.as_deref(), limit).await;
     }
     launch.command.splice(..launch.command.len().min(1), [program.to_string_lossy().into_owned()]);

@@ -6,10 +6,11 @@ use std::ffi::OsString;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
+use zeta_bft_harness::adapter::{Adapter, EmptyHome, Isolation};
 use zeta_bft_harness::question::{self, Question};
 use zeta_bft_harness::{Harness, preset};
 use zeta_bft_host::files;
-use zeta_bft_rollback::home::cli_home;
+use zeta_bft_rollback::home::{cli_home, path_variable};
 
 const QUESTION_FILE: &str = "question.json";
 
@@ -66,12 +67,13 @@ impl Prepared {
 
         if let Some(cli) = launch.cli {
             prepared.use_cli(cli, launch, question, directory)?;
-            match cli {
-                Harness::Gemini => prepared.use_empty_gemini_home(launch, question)?,
-                Harness::Grok => {
-                    prepared.env.extend(isolation::GROK_FOREIGN_HOOKS.map(|name| (name.to_owned(), "false".into())));
+            let adapter = preset::adapter(cli);
+            match &adapter.question.isolation {
+                Isolation::Flags => {}
+                Isolation::EmptyHome(home) => prepared.use_empty_home(adapter, home, launch, question)?,
+                Isolation::NoHooks(hooks) => {
+                    prepared.env.extend(hooks.foreign_switches.iter().map(|name| ((*name).to_owned(), "false".into())));
                 }
-                _ => {}
             }
         } else if matches!(question, Question::Diagnosis { .. }) {
             let file = directory.join("answer.json");
@@ -87,8 +89,9 @@ impl Prepared {
     }
 
     fn use_cli(&mut self, cli: Harness, launch: &Launch, question: &Question, directory: PathBuf) -> io::Result<()> {
-        let codex_home = env::var_os("CODEX_HOME").map_or_else(|| cli_home().join(".codex"), PathBuf::from);
-        let read_config = |name: &str| files::read_text(&codex_home.join(name), files::SMALL_FILE).unwrap_or_default();
+        let adapter = preset::adapter(cli);
+        let user_dir = adapter.files.user_dir.path(&cli_home(), path_variable);
+        let read_config = |name: &str| files::read_text(&user_dir.join(name), files::SMALL_FILE).unwrap_or_default();
         let command = question::command(cli, &self.argv, question, &directory, read_config);
         if let Some((name, text)) = command.file {
             fs::write(directory.join(name), text)?;
@@ -96,7 +99,7 @@ impl Prepared {
 
         self.argv = command.argv;
         self.stdin = command.stdin.as_deref().map(in_memory).transpose()?;
-        self.working_dir = launch.checkout().filter(|_| question::changes_directory(cli)).or(Some(directory));
+        self.working_dir = launch.checkout().filter(|_| adapter.question.changes_directory).or(Some(directory));
         self.env.extend(launch.search_path.clone().map(|dirs| ("PATH".to_owned(), dirs)));
         // Disable the CLI's self-update, because an update during this run would bypass the wrapper's testing of new
         // versions.
@@ -104,14 +107,20 @@ impl Prepared {
         Ok(())
     }
 
-    /// Gives Gemini CLI a temporary home directory, because it always loads the memory and the hooks in its home.
-    fn use_empty_gemini_home(&mut self, launch: &Launch, question: &Question) -> io::Result<()> {
+    /// Gives the CLI a temporary home directory.
+    fn use_empty_home(
+        &mut self,
+        adapter: &Adapter,
+        home: &EmptyHome,
+        launch: &Launch,
+        question: &Question,
+    ) -> io::Result<()> {
         // It stores the conversation there. Writing the question first shows whether the disk has space for that.
         let empty = Scratch::holding(&env::temp_dir(), question).or_else(|_| Scratch::new(&launch.scratch))?;
 
-        isolation::furnish_gemini_home(&empty.0)?;
-        self.env.push(("GEMINI_CLI_HOME".to_owned(), empty.0.clone().into()));
-        // After an API error, it writes the whole prompt to a report in the temporary directory.
+        isolation::furnish_home(adapter, home, &empty.0)?;
+        self.env.push((home.variable.to_owned(), empty.0.clone().into()));
+        // After an API error, gemini writes the whole prompt to a report in the temporary directory.
         self.env.push(("TMPDIR".to_owned(), empty.0.clone().into()));
         self.directories.push(empty);
         Ok(())

@@ -1,0 +1,117 @@
+//! Where a CLI keeps its settings, its sessions and its programs.
+
+use std::path::{Path, PathBuf};
+
+/// The files that a CLI reads. A name is relative to the [`UserDir`], unless its field says otherwise.
+#[derive(Debug)]
+pub struct Files {
+    pub user_dir: UserDir,
+    /// A file that only the CLI writes. It is in the home, or in the directory that the [`UserDir`]'s variable names.
+    pub state: Option<&'static str>,
+    pub settings: &'static [&'static str],
+    /// Settings in the working directory that only this user has.
+    pub local_settings: &'static [&'static str],
+    /// Settings in the working directory that others use too.
+    pub project_settings: &'static [&'static str],
+    pub rules: Option<Rules>,
+    /// Relative to the working directory.
+    pub project_rules: Option<Rules>,
+    /// The absolute paths of the files with rules that only root can write, and of the directory with more of them.
+    pub managed: Option<(&'static [&'static str], Rules)>,
+    /// The files whose text is added to every prompt, also from the working directory and those above it.
+    pub instructions: &'static [&'static str],
+    /// The variable in which a hook gets the working directory.
+    pub project_variable: Option<&'static str>,
+}
+
+/// A directory from which a CLI loads every file with one extension.
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    pub dir: &'static str,
+    pub extension: &'static str,
+}
+
+/// A CLI's own directory in the home.
+#[derive(Debug)]
+pub struct UserDir {
+    pub name: &'static str,
+    pub moved_by: MovedBy,
+}
+
+/// The environment variable that moves a [`UserDir`].
+#[derive(Clone, Copy, Debug)]
+pub enum MovedBy {
+    Nothing,
+    /// The variable names the directory itself.
+    Dir(&'static str),
+    /// The variable names a replacement for the home.
+    Home(&'static str),
+}
+
+impl UserDir {
+    pub const fn variable(&self) -> Option<&'static str> {
+        match self.moved_by {
+            MovedBy::Nothing => None,
+            MovedBy::Dir(variable) | MovedBy::Home(variable) => Some(variable),
+        }
+    }
+
+    /// The directory's path. `lookup` reads a path from the CLI's environment.
+    pub fn path(&self, home: &Path, lookup: impl Fn(&str) -> Option<PathBuf>) -> PathBuf {
+        match (self.moved_by, self.variable().and_then(lookup)) {
+            (MovedBy::Dir(_), Some(dir)) => dir,
+            (_, moved_home) => moved_home.as_deref().unwrap_or(home).join(self.name),
+        }
+    }
+}
+
+/// How to keep a CLI from storing a session, and which files it leaves nevertheless.
+#[derive(Debug)]
+pub struct Sessions {
+    pub storage: &'static [Storage],
+    /// The short flags that go on with a session, or name one.
+    pub short_flags: &'static [char],
+    /// The CLI takes `switch` and an id only together with one of these arguments. Empty if it always does.
+    pub needs: &'static [&'static str],
+    /// The flag that stops it from storing a session.
+    pub switch: Option<&'static str>,
+    /// Whether a run with `switch` leaves no file, so that no search is needed.
+    pub switch_leaves_nothing: bool,
+    pub given_id: GivenId,
+}
+
+/// When a run is given its session's id, because its output may not tell it.
+#[derive(Clone, Copy, Debug)]
+pub enum GivenId {
+    Never,
+    WithPlainOutput,
+    Always,
+}
+
+/// A directory in which a CLI stores sessions.
+#[derive(Debug)]
+pub struct Storage {
+    /// The environment variables that move the directory, in order of precedence.
+    pub variables: &'static [&'static str],
+    /// The directory without those variables. A relative path is in the home directory.
+    pub default: &'static str,
+    /// The files of a session. `*` stands for any part of a name, `{id}` for the session's id, and `{short}` for the
+    /// id's first group.
+    pub sessions: &'static [&'static str],
+    /// What the CLI creates for each working directory. `{dir}` stands for that directory's name.
+    pub projects: &'static [&'static str],
+}
+
+/// What a rollback must know about a CLI's installation.
+#[derive(Debug)]
+pub struct Installation {
+    /// The environment variable and value that turn its self-update off. `None` if headless runs never update.
+    pub update_switch: Option<(&'static str, &'static str)>,
+    /// If its npm package launches a binary stored elsewhere: the end of the launcher's path, and the binary's path in
+    /// the home.
+    pub home_binary: Option<(&'static str, &'static str)>,
+    /// The helper programs that it runs from its own directory.
+    pub companions: &'static [&'static str],
+    /// The names of its credential files, which the saved copy of any CLI leaves out.
+    pub never_copied: &'static [&'static str],
+}
