@@ -53,7 +53,8 @@ pub(super) fn run(paths: &Paths) -> Result<ExitCode, Failure> {
 }
 
 async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>) {
-    let mut watch = Watch::load(&settings.paths, Arc::clone(&settings.policy), settings.page.routes());
+    let mut watch =
+        Watch::load(&settings.paths, Arc::clone(&settings.policy), settings.has_fixed_repeats, settings.page.routes());
     let checks = check_for_one_period(&settings, &mut watch);
     tokio::join!(checks, error_watch::run(&settings, ERROR_WATCH_TIME));
 

@@ -29,6 +29,7 @@ pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Setti
         paths: node.paths,
         policy: node.policy,
         default_limits: node.default_limits,
+        has_fixed_repeats: node.has_fixed_repeats,
         isolation: node.isolation,
         metrics: node.warden_metrics,
         fleet,

@@ -16,7 +16,8 @@ use zeta_bft_report::{client, error_watch};
 
 pub(super) async fn run(pid1: &Pid1, settings: &Settings, dir: &Path) -> Infallible {
     let paths = with_fallback(settings.paths.clone());
-    let mut watch = Watch::load(&paths, Arc::clone(&settings.policy), settings.page.routes());
+    let mut watch =
+        Watch::load(&paths, Arc::clone(&settings.policy), settings.has_fixed_repeats, settings.page.routes());
     let courier = Courier::new((pid1.clone(), dir.to_owned()), |(pid1, dir), notice| async move {
         delivery::deliver(&pid1, &dir, &notice).await.map_err(BackendError::Refused)
     });

@@ -17,7 +17,7 @@ pub struct Warden<C: StatementCodec> {
 impl<C: StatementCodec> Warden<C> {
     pub fn new(config: WardenConfig<C>, now: Timestamp, wall_ms: u64) -> (Self, Vec<WardenEffect>) {
         let config = current_config(config);
-        let settings = Settings { timing: config.policy.timing, ..Settings::default() };
+        let settings = Settings { timing: config.policy.timing, has_fixed_repeats: true, ..Settings::default() };
         let (core, effects) = current::Warden::new(config, now, wall_ms);
 
         let now = Now { boot: now, unix_ms: wall_ms };

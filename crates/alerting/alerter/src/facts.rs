@@ -10,6 +10,8 @@ use zeta_bft_core::protocol::warden::facts as core;
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     pub timing: Timing,
+    /// Whether the operator has written `page_interval`. Repeats then keep to it, and do not slow down.
+    pub has_fixed_repeats: bool,
     /// How long the node's units may need to start. Until then, problems that are normal at a start do not page.
     pub boot_time: Duration,
     /// `page_after` in `[fleet]`.

@@ -4,9 +4,10 @@
 //! problem thus pages at most five times in its first hour, and then hourly. Another fault starts over.
 //!
 //! A subject that came and went before its page, or was in a crash loop, must also stay up [`MARGIN`] times as long as
-//! it did then.
+//! it did then. A job that has failed again needs several [good runs](super::good_runs).
 
 use super::conditions::Context;
+use super::good_runs::GoodRuns;
 use super::rules::CALM;
 use super::time::Moment;
 use serde::{Deserialize, Serialize};
@@ -27,30 +28,38 @@ pub(super) struct Calm {
     /// The time in which this outage could still come back, after its good spells or [`super::disk_pressure`].
     pub(super) at_least: Duration,
     pub(super) loop_run: Duration,
+    #[serde(skip_serializing_if = "GoodRuns::is_default")]
+    pub(super) good_runs: GoodRuns,
 }
 
 impl Calm {
     pub(super) fn has_passed(self, context: Context<'_>, over_since: Moment, subject: Option<&SubjectFacts>) -> bool {
         context.now.since(over_since) >= self.for_returns.max(context.limit(self.at_least))
             && subject.is_none_or(|subject| context.has_run_for(subject, self.loop_run.saturating_mul(MARGIN)))
+            && subject.is_none_or(|subject| self.good_runs.are_enough(subject))
     }
 }
 
 #[derive(Clone, Debug)]
-struct Resolution {
-    at: Moment,
-    fault: Option<Fault>,
-    calm: Duration,
+pub(super) struct Resolution {
+    pub(super) at: Moment,
+    pub(super) fault: Option<Fault>,
+    pub(super) calm: Duration,
 }
 
 /// The recent resolutions of one group, oldest first.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Flapping(Vec<Resolution>);
+pub(super) struct Flapping(pub(super) Vec<Resolution>);
 
 impl Flapping {
     pub(super) fn note(&mut self, context: Context<'_>, fault: Option<Fault>, calm: Duration) {
         self.0.retain(|earlier| context.now.since(earlier.at) < context.interval());
         self.0.push(Resolution { at: context.now, fault, calm: calm.max(CALM) });
+    }
+
+    /// Whether a problem that pages now has been resolved within `page_interval`.
+    pub(super) fn is_recent(&self, context: Context<'_>) -> bool {
+        self.0.last().is_some_and(|last| context.now.since(last.at) < context.interval())
     }
 
     /// The calm time for a problem that pages now.

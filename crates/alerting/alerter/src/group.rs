@@ -4,8 +4,9 @@ use super::conditions::{self, Condition, Context, Readiness};
 use super::disk_pressure;
 use super::downtime::{CATCH_UP, Downtime};
 use super::flapping::{Calm, Flapping, MARGIN};
+use super::good_runs::GoodRuns;
 use super::notice::{Notice, Page, Severity, Topic, Why};
-use super::rules::{CALM, Case};
+use super::rules::{CALM, Case, DAY};
 use super::spells::Tally;
 use super::time::Moment;
 use super::told::{MIN_FAULT, Told, Trouble};
@@ -56,7 +57,9 @@ pub(super) struct Group {
     pub(super) resolved: Option<(Moment, Vec<Topic>)>,
     waits: Waits,
     pub(super) calm: Calm,
-    flapping: Flapping,
+    pub(super) flapping: Flapping,
+    /// When a cause that pages only once a day last did so, until that day is over.
+    pub(super) daily_page: Option<Moment>,
 }
 
 impl Group {
@@ -70,6 +73,7 @@ impl Group {
             waits: Waits::new(now),
             calm: Calm::default(),
             flapping: Flapping::default(),
+            daily_page: None,
         }
     }
 
@@ -84,6 +88,12 @@ impl Group {
 
     pub(super) fn paged_at(&self) -> Option<Moment> {
         self.alerts.last().map(|alert| alert.paged_at)
+    }
+
+    /// False once the page's repeat is overdue by `page_interval`, as during a hold.
+    pub(super) fn is_page_current(&self, context: Context<'_>) -> bool {
+        let life = self.told.repeat_after.max(context.interval()).saturating_add(context.interval());
+        self.paged_at().is_some_and(|at| context.now.since(at) < life)
     }
 
     /// Whether its last page was about a subject that did not work.
@@ -101,8 +111,9 @@ impl Group {
     }
 
     pub(super) fn is_worth_keeping(&self, context: Context<'_>) -> bool {
-        let may_flap = self.resolved.as_ref().is_some_and(|(at, _)| context.now.since(*at) < context.interval());
-        self.is_open() || self.since.is_some() || !self.waits.is_empty() || self.downtime.has_history() || may_flap
+        let has_aftermath = self.resolved.as_ref().is_some_and(|(at, _)| context.now.since(*at) < context.interval());
+        let may_return = self.downtime.has_history() || self.flapping.is_recent(context) || self.daily_page.is_some();
+        self.is_open() || self.since.is_some() || !self.waits.is_empty() || has_aftermath || may_return
     }
 
     /// When the problem began, if that was before this warden started.
@@ -134,6 +145,7 @@ impl Group {
             self.follow_error_line(context, subject);
         }
 
+        self.daily_page.take_if(|at| context.now.since(*at) >= DAY);
         notices.extend(self.resolve(context, conditions, subject));
         notices.extend(self.page(context, conditions, subject).map(Notice::Page));
         notices.extend(self.update(context));
@@ -148,6 +160,9 @@ impl Group {
         }
         let of_open_page = self.is_open().then_some(self.calm.loop_run);
         self.calm.loop_run = subject.runs.loop_run().or(of_open_page).unwrap_or_default();
+        if self.is_open() {
+            self.calm.good_runs.follow(subject);
+        }
 
         let start = self.downtime.start();
         let is_stopped_by_repair = matches!(subject.health, Health::Stopped { .. }) && subject.next != Next::Nothing;
@@ -241,7 +256,9 @@ impl Group {
         }
         if why == Why::First {
             self.calm.at_least = self.downtime.longest_good_spell().saturating_mul(MARGIN);
+            self.calm.good_runs = GoodRuns::new(self.flapping.is_recent(context));
         }
+        self.daily_page = case_of(&condition.topic).is_once_a_day().then_some(now);
 
         // Without news there is no new alert either, whatever has become of the repair.
         let is_same_alert = matches!(why, Why::Repeat | Why::ErrorLine);
@@ -264,7 +281,7 @@ impl Group {
 
     /// The condition that pages now, if any, and why.
     fn choose<'a>(&self, context: Context<'_>, conditions: &'a [Condition]) -> Option<(Why, &'a Condition)> {
-        let mut due = conditions.iter().filter(|condition| self.is_due(condition));
+        let mut due = conditions.iter().filter(|condition| self.daily_page.is_none() && self.is_due(condition));
         let Some(last) = self.alerts.last() else { return due.next().map(|first| (Why::First, first)) };
 
         let news = |condition: &'a Condition| {
@@ -273,7 +290,8 @@ impl Group {
             Some((self.told.news(context, condition).or(is_worse.then_some(Why::Worse))?, condition))
         };
         let repeat = |first: &'a Condition| {
-            (context.now.since(last.paged_at) >= first.rule.repeat).then_some((Why::Repeat, first))
+            let wait = first.rule.repeat.after(self.told.reminders);
+            (context.now.since(last.paged_at) >= wait).then_some((Why::Repeat, first))
         };
         due.clone().find_map(news).or_else(|| due.next().and_then(repeat))
     }

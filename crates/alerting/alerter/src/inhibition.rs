@@ -61,12 +61,10 @@ pub(super) fn is_inhibited<'a>(
     condition: &Condition,
     mut others: impl Iterator<Item = &'a Group>,
 ) -> bool {
-    // A page that is no longer repeated, as during a hold, stands for nothing.
-    let is_recent = |group: &Group| group.paged_at().is_some_and(|at| context.now.since(at) < context.interval() * 2);
-
     others.any(|group| {
         let aftermath = |source| aftermath(context, group, source, condition);
-        let by_open = is_recent(group) && group.alerts.iter().any(|alert| aftermath(&alert.topic).is_some());
+        let by_open =
+            group.is_page_current(context) && group.alerts.iter().any(|alert| aftermath(&alert.topic).is_some());
 
         let by_resolved = group.resolved.as_ref().is_some_and(|(at, topics)| {
             topics.iter().filter_map(aftermath).any(|time| context.now.since(*at) < context.limit(time))

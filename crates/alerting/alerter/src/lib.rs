@@ -9,7 +9,7 @@
 //!    [downtime] (rule L5 in docs/protocol.md).
 //! 2. A further page needs [news](told): the fault's cause has changed, the severity has risen, or a person is asked
 //!    for something new. Changed causes are bounded (rule L6).
-//! 3. Without news, the last page is repeated at its interval.
+//! 3. Without news, the last page is repeated as a reminder, [ever less often](rules::Repeat).
 //! 4. Once there is evidence that the problem is over, and a [calm time](flapping) has passed, one notice resolves all its alerts.
 //!    Silence, a hold, a stop, a reboot or a restart of the warden is no such evidence.
 //!
@@ -21,6 +21,7 @@ mod disk_pressure;
 mod downtime;
 mod facts;
 mod flapping;
+mod good_runs;
 mod group;
 mod inhibition;
 mod memory;

@@ -5,7 +5,7 @@
 use super::Alerter;
 use super::downtime::{PastSpell, Spell};
 use super::facts::Settings;
-use super::flapping::Calm;
+use super::flapping::{Calm, Flapping, Resolution};
 use super::group::{Alert, Group, Key};
 use super::inhibition::is_full_disk;
 use super::notice::{Severity, Topic};
@@ -56,6 +56,24 @@ struct Saved {
     told: Option<SavedPages>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     full_disk: Option<FullDisk>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    resolutions: Vec<SavedResolution>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    daily_page_ms: Option<u64>,
+}
+
+impl Saved {
+    /// Whether it holds more than a wait.
+    fn has_paged(&self) -> bool {
+        self.told.is_some() || self.full_disk.is_some() || !self.resolutions.is_empty() || self.daily_page_ms.is_some()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct SavedResolution {
+    at_ms: u64,
+    fault: Option<String>,
+    calm: Duration,
 }
 
 /// The resolved alerts about a full disk, which still stand for its effects.
@@ -87,6 +105,8 @@ struct SavedPages {
     quoted_lines: BTreeSet<u64>,
     line_pages: usize,
     calm: Calm,
+    reminders: u32,
+    repeat_after: Duration,
 }
 
 impl Memory {
@@ -96,7 +116,7 @@ impl Memory {
 
     /// Call this after a reboot, which gives each problem that has not paged its whole wait again.
     pub fn forget_waits(&mut self) {
-        self.0.retain(|saved| saved.told.is_some() || saved.full_disk.is_some());
+        self.0.retain(Saved::has_paged);
         for saved in &mut self.0 {
             saved.spells.clear();
             if saved.told.is_none() {
@@ -109,15 +129,18 @@ impl Memory {
 
 impl Alerter {
     pub fn memory(&self) -> Memory {
-        let is_saved = |group: &Group| {
-            let has_waited = !group.downtime.past.is_empty() || group.age().is_some_and(|age| age >= MIN_SAVED);
-            group.is_open() || has_waited || group.full_disk().is_some()
-        };
+        let has_waited =
+            |group: &Group| !group.downtime.past.is_empty() || group.age().is_some_and(|age| age >= MIN_SAVED);
         let save_change = |(fault, at): &(Option<Fault>, Moment)| (fault.map(|fault| fault.to_string()), at.unix_ms);
         let save_spell = |it: &PastSpell| SavedSpell {
             began_ms: it.began.unix_ms,
             ended_ms: it.ended.unix_ms,
             has_paged: it.has_paged,
+        };
+        let save_resolution = |it: &Resolution| SavedResolution {
+            at_ms: it.at.unix_ms,
+            fault: it.fault.map(|fault| fault.to_string()),
+            calm: it.calm,
         };
         let save = |(key, group): (&Key, &Group)| {
             let told = group.is_open().then(|| SavedPages {
@@ -132,10 +155,12 @@ impl Alerter {
                 quoted_lines: group.told.lines.quoted.clone(),
                 line_pages: group.told.lines.pages,
                 calm: group.calm,
+                reminders: group.told.reminders,
+                repeat_after: group.told.repeat_after,
             });
             let since_ms = group.since.map(|since| since.unix_ms);
             let spell = group.downtime.present;
-            Saved {
+            let saved = Saved {
                 group: key.clone(),
                 since_ms,
                 was_only_unseen: spell.is_some_and(|spell| spell.was_only_unseen),
@@ -144,9 +169,12 @@ impl Alerter {
                 tally: group.downtime.tally,
                 told,
                 full_disk: group.full_disk(),
-            }
+                resolutions: group.flapping.0.iter().map(save_resolution).collect(),
+                daily_page_ms: group.daily_page.map(|at| at.unix_ms),
+            };
+            (saved.has_paged() || has_waited(group)).then_some(saved)
         };
-        Memory(self.groups.iter().filter(|(_, group)| is_saved(group)).map(save).collect())
+        Memory(self.groups.iter().filter_map(save).collect())
     }
 
     /// An alerter that continues where an earlier one stopped. `alerts` are sorted by their last page, oldest first.
@@ -203,6 +231,14 @@ impl Group {
         self.downtime.tally = saved.tally;
         self.resolved = saved.full_disk.map(|disk| (now.at_unix_ms(disk.resolved_ms), disk.topics));
 
+        let resolution = |SavedResolution { at_ms, fault, calm }| Resolution {
+            at: now.at_unix_ms(at_ms),
+            fault: fault.as_deref().and_then(Fault::parse),
+            calm,
+        };
+        self.flapping = Flapping(saved.resolutions.into_iter().map(resolution).collect());
+        self.daily_page = saved.daily_page_ms.map(|at_ms| now.at_unix_ms(at_ms));
+
         let Some(told) = saved.told.filter(|_| self.is_open()) else { return };
 
         self.calm = told.calm;
@@ -215,6 +251,8 @@ impl Group {
         self.told.lines.recall(told.quoted_lines, told.line_pages);
         self.told.requests = told.requests;
         self.told.parts = told.parts;
+        self.told.reminders = told.reminders;
+        self.told.repeat_after = told.repeat_after;
 
         let change =
             |(fault, at_ms): (Option<String>, u64)| (fault.as_deref().and_then(Fault::parse), now.at_unix_ms(at_ms));

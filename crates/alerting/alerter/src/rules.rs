@@ -21,6 +21,7 @@ pub(crate) const MAX_DISAGREEMENT: Duration = Duration::from_secs(60);
 const FREEZE_WAIT: Duration = Duration::from_secs(70);
 /// How long an operator's stop explains a subject.
 const STOP_LIFE: Duration = Duration::from_hours(1);
+pub const DAY: Duration = Duration::from_hours(24);
 
 /// The problem key of a configuration whose only error is that `zeta-bft apply` has not signed its roster yet.
 pub const AWAITS_APPLY: &str = "awaits_apply";
@@ -43,13 +44,33 @@ pub enum End {
     Staffed,
 }
 
+/// The times between a page and its reminders. Each is twice the one before, up to `longest`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Repeat {
+    first: Duration,
+    longest: Duration,
+}
+
+impl Repeat {
+    const SLOWING: Self = Self { first: Duration::from_hours(1), longest: Duration::from_hours(8) };
+
+    const fn every(time: Duration) -> Self {
+        Self { first: time, longest: time }
+    }
+
+    /// The time until the next reminder, once this many have been sent.
+    pub fn after(self, reminders: u32) -> Duration {
+        self.first.saturating_mul(2_u32.saturating_pow(reminders)).min(self.longest)
+    }
+}
+
 /// When a cause pages, repeats and resolves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rule {
     pub severity: Severity,
     /// How long the condition must last before it pages.
     pub wait: Duration,
-    pub repeat: Duration,
+    pub repeat: Repeat,
     pub end: End,
     /// How long the end must hold.
     pub calm: Duration,
@@ -67,14 +88,15 @@ pub struct Case<'a> {
     pub is_error: bool,
 }
 
+/// How often a cause repeats if `page_interval` is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Repeat {
+enum Pace {
     /// Every `page_interval`.
     Hourly,
     Daily,
 }
 
-struct BaseRule(Severity, Duration, Repeat, End);
+struct BaseRule(Severity, Duration, Pace, End);
 
 impl Topic {
     /// The subject, if the alert is about its outage. All such alerts of one subject are one problem.
@@ -89,19 +111,23 @@ impl Case<'_> {
         Self { cause, has_subject, is_persona: false, detail: None, is_error: false }
     }
 
-    /// Whatever its base rule says, an error is critical, waits at most [`ERROR_WAIT`], and is repeated hourly. A first page
+    /// Whatever its base rule says, an error is critical, waits at most [`ERROR_WAIT`], and is repeated as such. A first page
     /// about a fault never takes longer than a repeat.
     pub fn rule(self, settings: &Settings) -> Rule {
-        let BaseRule(severity, wait, repeat, end) = match self.base_rule(settings.fleet_wait) {
+        let BaseRule(severity, wait, pace, end) = match self.base_rule(settings.fleet_wait) {
             BaseRule(_, wait, _, end) if self.is_error => {
-                BaseRule(Severity::Critical, wait.min(ERROR_WAIT), Repeat::Hourly, end)
+                BaseRule(Severity::Critical, wait.min(ERROR_WAIT), Pace::Hourly, end)
             }
             rule => rule,
         };
 
         let interval = settings.timing.page_interval;
         let wait = if self.cause == PageCause::StillStopped { wait } else { wait.min(interval) };
-        let repeat = if repeat == Repeat::Daily { interval.max(Duration::from_hours(24)) } else { interval };
+        let repeat = match (pace, severity) {
+            (Pace::Hourly, _) if settings.has_fixed_repeats => Repeat::every(interval),
+            (Pace::Hourly, Severity::Critical) => Repeat::SLOWING,
+            (Pace::Hourly, Severity::Warning) | (Pace::Daily, _) => Repeat::every(interval.max(DAY)),
+        };
         Rule { severity, wait, repeat, end, calm: self.calm() }
     }
 
@@ -114,8 +140,17 @@ impl Case<'_> {
     pub(crate) const fn needs_severities(self) -> bool {
         matches!(
             self.cause,
-            PageCause::ClusterDns | PageCause::K3sTunnel | PageCause::K3sPeer | PageCause::K3sRolledBack
+            PageCause::ClusterDns
+                | PageCause::K3sTunnel
+                | PageCause::K3sPeer
+                | PageCause::K3sRolledBack
+                | PageCause::UncleanBoot
         )
+    }
+
+    /// Whether the cause pages at most once a day, even if it ends and returns in between.
+    pub(crate) const fn is_once_a_day(self) -> bool {
+        matches!(self.cause, PageCause::UncleanBoot)
     }
 
     const fn calm(self) -> Duration {
@@ -134,7 +169,7 @@ impl Case<'_> {
 
     fn base_rule(self, fleet_wait: Duration) -> BaseRule {
         use End::{Checked, Staffed, SubjectWorks, Unlisted, Warden};
-        use Repeat::{Daily, Hourly};
+        use Pace::{Daily, Hourly};
         use Severity::{Critical, Warning};
 
         const AT_ONCE: Duration = Duration::ZERO;
@@ -156,6 +191,7 @@ impl Case<'_> {
             PageCause::NoQuorum if !self.has_subject => BaseRule(Critical, ERROR_WAIT, Hourly, Unlisted),
             PageCause::PagesUndelivered | PageCause::Other => BaseRule(Critical, ERROR_WAIT, Hourly, Unlisted),
             PageCause::TooSlow => BaseRule(Warning, minutes(3), Daily, Unlisted),
+            PageCause::UncleanBoot => BaseRule(Warning, AT_ONCE, Daily, Unlisted),
             PageCause::Journal | PageCause::JournalWaits => BaseRule(Critical, AT_ONCE, Hourly, Warden),
             PageCause::MassAccusation | PageCause::MutualAccusation => BaseRule(Warning, FREEZE_WAIT, Hourly, Warden),
             PageCause::Dissent => BaseRule(Warning, MAX_DISAGREEMENT, Daily, Warden),

@@ -65,6 +65,10 @@ pub(super) struct Told {
     /// The recent first pages and pages about a change, oldest first.
     pub(super) changes: Vec<(Option<Fault>, Moment)>,
     pub(super) changes_in_outage: usize,
+    /// The repeats since the last page that had news.
+    pub(super) reminders: u32,
+    /// The time from the last page to its repeat. Zero if an earlier release sent that page.
+    pub(super) repeat_after: Duration,
     /// The present trouble, and since when it has been the same.
     seen: Option<(Trouble, Moment)>,
     needs_person_since: Option<Moment>,
@@ -201,6 +205,8 @@ impl Told {
             self.changes_in_outage = self.changes_in_outage.saturating_add(1);
             self.trouble = trouble;
         }
+        self.reminders = if why == Why::Repeat { self.reminders.saturating_add(1) } else { 0 };
+        self.repeat_after = paged.rule.repeat.after(self.reminders);
         self.repairer = match paged.repair {
             _ if paged.needs_person => Repairer::Person { round: paged.round },
             Repair::UnderWay => Repairer::ZetaBft,

@@ -56,6 +56,7 @@ pub(crate) fn settings(warden: &Settings) -> pager::Settings {
         courier: warden.courier.clone(),
         alerter: zeta_bft_alerter::Settings {
             timing: warden.policy.timing,
+            has_fixed_repeats: warden.has_fixed_repeats,
             boot_time: if Manager::of(&warden.paths) == Manager::Systemd { BOOT_TIME } else { Duration::ZERO },
             fleet_wait: warden.fleet.as_ref().map_or(Duration::ZERO, |fleet| fleet.page_after),
             may_need_approval: may_need_approval(warden),

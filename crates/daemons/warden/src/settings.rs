@@ -17,6 +17,8 @@ pub struct Settings {
     pub paths: Paths,
     pub policy: Arc<Policy>,
     pub default_limits: DefaultLimits,
+    /// Whether `page_interval` is written, so that repeats do not slow down.
+    pub has_fixed_repeats: bool,
     /// Whether every wrapper and agent runs as its own user.
     pub isolation: bool,
     /// The metrics address, unless systemd passes in a socket.

@@ -89,6 +89,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         tcp: tcp::from_inputs(inputs, &personas)?,
         personas,
         default_limits: subjects::default_limits(inputs, subjects.keys()),
+        has_fixed_repeats: inputs.get(|file| &file.policy.page_interval).is_some(),
         policy: Arc::new(Policy {
             digest: super::digest::of(&subjects, node_per_day, &probes, &runbooks),
             mode,

@@ -42,6 +42,8 @@ pub struct Settings {
     /// Subjects, ladders, budgets and timeouts.
     pub policy: Arc<Policy>,
     pub default_limits: DefaultLimits,
+    /// Whether `page_interval` is written, so that repeats do not slow down.
+    pub has_fixed_repeats: bool,
     pub probes: BTreeMap<SubjectName, Probe>,
     /// The runbooks, in the order in which they are tried.
     pub runbooks: Vec<RunbookSettings>,

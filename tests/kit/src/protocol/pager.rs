@@ -1,6 +1,7 @@
 //! Runs the real alerter, keeps what a receiver has open, and checks the rules for pages on every notice.
 //!
-//! * **P1** An outage gets one page. Another needs a changed fault, a higher severity, a new request, or the interval.
+//! * **P1** An outage gets one page. Another needs a changed fault, a higher severity, a new request, or the time for a
+//!   reminder: 1, 2, 4 and then 8 hours for a critical page, a day for a warning, or a written `page_interval`.
 //! * **P2** One resolved notice closes all alerts of an outage, and only while the subject works.
 //! * **P3** All pages of one outage give the same start, which is not in the future.
 //!
@@ -8,7 +9,7 @@
 
 use std::time::Duration;
 use zeta_bft_alerter::rules::{Case, End};
-use zeta_bft_alerter::{Alerter, Facts, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Topic};
+use zeta_bft_alerter::{Alerter, Facts, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Severity, Topic, Why};
 use zeta_bft_core::protocol::policy::Timing;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -37,6 +38,8 @@ pub struct Sent {
     pub is_other_fault: bool,
     /// The longest that the alerter may wait with its resolution, because the problem has flapped.
     pub calm: Duration,
+    /// The reminders since the last page with news, including this one.
+    reminders: usize,
     at_ms: u64,
     /// The time on a clock that a reboot does not reset, and that nothing sets.
     elapsed: Duration,
@@ -69,7 +72,8 @@ pub struct Pager {
 
 impl Pager {
     pub fn new(timing: Timing, fleet_wait: Duration, now: Now) -> Self {
-        let settings = Settings { timing, fleet_wait, ..Settings::default() };
+        let has_fixed_repeats = timing.page_interval != Timing::default().page_interval;
+        let settings = Settings { timing, has_fixed_repeats, fleet_wait, ..Settings::default() };
         let alerter = Alerter::new(settings.clone(), now);
         Self {
             settings,
@@ -135,6 +139,7 @@ impl Pager {
             subject: page.topic.subject.as_ref().and_then(|name| warden.subject(name)).cloned(),
             is_other_fault: false,
             calm: CALM,
+            reminders: 0,
             at_ms: now.unix_ms,
             elapsed,
             instance: warden.instance.0,
@@ -147,16 +152,26 @@ impl Pager {
         let flapped = self.resolved.iter().rfind(|(sent, at)| is_related(sent) && elapsed - *at < interval);
         new.calm = flapped.map_or(CALM, |(sent, _)| (sent.calm * 6).min(interval.max(CALM)));
 
-        let checked = last.as_ref().map_or(Ok(()), |last| check_further_page(last, &new, interval));
+        let checked = last.as_ref().map_or(Ok(()), |last| check_further_page(last, &new, self.repeat(last, &new)));
         if let Some(last) = last {
             let fault = |sent: &Sent| sent.subject.as_ref()?.fault;
             new.is_other_fault = fault(&last).zip(fault(&new)).is_some_and(|(old, new)| old.differs_from(new));
             new.calm = last.calm;
+            new.reminders = if new.page.why == Why::Repeat { last.reminders + 1 } else { 0 };
         }
 
         self.open.retain(|sent| sent.page.topic != new.page.topic);
         self.open.push(new.clone());
         checked.map(|()| new)
+    }
+
+    /// The time that must pass after `last` before `new` may be sent as a reminder.
+    fn repeat(&self, last: &Sent, new: &Sent) -> Duration {
+        match new.page.severity {
+            _ if self.settings.has_fixed_repeats => self.settings.timing.page_interval,
+            Severity::Warning => Duration::from_hours(24),
+            Severity::Critical => Duration::from_hours([1, 2, 4].get(last.reminders).copied().unwrap_or(8)),
+        }
     }
 
     fn resolve(&mut self, topics: &[Topic], elapsed: Duration, warden: &facts::Facts) -> Result<(), String> {
@@ -190,6 +205,10 @@ fn check_further_page(last: &Sent, new: &Sent, interval: Duration) -> Result<(),
     // The next warden dates the last page by the wall clock, which the simulation may set.
     let is_due = new.elapsed - last.elapsed >= interval
         || (new.instance != last.instance && Duration::from_millis(new.at_ms.saturating_sub(last.at_ms)) >= interval);
+    if new.page.why == Why::Repeat && !is_due {
+        return Err(format!("P1: {:?} repeats {:?} within {interval:?}", new.page, last.page));
+    }
+
     let is_worse = new.page.severity > last.page.severity;
     let Some((before, now)) = last.subject.as_ref().zip(new.subject.as_ref()) else {
         return if is_due || is_worse { Ok(()) } else { Err(format!("P1: {:?} follows {:?}", new.page, last.page)) };

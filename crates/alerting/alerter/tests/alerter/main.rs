@@ -2,7 +2,9 @@
 
 mod inhibition;
 mod news;
+mod repeats;
 mod restarts;
+mod returns;
 mod spans;
 mod timing;
 
@@ -33,6 +35,7 @@ const NOTHING: [&str; 0] = [];
 
 /// An alerter with default timings, which gets the facts once a second.
 struct Bench {
+    settings: Settings,
     alerter: Alerter,
     warden: core::Facts,
     node: NodeFacts,
@@ -112,6 +115,7 @@ impl Bench {
             working("vera", SubjectKind::Wrapper(persona("vera"))),
         ];
         Self {
+            settings: settings(),
             alerter: Alerter::new(settings(), at(0)),
             warden: core::Facts { subjects, ..core::Facts::default() },
             node: NodeFacts { has_severities: true, ..NodeFacts::default() },
@@ -179,6 +183,12 @@ impl Bench {
         self
     }
 
+    /// The seconds at which a page with this cause was sent.
+    fn pages(&self, cause: &str) -> Vec<u64> {
+        let all = self.sent.iter().filter_map(|notice| notice.split_once(' '));
+        all.filter(|(_, text)| *text == cause).map(|(second, _)| second.parse().unwrap()).collect()
+    }
+
     fn restart_warden(&mut self) -> &mut Self {
         self.resume(&self.alerter.memory())
     }
@@ -202,7 +212,7 @@ impl Bench {
             needs_person: page.needs_person,
             diagnosis: self.node.diagnoses.get(&page.topic).copied(),
         };
-        self.alerter = Alerter::resume(settings(), now, self.open.iter().map(saved).collect(), memory);
+        self.alerter = Alerter::resume(self.settings.clone(), now, self.open.iter().map(saved).collect(), memory);
 
         for subject in &mut self.warden.subjects {
             let inherited = Outage { since: now.boot, since_ms: now.unix_ms, is_inherited: true };

@@ -2,7 +2,7 @@
 //!
 //! * The warden works only if it answers. After a crash, it must also have run for one [`Watch::interval`], so that a
 //!   crash loop does not count as working.
-//! * Anything else pages after the grace, and then every `page_interval`, unless the operator has stopped the warden.
+//! * Anything else pages after the grace, and is repeated like any critical page, unless the operator has stopped the warden.
 //! * The page stays open until the warden works, also across a stop and a reboot.
 
 use super::queue::{Delivery, Queue};
@@ -51,6 +51,8 @@ struct State {
     /// When the open page was last raised, on the same clock.
     paged_at: Option<u64>,
     page: Option<Message>,
+    /// How often it has been repeated.
+    reminders: u32,
     queue: Vec<Delivery>,
 }
 
@@ -67,14 +69,14 @@ pub struct Watch {
 
 impl Watch {
     /// Continues from the saved state, if there is any.
-    pub fn load(paths: &Paths, policy: Arc<Policy>, routes: Routes) -> Self {
+    pub fn load(paths: &Paths, policy: Arc<Policy>, has_fixed_repeats: bool, routes: Routes) -> Self {
         let of_earlier_boot = || Some(State { down_since: None, paged_at: None, ..durable_file(paths).read().ok()? });
         let state = runtime_file(paths).and_then(|file| file.read().ok()).or_else(of_earlier_boot).unwrap_or_default();
 
         let mut queue = Queue::default();
         queue.restore(state.queue.clone());
-        let rule =
-            Case::of(PageCause::WardenDown, false).rule(&Settings { timing: policy.timing, ..Settings::default() });
+        let settings = Settings { timing: policy.timing, has_fixed_repeats, ..Settings::default() };
+        let rule = Case::of(PageCause::WardenDown, false).rule(&settings);
         Self { paths: paths.clone(), policy, rule, routes, saved: state.clone(), state, queue }
     }
 
@@ -94,7 +96,7 @@ impl Watch {
 
     /// Half of a short `page_interval` is left for the checks. The minimum lets any restart finish.
     fn grace(&self) -> Duration {
-        self.rule.wait.min(self.rule.repeat / 2).max(CALM)
+        self.rule.wait.min(self.policy.timing.page_interval / 2).max(CALM)
     }
 
     /// Records a check, and makes one attempt at each notice that is due.
@@ -129,7 +131,10 @@ impl Watch {
 
         let age = |nanos| now.saturating_since(Timestamp::from_nanos(nanos));
         let lasted = age(*self.state.down_since.get_or_insert(now.as_nanos()));
-        let is_recent = self.state.paged_at.is_some_and(|at| age(at) < self.rule.repeat);
+        // After a reboot, only the wall clock dates the last page.
+        let by_wall_clock = || wall_ms.checked_sub(self.state.page.as_ref()?.raised_ms?).map(Duration::from_millis);
+        let page_age = self.state.paged_at.map(age).or_else(by_wall_clock);
+        let is_recent = page_age.is_some_and(|age| age < self.rule.repeat.after(self.state.reminders));
         if lasted < self.grace() || is_recent {
             return;
         }
@@ -138,10 +143,11 @@ impl Watch {
         let started_ms = self.state.page.as_ref().map_or(began_ms, |open| open.started_ms);
         let text = PageText::of_problem(&self.problem(how).since(Some(started_ms)));
         let has_service_labels = self.state.page.as_ref().is_none_or(|open| open.has_service_labels);
-        let page = Message { has_service_labels, ..Message::new(topic(), text, started_ms) };
+        let page = Message { has_service_labels, raised_ms: Some(wall_ms), ..Message::new(topic(), text, started_ms) };
 
         super::log_page(&page.topic, &page.text);
         self.queue.push(wall_ms, &page, &self.routes.all);
+        self.state.reminders = self.state.reminders.saturating_add(self.state.page.is_some().into());
         self.state.page = Some(page);
         self.state.paged_at = Some(now.as_nanos());
     }
@@ -149,6 +155,7 @@ impl Watch {
     fn resolve(&mut self, wall_ms: u64) {
         self.state.down_since = None;
         self.state.paged_at = None;
+        self.state.reminders = 0;
 
         if let Some(page) = self.state.page.take() {
             tracing::info!(cause = page.topic.cause, subject = page.topic.subject_or_node(), "page resolved");

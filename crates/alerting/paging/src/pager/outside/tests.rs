@@ -25,6 +25,7 @@ fn load(dir: &tempfile::TempDir) -> Watch {
     Watch::load(
         &Paths::below(dir.path()),
         Arc::new(policy()),
+        false,
         Routes { resolving: all.clone(), all, ..Routes::default() },
     )
 }
@@ -53,13 +54,27 @@ impl Bench {
 }
 
 #[test]
-fn a_silent_warden_pages_at_the_third_check_then_hourly_until_it_works() {
+fn a_silent_warden_pages_at_the_third_check_then_ever_less_often_until_it_works() {
     let mut bench = Bench::new();
     assert_eq!(bench.watch.interval(), Duration::from_mins(1));
 
-    let text = bench.see(70, &silent()).watch.state.page.clone().unwrap().text.to_string();
+    let text = bench.see(1440, &silent()).watch.state.page.clone().unwrap().text.to_string();
     assert!(text.contains("otto") && !text.contains("/agent") && text.contains("status 203"), "{text}");
-    assert_eq!(bench.see(5, &WORKS).sent, ["2 firing", "62 firing", "70 resolved"]);
+    assert_eq!(
+        bench.see(5, &WORKS).sent,
+        ["2 firing", "62 firing", "182 firing", "422 firing", "902 firing", "1382 firing", "1440 resolved"]
+    );
+    assert_eq!(bench.see(70, &silent()).sent[7..], ["1447 firing", "1507 firing"]);
+}
+
+#[test]
+fn a_reboot_does_not_start_the_repeats_again() {
+    let mut bench = Bench::new();
+    bench.see(200, &silent());
+
+    bench.watch = load(&bench.dir);
+    assert_eq!(bench.watch.state.paged_at, None);
+    assert_eq!(bench.see(300, &silent()).sent, ["2 firing", "62 firing", "182 firing", "422 firing"]);
 }
 
 #[test]

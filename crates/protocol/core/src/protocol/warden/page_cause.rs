@@ -16,6 +16,8 @@ closed_set!(
         CollectorDown = "collector_down",
         DiskFull = "disk_full",
         TooSlow = "too_slow",
+        /// The node has booted without a clean shutdown.
+        UncleanBoot = "unclean_boot",
         PagesUndelivered = "pages_undelivered",
         /// The agents' credential for the subject fails.
         Credential = "credential",

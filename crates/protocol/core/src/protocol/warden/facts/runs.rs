@@ -3,7 +3,7 @@
 //! On a busy host, a crash may show as `failed` before systemd's restart does, or only in the count of restarts.
 
 use crate::protocol::evidence::{Activity, JobTrouble, LastExit, UnitContext, UnitNote, UnitState};
-use crate::protocol::types::Timestamp;
+use crate::protocol::types::{InvocationId, Timestamp};
 use std::time::Duration;
 
 /// Three crashes with runs of at most this length between them are a loop, whatever restarts the unit.
@@ -28,6 +28,7 @@ pub struct Runs {
     was_planned: bool,
     /// Whether the last finished run of a timer's job is known to have succeeded. `None` for other units.
     has_job_succeeded: Option<bool>,
+    good_run: Option<InvocationId>,
     note: Option<UnitNote>,
     job_trouble: Option<JobTrouble>,
 }
@@ -46,6 +47,8 @@ impl Runs {
     pub fn observe(&mut self, now: Timestamp, unit: &UnitState, context: &UnitContext) {
         let stays_good = self.has_job_succeeded == Some(true) && unit.activity != Activity::Failed;
         self.has_job_succeeded = context.is_job.then_some(context.has_succeeded || stays_good);
+        let good_run = context.has_succeeded.then_some(unit.incarnation.invocation).or(self.good_run);
+        self.good_run = good_run.filter(|_| self.has_job_succeeded == Some(true));
 
         if self.since.is_some_and(|since| now > since + LOOP_ENDS_AFTER) {
             self.crashed_after = Default::default();
@@ -109,6 +112,15 @@ impl Runs {
 
     pub fn crashes_often(&self, now: Timestamp) -> bool {
         self.restarted[0].is_some_and(|first| now < first + Self::WINDOW)
+    }
+
+    pub const fn is_job(&self) -> bool {
+        self.has_job_succeeded.is_some()
+    }
+
+    /// A job's last finished run, if that is known to have succeeded.
+    pub const fn good_run(&self) -> Option<InvocationId> {
+        self.good_run
     }
 
     /// Whether this is a job that is not known to have succeeded, although it counts as working while it is idle.

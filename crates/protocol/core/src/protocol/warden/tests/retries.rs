@@ -76,14 +76,14 @@ fn a_service_that_dies_20_s_after_every_start_is_retried_every_five_minutes_unti
 }
 
 #[test]
-fn a_day_of_retries_sends_only_the_hourly_repeats_and_stays_within_the_limit() {
+fn a_day_of_retries_sends_only_the_reminders_and_stays_within_the_limit() {
     let mut bench = with_defaults(|_| {});
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 7 * MIN, MIN);
     stays_crashed(&mut bench, "tunnel", 23 * HOUR + 50 * MIN, 5 * MIN);
 
     assert_eq!(bench.acts.len(), 3 + 286);
-    assert_eq!(bench.pages, ["ladder_spent"; 24]);
+    assert_eq!(bench.pages, ["ladder_spent"; 6]);
     assert!(!bench.paged().needs_person());
 }
 

@@ -1,0 +1,45 @@
+//! Counts a job's good runs while its page is open. One is enough to resolve a first failure, but says little about a job
+//! that keeps failing.
+
+use serde::{Deserialize, Serialize};
+use zeta_bft_core::protocol::types::InvocationId;
+use zeta_bft_core::protocol::warden::facts::{Health, SubjectFacts};
+
+/// How many runs in a row must succeed once a job has failed again.
+const AFTER_RELAPSE: u32 = 3;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct GoodRuns {
+    has_relapsed: bool,
+    /// The good runs since the last failure, up to [`AFTER_RELAPSE`].
+    count: u32,
+    /// The last run that was counted, so that the next warden does not count it again.
+    last: Option<[u8; 16]>,
+}
+
+impl GoodRuns {
+    /// The count at a first page. `is_return` says that an earlier page was resolved only recently.
+    pub(super) fn new(is_return: bool) -> Self {
+        Self { has_relapsed: is_return, ..Self::default() }
+    }
+
+    pub(super) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn follow(&mut self, subject: &SubjectFacts) {
+        if subject.health == Health::Down {
+            *self = Self::new(self.has_relapsed || self.count > 0);
+        } else if let Some(InvocationId(run)) = subject.runs.good_run()
+            && self.count < AFTER_RELAPSE
+            && self.last.replace(run) != Some(run)
+        {
+            self.count += 1;
+        }
+    }
+
+    pub(super) fn are_enough(self, subject: &SubjectFacts) -> bool {
+        !subject.runs.is_job() || !self.has_relapsed || self.count >= AFTER_RELAPSE
+    }
+}
