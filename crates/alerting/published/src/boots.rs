@@ -17,6 +17,9 @@ pub struct Boot {
     pub is_unclean: bool,
     /// Whether the warden stopped at `last_seen_ms`. Otherwise it may have run on, and the gap is an upper bound.
     pub is_gap_exact: bool,
+    /// How long after `at_ms` the warden first started. A disk check or a prompt for a passphrase can take hours.
+    #[serde(default)]
+    pub noticed_after_ms: u64,
 }
 
 impl Boot {

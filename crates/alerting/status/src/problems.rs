@@ -22,6 +22,7 @@
 //!
 //! The fleet's faults come from the fleet process's reports. `status` adds notices about other nodes, which only root can read.
 
+pub mod boots;
 pub mod collectors;
 pub(crate) mod crashes;
 pub mod disk;
@@ -154,6 +155,8 @@ closed_set!(
         Post = "post",
         Fleet = "fleet",
         Starting = "starting",
+        /// The node has recently booted without a clean shutdown.
+        UncleanBoot = "unclean_boot",
         /// A persona's CLI was recently updated and is still being evaluated, or was rolled back.
         CliChanged = "cli_changed",
         SettingsRestored = "settings_restored",

@@ -40,6 +40,7 @@ struct State {
     facts: Facts,
     warnings: Vec<Problem>,
     unchecked: Vec<Problem>,
+    unclean_boot: Option<Problem>,
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
     first_seen_ms: BTreeMap<(Kind, Option<String>, Option<String>), u64>,
     starts: Starts,
@@ -94,6 +95,10 @@ impl Tracker {
     /// Stores the problems that the agents' warnings describe.
     pub fn set_warnings(&self, problems: Vec<Problem>) {
         self.state().warnings = problems;
+    }
+
+    pub fn set_unclean_boot(&self, problem: Option<Problem>) {
+        self.state().unclean_boot = problem;
     }
 
     pub fn set_runbooks(&self, runbooks: Status) {
@@ -153,7 +158,7 @@ impl State {
         problems.extend(crashes::frequent(&self.facts, &self.site));
         problems.extend(jobs::problems(&self.facts, &self.site));
         problems.extend(crashes::of_jobs(&self.facts, &self.starts.problems, &self.site));
-        problems.extend(self.warnings.iter().chain(&self.unchecked).cloned());
+        problems.extend(self.warnings.iter().chain(&self.unchecked).chain(&self.unclean_boot).cloned());
         problems
     }
 

@@ -20,6 +20,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::outages::{Record, RepairResult, published_file, stored_file};
 use zeta_bft_status::overview::Overview;
+use zeta_bft_status::problems;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
 use zeta_bft_status::tracker::Tracker;
 
@@ -53,7 +54,8 @@ impl Outages {
     /// Continues the node's record, and starts its writers.
     pub(super) fn open(paths: &Paths, boot: BootId) -> (Self, Writers) {
         let mut record = load(paths);
-        let marker = boots::enter(paths, &mut record, boot, recorder::booted_ms(clock::unix_ms(), clock::now()));
+        let now_ms = clock::unix_ms();
+        let marker = boots::enter(paths, &mut record, boot, recorder::booted_ms(now_ms, clock::now()), now_ms);
         let mut outages = Self { marker: Some(marker), ..Self::new(record) };
 
         let mut writers = JoinSet::new();
@@ -88,7 +90,7 @@ impl Outages {
         }
     }
 
-    /// Takes over which repairs helped and which outages a page covers. Then updates the metrics and the files.
+    /// Takes over which repairs helped and which outages a page covers. Then updates the list, the metrics and the files.
     pub(super) fn on_overview(&mut self, overview: &Overview, tracker: &Tracker, metrics: &WardenMetrics) {
         self.recorder.judge_steps(|episode| overview.results.finding(episode));
         for problem in &overview.problems {
@@ -98,6 +100,7 @@ impl Outages {
             }
         }
 
+        tracker.set_unclean_boot(problems::boots::problem(self.recorder.record(), clock::now()));
         self.recorder.take_counts(|name, counts| metrics.add_counts(name, counts));
         self.write_if_due();
     }

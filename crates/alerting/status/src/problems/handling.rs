@@ -50,7 +50,7 @@ impl Problem {
             Kind::TicksFail => degrades.then_some(PageCause::TicksFail),
             // The problem's source names the cause of these.
             Kind::Pressure | Kind::Workload | Kind::ClusterDns | Kind::K3sCluster => self.cause.filter(|_| degrades),
-            Kind::Post | Kind::Fleet | Kind::Idle | Kind::RolledBack => self.cause,
+            Kind::Post | Kind::Fleet | Kind::Idle | Kind::RolledBack | Kind::UncleanBoot => self.cause,
             // The operator's own doing.
             Kind::Hold | Kind::Unapplied | Kind::RolloutFailed | Kind::OldVersion | Kind::Unchecked => None,
             // The alerter has a subject's health from the protocol core.
@@ -72,9 +72,8 @@ impl Attention {
     /// The attention that a problem needs, unless its source knows better.
     pub const fn usual(kind: Kind, severity: Severity) -> Self {
         match (kind, severity) {
-            (Kind::Hold | Kind::Stopped | Kind::SettingsLoosened, _) | (Kind::Unchecked, Severity::Notice) => {
-                Self::IfUnintended
-            }
+            (Kind::Hold | Kind::Stopped | Kind::SettingsLoosened | Kind::UncleanBoot, _)
+            | (Kind::Unchecked, Severity::Notice) => Self::IfUnintended,
             (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::Idle, _) => Self::NotNeeded,
             (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked, _) => Self::Needed,
             (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes | Kind::Recovering, _) => Self::IfItLasts,

@@ -15,7 +15,7 @@ use zeta_bft_published::outages::{Record, State, stored_file};
 pub(super) struct Marker(PathBuf);
 
 /// Continues an earlier warden's `record` in the present boot, which began at `booted_ms`.
-pub(super) fn enter(paths: &Paths, record: &mut Record, boot: BootId, booted_ms: u64) -> Marker {
+pub(super) fn enter(paths: &Paths, record: &mut Record, boot: BootId, booted_ms: u64, now_ms: u64) -> Marker {
     let path = paths.journal().with_file_name("running");
     let id = boot.to_string();
     let is_unclean = files::read_text(&path, 64).is_ok_and(|left_by| left_by != id);
@@ -29,7 +29,15 @@ pub(super) fn enter(paths: &Paths, record: &mut Record, boot: BootId, booted_ms:
     if (is_other_boot || is_unclean) && record.present_boot().is_none() {
         let was_closed = record.subjects.values().all(|subject| subject.state == State::Unseen);
         let is_gap_exact = was_closed && !is_unclean;
-        record.boots.push(Boot { id: id.clone(), at_ms: booted_ms, last_seen_ms, is_unclean, is_gap_exact });
+        let noticed_after_ms = now_ms.saturating_sub(booted_ms);
+        record.boots.push(Boot {
+            id: id.clone(),
+            at_ms: booted_ms,
+            last_seen_ms,
+            is_unclean,
+            is_gap_exact,
+            noticed_after_ms,
+        });
 
         // Store it before the old marker is replaced. The record's writer retries and logs a failure.
         let _ = stored_file(paths).write(record);
@@ -105,7 +113,7 @@ mod tests {
             std::fs::create_dir_all(paths.journal().parent().unwrap()).unwrap();
 
             let mut record = Record::default();
-            let marker = enter(&paths, &mut record, BootId([1; 16]), 1000);
+            let marker = enter(&paths, &mut record, BootId([1; 16]), 1000, 1000);
             if has_stopped {
                 drop(marker);
             } else {
@@ -115,12 +123,13 @@ mod tests {
             edit(&mut record);
 
             // The next warden crashes, and a third one starts.
-            for _ in 0..2 {
-                std::mem::forget(enter(&paths, &mut record, BootId([next_boot; 16]), BOOTED_MS));
+            for now_ms in [BOOTED_MS + 300, BOOTED_MS + 600] {
+                std::mem::forget(enter(&paths, &mut record, BootId([next_boot; 16]), BOOTED_MS, now_ms));
             }
 
             let boots: Vec<_> = record.boots.iter().map(|it| (it.gap_ms(), it.is_unclean, it.is_gap_exact)).collect();
             assert_eq!(boots, Vec::from_iter(listed), "{name}");
+            assert!(record.boots.iter().all(|boot| boot.noticed_after_ms == 300), "{name}");
             assert_eq!(Record::stored(&paths).unwrap_or_default().boots, record.boots, "{name}");
         }
     }

@@ -1,0 +1,81 @@
+//! Reports a boot that followed a crash or a power cut. A short gap passes the heartbeat's monitor unnoticed.
+
+use super::{Kind, Problem, Severity};
+use std::time::Duration;
+use zeta_bft_alerter::rules::DAY;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_host::dates::rfc3339_s;
+use zeta_bft_published::boots::Boot;
+use zeta_bft_published::outages::Record;
+
+/// How long the boot is listed, from the warden's first start in it. The node stays healthy meanwhile.
+const LISTED_FOR: Duration = Duration::from_hours(1);
+
+pub fn problem(record: &Record, now: Timestamp) -> Option<Problem> {
+    let is_recent = |boot: &Boot| now < Timestamp::ZERO + Duration::from_millis(boot.noticed_after_ms) + LISTED_FOR;
+    let boot = record.present_boot().filter(|boot| boot.is_unclean && is_recent(boot))?;
+
+    let is_of_last_day = |other: &Boot| Duration::from_millis(boot.at_ms.abs_diff(other.at_ms)) < DAY;
+    let times = match record.boots.iter().filter(|other| other.is_unclean && is_of_last_day(other)).count() {
+        1 => String::new(),
+        count => format!(" ({count} times in 24 h)"),
+    };
+
+    let text = format!("at {}, {}{times}", rfc3339_s(boot.at_ms / 1000), boot.text());
+    let next_step = "Look for the cause in `journalctl -b -1 -e`. A power cut or a hard reset leaves no line there.";
+    let problem = Problem::new(Kind::UncleanBoot, Severity::Notice, text, next_step);
+    Some(problem.paged_as(PageCause::UncleanBoot).since(Some(boot.at_ms)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    /// Each boot is given by its hour, and whether it was unclean. The last is the present one.
+    fn record(boots: &[(u64, bool)]) -> Record {
+        let boot = |&(hour, is_unclean): &(u64, bool)| Boot {
+            id: hour.to_string(),
+            at_ms: hour * HOUR_MS,
+            last_seen_ms: Some(hour * HOUR_MS - 90_000),
+            is_unclean,
+            ..Boot::default()
+        };
+
+        let mut record = Record::default();
+        record.boots = boots.iter().map(boot).collect();
+        record.boot_id = record.boots.last().map(|boot| boot.id.clone());
+        record
+    }
+
+    fn text(record: &Record, uptime_minutes: u64) -> Option<String> {
+        problem(record, Timestamp::ZERO + Duration::from_mins(uptime_minutes)).map(|problem| problem.text)
+    }
+
+    #[test]
+    fn an_unclean_boot_is_listed_for_an_hour_after_the_warden_starts() {
+        let mut record = record(&[(3, true)]);
+        assert_eq!(
+            text(&record, 59).unwrap(),
+            "at 1970-01-01T03:00:00Z, the node booted without a clean shutdown, after a gap of at most 90 s"
+        );
+        assert_eq!(text(&record, 60), None);
+
+        record.boots[0].noticed_after_ms = 2 * HOUR_MS;
+        assert!(text(&record, 179).is_some() && text(&record, 180).is_none());
+    }
+
+    #[test]
+    fn a_clean_boot_is_not_listed() {
+        assert_eq!(text(&record(&[]), 1), None);
+        assert_eq!(text(&record(&[(3, true), (4, false)]), 1), None);
+    }
+
+    #[test]
+    fn the_count_has_the_unclean_boots_of_the_last_day() {
+        let text = text(&record(&[(1, true), (7, true), (9, false), (20, true), (30, true)]), 1).unwrap();
+        assert!(text.ends_with("90 s (3 times in 24 h)"), "{text}");
+    }
+}
