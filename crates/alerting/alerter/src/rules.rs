@@ -157,6 +157,8 @@ impl Case<'_> {
         match self.cause {
             PageCause::TooSlow | PageCause::CostLimit => Duration::from_mins(3),
             PageCause::PostsUnstaffed => Duration::from_mins(1),
+            // A new warden needs up to 40 s to find that the executor keeps exiting.
+            PageCause::ExecutorDown => Duration::from_mins(1),
             // A new warden needs this long to count them again.
             PageCause::CrashesOften => Runs::WINDOW,
             _ => CALM,

@@ -183,7 +183,7 @@ impl Bench {
         self
     }
 
-    /// The seconds at which a page with this cause was sent.
+    /// The seconds at which a page with this cause, or another notice with this text, was sent.
     fn pages(&self, cause: &str) -> Vec<u64> {
         let all = self.sent.iter().filter_map(|notice| notice.split_once(' '));
         all.filter(|(_, text)| *text == cause).map(|(second, _)| second.parse().unwrap()).collect()

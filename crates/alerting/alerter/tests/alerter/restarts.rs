@@ -102,3 +102,11 @@ fn the_wait_runs_backwards_in_a_good_spell_and_the_end_must_outlast_it_although_
     }
     assert_eq!(bench.run(600).sent, ["450 still_down", "955 end of still_down"]);
 }
+
+#[test]
+fn a_failing_executor_is_not_resolved_while_the_next_warden_takes_its_samples() {
+    let failing = || [Listed { is_error: true, ..listed("executor_down", None, None) }];
+    let mut bench = Bench::new();
+    bench.list(failing()).run(200).restart_warden().list([]).run(40).list(failing()).run(600);
+    assert_eq!(bench.sent, ["120 executor_down"]);
+}

@@ -32,7 +32,7 @@ fn a_job_that_fails_one_run_in_three_stays_open_until_three_in_a_row_succeed() {
         bench.runs_job(&cycle.repeat(10));
         assert_eq!(bench.sent, ["0 ladder_spent", "70 end of ladder_spent", "180 ladder_spent"], "{cycle}");
 
-        assert_eq!(bench.runs_job(".").sent[3..], ["1800 end of ladder_spent"], "{cycle}");
+        assert_eq!(bench.runs_job(".").run(1).pages("end of ladder_spent").len(), 2, "{cycle}");
     }
 }
 

@@ -156,10 +156,10 @@ fn a_listed_problem_is_repeated_with_its_first_start_and_a_recurrence_gets_its_w
     bench.list(stopped()).run(200).restart_warden().run(HOUR);
     assert_eq!(bench.last_since(), 0);
 
-    bench.list([]).run(20).list(stopped()).run(200);
+    bench.list([]).run(70).list(stopped()).run(200);
     assert_eq!(
         bench.sent,
-        ["120 executor_down", "3720 executor_down", "3810 end of executor_down", "3940 executor_down"]
+        ["120 executor_down", "3720 executor_down", "3860 end of executor_down", "3990 executor_down"]
     );
 }
 
