@@ -102,8 +102,8 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
     notice.text = match notice.ended_ms {
         _ if notice.destination == Destination::Heartbeat => String::new(),
         Some(ended_ms) => {
-            let is_guarded = notice.topic.subject.as_deref().is_some_and(|name| node.policy.named(name).is_ok());
-            format!("{}: resolved: {}", node.node, page_text::resolution(&notice, ended_ms, is_guarded))
+            let removal = page_text::removal(&notice.topic, node);
+            format!("{}: resolved: {}", node.node, page_text::resolution(&notice, ended_ms, removal))
         }
         None if notice.is_update && !notice.destination.tracks_alerts() => {
             format!("{}: update: {headline}", node.node)

@@ -66,6 +66,9 @@ pub struct Notice {
     /// Whether this notice only adds the diagnosis to an earlier page.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_update: bool,
+    /// Whether the page repeats an earlier one, without news.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_reminder: bool,
 }
 
 impl Notice {
@@ -127,6 +130,8 @@ pub(crate) struct Message {
     pub(crate) has_service_labels: bool,
     #[serde(skip)]
     pub(crate) still_open: Option<String>,
+    #[serde(skip)]
+    pub(crate) is_reminder: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) diagnosis: Option<String>,
     /// When the page was last raised, in Unix milliseconds.
@@ -162,6 +167,7 @@ impl Message {
             still_open: self.still_open.filter(|_| !destination.tracks_alerts()),
             diagnosis: self.diagnosis.filter(|_| self.ended_ms.is_none()),
             is_update: false,
+            is_reminder: self.is_reminder,
         }
     }
 

@@ -12,7 +12,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::SubjectView;
-use zeta_bft_paging::notice::Notice;
+use zeta_bft_paging::notice::{Notice, Topic};
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::overview::Overview;
@@ -21,6 +21,7 @@ use zeta_bft_status::problems::Problem;
 use zeta_bft_status::response::{self, Label, Paged};
 use zeta_bft_status::site::Site;
 use zeta_bft_status::span::Span;
+use zeta_bft_status::warnings;
 use zeta_bft_untrusted as untrusted;
 use zeta_bft_untrusted::mask::mask_lines;
 
@@ -40,13 +41,35 @@ pub fn headline(notice: &Notice) -> String {
 }
 
 /// What a resolved notice says. For an outage it names no cause, because the page got its own only at delivery.
-/// `is_guarded` says whether the subject is still configured: removing it resolves its pages too.
-pub fn resolution(notice: &Notice, ended_ms: u64, is_guarded: bool) -> String {
+/// `removal` is the result of [`removal`].
+pub fn resolution(notice: &Notice, ended_ms: u64, removal: Option<String>) -> String {
     let still_open = notice.still_open.as_ref().map(|open| format!("{SEPARATOR}Still open: {}", masked(open)));
-    what_ended(notice, ended_ms, is_guarded) + &still_open.unwrap_or_default()
+    removal.unwrap_or_else(|| what_ended(notice, ended_ms)) + &still_open.unwrap_or_default()
 }
 
-fn what_ended(notice: &Notice, ended_ms: u64, is_guarded: bool) -> String {
+/// Says that what a page is about is no longer configured, if so. That resolves the page, although its problem may last.
+pub fn removal(topic: &Topic, settings: &Settings) -> Option<String> {
+    use PageCause::{FewVendors, FleetProcess, PostsUnstaffed};
+
+    if let Some(name) = &topic.subject {
+        return settings.policy.named(name).is_err().then(|| format!("{name} is no longer guarded"));
+    }
+
+    let cause = topic.known_cause()?;
+    let (is_removed, text) = match cause {
+        PostsUnstaffed | FewVendors => (settings.posts.is_none(), "guard posts are no longer configured"),
+        _ if cause == FleetProcess || PageCause::FLEET_ALERTS.contains(&cause) => {
+            (settings.fleet.is_none(), "this node is no longer in a fleet")
+        }
+        _ if PageCause::WARNINGS.contains(&cause) && warnings::kind(cause).is_node_warning() => {
+            (settings.k3s.is_empty(), "k3s is no longer guarded")
+        }
+        _ => return None,
+    };
+    is_removed.then(|| text.to_owned())
+}
+
+fn what_ended(notice: &Notice, ended_ms: u64) -> String {
     let rounded = |ms: u64| span(Duration::from_secs(ms.div_ceil(1000)));
     let lasted = rounded(ended_ms.saturating_sub(span_of(notice).start_ms()));
     let Some((name, outage)) = notice.topic.subject.as_ref().zip(notice.outage.as_ref()) else {
@@ -54,7 +77,6 @@ fn what_ended(notice: &Notice, ended_ms: u64, is_guarded: bool) -> String {
     };
 
     match (outage.since_ms, outage.spells) {
-        _ if !is_guarded => format!("{name} is no longer guarded"),
         (None, _) => format!("{name} no longer needs attention"),
         (_, None) => format!("{name} works again after {lasted}"),
         (_, Some(spells)) => {
@@ -72,7 +94,8 @@ pub async fn complete(paths: &Paths, notice: &Notice, limit: Duration) -> String
     };
 
     let node = settings.map(|settings| format!("{}: ", settings.node)).unwrap_or_default();
-    format!("{node}{text}")
+    let reminder = if notice.is_reminder && notice.over_ms.is_none() { "reminder: " } else { "" };
+    format!("{node}{reminder}{text}")
 }
 
 fn span_of(notice: &Notice) -> Span {
@@ -103,7 +126,9 @@ async fn of_ended(
     }
 
     fields.push(Field::new(Label::Action.as_str(), Attention::NotNeeded.text()));
-    let headline = format!("ended before this page was delivered: {}", headline(notice));
+    let end = settings.and_then(|settings| removal(&notice.topic, settings));
+    let end = end.map_or("ended before this page was delivered:".to_owned(), |removal| format!("{removal}. Was:"));
+    let headline = format!("{end} {}", headline(notice));
     PageText { headline, fields, ..PageText::default() }
 }
 
@@ -146,7 +171,7 @@ async fn log_fields(paths: &Paths, warning_key: &str) -> Vec<Field> {
 /// page is complete already.
 ///
 /// The agents have no finding while k3s restarts. A page that was completed just then would name no cause, and the next
-/// one is an hour away, so this waits briefly for the finding to return.
+/// one is an hour or more away, so this waits briefly for the finding to return.
 async fn await_finding(
     paths: &Paths,
     notice: &Notice,
@@ -192,26 +217,46 @@ mod tests {
     use zeta_bft_status::outage::Outage;
 
     #[test]
+    fn a_page_whose_subject_was_removed_is_not_said_to_have_ended() {
+        let config = zeta_bft_config::default_up_toml(true);
+        let settings = zeta_bft_config::parse(&config, "node.toml", &Paths::below("/nowhere".as_ref())).unwrap();
+
+        for (cause, subject, expected) in [
+            ("stalled", Some("backup"), "backup is no longer guarded"),
+            ("still_down", Some("shop"), "shop is no longer guarded"),
+            ("workload", None, "k3s is no longer guarded"),
+            ("fleet_stale", None, "this node is no longer in a fleet"),
+            ("few_vendors", None, "guard posts are no longer configured"),
+            ("stalled", Some("otto"), "ended after 9 s. Was: text"),
+            ("credential", None, "ended after 9 s. Was: text"),
+            ("disk_full", None, "ended after 9 s. Was: text"),
+        ] {
+            let mut notice = Notice::once(Destination::Webhook, cause, "text", 0);
+            notice.topic.subject = subject.map(str::to_owned);
+            assert_eq!(resolution(&notice, 9000, removal(&notice.topic, &settings)), expected);
+        }
+    }
+
+    #[test]
     fn the_resolved_notice_of_an_outage_gives_its_length_and_no_cause() {
         let mut notice = Notice::once(Destination::Webhook, "environment", "k3s is not ready: health checks fail", 0);
         notice.topic.subject = Some("k3s".to_owned());
         assert_eq!(
-            resolution(&notice, 181_000, true),
+            resolution(&notice, 181_000, None),
             format!("ended after 3 min. Was: {}", notice.text),
             "a page that is not about an outage"
         );
 
         notice.outage = Some(Outage::default());
-        assert_eq!(resolution(&notice, 181_000, true), "k3s no longer needs attention");
+        assert_eq!(resolution(&notice, 181_000, None), "k3s no longer needs attention");
 
         notice.outage = Some(Outage { since_ms: Some(1000), ..Outage::default() });
-        assert_eq!(resolution(&notice, 181_000, true), "k3s works again after 3 min");
-        assert_eq!(resolution(&notice, 181_000, false), "k3s is no longer guarded");
+        assert_eq!(resolution(&notice, 181_000, None), "k3s works again after 3 min");
 
         let spells = Some(Spells { since_ms: 1000, down_ms: 540_000 });
         notice.outage = Some(Outage { since_ms: Some(601_000), spells, ..Outage::default() });
         assert_eq!(
-            resolution(&notice, 1_021_000, true),
+            resolution(&notice, 1_021_000, None),
             "k3s works again after 17 min, of which it was down for 9 min"
         );
     }

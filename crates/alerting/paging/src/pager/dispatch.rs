@@ -28,12 +28,15 @@ impl Dispatch<'_> {
         let now_ms = self.now.unix_ms;
         let is_warning = self.routes.severities && page.severity == Severity::Warning;
         let replaced = self.replaced_by(page, &text, is_warning);
+        let is_reminder =
+            page.why == Why::Repeat && self.sent.find(&page.topic).is_some_and(|open| open.replaced == replaced);
 
         let new = Message::new(page.topic.clone(), text.shortened(), now_ms);
         let mut message =
             self.sent.raise(self.now.boot, Message { is_warning, replaced, raised_ms: Some(now_ms), ..new });
         // The models' answers know nothing of the news.
         message.diagnosis.take_if(|_| page.why != Why::Repeat);
+        message.is_reminder = is_reminder;
         self.push(&message, &self.routes.all);
     }
 

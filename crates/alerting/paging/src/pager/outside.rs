@@ -146,8 +146,9 @@ impl Watch {
         let page = Message { has_service_labels, raised_ms: Some(wall_ms), ..Message::new(topic(), text, started_ms) };
 
         super::log_page(&page.topic, &page.text);
-        self.queue.push(wall_ms, &page, &self.routes.all);
-        self.state.reminders = self.state.reminders.saturating_add(self.state.page.is_some().into());
+        let is_reminder = self.state.page.is_some();
+        self.queue.push(wall_ms, &Message { is_reminder, ..page.clone() }, &self.routes.all);
+        self.state.reminders = self.state.reminders.saturating_add(is_reminder.into());
         self.state.page = Some(page);
         self.state.paged_at = Some(now.as_nanos());
     }

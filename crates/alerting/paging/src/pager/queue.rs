@@ -89,7 +89,8 @@ impl Queue {
                     // The same page was raised again, so the problem persists. The queue drops a page that its
                     // destination has rejected too often; cap the count to keep this one queued.
                     let rejections = old.rejections.min(REJECTED_WAITS.len() - 1);
-                    let notice = Notice { id: old.notice.id, ..new.notice };
+                    let is_reminder = old.notice.is_reminder && new.notice.is_reminder;
+                    let notice = Notice { id: old.notice.id, is_reminder, ..new.notice };
                     self.all.push(Delivery { notice, rejections, is_refresh: false, ..old });
                 }
                 None => self.add(new),

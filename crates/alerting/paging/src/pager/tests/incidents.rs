@@ -53,6 +53,19 @@ impl Bench {
 }
 
 #[test]
+fn a_repeat_is_a_reminder_only_where_its_page_has_arrived() {
+    let mut bench = Bench::new();
+    let mut send = |pages: &[Why]| {
+        pages.iter().for_each(|why| bench.page(1, "still_down", *why, alerter::Severity::Critical, 0));
+        bench.deliver().into_iter().find(|notice| notice.destination == Ntfy).unwrap().is_reminder
+    };
+
+    assert!(!send(&[Why::First, Why::Repeat]));
+    assert!(send(&[Why::Repeat, Why::Repeat]));
+    assert!(!send(&[Why::Repeat, Why::Changed]));
+}
+
+#[test]
 fn people_get_one_resolved_notice_and_each_alert_of_a_tracker_gets_its_own() {
     let mut bench = Bench::new();
     bench.page(1, "still_down", Why::First, alerter::Severity::Critical, 0);
