@@ -3,8 +3,10 @@
 mod mock;
 
 use crate::{LOGIN, QUOTA, start, write};
-use mock::{GitHub, Issue, REPOSITORY, TOKEN};
+use mock::{APP_TOKEN, GitHub, Issue, REPOSITORY, RateLimit, TOKEN};
 use std::process::{Command, Output};
+use std::time::{Duration, SystemTime};
+use testkit::local::Node;
 use testkit::local::wait_until;
 
 const SCRIPT: &str = "deploy/paging/page-github";
@@ -27,7 +29,9 @@ impl Page<'_> {
         let token = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&token, format!("{}\n", self.token)).unwrap();
 
-        let mut command = Command::new(testkit::in_repository(SCRIPT));
+        // No file can grow, as on a full disk.
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"trap '' XFSZ; ulimit -f 0; exec "$0" "$@""#, &testkit::in_repository(SCRIPT)]);
         command.args([self.repository, &github.url, self.text]).env("ZETA_BFT_PAGE_TOKEN_FILE", token.path());
         let fixed = [("NODE", "a"), ("SUBJECT", "shop"), ("CAUSE", "crash_loop")];
         for (name, value) in [("KEY", self.key), ("STATUS", self.status), ("TEXT", self.text)].iter().chain(&fixed) {
@@ -43,15 +47,24 @@ impl Page<'_> {
     }
 }
 
-#[test]
-fn an_outage_is_one_github_issue_despite_a_lost_response_and_a_changed_cause() {
-    let github = GitHub::start();
+const RESOLVED: Page<'static> = Page { status: "resolved", ..PAGE };
+const LISTING_DELAY: Duration = Duration::from_secs(3);
+
+fn node_that_pages(github: &GitHub) -> Node {
     let node = start("command_resolved = true\n");
     let command = format!("command = ['{}', '{REPOSITORY}', '{}']", testkit::in_repository(SCRIPT), github.url);
     let config = node.read("etc/node.toml");
     let old = config.lines().rfind(|line| line.starts_with("command = ")).unwrap();
     write(&node, "etc/node.toml", &config.replace(old, &command));
     write(&node, "etc/keys/page-command-token", TOKEN);
+    node
+}
+
+#[test]
+fn an_outage_is_one_github_issue_despite_a_lost_response_and_a_changed_cause() {
+    let github = GitHub::start();
+    github.repository().listing_delay = LISTING_DELAY;
+    let node = node_that_pages(&github);
 
     assert_eq!(node.ask(&["test-page"]), "command: delivered\n");
     assert!(matches!(&github.issues()[..], [test] if test.is_closed), "{:?}", github.issues());
@@ -59,7 +72,9 @@ fn an_outage_is_one_github_issue_despite_a_lost_response_and_a_changed_cause() {
     let comments = || github.issues().get(1).map(|issue| issue.comments.join("\n")).unwrap_or_default();
     github.repository().loses_next_creation = true;
     write(&node, "error", QUOTA);
-    wait_until("the retry finds the issue", || comments().contains(QUOTA));
+    wait_until("the issue is opened", || {
+        github.issues().get(1).is_some_and(|it| it.body.as_ref().unwrap().contains(QUOTA))
+    });
     write(&node, "error", LOGIN);
     wait_until("the new cause is a comment", || comments().contains("not logged in"));
     write(&node, "error", "");
@@ -93,14 +108,15 @@ fn only_the_problems_own_github_issue_is_closed_among_hundreds() {
     let github = GitHub::start();
     PAGE.deliver(&github);
     let own = github.issues().remove(0);
-    github.repository().issues.extend(vec![Issue::default(); 250]);
+    let other = Issue { body: Some("text ".repeat(400)), ..own.clone() };
+    github.repository().issues.extend(vec![other; 250]);
     github.repository().issues.push(Issue { is_pull_request: true, ..own.clone() });
     Page { key: "zeta/a/shop/crashes_often", text: own.body.as_ref().unwrap(), ..PAGE }.deliver(&github);
     Page { key: "zeta/b/shop", ..PAGE }.deliver(&github);
 
     // The second is a retry.
     for _ in 0..2 {
-        Page { status: "resolved", ..PAGE }.deliver(&github);
+        RESOLVED.deliver(&github);
     }
 
     let issues = github.issues();
@@ -124,4 +140,94 @@ fn a_wrong_github_token_or_repository_fails_the_page_and_says_why() {
         assert!(!output.status.success() && error.contains(expected) && !error.contains("hunter2"), "{output:?}");
     }
     assert!(github.issues().is_empty());
+}
+
+#[test]
+fn a_command_in_a_page_keeps_its_pipe_on_github() {
+    let github = GitHub::start();
+    let text = "a: disk full | Next step: Run `du -xh / | sort -h | tail`. | otto (openai-codex) says: \"unknown\"";
+    Page { text, ..PAGE }.deliver(&github);
+
+    let block =
+        "    a: disk full\n    Next step: Run `du -xh / | sort -h | tail`.\n    otto (openai-codex) says: \"unknown\"";
+    assert!(github.issues()[0].body.as_ref().unwrap().ends_with(block), "{:?}", github.issues());
+}
+
+#[test]
+fn outages_in_quick_succession_each_have_one_issue_although_githubs_list_is_late() {
+    let github = GitHub::start();
+    github.repository().listing_delay = LISTING_DELAY;
+    for page in [PAGE, RESOLVED, PAGE, PAGE] {
+        page.deliver(&github);
+    }
+
+    let states: Vec<_> = github.issues().iter().map(|issue| (issue.is_closed, issue.comments.len())).collect();
+    assert_eq!(states, [(true, 1), (false, 1)]);
+}
+
+#[test]
+fn a_locked_github_issue_gets_a_successor_and_both_are_closed() {
+    let github = GitHub::start();
+    PAGE.deliver(&github);
+    github.repository().issues[0].is_locked = true;
+    for page in [PAGE, PAGE, RESOLVED] {
+        page.deliver(&github);
+    }
+
+    let states: Vec<_> = github.issues().iter().map(|issue| (issue.is_closed, issue.comments.len())).collect();
+    assert_eq!(states, [(true, 0), (true, 2)]);
+}
+
+#[test]
+fn another_users_github_issue_with_the_marker_gets_no_page() {
+    for token in [TOKEN, APP_TOKEN] {
+        let github = GitHub::start();
+        let body = Some("<!-- zeta-bft zeta%2Fa%2Fshop -->".to_owned());
+        github.repository().issues.push(Issue { body, author: "stranger".into(), ..Issue::default() });
+        for page in [PAGE, RESOLVED] {
+            Page { token, ..page }.deliver(&github);
+        }
+
+        let states: Vec<_> = github.issues().iter().map(|issue| (issue.is_closed, issue.comments.len())).collect();
+        assert_eq!(states, [(false, 0), (true, 1)], "{token}");
+    }
+}
+
+#[test]
+fn a_digest_opens_no_github_issue() {
+    let github = GitHub::start();
+    Page { status: "digest", ..PAGE }.deliver(&github);
+    assert_eq!(github.repository().requests, 0);
+}
+
+#[test]
+fn page_github_passes_on_how_long_a_rate_limit_lasts() {
+    let reset = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 900;
+    for (status, headers, expected) in [
+        (403, "Retry-After: 120\r\n".to_owned(), 120..=120),
+        (403, format!("X-RateLimit-Remaining: 0\r\nX-RateLimit-Reset: {reset}\r\n"), 600..=900),
+        (403, format!("X-RateLimit-Remaining: 7\r\nX-RateLimit-Reset: {reset}\r\n"), 60..=60),
+        (429, "Retry-After: a[$(id)]\r\n".to_owned(), 60..=60),
+    ] {
+        let github = GitHub::start();
+        github.repository().rate_limit = Some(RateLimit { status, headers });
+        let output = PAGE.run(&github);
+
+        let said = String::from_utf8_lossy(&output.stdout);
+        let seconds = said.trim_end().strip_prefix("retry-after ").and_then(|seconds| seconds.parse::<u64>().ok());
+        assert!(!output.status.success() && seconds.is_some_and(|it| expected.contains(&it)), "{output:?}");
+        assert_eq!(github.repository().requests, 1);
+    }
+}
+
+#[test]
+fn the_warden_waits_as_long_as_githubs_rate_limit_asks() {
+    let github = GitHub::start();
+    github.repository().rate_limit = Some(RateLimit { status: 403, headers: "Retry-After: 75\r\n".into() });
+    let node = node_that_pages(&github);
+    write(&node, "error", QUOTA);
+
+    let retry = || node.read("log").lines().find(|line| line.contains("will retry")).map(str::to_owned);
+    wait_until("the delivery has failed", || retry().is_some());
+    assert!(retry().unwrap().contains("again_in_s=75"), "{:?}", retry());
 }

@@ -29,9 +29,7 @@ pub async fn deliver(
     match notice.destination {
         // Skip a "resolved" notice if the operator has turned `command_resolved` off since it was queued.
         Destination::Program if notice.ended_ms.is_some() && !page.command_resolved => Ok(()),
-        Destination::Program => {
-            Ok(command::run(page.command.as_ref().ok_or_else(missing)?, paths, origin, notice).await?)
-        }
+        Destination::Program => command::run(page.command.as_ref().ok_or_else(missing)?, paths, origin, notice).await,
         other => over_http(paths, page, origin, page.addresses.get(&other).ok_or_else(missing)?, notice).await,
     }
 }

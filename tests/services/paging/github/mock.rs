@@ -5,9 +5,16 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use zeta_bft::clock;
+use zeta_bft::protocol::types::Timestamp;
 
 pub const REPOSITORY: &str = "acme/pages";
 pub const TOKEN: &str = "github_pat_constructed";
+/// An app's token, which belongs to no user.
+pub const APP_TOKEN: &str = "ghs_constructed";
+const USER: &str = "acme-pager";
+const BOT: &str = "acme-app[bot]";
 
 #[derive(Clone, Debug, Default)]
 pub struct Issue {
@@ -16,6 +23,18 @@ pub struct Issue {
     pub comments: Vec<String>,
     pub is_closed: bool,
     pub is_pull_request: bool,
+    pub is_locked: bool,
+    pub author: String,
+    /// When it was opened or closed.
+    pub changed: Option<Timestamp>,
+}
+
+/// The answer to a client that has exceeded a rate limit.
+#[derive(Clone, Debug)]
+pub struct RateLimit {
+    pub status: u16,
+    /// Each ends with CR LF.
+    pub headers: String,
 }
 
 #[derive(Default)]
@@ -24,6 +43,10 @@ pub struct Repository {
     pub issues: Vec<Issue>,
     /// Whether to hang up after the next issue is created, instead of answering.
     pub loses_next_creation: bool,
+    /// For how long the list shows an issue as it was before it was opened or closed. Users report such a delay.
+    pub listing_delay: Duration,
+    pub rate_limit: Option<RateLimit>,
+    pub requests: usize,
 }
 
 struct Request {
@@ -73,7 +96,8 @@ fn serve(mut stream: &TcpStream, repository: &Mutex<Repository>) -> io::Result<(
     }
 
     let body = body.to_string();
-    write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
+    let headers = repository.rate_limit.as_ref().map_or("", |limit| &limit.headers);
+    write!(stream, "HTTP/1.1 {status} X\r\n{headers}Content-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
 }
 
 fn read_request(stream: &TcpStream) -> io::Result<Request> {
@@ -106,12 +130,27 @@ fn error(status: u16, message: &str) -> (u16, Value) {
 
 impl Repository {
     fn answer(&mut self, request: &Request) -> (u16, Value) {
+        self.requests += 1;
         if !request.headers.contains_key("user-agent") {
             return error(403, "Request forbidden by administrative rules");
         }
-        if request.headers.get("authorization") != Some(&format!("Bearer {TOKEN}")) {
-            return error(401, "Bad credentials");
+        let author = match request.headers.get("authorization").and_then(|value| value.strip_prefix("Bearer ")) {
+            Some(TOKEN) => USER,
+            Some(APP_TOKEN) => BOT,
+            _ => return error(401, "Bad credentials"),
+        };
+        if let Some(limit) = &self.rate_limit {
+            return error(limit.status, "You have exceeded a rate limit");
         }
+
+        match request.path.as_str() {
+            "/user" if author == BOT => error(403, "Resource not accessible by integration"),
+            "/user" => (200, json!({ "login": author })),
+            _ => self.answer_about_issues(request, author),
+        }
+    }
+
+    fn answer_about_issues(&mut self, request: &Request, author: &str) -> (u16, Value) {
         let Some(rest) = request.path.strip_prefix(&format!("/repos/{REPOSITORY}/issues")) else {
             return error(404, "Not Found");
         };
@@ -121,10 +160,21 @@ impl Repository {
         let index = parts.first().and_then(|number| number.parse::<usize>().ok()?.checked_sub(1));
         match (request.method.as_str(), &parts[..], index.filter(|index| *index < self.issues.len())) {
             ("GET", [], _) => (200, self.list(&request.query)),
+            ("GET", [_], Some(index)) => (200, self.show(index)),
             ("POST", [], _) => {
                 let Some(title) = text("title") else { return error(422, "Validation Failed") };
-                self.issues.push(Issue { title, body: text("body"), ..Issue::default() });
+                let changed = Some(clock::now());
+                self.issues.push(Issue {
+                    title,
+                    body: text("body"),
+                    author: author.into(),
+                    changed,
+                    ..Issue::default()
+                });
                 (201, self.show(self.issues.len() - 1))
+            }
+            ("POST", [_, "comments"], Some(index)) if self.issues[index].is_locked => {
+                error(403, "Unable to create comment because issue is locked.")
             }
             ("POST", [_, "comments"], Some(index)) => {
                 let Some(body) = text("body") else { return error(422, "Validation Failed") };
@@ -133,6 +183,7 @@ impl Repository {
             }
             ("PATCH", [_], Some(index)) => {
                 self.issues[index].is_closed = request.body["state"] == "closed";
+                self.issues[index].changed = Some(clock::now());
                 (200, self.show(index))
             }
             _ => error(404, "Not Found"),
@@ -145,15 +196,29 @@ impl Repository {
         let per_page = number("per_page", 30).min(100);
         let state = query.get("state").map_or("open", String::as_str);
 
-        let all = (0..self.issues.len()).rev().map(|index| self.show(index));
+        let all = (0..self.issues.len()).rev().filter_map(|index| self.show_in_list(index));
+        let all = all.filter(|issue| query.get("creator").is_none_or(|creator| issue["user"]["login"] == **creator));
         let wanted = all.filter(|issue| state == "all" || issue["state"] == state);
         wanted.skip((number("page", 1) - 1) * per_page).take(per_page).collect()
+    }
+
+    fn show_in_list(&self, index: usize) -> Option<Value> {
+        let issue = &self.issues[index];
+        let mut shown = self.show(index);
+        if issue.changed.is_none_or(|changed| clock::now().saturating_since(changed) >= self.listing_delay) {
+            return Some(shown);
+        }
+
+        shown["state"] = json!("open");
+        issue.is_closed.then_some(shown)
     }
 
     fn show(&self, index: usize) -> Value {
         let issue = &self.issues[index];
         let state = if issue.is_closed { "closed" } else { "open" };
         let mut shown = json!({ "number": index + 1, "title": issue.title, "body": issue.body, "state": state });
+        shown["locked"] = json!(issue.is_locked);
+        shown["user"] = json!({ "login": issue.author, "type": if issue.author == BOT { "Bot" } else { "User" } });
         if issue.is_pull_request {
             shown["pull_request"] = json!({});
         }

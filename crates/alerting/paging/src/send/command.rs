@@ -3,8 +3,11 @@
 use super::Origin;
 use super::secret::SecretFile;
 use crate::destination::Destination;
-use crate::notice::{self, Notice, Topic};
+use crate::notice::{self, Notice, Retry, Topic, Undelivered};
+use std::io;
+use std::time::Duration;
 use zeta_bft_backend::page::{CommandSettings, Page};
+use zeta_bft_host::output_tail::Output;
 use zeta_bft_host::paths::Paths;
 
 pub(super) async fn run(
@@ -12,7 +15,7 @@ pub(super) async fn run(
     paths: &Paths,
     origin: Origin<'_>,
     notice: &Notice,
-) -> Result<(), String> {
+) -> Result<(), Undelivered> {
     let page = Page { text: notice.full_text(), ..notice.page() };
     let mut command = page.command(settings).ok_or("the page command is empty")?;
     command.env("ZETA_BFT_PAGE_NODE", origin.node);
@@ -24,18 +27,35 @@ pub(super) async fn run(
     command.env("ZETA_BFT_PAGE_REASON", notice.topic.reason.as_deref().unwrap_or_default());
     command.env("ZETA_BFT_PAGE_STARTED_AT", notice::time(notice.started_ms));
     command.env("ZETA_BFT_PAGE_TOKEN_FILE", SecretFile::new(paths, Destination::Program, "token").readable);
+
     let program = command.get_program().display().to_string();
-    let child = tokio::process::Command::from(command).kill_on_drop(true).spawn();
-    let mut child = child.map_err(|error| format!("cannot run the page command {program}: {error}"))?;
+    let (mut child, output) =
+        spawn(command).map_err(|error| format!("cannot run the page command {program}: {error}"))?;
     match tokio::time::timeout(settings.limit, child.wait()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(format!("the page command failed: {status}")),
-        Ok(Err(error)) => Err(format!("cannot wait for the page command: {error}")),
+        Ok(Ok(status)) => {
+            Err(Undelivered { why: format!("the page command failed: {status}"), retry: retry(&output.finish().await) })
+        }
+        Ok(Err(error)) => Err(format!("cannot wait for the page command: {error}").into()),
         Err(_) => Err(format!(
             "the page command timed out after {} and was killed",
             humantime::format_duration(settings.limit)
-        )),
+        )
+        .into()),
     }
+}
+
+fn spawn(mut command: std::process::Command) -> io::Result<(tokio::process::Child, Output)> {
+    let (reader, writer) = io::pipe()?;
+    command.stdout(writer);
+    let child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
+    Ok((child, Output::collect(reader)?))
+}
+
+/// A command that fails can ask for a pause by ending its output with `retry-after SECONDS`.
+fn retry(output: &str) -> Retry {
+    let seconds = output.lines().next_back().and_then(|line| line.strip_prefix("retry-after ")?.parse().ok());
+    seconds.map_or(Retry::Soon, |seconds| Retry::After(Duration::from_secs(seconds)))
 }
 
 /// What all pages about one problem share with its resolved notice. An outage keeps it when its cause changes.
