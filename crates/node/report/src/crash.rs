@@ -17,13 +17,15 @@ use zeta_bft_untrusted::quote::{self, Always};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
 /// How many of a run's last log entries are searched for its error line.
-const LOG_ENTRIES: usize = 40;
+const LOG_ENTRIES: usize = 200;
 /// As many as `systemctl status` shows.
 const LAST_LINES: usize = 10;
+/// In a run that printed at most this many lines, the first may be the error, whatever its words.
+const FEW_LINES: usize = 6;
 /// How far a run's own lines may lie outside systemd's entries about it. The default `RestartSec=` is twice that.
 const SLACK_US: u64 = 50_000;
 const SHOW_LIMIT: Duration = Duration::from_secs(1);
-const LIMITS: Limits = Limits { lines: usize::MAX, bytes: 256 * 1024, time: Duration::from_secs(10) };
+const LIMITS: Limits = Limits { lines: usize::MAX, bytes: 1024 * 1024, time: Duration::from_secs(10) };
 /// `SD_MESSAGE_UNIT_PROCESS_EXIT`, which systemd logs when a process of a unit fails.
 const PROCESS_EXIT: &str = "MESSAGE_ID=98e322203f7a4ed290d09fe03c09fe15";
 pub(crate) const SIGKILL: i32 = 9;
@@ -160,21 +162,27 @@ async fn own_lines(unit: &str, filters: &[String]) -> String {
     journalctl::query(&[&options[..], filters].concat(), LIMITS).await.unwrap_or_default().join("\n")
 }
 
-/// The run's own errors, or else systemd's reason, or else the last line of a run that failed.
+/// The run's own errors, or else systemd's reason, or else the first and last lines of a run that failed.
 fn error_line(log: &Log, crash: &Crash, kind: &SubjectKind) -> Option<String> {
     // A killed process had no chance to log the cause.
     let text = if crash.signal == Some(SIGKILL) { "" } else { &usual::without(&log.text, &log.usual) };
     let lines = quote::lines(text);
-    let Some(last_error) = lines.iter().rfind(|line| quote::is_error(line)) else {
-        let last_line = lines.last().filter(|_| crash.has_failed());
-        return reason_of_systemd(&log.warnings).or(last_line).map(|line| untrusted::line(line));
-    };
+    let last_error = lines.iter().rfind(|line| quote::is_error(line));
+    if let Some(reason) = reason_of_systemd(&log.warnings).filter(|_| last_error.is_none()) {
+        return Some(untrusted::line(reason));
+    }
 
     // k3s and our own daemons log errors that they survive, and end with the one that they do not.
     if *kind != SubjectKind::Unit {
-        return Some(untrusted::line(last_error));
+        return last_error.or(lines.last().filter(|_| crash.has_failed())).map(|line| untrusted::line(line));
     }
-    quote::errors(text, if crash.has_failed() { Always::LastLine } else { Always::Nothing }, MAX_LINE)
+
+    let always = match lines.len() {
+        _ if !crash.has_failed() => Always::Nothing,
+        ..=FEW_LINES => Always::FirstAndLastLine,
+        _ => Always::LastLine,
+    };
+    quote::errors(text, always, MAX_LINE)
 }
 
 /// The first of systemd's `warnings` about a run that says why the run failed.
@@ -215,6 +223,34 @@ mod tests {
         assert_eq!(error_line("starting\n", &killed(6)).as_deref(), Some("starting"));
         assert_eq!(error_line("error: a\nport in use\n", &exited(1)).as_deref(), Some("error: a / port in use"));
         assert_eq!(error_line("fatal: no disk\n", &killed(SIGKILL)), None);
+    }
+
+    fn error_line_of_failed_service(text: &str) -> String {
+        error_line(&Log { text: text.to_owned(), ..Log::default() }, &exited(1), &SubjectKind::Unit).unwrap()
+    }
+
+    /// Recorded from MariaDB 10.11.18, except for the notes.
+    #[test]
+    fn the_first_error_is_quoted_however_many_notes_follow() {
+        let lines = [
+            "[ERROR] mariadbd: Got error 'Size of control file is smaller than expected' when trying to use aria control \
+             file '/var/lib/mysql/aria_log_control'",
+            "[ERROR] Plugin 'Aria' registration as a STORAGE ENGINE failed.",
+            &"[Note] InnoDB: starting\n".repeat(20),
+            "[ERROR] Could not open mysql.plugin table: \"Unknown storage engine 'Aria'\". Some plugins may be not loaded",
+            "[ERROR] Failed to initialize plugins.",
+            "[ERROR] Aborting",
+        ];
+        let quote = error_line_of_failed_service(&lines.map(|line| format!("2027-01-03  4:18:10 0 {line}")).join("\n"));
+
+        assert!(quote.starts_with("[ERROR] mariadbd: Got error 'Size of control file"), "{quote}");
+        assert!(quote.contains("/aria_log_control'") && quote.ends_with("[ERROR] Aborting"), "{quote}");
+    }
+
+    #[test]
+    fn a_short_run_keeps_its_first_line_beside_the_hint_that_follows() {
+        assert_eq!(error_line_of_failed_service("db is busy\nsince 4:18\ntry later\n"), "db is busy / try later");
+        assert_eq!(error_line_of_failed_service(&format!("{}port in use", "serving\n".repeat(20))), "port in use");
     }
 
     #[test]

@@ -11,8 +11,6 @@ use std::sync::LazyLock;
 const SEPARATOR: &str = " / ";
 /// A program names the fault first and then sums up, and its launcher may add an error on either side.
 const ERRORS_AT_EACH_END: usize = 2;
-/// An error with more lines than this before the next one belongs to an earlier event.
-const MAX_GAP: usize = 10;
 /// This many lines from the first error to the last are quoted whole, such as a heading, its details and the error.
 const MAX_BLOCK: usize = 4;
 /// How many characters a cut may give up in order to fall between two words.
@@ -22,7 +20,7 @@ const MAX_WORD: usize = 20;
 const CAUSE_HEADINGS: [&str; 2] = [" err=<", "Caused by:"];
 
 /// In lower case, as is the next list.
-const ERROR_WORDS: [&str; 17] = [
+const ERROR_WORDS: [&str; 18] = [
     "error",
     "fatal",
     "panic",
@@ -37,6 +35,7 @@ const ERROR_WORDS: [&str; 17] = [
     "bad ",
     "cannot ",
     "could not ",
+    "unable to ",
     "denied",
     "no such ",
     "but not defined",
@@ -48,7 +47,7 @@ const MINOR_LEVELS: [&str; 9] =
 /// What a quote that is too long gives up first, each with its replacement: the date, time and pid with which a log line
 /// begins, and then the directories of long paths.
 static DISPENSABLE: LazyLock<[(Regex, &str); 2]> = LazyLock::new(|| {
-    let stamp = r"^[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[ T][-+0-9:.,Z]+ (([-+0-9A-Z]+ )?\[[0-9]+\] )?";
+    let stamp = r"^[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[ T] ?[-+0-9:.,Z]+ (([-+0-9A-Z]+ )?\[[0-9]+\] |[0-9]+ )?";
     let directories = r#"([ "'=])(/[^/ "']+){2,}/"#;
     [(stamp, ""), (directories, "$1…/")].map(|(pattern, by)| (Regex::new(pattern).expect("a valid pattern"), by))
 });
@@ -58,18 +57,18 @@ static DISPENSABLE: LazyLock<[(Regex, &str); 2]> = LazyLock::new(|| {
 pub enum Always {
     /// For a process that is not known to have failed.
     Nothing,
-    /// For a service that failed, whose first line is a banner.
+    /// For a service that failed, whose first line of many is a banner.
     LastLine,
-    /// For a short command that failed, which may follow its error with help.
+    /// For a short run that failed, which may follow its error with a hint.
     FirstAndLastLine,
 }
 
-/// The first and last errors with which `output` ends, masked, in at most `limit` characters. `None` if no line is chosen.
+/// The first and last errors of `output`, masked, in at most `limit` characters. `None` if no line is chosen.
 pub fn errors(output: &str, always: Always, limit: usize) -> Option<String> {
     let lines = lines(output);
     let last = lines.len().checked_sub(1)?;
 
-    let mut chosen = final_errors(&lines);
+    let mut chosen = outer_errors(&lines);
     chosen.extend((always == Always::FirstAndLastLine).then_some(0));
     chosen.extend((always != Always::Nothing).then_some(last));
 
@@ -112,12 +111,9 @@ pub fn is_error(line: &str) -> bool {
     has_any(&ERROR_WORDS) && !has_any(&MINOR_LEVELS)
 }
 
-/// The positions of the lines that describe the last event with errors.
-fn final_errors(lines: &[String]) -> BTreeSet<usize> {
-    let mut errors: Vec<_> = (0..lines.len()).filter(|at| is_error(&lines[*at])).collect();
-    let last_gap = errors.windows(2).rposition(|pair| pair[1] - pair[0] > MAX_GAP);
-    errors.drain(..last_gap.map_or(0, |before| before + 1));
-
+/// The positions of the first and the last errors.
+fn outer_errors(lines: &[String]) -> BTreeSet<usize> {
+    let errors: Vec<_> = (0..lines.len()).filter(|at| is_error(&lines[*at])).collect();
     match (errors.first(), errors.last()) {
         (Some(first), Some(last)) if last - first < MAX_BLOCK => (*first..=*last).collect(),
         _ => {
