@@ -73,7 +73,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return remove(paths, &settings, typed, &args.options);
     }
 
-    let Guardable { unit, hides_its_exit } = guardable::find(typed)?;
+    let Guardable { unit, hides_its_exit, final_exits } = guardable::find(typed)?;
     let name = subject_name(&settings, &unit, args.name.as_ref())?;
     let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.probe()? };
     let has_probe = subject.probe.is_some() || settings.probes.contains_key(&name);
@@ -93,6 +93,11 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         say!(
             "systemd knows no main process of it, so its own stop command looks like a crash and may be undone. Stop it \
              with `systemctl stop {unit}`, or hold it first."
+        );
+    }
+    if let Some(exits) = final_exits.filter(|_| !settings.policy.subjects.contains_key(&name)) {
+        say!(
+            "Its unit has RestartPreventExitStatus={exits}. After such an exit you are paged, and it is not restarted."
         );
     }
     mention_observe_mode(&settings);

@@ -11,14 +11,16 @@ use zeta_bft_core::protocol::evidence::ActiveState;
 use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_settings::platform::platform;
 
-const PROPERTIES: &str =
-    "Id,LoadState,ActiveState,UnitFileState,Type,RemainAfterExit,MainPID,ConsistsOf,TriggeredBy,Triggers";
+const PROPERTIES: &str = "Id,LoadState,ActiveState,UnitFileState,Type,RemainAfterExit,MainPID,ConsistsOf,TriggeredBy,\
+    Triggers,RestartPreventExitStatus";
 
 pub struct Guardable {
     /// The unit's real name.
     pub unit: String,
     /// systemd knows no main process of this daemon, and so never learns how it exited.
     pub hides_its_exit: bool,
+    /// The value of `RestartPreventExitStatus=`, if it has one.
+    pub final_exits: Option<String>,
 }
 
 /// The service that `typed` names, which may be an alias or lack `.service`.
@@ -31,10 +33,12 @@ pub fn find(typed: &str) -> Result<Guardable, Failure> {
 
     let shown = block_on("systemctl", show(&name, PROPERTIES))?;
     let unit = shown.get("Id").unwrap_or(&name);
-    match objection(unit, &shown) {
-        Some((problem, hint)) => Err(Failure::new(format!("{unit} {problem}")).hint(hint)),
-        None => Ok(Guardable { unit: unit.to_owned(), hides_its_exit: hides_its_exit(&shown) }),
+    if let Some((problem, hint)) = objection(unit, &shown) {
+        return Err(Failure::new(format!("{unit} {problem}")).hint(hint));
     }
+
+    let final_exits = shown.get("RestartPreventExitStatus").filter(|exits| !exits.is_empty()).map(str::to_owned);
+    Ok(Guardable { unit: unit.to_owned(), hides_its_exit: hides_its_exit(&shown), final_exits })
 }
 
 fn hides_its_exit(shown: &Properties) -> bool {
