@@ -70,5 +70,5 @@ fn hold_says_when_it_ends_and_warns_of_months_and_release_says_what_it_ended() {
 
     let ended = format!("That ended the hold of uid {}: deploy", rustix::process::getuid().as_raw());
     assert!(node.ask(&["release", "--all"]).contains(&ended));
-    assert!(node.ask(&["release", "--all"]).contains("No hold had been placed on all subjects"));
+    assert!(node.ask(&["release", "--all"]).ends_with(". The daily limits are reset\n"));
 }

@@ -66,7 +66,9 @@ impl<C: StatementCodec> Warden<C> {
                 format!("{held}. An earlier, longer hold stays. Its reason: {}", hold.reason)
             }
             Applied::Released(release, ended) => {
-                format!("{}. {}", self.release(release), describe_end(release, ended.as_ref()))
+                let resumed = self.release(release);
+                let effects = describe_effects(release, ended.as_ref(), &resumed);
+                format!("{}. {effects}", self.describe_release(release.subject()))
             }
             Applied::Approved(episode, None) => self.not_waiting_error(*episode),
             Applied::Approved(episode, Some(name)) => {
@@ -95,8 +97,11 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Resumes the repairs of each released subject that has no hold of its own, if its ladder or budget was spent.
-    fn release(&mut self, release: &Release) -> String {
+    /// Returns those subjects.
+    fn release(&mut self, release: &Release) -> Vec<SubjectName> {
         self.start_over_if_safe(|runbook| release.covers(&runbook.subject));
+
+        let mut resumed = Vec::new();
         for name in &self.names_where(|subject| release.covers(&subject.name)) {
             self.note_release(name);
 
@@ -111,8 +116,11 @@ impl<C: StatementCodec> Warden<C> {
             if paused_by.is_some() && !is_in_repair {
                 self.resume_repairs(name);
             }
+            if paused_by.is_some() && self.budget_allows(self.subject(name)).is_ok() {
+                resumed.push(name.clone());
+            }
         }
-        self.describe_release(release.subject())
+        resumed
     }
 
     fn resume_repairs(&mut self, name: &SubjectName) {
@@ -202,9 +210,14 @@ impl<C: StatementCodec> Warden<C> {
     }
 }
 
-fn describe_end(release: &Release, ended: Option<&Hold>) -> String {
-    match ended {
-        Some(hold) => format!("That ended the hold of {}: {}", hold.by, hold.reason),
-        None => format!("No hold had been placed on {}", release.subject().map_or("all subjects", SubjectName::as_str)),
-    }
+fn describe_effects(release: &Release, ended: Option<&Hold>, resumed: &[SubjectName]) -> String {
+    let names = Vec::from_iter(resumed.iter().map(SubjectName::as_str)).join(", ");
+    let effects = [
+        (!resumed.is_empty()).then(|| format!("The paused repairs of {names} resume")),
+        release.subject().is_none().then(|| "The daily limits are reset".to_owned()),
+        ended.map(|hold| format!("That ended the hold of {}: {}", hold.by, hold.reason)),
+    ];
+
+    let effects = effects.into_iter().flatten().reduce(|all, next| format!("{all}. {next}"));
+    effects.unwrap_or_else(|| "It had no hold of its own, and no repair resumes".to_owned())
 }
