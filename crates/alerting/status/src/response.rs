@@ -194,7 +194,7 @@ impl<'a> Case<'a> {
         match self.listing {
             // One that works may still be held.
             None => wording::repair(subject, view.threshold as usize, false, None),
-            Some(_) if self.missing_executor().is_some() => Some("none while the executor is stopped".to_owned()),
+            Some(_) if self.missing_executor().is_some() => Some("no repair while the executor is stopped".to_owned()),
             Some(_) => prospect.repair.clone(),
         }
     }

@@ -2,7 +2,9 @@
 
 use crate::crash::Crash;
 use crate::{Listed, Reader, findings, login, sources};
+use std::path::Path;
 use std::time::Duration;
+use zeta_bft_config::probe::Target;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason};
 use zeta_bft_core::protocol::policy::{KindName, Policy};
 use zeta_bft_core::protocol::statement::StateName;
@@ -10,6 +12,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::permissions::shell_word;
 use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_net::v1::LookView;
 use zeta_bft_published::wrapper_notes::Notes;
@@ -84,7 +87,8 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
     let node_facts = observations.iter().take(1).flat_map(|seen| &seen.facts);
 
     let fails_probe = subject.kind == KindName::Unit && finding.as_ref().is_some_and(|finding| finding.is_fault);
-    let probed_run = match settings.as_ref().filter(|_| fails_probe && !has_exited && !is_looping) {
+    let probed_settings = settings.as_ref().filter(|_| fails_probe && !has_exited && !is_looping);
+    let probed_run = match probed_settings {
         Some(settings) => sources::running(reader, settings, subject, limit).await,
         None => None,
     };
@@ -107,6 +111,8 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
         last_exit,
         failed_run: crash.map(run),
         probed_run: probed_run.map(run),
+        probe_command: probed_settings
+            .and_then(|settings| probe_command(&settings.probes.get(&SubjectName::new(&subject.name).ok()?)?.target)),
         is_error_late: is_late && reader == Reader::Operator && found.has_fault(),
         is_frozen,
         down_since_ms,
@@ -125,6 +131,13 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
     }
 }
 
+/// A page quotes no body of an answer, because others could read it. The URL's query is left out for the same reason.
+fn probe_command(target: &Target) -> Option<String> {
+    let Target::Http { host, path, .. } = target else { return None };
+    let (path, _query) = path.split_once('?').unwrap_or((path, ""));
+    Some(format!("curl -i {}", shell_word(Path::new(&format!("http://{host}{path}")))))
+}
+
 /// The result of `read`, and whether it has taken all of `limit`.
 async fn timed<T>(limit: Duration, read: impl Future<Output = T>) -> (T, bool) {
     let deadline = clock::deadline(limit);
@@ -141,4 +154,18 @@ fn settings_advice(persona: &PersonaId, notes: &Notes, policy: Option<&Policy>) 
     let uid = policy.and_then(|policy| policy.subject(&SubjectName::wrapper(persona))?.uid);
     let problem = wrappers::of_settings(persona, notes.settings.first()?, uid);
     problem.next_step.filter(|_| problem.kind == Kind::SettingsDamaged)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_of_a_probe_has_no_query_and_is_quoted_for_a_shell() {
+        let command = |host: &str, path: &str| {
+            probe_command(&Target::Http { address: ([127, 0, 0, 1], 80).into(), host: host.into(), path: path.into() })
+        };
+        assert_eq!(command("localhost", "/up?key=x").unwrap(), "curl -i http://localhost/up");
+        assert_eq!(command("[::1]:81", "/a;b").unwrap(), "curl -i 'http://[::1]:81/a;b'");
+    }
 }

@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::facts::{Outlook, SubjectFacts};
 use zeta_bft_core::wire::Known;
 
-const NO_VOTES: &str = "none until more agents can vote";
+const NO_VOTES: &str = "no repair until more agents can vote";
 /// A release is worth advising only if it brings the next attempt forward by this much.
 const MIN_GAIN: Duration = Duration::from_secs(30);
 

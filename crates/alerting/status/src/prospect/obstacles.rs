@@ -24,8 +24,8 @@ pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Prospect {
         // The advice for a blocked persona says whether a restart helps.
         Obstacle::Environment { .. } if scene.subject.kind == KindName::Persona => Prospect::default(),
         Obstacle::Environment { .. } | Obstacle::NoStep(_) => Prospect::repair(NO_STEP),
-        Obstacle::ObserveMode { .. } => Prospect::repair("none, because this node is in observe mode"),
-        Obstacle::FleetHold => Prospect::repair("none, because the fleet is on hold"),
+        Obstacle::ObserveMode { .. } => Prospect::repair("no repair, because this node is in observe mode"),
+        Obstacle::FleetHold => Prospect::repair("no repair, because the fleet is on hold"),
         Obstacle::Hold | Obstacle::Journal | Obstacle::LeftDown { cause: None, .. } => ladder::state(scene),
         Obstacle::Freeze => ladder::state(scene).after_cause("Check the host's load, clock and network.".to_owned()),
         // The agents may still judge the unit by its earlier definition.
@@ -61,13 +61,15 @@ pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Prospect {
         Obstacle::NoExecutor(error) => Prospect::repair(format!("cannot start the authorised repair: {error}")),
         Obstacle::Aborted => Prospect::repair("several repairs were aborted")
             .only(format!("See why in `zeta-bft history {name}`, and repair it yourself.")),
-        Obstacle::Unheard => Prospect::repair("none, because it answers the warden, although not the agents")
+        Obstacle::Unheard => Prospect::repair("no repair, because it answers the warden, although not the agents")
             .only("See `zeta-bft quorum`, or restart it yourself."),
-        Obstacle::ConnectionRefused => Prospect::repair("none, because the warden refused its connection")
+        Obstacle::ConnectionRefused => Prospect::repair("no repair, because the warden refused its connection")
             .only("Search the warden's log for \"connection rejected\"."),
-        Obstacle::CpuTimeUnknown => Prospect::repair("none, because its CPU time cannot be read").only(check_yourself),
+        Obstacle::CpuTimeUnknown => {
+            Prospect::repair("no repair, because its CPU time cannot be read").only(check_yourself)
+        }
         Obstacle::KeptFromAnswering(kept) => Prospect::repair(format!(
-            "none, because it missed many challenges while unable to run; it now {}",
+            "no repair, because it missed many challenges while unable to run; it now {}",
             kept.text()
         ))
         .only("Check the host's load."),
@@ -120,8 +122,8 @@ fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -
         Restraint::Unavailable => explained(
             "it answers its probe with an error, so it is not restarted".to_owned(),
             format!(
-                "Fix what the answer names (see `journalctl -u {unit}`). If a restart does help with this answer, \
-                     write a `ladder` for {name}."
+                "Find the cause in its answer, or in `journalctl -u {unit}`. If a restart does help with this answer, \
+                 write a `ladder` for {name}."
             ),
         ),
         Restraint::SlowStart { until } => waiting(scene, "its probe has not passed since it started", *until),
@@ -133,11 +135,12 @@ fn waiting(scene: Scene<'_>, why: &str, until: Timestamp) -> Prospect {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let minutes = until.saturating_since(scene.now).as_secs().div_ceil(60);
+    let restart = advice::systemctl("restart", name, scene.site);
     explained(
         format!("{why}, so it is restarted only in {minutes} min"),
         format!(
-            "See `journalctl -u {unit}`. To prevent the restart, run `zeta-bft hold {name} --reason TEXT`. If you know how \
-             long a start takes, set the probe's `grace`."
+            "See `journalctl -u {unit}`. To restart it now, {restart}. To prevent the restart, run `zeta-bft hold {name} \
+             --reason TEXT`. If you know how long a start takes, set the probe's `grace`."
         ),
     )
 }

@@ -22,6 +22,8 @@ pub struct Details {
     pub failed_run: Option<Run>,
     /// The run of a service whose probe fails.
     pub probed_run: Option<Run>,
+    /// The shell command that repeats that probe, if it is an HTTP request. It comes from the configuration.
+    pub probe_command: Option<String>,
     /// Whether a source of the error line has missed its time limit.
     pub is_error_late: bool,
     pub is_frozen: bool,

@@ -61,7 +61,9 @@ fn choose(case: Case<'_>, has_finding: bool) -> (Option<Attention>, Option<Strin
     let is_symptom = case.listing.is_some_and(|(kind, _)| kind == Kind::Unknown);
     let step = step.map(|step| if is_symptom { slowness::first_if_slow(facts.problems, step) } else { step });
 
-    (attention(case, step.is_some() || has_finding), step)
+    let attention = attention(case, step.is_some() || has_finding);
+    let probe = case.details.probe_command.as_ref().filter(|_| attention != Some(Attention::NotYet) && step.is_some());
+    (attention, sentences([probe.map(|command| format!("To repeat the probe, run `{command}`.")), step]))
 }
 
 fn attention(case: Case<'_>, has_step: bool) -> Option<Attention> {

@@ -67,7 +67,8 @@ fn hung() -> Example {
 
 fn unanswered(seen: &str) -> Example {
     let finding = finding("The probe fails", None, seen);
-    let details = Details { finding, probed_run: Some(Run::default()), ..Details::default() };
+    let probe_command = Some("curl -i http://127.0.0.1:8080/health".to_owned());
+    let details = Details { finding, probed_run: Some(Run::default()), probe_command, ..Details::default() };
     Example::failing("shop", Broken, Reason::ProbeFailed).with_details(details)
 }
 
