@@ -8,9 +8,9 @@ use std::time::Duration;
 use testkit::system::lab::{Unavailable, await_true};
 
 /// How long to wait for start-up work to finish.
-const SETTLE: Duration = Duration::from_secs(12);
+pub const SETTLE: Duration = Duration::from_secs(12);
 /// The length of a measurement: long enough to include the least frequent periodic task, the keep-alive ping.
-const WINDOW: Duration = Duration::from_secs(60);
+pub const WINDOW: Duration = Duration::from_secs(60);
 
 /// Three serf agents with default settings.
 pub fn start_serf() -> Result<Vec<Process>, Unavailable> {
@@ -22,12 +22,14 @@ pub fn start_serf() -> Result<Vec<Process>, Unavailable> {
         )
     };
     let agents = (0..3).map(agent).collect::<Result<_, _>>()?;
-    let joined = || {
-        let members = Command::new("serf").args(["members", "-status=alive", "-rpc-addr=127.0.0.1:17383"]).output();
-        members.is_ok_and(|members| String::from_utf8_lossy(&members.stdout).lines().count() == 3)
-    };
-    assert!(await_true(PATIENCE, joined), "the serf agents did not join");
+    assert!(await_true(PATIENCE, || serf_members("alive") == 3), "the serf agents did not join");
     Ok(agents)
+}
+
+/// How many members the first serf agent sees with this status.
+pub fn serf_members(status: &str) -> usize {
+    let members = Command::new("serf").args(["members", "-status", status, "-rpc-addr=127.0.0.1:17383"]).output();
+    members.map_or(0, |members| String::from_utf8_lossy(&members.stdout).lines().count())
 }
 
 /// Measures the CPU and memory use of a new committee. For comparison, also measures the processes whose pids are in

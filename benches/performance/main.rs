@@ -12,6 +12,7 @@
 //! | `node` | all that a quiet node costs for most of an hour, compared with serf and monit | root on Debian, serf, monit |
 //! | `memory` | the growth of each daemon during 1,000 repairs and pages | root on Debian |
 //! | `idle` | CPU and memory of 3 and 7 members under `up`, compared with serf | serf |
+//! | `small` | idle CPU and the repair of a hang with the manual's timings for a small node, compared with serf | serf |
 //! | `previous` | idle cost and repair times, compared with the build that `ZETA_BFT_PREVIOUS` names | root on Debian |
 //! | `fault` | CPU while a wrapper stays dead in observe mode | |
 //! | `scale` | repair time and memory of 3 and 7 members, and that 16 healthy members cause no repair | |
@@ -32,6 +33,7 @@ mod local;
 mod memory;
 mod previous;
 mod scale;
+mod small_node;
 mod systemd;
 mod table;
 mod whole_node;
@@ -42,11 +44,12 @@ use testkit::system::stage::Stage;
 
 type Part = fn(&mut Table) -> Result<(), Unavailable>;
 
-const PARTS: [(&str, Part); 11] = [
+const PARTS: [(&str, Part); 12] = [
     ("systemd", |table| on_nodes(table, systemd::measure)),
     ("node", |table| on_nodes(table, whole_node::measure)),
     ("memory", |table| on_nodes(table, memory::measure)),
     ("idle", idle::beside_serf),
+    ("small", small_node::measure),
     ("previous", previous::measure),
     ("fault", idle::lasting_fault),
     ("scale", scale::measure),

@@ -49,7 +49,7 @@ fn hang_ms() -> Result<f64, Unavailable> {
     Ok(median((0..crate::trials("ZETA_BFT_STOPS", 25)).map(trial)))
 }
 
-fn replacement_ms(committee: &Committee, subject: &str, fault: Signal) -> f64 {
+pub fn replacement_ms(committee: &Committee, subject: &str, fault: Signal) -> f64 {
     committee.await_healthy();
     std::thread::sleep(HANDS_OFF);
 

@@ -47,6 +47,26 @@ fn assert_no_repair_and_no_page(node: &Node) {
     assert_eq!(std::fs::read_to_string(node.file("pages")).unwrap_or_default(), "");
 }
 
+#[test]
+fn the_manuals_timings_for_a_small_node_are_applied_quietly_and_repair_a_kill_and_a_hang() {
+    let node = start(|_| Config::default().all_personas(&tick("date", "1h")));
+    let drop_ins = node.paths.config().join("conf.d");
+    std::fs::create_dir_all(&drop_ins).unwrap();
+    std::fs::write(drop_ins.join("small.toml"), testkit::committee::small_node_timings()).unwrap();
+
+    node.ask(&["apply"]);
+    node.wait_healthy();
+    assert_no_repair_and_no_page(&node);
+
+    for (subject, fault) in [("lior", Signal::KILL), ("otto", Signal::STOP)] {
+        let old = node.unit(subject);
+        kill(node.pid(subject), fault);
+        node.wait_replaced(subject, &old);
+        node.wait_healthy();
+    }
+    assert_eq!(node.history().len(), 2);
+}
+
 fn number(node: &Node, field: &str) -> u64 {
     node.quorum().view[field].to_string().trim_matches('"').parse().unwrap()
 }

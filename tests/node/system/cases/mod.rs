@@ -35,6 +35,7 @@ mod posts;
 mod probes;
 mod readers;
 mod real_services;
+mod recipes;
 mod released;
 mod restart_modes;
 mod root_rules;
@@ -110,6 +111,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         logs::TESTS,
         outages::TESTS,
         readers::TESTS,
+        recipes::TESTS,
         machines::TESTS,
         fleet::TESTS,
         vendor_presets::TESTS,

@@ -29,17 +29,30 @@ const RELAY_INTERVAL: Duration = Duration::from_millis(500);
 
 fn real_services_are_repaired_when_broken_and_left_alone_when_busy(stage: &'static Stage) -> Result<(), Unavailable> {
     let clock = setting("ZETA_BFT_CLOCK", SHORT_CLOCK).max(SHORT_CLOCK);
+    run(stage, &Run { name: "services", packages: SERVICES, script: "play.sh", clock })
+}
 
-    let machine = stage.with_package_under(&[&packages::layer(stage, "services", SERVICES)?])?;
+/// A script in `real_services/`, and what it needs.
+pub(super) struct Run {
+    pub(super) name: &'static str,
+    /// Debian's packages, separated by spaces.
+    pub(super) packages: &'static str,
+    pub(super) script: &'static str,
+    /// The time within which an outage must page, in seconds.
+    pub(super) clock: u64,
+}
+
+pub(super) fn run(stage: &'static Stage, &Run { name, packages, script, clock }: &Run) -> Result<(), Unavailable> {
+    let machine = stage.with_package_under(&[&packages::layer(stage, name, packages)?])?;
     stage::install(&machine)?;
     copy_into(&machine, &testkit::in_repository(SCRIPTS), "/opt");
     copy_into(&machine, &testkit::in_repository(MANUAL), "/opt/real_services");
     let node = Node::on(machine);
 
-    let done = play(&node, clock)?;
-    let directory = testkit::scratch().join(format!("outcomes/real-services-{clock}s"));
+    let done = play(&node, script, clock)?;
+    let directory = testkit::scratch().join(format!("outcomes/real-{name}-{clock}s"));
     save_logs(&node, &directory)?;
-    println!("real services: logs are in {}", directory.display());
+    println!("real {name}: logs are in {}", directory.display());
 
     if done.ok() {
         node.verify();
@@ -51,11 +64,11 @@ fn real_services_are_repaired_when_broken_and_left_alone_when_busy(stage: &'stat
 }
 
 /// Runs the scenarios, and meanwhile copies what the webhook receives to the node's `/run/pages`.
-fn play(node: &Node, clock: u64) -> Result<Done, Unavailable> {
+fn play(node: &Node, script: &str, clock: u64) -> Result<Done, Unavailable> {
     let webhook = setup::listen_in(node)?;
     let mut pages = File::create(node.file("/run/pages"))?;
     let limit = Duration::from_secs(clock * 10 + 900);
-    let command = format!("CLOCK={clock} WEBHOOK={} bash /opt/real_services/play.sh", webhook.url("/"));
+    let command = format!("CLOCK={clock} WEBHOOK={} bash /opt/real_services/{script}", webhook.url("/"));
 
     std::thread::scope(|scope| {
         let player = scope.spawn(|| node.exec_within(limit, &["sh", "-c", &command]));

@@ -9,17 +9,6 @@ source /opt/real_services/node.sh
 # shellcheck source=tests/node/system/cases/real_services/scenarios.sh
 source /opt/real_services/scenarios.sh
 
-# play SCENARIO...: plays one after another. Each is a function's name and its arguments. A command that fails ends only its scenario.
-play() {
-    local scenario
-    for scenario in "$@"; do
-        note begins
-        $scenario &
-        wait $! || violation "could not be played"
-        note ends
-    done
-}
-
 trap 'note "line $LINENO of ${BASH_SOURCE[0]##*/} failed: $BASH_COMMAND"' ERR
 start_services
 start_committee

@@ -15,6 +15,17 @@ note() { echo "$(now) $scenario: $*" >>/run/timeline; }
 violation() { note "VIOLATION: $*"; }
 fails() { ! "$@"; }
 
+# play SCENARIO...: plays one after another. Each is a function's name and its arguments. A command that fails ends only its scenario.
+play() {
+    local scenario
+    for scenario in "$@"; do
+        note begins
+        $scenario &
+        wait $! || violation "could not be played"
+        note ends
+    done
+}
+
 # within SECONDS COMMAND...: waits until the command succeeds.
 within() {
     local deadline=$((SECONDS + $1))
