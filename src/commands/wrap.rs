@@ -89,6 +89,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         ping,
         broken_ticks,
         read_mode,
+        guards_k3s: |paths| zeta_bft_config::load(paths).is_ok_and(|node| !node.k3s.is_empty()),
         has_custom_repair,
         brief_evidence: Some(BRIEF_EVIDENCE),
     };

@@ -2,7 +2,7 @@
 //!
 //! | Module | Publisher |
 //! |---|---|
-//! | [`wrapper_notes`], with [`settings_note`] and [`recent_ticks`]; [`tick_log`] | A wrapper |
+//! | [`wrapper_notes`], with [`settings_note`], [`runaway`] and [`recent_ticks`]; [`tick_log`] | A wrapper |
 //! | [`warnings`], with [`sentence`](mod@sentence); [`opinion`] | An agent |
 //! | [`outages`], with [`boots`]; [`runbooks`] | The warden |
 //! | [`staffing`] | The guard posts |
@@ -13,6 +13,7 @@ pub mod boots;
 pub mod opinion;
 pub mod outages;
 pub mod recent_ticks;
+pub mod runaway;
 pub mod runbooks;
 pub mod sentence;
 pub mod settings_note;

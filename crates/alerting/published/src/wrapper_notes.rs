@@ -3,8 +3,10 @@
 //! The notes are for display and never reach a vote. The persona's user can write the file, so its text is untrusted.
 
 use crate::recent_ticks::FailingTicks;
+use crate::runaway::Runaway;
 use crate::settings_note::SettingsNote;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::time::Duration;
@@ -14,8 +16,9 @@ use zeta_bft_host::polled::PolledFile;
 use zeta_bft_net::grpc::sizes::MAX_LINE;
 use zeta_bft_untrusted as untrusted;
 
-/// Twelve lines of text, and as much as one more for the keys and numbers.
-const MAX_BYTES: u64 = 13 * MAX_LINE as u64;
+const MAX_DISK_BLOCKS: usize = 4;
+/// Twelve lines of text, two for each disk block, and as much as two more for the keys and numbers.
+const MAX_BYTES: u64 = ((14 + 2 * MAX_DISK_BLOCKS) * MAX_LINE) as u64;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -37,6 +40,12 @@ pub struct Notes {
     /// Whether the CLI has run for five minutes without a first event.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_silent: bool,
+    /// Whether the persona's home, working directory or `/tmp` is on a full file system.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_disk_full: bool,
+    /// The personas, including guests, that this wrapper does not run until a file system has room again.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub disk_blocks: BTreeMap<String, Runaway>,
     pub obstacle: Option<Obstacle>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login_fault: Option<LoginFault>,
@@ -162,6 +171,10 @@ impl Notes {
         {
             *text = untrusted::line(text);
         }
+        self.disk_blocks = std::mem::take(&mut self.disk_blocks).into_iter().take(MAX_DISK_BLOCKS).collect();
+        for path in self.disk_blocks.values_mut().flat_map(|block| [&mut block.file, &mut block.mount_point]) {
+            *path = untrusted::line(path);
+        }
         self.settings.truncate(3);
         self.settings.iter_mut().for_each(SettingsNote::sanitise);
         self
@@ -227,7 +240,9 @@ mod tests {
         for character in ["🔥", "\"", "\u{1}x"] {
             let long = || character.repeat(5000);
             let stage = SettingsStage::Restored { kept_in: long(), slot: 9, was_exposed: true };
+            let block = Runaway { file: long(), bytes: u64::MAX, mount_point: long(), resumes_at_percent: 12 };
             let notes = Notes {
+                disk_blocks: (0..16).map(|number| (format!("{number:a>32}"), block.clone())).collect(),
                 cli: Some(CliChange { stage: Stage::FailsOnTrial, new_version: long(), old_version: long() }),
                 settings: vec![SettingsNote { files: long(), damage: Damage::McpServer, stage, exposure: None }; 3],
                 calls: Some(CallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),

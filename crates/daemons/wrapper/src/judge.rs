@@ -74,6 +74,7 @@ impl Judge {
             is_vendor_cli: job.wrapper.settings.cli().is_some(),
             ends_wrapper: finished.ends_wrapper,
             is_silent: finished.start == Start::Failed,
+            has_room_again: finished.has_room_again,
             ends_at_cost_limit: finished.ends_at_cost_limit,
             tools: capture.tool_use(),
             failed_call: failed_call.as_deref(),

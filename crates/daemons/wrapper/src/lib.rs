@@ -15,6 +15,7 @@
 //! exits before the next tick so that it is restarted.
 
 mod counts_file;
+mod disks;
 mod inspect;
 mod job;
 mod judge;
@@ -30,8 +31,10 @@ mod tick_loop;
 pub use publish::metrics::WrapperMetrics;
 pub use serve::question::Model;
 
+use disks::Disks;
 use publish::disk_growth;
 use publish::progress::Progress;
+use schedule::disk_blocks::DiskBlocks;
 use schedule::{Schedule, allowance, login, quiet, work};
 use serve::{challenge, host, pulse, question};
 use std::future::Future;
@@ -79,6 +82,8 @@ pub struct WrapperConfig {
     pub broken_ticks: u32,
     /// Reads the configured mode, which applies while the warden does not answer. A change of mode restarts no wrapper.
     pub read_mode: fn(&Paths) -> Option<Mode>,
+    /// Reads whether k3s is guarded, which needs more free space. Guarding it restarts no wrapper.
+    pub guards_k3s: fn(&Paths) -> bool,
     /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
     pub has_custom_repair: bool,
     /// Without this, a brief has only the node's status and its list of problems.
@@ -173,8 +178,9 @@ pub async fn run(
 
     let answering = tokio::spawn(challenge::answer(config.paths.warden_socket()));
     let work = work::Work::open(config.settings.work.clone(), &config.paths, &config.persona, allowance);
-    let schedule = Schedule { work, quiet, login: login::LoginWatch::default() };
-    let parts = tick::Parts::new(schedule, keeper, judge::Judge::open(&config), progress.clone());
+    let schedule = Schedule { work, quiet, login: login::LoginWatch::default(), blocks: DiskBlocks::open(&config) };
+    let disks = Arc::new(Disks::new(&config.paths, config.settings.working_dir.as_deref()));
+    let parts = tick::Parts::new(schedule, keeper, judge::Judge::open(&config), progress.clone(), Arc::clone(&disks));
     let mut ticking = match hosting {
         Some((host, ticks)) => tokio::spawn(host::run(parts, host, ticks, server.file().clone())),
         None => tokio::spawn(tick_loop::run(parts, job, server.file().clone())),
@@ -197,7 +203,7 @@ pub async fn run(
             WrapperError::SocketGone(socket.clone())
         }),
         never = feed_watchdog() => match never {},
-        never = disk_growth::keep_publishing(&config) => match never {},
+        never = disk_growth::keep_publishing(&config, disks) => match never {},
     };
     drop(pulse);
     tracing::info!(persona = %config.persona, "shutting down");

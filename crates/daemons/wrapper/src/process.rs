@@ -5,9 +5,11 @@ mod output;
 pub mod own_secrets;
 pub mod probe;
 pub mod program;
+pub mod runaway;
 pub mod silence;
 pub mod tree;
 pub mod whole_output;
+mod writes;
 
 use crate::until;
 use output::read_all;
@@ -66,6 +68,7 @@ pub(super) struct Watches {
     pub retries: RetryWatch,
     /// `None` unless the command is a preset that streams events.
     pub silence: Option<silence::SilenceWatch>,
+    pub runaway: runaway::RunawayWatch,
     /// Gets what the run has spent, even if it is interrupted.
     pub spent: watch::Sender<Spent>,
     /// Gets its output.
@@ -144,12 +147,17 @@ impl Runner<'_> {
             watches?.silence.as_ref()?.expire(pid?, has_event).await;
             Some(Ended::TimedOut)
         };
+        let fills_disk = async {
+            watches?.runaway.expire().await;
+            Some(Ended::TimedOut)
+        };
         let ended = tokio::select! {
             biased;
             () = until(self.stopped.clone()) => None,
             ended = wait_for_exit(&mut child, is_beside_tick) => Some(ended),
             () = tokio::time::sleep(limits.total) => Some(Ended::TimedOut),
             Some(ended) = stays_silent => Some(ended),
+            Some(ended) = fills_disk => Some(ended),
             () = only_retries(&capture, watches.map(|it| it.retries), elapsed) => {
                 tracing::warn!(persona = %self.persona, "the CLI only retries its request; stopping it");
                 Some(Ended::TimedOut)

@@ -6,12 +6,13 @@ pub mod session;
 pub mod spending;
 
 use crate::job::Job;
-use crate::process::silence::{FAIL_AFTER, Start};
+use crate::process::silence::{FAIL_AFTER, Room, Start};
 use crate::process::{Limits, Run, Watches, describe_silent_failure, own_secrets, probe, program};
 use jiff::tz::TimeZone;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Probe, Report, reading};
+use zeta_bft_published::runaway::Runaway;
 
 /// How long a CLI may take to exit after reporting success, capped at a tenth of the tick limit.
 const EXIT_GRACE: Duration = Duration::from_secs(15);
@@ -28,6 +29,10 @@ pub(crate) struct Finished {
     /// What the tick counts towards the daily cost limit, in millionths of a dollar.
     pub charge_micros: u64,
     pub ends_at_cost_limit: bool,
+    /// Set if the tick was ended because it was filling a file system.
+    pub runaway: Option<Runaway>,
+    /// Whether it stayed silent after a full disk, which has room again.
+    pub has_room_again: bool,
 }
 
 impl Finished {
@@ -40,6 +45,8 @@ impl Finished {
             ends_wrapper: false,
             charge_micros: 0,
             ends_at_cost_limit: false,
+            runaway: None,
+            has_room_again: false,
         }
     }
 
@@ -51,6 +58,13 @@ impl Finished {
         Self::new(run, report)
     }
 
+    /// A run that was stopped because of a disk. It says nothing about the CLI, or how promptly that starts.
+    fn of_disk(run: Run, report: Report, error_line: String) -> Self {
+        let mut of_disk = full_disk(error_line);
+        of_disk.usage = report.usage;
+        Self::new(run, of_disk)
+    }
+
     /// Stands for the `runs` that earlier wrappers did not survive. Another run would end this wrapper too, before the
     /// agents could vote for a rollback.
     pub fn of_fatal_runs(runs: u32) -> Self {
@@ -58,6 +72,10 @@ impl Finished {
         let report = Report::new(reading::broken(Reason::TickFailed), Some(error_line));
         Self { ends_wrapper: true, ..Self::without_run(report) }
     }
+}
+
+pub(crate) fn full_disk(error_line: String) -> Report {
+    Report::new(reading::environment(Reason::DiskFull), Some(error_line))
 }
 
 pub(crate) enum Outcome {
@@ -78,9 +96,20 @@ pub(crate) async fn command(job: &Job, watches: Watches) -> Option<Finished> {
     if let Some(silence) = watches.silence.as_ref().filter(|_| run.capture.has_event()) {
         silence.record_event();
     }
-    let start = watches.silence.map(|silence| *silence.start.borrow()).unwrap_or_default();
+    let (start, room) = watches.silence.map(|it| (*it.start.borrow(), *it.room.borrow())).unwrap_or_default();
 
     let classify = |zone| classifier.classify(&run.capture, run.ended, run.duration, &wall_clock(zone));
+    if let Some(runaway) = watches.runaway.found.into_inner() {
+        let report = classify(TimeZone::UTC);
+        let finished = Finished::of_disk(run, report, format!("its {runaway}"));
+        return Some(Finished { runaway: Some(runaway), ..finished });
+    }
+    if room != Room::Enough && run.ended == Ended::TimedOut && !run.capture.has_event() {
+        let report = classify(TimeZone::UTC);
+        let finished = Finished::of_disk(run, report, "the CLI printed no event, and its disk was full".to_owned());
+        return Some(Finished { has_room_again: room == Room::Regained, ..finished });
+    }
+
     // Look up the local time zone only after an ENVIRONMENT fault, whose output may state when a quota resets. The
     // lookup is slow, because it lists the whole zone database.
     let mut report = classify(TimeZone::UTC);

@@ -2,6 +2,7 @@
 
 pub mod allowance;
 pub mod backoff;
+pub mod disk_blocks;
 pub mod login;
 pub mod quiet;
 pub mod work;
@@ -23,6 +24,7 @@ pub(crate) struct Schedule {
     pub work: work::Work,
     pub quiet: quiet::Quiet,
     pub login: login::LoginWatch,
+    pub blocks: disk_blocks::DiskBlocks,
 }
 
 impl Schedule {

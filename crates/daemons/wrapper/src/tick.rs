@@ -1,9 +1,11 @@
 //! The sequence of one tick, for the wrapper's own persona and for a guest. A function here returns `None` if its job is
 //! stopped first.
 
+use crate::disks::Disks;
 use crate::inspect::Inspector;
 use crate::job::{Job, Role};
 use crate::judge::Judge;
+use crate::process::runaway::RunawayWatch;
 use crate::process::silence::{SilenceWatch, Start};
 use crate::process::{Watches, probe, program};
 use crate::publish::notes::NotesFile;
@@ -13,6 +15,7 @@ use crate::run::spending::Spending;
 use crate::run::{self, Finished, Outcome, brief};
 use crate::schedule::{Due, Schedule, login};
 use crate::{WrapperConfig, repair_query};
+use std::sync::Arc;
 use tokio::sync::watch;
 use zeta_bft_harness::budget::Spent;
 use zeta_bft_harness::{Ended, Report, RetryWatch};
@@ -32,6 +35,7 @@ pub(crate) enum Tick {
 pub(crate) struct Parts {
     pub schedule: Schedule,
     pub keeper: Keeper,
+    disks: Arc<Disks>,
     spending: Spending,
     inspector: Inspector,
     judge: Judge,
@@ -41,11 +45,12 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    pub fn new(schedule: Schedule, keeper: Keeper, judge: Judge, progress: Progress) -> Self {
+    pub fn new(schedule: Schedule, keeper: Keeper, judge: Judge, progress: Progress, disks: Arc<Disks>) -> Self {
         let inspector = Inspector::default();
         Self {
             schedule,
             keeper,
+            disks,
             spending: Spending::default(),
             inspector,
             judge,
@@ -57,6 +62,11 @@ impl Parts {
 
     pub async fn tick(&mut self, job: &mut Job) -> Option<Tick> {
         self.prepare(job).await?;
+        job.unless_stopped(self.review_blocks(&job.wrapper)).await?;
+        if let Some(runaway) = self.schedule.blocks.of(&job.persona) {
+            let report = run::full_disk(format!("its {runaway}"));
+            return Some(self.fail(job, report).await);
+        }
         if job.role == Role::Own && !self.settings_allow_run(job).await {
             return Some(self.refuse(job).await);
         }
@@ -103,6 +113,14 @@ impl Parts {
         self.log.append(job, &finished, &verdict).await;
         self.progress.publish(job, &finished, &verdict);
         Tick::Judged(finished.into(), verdict)
+    }
+
+    /// Ends the blocks of personas whose disks have room again.
+    pub async fn review_blocks(&mut self, wrapper: &WrapperConfig) {
+        if !self.schedule.blocks.by_persona.is_empty() {
+            self.schedule.blocks.review().await;
+            self.write_notes(wrapper).await;
+        }
     }
 
     /// Takes account of current and recent repairs.
@@ -206,10 +224,18 @@ impl Parts {
         let retries = RetryWatch::new(job.role != Role::Guest && self.keeper.settings.has_changed());
         let must_be_prompt = job.harness == job.wrapper.settings.harness && self.keeper.cli.must_start_promptly();
         let (start, changes) = watch::channel(Start::Pending);
-        let silence = SilenceWatch { must_be_prompt, run_dir: job.wrapper.paths.run().to_owned(), start };
+        let run_dir = job.wrapper.paths.run().to_owned();
+        let disks = Arc::clone(&self.disks);
+        let silence = SilenceWatch { must_be_prompt, run_dir, start, disks, room: watch::Sender::default() };
+        let runaway = RunawayWatch::new(&job.wrapper, Arc::clone(&self.disks));
         let (spent, last_spent) = watch::channel(Spent::default());
-        let watches =
-            Watches { retries, silence: job.streams_events().then_some(silence), spent, relay: job.relay.clone() };
+        let watches = Watches {
+            retries,
+            silence: job.streams_events().then_some(silence),
+            runaway,
+            spent,
+            relay: job.relay.clone(),
+        };
 
         let (finished, ()) = tokio::join!(run::command(job, watches), self.report_silence(job, changes));
         let Some(finished) = finished else {
@@ -220,6 +246,9 @@ impl Parts {
             return None;
         };
 
+        if let Some(runaway) = finished.runaway.clone() {
+            self.schedule.blocks.add(&job.persona, runaway).await;
+        }
         self.notes.is_silent &= finished.run.ended == Ended::TimedOut;
         if job.role == Role::Own {
             self.keeper.cli.record_run(finished.start.is_prompt()).await;
@@ -274,6 +303,8 @@ impl Parts {
             calls: self.judge.history(&wrapper.persona).warning(),
             unloaded_rules: self.inspector.rules.errors().find(|error| !self.keeper.settings.explains(error)).cloned(),
             has_only_own_rules: self.inspector.rules.are_only_own(),
+            is_disk_full: self.disks.is_full(),
+            disk_blocks: self.schedule.blocks.by_persona.clone(),
             ..self.schedule.work.notes()
         };
         self.notes.write(wrapper, notes).await;

@@ -299,7 +299,8 @@ impl Case<'_> {
             && self.run.reading.reason == Reason::Auth
             && self.unconfirmed_for().is_some_and(|time| time < LOGIN_GRACE);
         let is_stopped_turn = self.run.reading == reading::STOPPED_TURN;
-        (is_stopped_turn || (is_refusal && persona.has_answered)) && (!persona.last_tick_failed || may_be_logging_in)
+        let may_pass = is_stopped_turn || self.run.has_room_again || (is_refusal && persona.has_answered);
+        may_pass && (!persona.last_tick_failed || may_be_logging_in)
     }
 
     /// Gives a failure its error line, which names what has changed.
@@ -354,6 +355,7 @@ impl Case<'_> {
                 return;
             }
             (Standing::Conclusive, _) | (_, Cause::Obstacle(_) | Cause::Damage(_)) => None,
+            _ if self.run.has_room_again => Some(AT_ONCE),
             (_, Cause::OwnChange(_)) => is_broken.then_some(spaced),
             // A release that has worked is no likelier a cause than the vendor.
             _ if has_worked_on_trial => None,

@@ -50,6 +50,8 @@ pub struct Run<'a> {
     pub ends_wrapper: bool,
     /// Whether it was stopped because it gave no first event.
     pub is_silent: bool,
+    /// Whether it stayed silent after a full disk, which has room again.
+    pub has_room_again: bool,
     /// Whether the CLI cut the run short at the budget that the wrapper gave it.
     pub ends_at_cost_limit: bool,
     pub tools: ToolUse,

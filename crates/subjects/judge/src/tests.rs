@@ -200,6 +200,7 @@ fn run(event: Event) -> Run<'static> {
         is_vendor_cli: true,
         ends_wrapper: false,
         is_silent: false,
+        has_room_again: false,
         ends_at_cost_limit: event == CostLimit,
         tools: ToolUse { all: Calls { total: shell.total + reads, ..shell }, shell, ..ToolUse::default() },
         failed_call: (shell.failed > 0).then_some("Bash `git pull`"),
@@ -482,6 +483,22 @@ fn a_long_npm_install_is_reported_as_a_wait_for_the_cli() {
     assert_eq!([first.standing, late.standing], [Standing::Unconfirmed, Standing::Usual]);
     assert_eq!(late.reading, reading::environment(Reason::TickNotStarted));
     assert_eq!(late.error_line.as_deref(), Some("npm is still installing the CLI"));
+}
+
+#[test]
+fn a_tick_that_hung_on_a_full_disk_starts_again_at_once_and_blocks_only_the_second_time() {
+    let mut wrapper = Wrapper::working();
+    wrapper.step(Update);
+    let reading = reading::environment(Reason::DiskFull);
+    let duration = Duration::from_mins(5);
+    let run = Run { reading, ended: Ended::TimedOut, duration, has_room_again: true, ..run(NoCall) };
+    let tick = Observed { run: Some(run), task: wrapper.task.clone(), ..Observed::default() };
+
+    let (first, history) = judge(&wrapper.history, &tick);
+    let (second, history) = judge(&history, &tick);
+    assert_eq!([wrapper.show(&first), wrapper.show(&second)], [Unconfirmed, Blocked]);
+    assert_eq!([first.next_tick_in, second.next_tick_in], [Some(AT_ONCE); 2]);
+    assert_eq!(history.cli, wrapper.history.cli, "the trial is as it was");
 }
 
 #[test]

@@ -1,13 +1,14 @@
 //! Reports full file systems, whether or not the node runs k3s.
 
 pub mod growth;
+pub(super) mod runaway;
 
 use super::{Kind, Node, Problem, Severity};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::{Manager, Paths};
 
 /// Directories that are writable on every node. `/` is not listed, because a read-only image has no free space either,
 /// and in the warden's sandbox every mount looks read-only. The sandbox also hides the personas' homes.
@@ -32,14 +33,18 @@ enum Shortage {
     Inodes { available: u64 },
 }
 
-pub(super) fn problems(node: &Node) -> Vec<Problem> {
-    let mut directories = vec![node.paths.state()];
-    if Manager::of(&node.paths) == Manager::Systemd {
+/// The full file systems that get a critical page. One may appear several times.
+pub fn full(paths: &Paths) -> impl Iterator<Item = FullDisk> {
+    let mut directories = vec![paths.state()];
+    if Manager::of(paths) == Manager::Systemd {
         directories.extend(SYSTEM_DIRECTORIES.map(Path::new));
     }
+    directories.into_iter().filter_map(FullDisk::at)
+}
 
-    let full = directories.into_iter().filter_map(FullDisk::at);
-    let by_mount_point: BTreeMap<_, _> = full.map(|disk| (disk.mount_point.clone(), disk.problem())).collect();
+pub(super) fn problems(node: &Node) -> Vec<Problem> {
+    let by_mount_point: BTreeMap<_, _> =
+        full(&node.paths).map(|disk| (disk.mount_point.clone(), disk.problem())).collect();
     by_mount_point.into_values().chain(growth::problems(node)).collect()
 }
 

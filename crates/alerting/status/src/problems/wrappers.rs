@@ -1,7 +1,7 @@
 //! Reports problems found in the wrappers' status files: a changed CLI, a persona that makes no progress, or skipped
 //! or failing ticks.
 
-use super::{Kind, Node, Problem, Severity, ticks};
+use super::{Kind, Node, Problem, Severity, disk, ticks};
 use crate::attention::Attention;
 use zeta_bft_alerter::rules::DAMAGED;
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -21,7 +21,8 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
         let SubjectKind::Wrapper(name) = &subject.kind else { continue };
         let Some(notes) = Notes::read(&node.paths, name) else { continue };
         let uid = subject.uid.filter(|_| Manager::of(&node.paths) == Manager::Systemd);
-        problems.extend(of_notes(name, &notes, uid).map(|problem| problem.about(name.as_str())));
+        problems.extend(of_notes(name, &notes, uid).map(|problem| with_disk(problem, &notes).about(name.as_str())));
+        problems.extend(disk::runaway::problems(name, &notes));
         problems.extend(notes.settings.iter().map(|note| of_settings(name, note, uid)));
         problems.extend(notes.failing_ticks.map(|failing| ticks::problem(node, name, &failing, &subject.unit)));
     }
@@ -55,6 +56,15 @@ fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<
     let cli = notes.cli.as_ref().map(|change| of_cli(name, change, uid));
     let rules = notes.unloaded_rules.as_deref().map(|error| of_unloaded_rules(name, error));
     [cli, stall, silence, calls, check, cost.or(idle), rules].into_iter().flatten()
+}
+
+/// A persona's home may be on a file system that has no critical page to stand for its stall.
+fn with_disk(problem: Problem, notes: &Notes) -> Problem {
+    if problem.kind != Kind::Stalled || !notes.is_disk_full {
+        return problem;
+    }
+    let next_step = "Its home, `working_dir` or /tmp was on a full disk. Free disk space or inodes (`df -h`, `df -i`).";
+    Problem { next_step: Some(next_step.to_owned()), ..problem }
 }
 
 fn of_silence(name: &PersonaId) -> Problem {

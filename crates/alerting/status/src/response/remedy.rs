@@ -113,7 +113,7 @@ fn for_obstacle(obstacle: Obstacle, persona: &str, site: &Site) -> String {
 /// The wrapper reads the environment only when it starts, so a fix that changes a variable needs a restart.
 fn unblock(case: Case<'_>, reason: Reason) -> String {
     const NO_RESTART: &str = "A restart will not help.";
-    let Case { facts: Situation { subject, site, .. }, details, .. } = case;
+    let Case { facts: Situation { subject, site, problems, .. }, details, .. } = case;
     let persona = subject.name.as_str();
     let as_user = as_user(persona, site);
     let restart = systemctl("restart", persona, site);
@@ -143,7 +143,11 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
              the persona no longer needs its tools, {restart}."
         ),
         Reason::NetworkDown => format!("Check this node's DNS, proxy and routes. {for_variable}"),
-        Reason::DiskFull => format!("Free disk space or inodes (`df -h`, `df -i`). {NO_RESTART}"),
+        Reason::DiskFull => {
+            let block = problems.iter().find(|it| it.kind == Kind::Disk && it.subject.as_deref() == Some(persona));
+            let of_block = block.and_then(|block| block.next_step.clone());
+            of_block.unwrap_or_else(|| format!("Free disk space or inodes (`df -h`, `df -i`). {NO_RESTART}"))
+        }
         Reason::OutOfMemory => {
             format!("Free memory, or raise the unit's MemoryMax or the CLI's heap limit. {for_variable}")
         }

@@ -1,6 +1,8 @@
 //! Times a CLI's first event. Most CLIs print one before they ask their vendor anything.
 
+use crate::disks::Disks;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_backend::starvation::{Processes, Service, Starvation};
@@ -45,11 +47,33 @@ impl Start {
     }
 }
 
+/// Whether a full disk may explain a run's silence.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Room {
+    #[default]
+    Enough,
+    Lacking,
+    /// The disk was full during the run. A CLI may hang on after that.
+    Regained,
+}
+
+impl Room {
+    fn next(self, is_full: bool) -> Self {
+        match self {
+            _ if is_full => Self::Lacking,
+            Self::Enough => Self::Enough,
+            Self::Lacking | Self::Regained => Self::Regained,
+        }
+    }
+}
+
 pub(crate) struct SilenceWatch {
     pub must_be_prompt: bool,
     /// The parent of the agents' runtime directories.
     pub run_dir: PathBuf,
     pub start: watch::Sender<Start>,
+    pub disks: Arc<Disks>,
+    pub room: watch::Sender<Room>,
 }
 
 impl SilenceWatch {
@@ -61,6 +85,7 @@ impl SilenceWatch {
 
         while *self.start.borrow() != Start::Failed {
             tokio::time::sleep(POLL).await;
+            self.room.send_modify(|room| *room = room.next(self.disks.is_full()));
             // Counting polls leaves out any time for which the wrapper itself did not run.
             if !self.is_excused(&mut starvation, pid).await {
                 unexcused += POLL;
@@ -71,12 +96,16 @@ impl SilenceWatch {
             }
 
             let start = Start::after(clock::now().saturating_since(began), unexcused);
+            if start == Start::Overdue && *self.room.borrow() == Room::Regained {
+                return;
+            }
             self.start.send_if_modified(|old| std::mem::replace(old, start) != start);
         }
     }
 
     async fn is_excused(&self, starvation: &mut Starvation, pid: u32) -> bool {
         !self.must_be_prompt
+            || *self.room.borrow() != Room::Enough
             || slowness::is_reported(&self.run_dir)
             || matches!(starvation.observe(Service::Main(pid)).await, Processes::Stuck | Processes::Kept(_))
     }
@@ -90,6 +119,25 @@ impl SilenceWatch {
 mod tests {
     use super::*;
 
+    fn watch(must_be_prompt: bool, run_dir: PathBuf) -> SilenceWatch {
+        let (start, disks, room) = Default::default();
+        SilenceWatch { must_be_prompt, run_dir, start, disks, room }
+    }
+
+    #[tokio::test]
+    async fn a_full_disk_excuses_silence_for_the_rest_of_the_run() {
+        let dir = tempfile::tempdir().unwrap();
+        let watch = watch(true, dir.path().to_owned());
+
+        for (is_full, room) in
+            [(false, Room::Enough), (true, Room::Lacking), (false, Room::Regained), (false, Room::Regained)]
+        {
+            watch.room.send_modify(|room| *room = room.next(is_full));
+            assert_eq!(*watch.room.borrow(), room);
+            assert_eq!(watch.is_excused(&mut Starvation::default(), std::process::id()).await, room != Room::Enough);
+        }
+    }
+
     #[tokio::test]
     async fn silence_is_excused_outside_a_trial_and_on_a_slow_node() {
         let dir = tempfile::tempdir().unwrap();
@@ -97,8 +145,7 @@ mod tests {
 
         for (must_be_prompt, delay, expected) in [(true, None, false), (false, None, true), (true, Some(POLL), true)] {
             slowness::simulate(&paths, delay).unwrap();
-            let watch =
-                SilenceWatch { must_be_prompt, run_dir: paths.run().to_owned(), start: watch::Sender::default() };
+            let watch = watch(must_be_prompt, paths.run().to_owned());
             assert_eq!(watch.is_excused(&mut Starvation::default(), std::process::id()).await, expected, "{delay:?}");
         }
     }

@@ -52,6 +52,11 @@ fn tick_children() -> Vec<Pid> {
     children_of(getpid()).unwrap_or_default().into_iter().filter(|pid| !spared().contains(pid)).collect()
 }
 
+/// All processes of the running tick.
+pub(super) fn tick_processes() -> Vec<Pid> {
+    with_descendants(tick_children())
+}
+
 /// Makes this process a subreaper. Fails if the kernel refuses, or cannot list children (`CONFIG_PROC_CHILDREN`).
 pub(crate) fn adopt_orphans() -> std::io::Result<()> {
     set_child_subreaper(Some(getpid()))?;
@@ -71,7 +76,7 @@ pub(crate) async fn end(mut leader: Option<&mut Child>) -> usize {
         }
         reap_orphans(leader.as_deref());
 
-        let remaining = with_descendants(tick_children());
+        let remaining = tick_processes();
         let spent = zeta_bft_host::clock::now().saturating_since(began);
         if remaining.is_empty() || spent > GRACE + KILL_LIMIT {
             return remaining.len();

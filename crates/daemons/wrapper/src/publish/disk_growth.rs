@@ -3,16 +3,16 @@
 //! Listing the files is costly, so it happens only when a file system's free space has changed by a large share.
 
 use crate::WrapperConfig;
+use crate::disks::Disks;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::Manager;
-use zeta_bft_rollback::home::own_home;
 use zeta_bft_status::problems::disk::growth::{self, Growth, RECENT};
 
 /// Short enough to have the result before a full disk pages.
@@ -29,17 +29,11 @@ const MAX_DEPTH: u32 = 64;
 const FILE_WEIGHT: u64 = 4096;
 
 /// Works on a detached thread, so that a long listing or a hung mount does not delay the wrapper's exit.
-pub(crate) async fn keep_publishing(config: &WrapperConfig) -> Infallible {
-    let mut roots: Vec<_> = config.settings.working_dir.iter().cloned().collect();
-    // Under `up`, the home and `/tmp` are the operator's.
-    if Manager::of(&config.paths) == Manager::Systemd {
-        roots.extend([own_home(), "/tmp".into(), "/var/tmp".into(), "/dev/shm".into()]);
-    }
-
+pub(crate) async fn keep_publishing(config: &WrapperConfig, disks: Arc<Disks>) -> Infallible {
     let (_running, dropped) = mpsc::channel();
-    if !roots.is_empty() {
+    if !disks.roots.is_empty() {
         let config = config.clone();
-        let started = std::thread::Builder::new().name("disk".into()).spawn(move || poll(&config, &roots, &dropped));
+        let started = std::thread::Builder::new().name("disk".into()).spawn(move || poll(&config, &disks, &dropped));
         if let Err(error) = started {
             tracing::warn!(%error, "cannot start the thread that measures the persona's files");
         }
@@ -48,11 +42,12 @@ pub(crate) async fn keep_publishing(config: &WrapperConfig) -> Infallible {
 }
 
 /// Returns when the sender of `dropped` is gone.
-fn poll(config: &WrapperConfig, roots: &[PathBuf], dropped: &Receiver<Infallible>) {
+fn poll(config: &WrapperConfig, disks: &Disks, dropped: &Receiver<Infallible>) {
     let mut listed: Option<(BTreeMap<u64, FileSystem>, _)> = None;
     let mut is_published = false;
     loop {
-        let systems = file_systems(roots);
+        disks.sample();
+        let systems = file_systems(&disks.roots);
         let began = clock::now();
 
         let is_low = systems.values().any(FileSystem::is_low);

@@ -18,6 +18,7 @@ use zeta_bft_harness::settings::WorkSettings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::wrapper_notes::{Idle, Notes, Stall};
+use zeta_bft_status::problems::disk;
 use zeta_bft_untrusted as untrusted;
 
 const CHECK_LIMIT: Duration = Duration::from_secs(60);
@@ -42,6 +43,7 @@ struct State {
 #[derive(Debug)]
 pub(crate) struct Work {
     settings: WorkSettings,
+    paths: Paths,
     /// The file that stores `state`. `None` unless the persona has a `when` command (a check for work), a `progress`
     /// command (a check for stalls) or a daily limit.
     file: Option<PathBuf>,
@@ -76,6 +78,7 @@ impl Work {
         let must_retry = state.last_tick_failed;
         Self {
             settings,
+            paths: paths.clone(),
             file,
             state,
             saved,
@@ -170,7 +173,9 @@ impl Work {
                 Some(answer) if answer == self.answer.0 => (answer.to_owned(), self.answer.1.saturating_add(1)),
                 answer => (answer.unwrap_or_default().to_owned(), 1),
             };
-            self.measure_progress(runner, 1).await;
+            // The disk's page explains such a tick. A stall would outlast that page, because it delays the next tick.
+            let is_excused = self.settings.progress.is_some() && disk::full(&self.paths).next().is_some();
+            self.measure_progress(runner, (!is_excused).into()).await;
             self.save().await;
         } else {
             self.answer = Default::default();

@@ -107,7 +107,11 @@ pub(crate) async fn run(mut parts: Parts, host: Arc<Host>, mut accepted: mpsc::R
             biased;
             () = until(host.own.stopped.clone()) => return,
             Some(tick) = accepted.recv() => tick,
-            () = tokio::time::sleep(SOCKET_CHECK) => continue,
+            () = tokio::time::sleep(SOCKET_CHECK) => {
+                // A blocked guest may never come back.
+                parts.review_blocks(&host.own.wrapper).await;
+                continue;
+            }
         };
         let (result, pace) = run_one(&mut parts, &host, &tick).await.unzip();
         if let Some(latest) = host.latest().as_mut() {

@@ -54,12 +54,15 @@ fn is_related(overview: &Overview, problem: &Problem, topic: &Topic) -> bool {
         || topic.reason.as_deref() == Some(Reason::DiskFull.as_str());
 
     match problem.kind {
-        // This notice says whose files have grown.
+        // The persona's own page quotes the same as its error.
+        Kind::Disk if problem.subject.is_some() && is_own => false,
+        // These notices say whose files have grown, and whose tick was ended.
         Kind::Disk if problem.severity == Severity::Notice => {
             is_about_disk || matches!(cause, Some(PageCause::EvictionNear | PageCause::NodeCondition))
         }
         _ if problem.severity == Severity::Notice => false,
         Kind::Disk => !matches!(cause, Some(PageCause::DiskFull | PageCause::EvictionNear)),
+        Kind::Stalled => cause == Some(PageCause::DiskFull),
         Kind::Journal => is_about_disk && cause != Some(PageCause::Journal),
         Kind::Blocked if is_about_disk && !is_own => {
             let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());

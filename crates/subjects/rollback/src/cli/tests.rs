@@ -38,6 +38,7 @@ pub(crate) fn run_with(reading: Reading) -> Run<'static> {
         is_vendor_cli: false,
         ends_wrapper: false,
         is_silent: false,
+        has_room_again: false,
         ends_at_cost_limit: false,
         tools: ToolUse::default(),
         failed_call: None,

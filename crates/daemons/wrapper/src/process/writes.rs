@@ -1,0 +1,74 @@
+//! Reads from `/proc` which files a tick's processes hold open for writing, and how much they have written.
+//!
+//! The processes of other users, such as those started by `sudo`, cannot be read.
+
+use super::tree;
+use procfs_core::FromRead as _;
+use procfs_core::process::Io;
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FileId {
+    pub device: u64,
+    pub inode: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct OpenFile {
+    /// A link in `/proc`, which also leads to a deleted file.
+    pub link: PathBuf,
+    /// The bytes that it takes on disk. The holes of a sparse file take none.
+    pub bytes: u64,
+    /// `None` if the file system does not record when a file was created.
+    pub age: Option<Duration>,
+}
+
+/// One sample of a tick. Its counters include children that have been reaped.
+#[derive(Clone, Debug)]
+pub(super) struct Writes {
+    pub at: Timestamp,
+    pub files: BTreeMap<FileId, OpenFile>,
+    /// The bytes written to storage, which a tmpfs is not.
+    pub stored: u64,
+    /// The bytes written to anything, including pipes.
+    pub written: u64,
+}
+
+impl Writes {
+    /// The sample of a tick that has no process yet.
+    pub fn none(at: Timestamp) -> Self {
+        Self { at, files: BTreeMap::new(), stored: 0, written: 0 }
+    }
+
+    /// Samples the running tick. It blocks on a hung mount.
+    pub fn read() -> Self {
+        let mut writes = Self::none(clock::now());
+        for pid in tree::tick_processes() {
+            let process = PathBuf::from(format!("/proc/{}", pid.as_raw_nonzero()));
+            let links = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
+            writes.files.extend(links.filter_map(|link| open_for_writing(link.path())));
+
+            if let Ok(io) = Io::from_file(process.join("io")) {
+                writes.stored = writes.stored.saturating_add(io.write_bytes);
+                writes.written = writes.written.saturating_add(io.wchar);
+            }
+        }
+        writes
+    }
+}
+
+fn open_for_writing(link: PathBuf) -> Option<(FileId, OpenFile)> {
+    // The link's own mode shows how the file was opened: see proc_pid_fd(5).
+    link.symlink_metadata().ok().filter(|link| link.mode() & 0o200 != 0)?;
+    let file = link.metadata().ok().filter(fs::Metadata::is_file)?;
+
+    let age = file.created().ok().and_then(|created| (UNIX_EPOCH + clock::unix()).duration_since(created).ok());
+    let id = FileId { device: file.dev(), inode: file.ino() };
+    Some((id, OpenFile { link, bytes: file.blocks().saturating_mul(512), age }))
+}
