@@ -10,6 +10,11 @@ impl Facts {
         self.sub() == Some(SubState::Elapsed)
     }
 
+    /// Whether this service stays active after its run, so that no timer can start it again.
+    pub(in crate::systemd) const fn remains_after_exit(&self) -> bool {
+        self.remain_after_exit
+    }
+
     /// Whether this is a timer that is meant to fire more than once.
     pub(in crate::systemd) const fn repeats(&self) -> bool {
         self.repeats

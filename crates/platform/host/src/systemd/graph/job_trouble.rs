@@ -30,8 +30,8 @@ impl Graph {
             Phase::Starting => long_run(reading.state.began_at),
             Phase::Stopping => long_run(Some(facts.changed_at(clocks))),
             Phase::Down if facts.job() == 0 => {
-                let all_elapsed = self.active_triggers(name, unit).all(|(_, trigger)| trigger.facts.has_elapsed());
-                let (timer, since) = self.repeating_timer(name, unit, clocks).filter(|_| all_elapsed)?;
+                let (timer, since) =
+                    self.repeating_timer(name, unit, clocks).filter(|_| self.have_all_elapsed(name, unit))?;
                 Some((JobTrouble::TimerElapsed(timer), since + TIMER_GRACE))
             }
             Phase::Up if facts.remains_without_process() => {
@@ -43,6 +43,16 @@ impl Graph {
             }
             Phase::Up | Phase::Waiting | Phase::Down => None,
         }
+    }
+
+    /// A boot, a restart of the timer or a run by hand begins [`TIMER_GRACE`] again, and may have fixed nothing.
+    pub(super) fn is_timer_in_doubt(&self, name: &str, unit: &Unit, clocks: Clocks) -> bool {
+        self.repeating_timer(name, unit, clocks).is_some()
+            && (self.have_all_elapsed(name, unit) || unit.facts.remains_after_exit())
+    }
+
+    fn have_all_elapsed(&self, name: &str, unit: &Unit) -> bool {
+        self.active_triggers(name, unit).all(|(_, trigger)| trigger.facts.has_elapsed())
     }
 
     /// Whether a path unit or a repeating timer starts the unit. A timer that fires once may have started a daemon.

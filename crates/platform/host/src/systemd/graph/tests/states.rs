@@ -112,6 +112,7 @@ fn an_elapsed_timer_is_trouble_only_if_it_is_meant_to_repeat() {
         let mut systemd = Systemd::with_timer(sub_state, setting, calendar);
         assert_eq!(systemd.job_after(0), (true, None), "its first run may be about to start");
         assert_eq!(systemd.judge().expires_at.is_some(), is_trouble);
+        assert_eq!(systemd.judge().context.is_timer_in_doubt, is_trouble);
 
         let trouble = is_trouble.then(|| JobTrouble::TimerElapsed(TIMER.into()));
         assert_eq!(systemd.job_after(MINUTE), (true, trouble), "{setting} {calendar:?}");
@@ -122,6 +123,8 @@ fn an_elapsed_timer_is_trouble_only_if_it_is_meant_to_repeat() {
 fn a_job_that_remains_active_blocks_its_repeating_timer() {
     let mut systemd = Systemd::with_timer("running", "OnCalendar", Some("*-*-* 03:00:00"));
     systemd.signal(APP, vec![("RemainAfterExit", true.into())]);
+    assert!(systemd.judge().context.is_timer_in_doubt, "it will block again after a reboot");
+
     systemd.start(APP);
     assert_eq!(systemd.job_after(MINUTE), (true, Some(JobTrouble::TimerBlocked(TIMER.into()))));
 }

@@ -31,6 +31,7 @@ pub struct Runs {
     good_run: Option<InvocationId>,
     note: Option<UnitNote>,
     job_trouble: Option<JobTrouble>,
+    is_timer_in_doubt: bool,
 }
 
 impl Runs {
@@ -42,6 +43,7 @@ impl Runs {
     pub fn describe(&mut self, context: &UnitContext) {
         self.note.clone_from(&context.note);
         self.job_trouble.clone_from(&context.job_trouble);
+        self.is_timer_in_doubt = context.is_timer_in_doubt;
     }
 
     pub fn observe(&mut self, now: Timestamp, unit: &UnitState, context: &UnitContext) {
@@ -102,6 +104,10 @@ impl Runs {
 
     pub const fn job_trouble(&self) -> Option<&JobTrouble> {
         self.job_trouble.as_ref()
+    }
+
+    pub const fn is_timer_in_doubt(&self) -> bool {
+        self.is_timer_in_doubt
     }
 
     /// How long a run of the unit's last crash loop lasted.
