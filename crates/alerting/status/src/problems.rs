@@ -26,6 +26,7 @@ pub mod boots;
 pub mod collectors;
 pub(crate) mod crashes;
 pub mod disk;
+pub(crate) mod excuses;
 pub mod executor;
 pub mod fleet;
 mod handling;

@@ -95,7 +95,9 @@ impl Prospect {
             Some(plan) if !matches!(facts.next, Next::Step | Next::Slot { .. } | Next::Votes { .. }) => {
                 plan::course(scene, facts, plan)
             }
-            _ => unit_note::slow_stop(scene, facts).unwrap_or_else(|| course(scene, facts)),
+            _ => unit_note::slow_stop(scene, facts)
+                .or_else(|| unit_note::pending_job(scene, facts))
+                .unwrap_or_else(|| course(scene, facts)),
         };
 
         let is_copied = facts.setbacks.iter().any(|it| matches!(it.kind, SetbackKind::Copied { .. }));

@@ -4,7 +4,7 @@
 use super::Background;
 use super::committee::{self, Knowledge};
 use super::overview::Overview;
-use super::problems::{Kind, Problem, Severity, crashes, fleet, jobs, recovering, unchecked};
+use super::problems::{Kind, Problem, Severity, crashes, excuses, fleet, jobs, recovering, unchecked};
 use super::results::Results;
 use super::site::Site;
 use super::span::Span;
@@ -157,6 +157,7 @@ impl State {
         problems.extend(fleet::of_reports(&self.facts, surveyed, self.site.on_systemd));
         problems.extend(crashes::frequent(&self.facts, &self.site));
         problems.extend(jobs::problems(&self.facts, &self.site));
+        problems.extend(excuses::problems(&self.facts, &self.starts.problems, &self.site));
         problems.extend(crashes::of_jobs(&self.facts, &self.starts.problems, &self.site));
         problems.extend(self.warnings.iter().chain(&self.unchecked).chain(&self.unclean_boot).cloned());
         problems

@@ -1,11 +1,33 @@
-//! Puts into words what systemd shows of a unit beyond its exit status: its result, or what its stop waits for.
+//! Puts into words what systemd shows of a unit beyond its exit status: its result, a pending job, or what its stop waits for.
 
 use super::obstacles::explained;
 use super::{Prospect, Scene};
+use crate::problems::excuses;
+use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{RunResult, StopStage, UnitNote};
 use zeta_bft_core::protocol::warden::facts::{Health, Next, Obstacle, SubjectFacts};
 use zeta_bft_settings::duration::span;
 use zeta_bft_untrusted as untrusted;
+
+/// A reload or a queued job that has taken less than this explains nothing.
+const SLOW_JOB: Duration = Duration::from_secs(10);
+
+/// Explains a subject that does not work, and that gets no repair because systemd has a job for it.
+pub(super) fn pending_job(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Prospect> {
+    let excuse = facts.runs.excuse().filter(|it| it.has_job && scene.now >= it.since + SLOW_JOB)?;
+    let has_other_course = !matches!(facts.next, Next::Nothing | Next::Votes { .. } | Next::Paused { .. });
+    if has_other_course || !matches!(facts.health, Health::Unproven | Health::Down) {
+        return None;
+    }
+
+    let unit = scene.site.unit(&scene.subject.name).unwrap_or(&scene.subject.name);
+    let lasted = span(scene.now.saturating_since(excuse.since));
+    let probe = if scene.found.is_from_probe(scene.subject) { "its probe fails, and " } else { "" };
+    let text = format!("{probe}it {} for at least {lasted}", excuses::state(excuse.pending));
+
+    let repair = Some("no repair while a systemd job is pending".to_owned());
+    Some(Prospect { repair, ..explained(text, excuses::next_step(excuse.pending, unit)) })
+}
 
 /// `None` unless a stop is slow, and nothing else keeps the subject from working.
 pub(super) fn slow_stop(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Prospect> {

@@ -5,6 +5,7 @@
 
 mod cases;
 mod example;
+mod excuses;
 mod of_node;
 
 use crate::page_text::{Field, SEPARATOR};
@@ -17,7 +18,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 fn the_gallery_has_a_page_for_every_cause_of_an_outage() {
     let mut gallery = String::new();
     let mut causes = BTreeSet::new();
-    let of_subjects = cases::all().map(|(title, example)| (title, example.page()));
+    let of_subjects = cases::all().chain(excuses::outages()).map(|(title, example)| (title, example.page()));
     for (title, (cause, page)) in of_subjects.chain(of_node::pages()) {
         gallery += &format!("# {title} ({cause})\n{}\n\n", page.to_string().replace(SEPARATOR, "\n  "));
         causes.insert(cause);

@@ -6,9 +6,10 @@
 //! * [`health`] computes each subject's [`Health`] once in each step, and dates its [`Outage`].
 //! * [`next`] says what will happen to the subject, and [`plan`] which repair of k3s comes later.
 //! * [`setbacks`] keeps what has gone wrong during its repair.
-//! * [`runs`] keeps how its unit's runs have ended.
+//! * [`runs`] keeps how its unit's runs have ended, and [`excuse`] since when it reloads or has a job queued.
 //! * [`node`] adds the facts about the whole node.
 
+mod excuse;
 pub(super) mod health;
 mod next;
 mod node;
@@ -20,6 +21,7 @@ pub use super::fault::Fault;
 pub use super::gate::Fleet;
 pub use super::restraints::Restraint;
 pub use super::retries::Outlook;
+pub use excuse::Excuse;
 pub use plan::{Plan, RestartBlocker};
 pub use runs::Runs;
 

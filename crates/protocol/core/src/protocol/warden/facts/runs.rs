@@ -2,6 +2,7 @@
 //!
 //! On a busy host, a crash may show as `failed` before systemd's restart does, or only in the count of restarts.
 
+use super::excuse::Excuse;
 use crate::protocol::evidence::{Activity, JobTrouble, LastExit, UnitContext, UnitNote, UnitState};
 use crate::protocol::types::{InvocationId, Timestamp};
 use std::time::Duration;
@@ -31,6 +32,8 @@ pub struct Runs {
     good_run: Option<InvocationId>,
     note: Option<UnitNote>,
     job_trouble: Option<JobTrouble>,
+    is_triggered: bool,
+    excuse: Option<Excuse>,
     is_timer_in_doubt: bool,
 }
 
@@ -43,10 +46,13 @@ impl Runs {
     pub fn describe(&mut self, context: &UnitContext) {
         self.note.clone_from(&context.note);
         self.job_trouble.clone_from(&context.job_trouble);
+        self.is_triggered = context.is_triggered;
         self.is_timer_in_doubt = context.is_timer_in_doubt;
     }
 
     pub fn observe(&mut self, now: Timestamp, unit: &UnitState, context: &UnitContext) {
+        self.excuse = Excuse::of(now, unit, context, self.excuse);
+
         let stays_good = self.has_job_succeeded == Some(true) && unit.activity != Activity::Failed;
         self.has_job_succeeded = context.is_job.then_some(context.has_succeeded || stays_good);
         let good_run = context.has_succeeded.then_some(unit.incarnation.invocation).or(self.good_run);
@@ -108,6 +114,15 @@ impl Runs {
 
     pub const fn is_timer_in_doubt(&self) -> bool {
         self.is_timer_in_doubt
+    }
+
+    /// Whether a timer, socket or path unit starts each run.
+    pub const fn is_triggered(&self) -> bool {
+        self.is_triggered
+    }
+
+    pub const fn excuse(&self) -> Option<Excuse> {
+        self.excuse
     }
 
     /// How long a run of the unit's last crash loop lasted.

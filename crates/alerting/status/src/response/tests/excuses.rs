@@ -1,0 +1,52 @@
+//! The warnings and pages about a reload or a queued job that does not end.
+
+use super::example::Example;
+use crate::problems::{Problem, excuses};
+use crate::response::details::{Details, Finding};
+use crate::site::Site;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use zeta_bft_alerter::Topic;
+use zeta_bft_core::fixture::now;
+use zeta_bft_core::protocol::evidence::{FaultClass, Pending, Reason, UnitContext, UnitState};
+use zeta_bft_core::protocol::types::Incarnation;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::{Facts, Health};
+
+/// Makes `pending` begin at the time of the gallery's views, less this many seconds.
+fn pending_for(pending: Pending, seconds: u64) -> impl FnOnce(&mut Example) {
+    let unit = UnitState { job_pending: true, ..UnitState::never_started(Incarnation::default()) };
+    let context = UnitContext { pending: Some(pending), ..UnitContext::default() };
+    move |it| it.facts.runs.observe(now() - Duration::from_secs(seconds), &unit, &context)
+}
+
+pub(super) fn outages() -> Vec<(&'static str, Example)> {
+    let unproven =
+        |reason| Example::failing("shop", FaultClass::Unknown, reason).with(|it| it.facts.health = Health::Unproven);
+    let seen = Some("no answer within 5s".to_owned());
+    let finding = Some(Finding { cause: "The probe fails".into(), advice: None, seen, is_fault: true, has_rule: true });
+    let hung = unproven(Reason::ProbeFailed).with_details(Details { finding, ..Details::default() });
+
+    vec![
+        ("The probe fails during a reload", hung.with(pending_for(Pending::Reload, 90))),
+        ("A start waits for another unit", unproven(Reason::JobPending).with(pending_for(Pending::QueuedJob, 90))),
+    ]
+}
+
+fn warning_after(minutes: u64, known: &BTreeMap<Topic, u64>) -> Option<Problem> {
+    let example = Example::working("shop").with(pending_for(Pending::Reload, 0));
+    let facts = Facts { at: now() + Duration::from_mins(minutes), subjects: vec![example.facts], ..Facts::default() };
+    excuses::problems(&facts, known, &Site::of(Some(&example.policy), true)).pop()
+}
+
+#[test]
+fn a_reload_is_a_warning_after_ten_minutes_or_at_once_if_an_earlier_warden_has_paged_it() {
+    assert_eq!(warning_after(9, &BTreeMap::new()), None);
+
+    let warning = warning_after(10, &BTreeMap::new()).unwrap();
+    assert_eq!(warning.text, "shop has been reloading for over 10 min, and gets no repair until that ends");
+    assert_eq!(warning.page_cause(), Some(PageCause::Stalled));
+
+    let known = [(warning.listed().unwrap().topic, 0)].into();
+    assert_eq!(warning_after(0, &known), Some(warning));
+}

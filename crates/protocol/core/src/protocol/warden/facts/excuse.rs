@@ -1,0 +1,63 @@
+//! Times a reload or a queued systemd job, during which a unit may count as working.
+//!
+//! systemd's own timestamps cannot date these. A job has none, and version 252 begins a stuck reload anew at each time-out.
+
+use crate::protocol::evidence::{JobTrouble, Pending, UnitContext, UnitState};
+use crate::protocol::types::Timestamp;
+use std::time::Duration;
+
+const LIMIT: Duration = Duration::from_mins(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Excuse {
+    pub pending: Pending,
+    /// When this warden first saw it.
+    pub since: Timestamp,
+    /// How long it may last without a warning.
+    pub limit: Duration,
+    /// Whether it rules out a repair. A service that reloads by itself has no systemd job.
+    pub has_job: bool,
+}
+
+impl Excuse {
+    /// The unit's present excuse, which continues an `earlier` one of its kind.
+    pub(super) fn of(now: Timestamp, unit: &UnitState, context: &UnitContext, earlier: Option<Self>) -> Option<Self> {
+        let pending = context.pending?;
+        let since = earlier.filter(|earlier| earlier.pending == pending).map_or(now, |earlier| earlier.since);
+        // A timer's job may be ordered after another job, which may take as long as any run.
+        let limit = if context.is_job && pending == Pending::QueuedJob { JobTrouble::LONG_RUN } else { LIMIT };
+
+        Some(Self { pending, since, limit, has_job: unit.job_pending })
+    }
+
+    pub fn is_over(self, now: Timestamp) -> bool {
+        now >= self.since + self.limit
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::types::Incarnation;
+
+    /// The first minute in which the excuse is over, if `pending` gives each minute's state.
+    fn over_after(is_job: bool, pending: fn(u64) -> Option<Pending>) -> Option<u64> {
+        let unit = UnitState::never_started(Incarnation::default());
+        let mut excuse = None;
+
+        (0..200).find(|&minute| {
+            let now = Timestamp::ZERO + Duration::from_mins(minute);
+            let context = UnitContext { is_job, pending: pending(minute), ..UnitContext::default() };
+            excuse = Excuse::of(now, &unit, &context, excuse);
+            excuse.is_some_and(|excuse| excuse.is_over(now))
+        })
+    }
+
+    #[test]
+    fn an_excuse_ends_after_ten_minutes_without_a_break_but_a_jobs_start_may_wait_for_an_hour() {
+        assert_eq!(over_after(false, |_| Some(Pending::Reload)), Some(10));
+        assert_eq!(over_after(false, |_| Some(Pending::QueuedJob)), Some(10));
+        assert_eq!(over_after(true, |_| Some(Pending::QueuedJob)), Some(60));
+        assert_eq!(over_after(false, |minute| (minute % 10 != 0).then_some(Pending::Reload)), None);
+    }
+}
