@@ -20,6 +20,8 @@ use zeta_bft_published::outages::{
 
 /// The engine reports its facts every few seconds. After a longer silence the warden was suspended, or the clock was set.
 const MAX_SILENCE_MS: u64 = 15_000;
+/// How long the agents may take to report on a new run of a unit that a timer or a socket starts.
+const NEW_RUN_LAG_MS: u64 = 15_000;
 /// How often an unchanged record is stored. A power cut loses the time since then.
 const SAVE_WHEN_QUIET_MS: u64 = 3_600_000;
 const SAVE_WHEN_DOWN_MS: u64 = 5 * 60_000;
@@ -237,6 +239,10 @@ fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms
     let has_paged = std::mem::take(&mut notes.has_new_page);
     let is_failing = (facts.health == Health::Down || (has_paged && !facts.health.is_up())) && facts.outage.is_some();
     let unended = subject.outages.last().filter(|outage| outage.end.is_none());
+    let since_ms = facts.outage.map_or(now_ms, |outage| outage.since_ms);
+    let may_be_new_run =
+        facts.runs.is_triggered() && subject.state == State::Up && now_ms.saturating_sub(since_ms) < NEW_RUN_LAG_MS;
+
     let state = match facts.health {
         Health::Works | Health::Recovering => State::Up,
         // A new process ends a crash or a hang. Only a good tick ends any other fault of a persona.
@@ -244,11 +250,11 @@ fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms
         Health::Stopped { .. } => State::Off,
         _ if facts.is_held => State::Off,
         Health::Unseen => State::Unseen,
+        Health::Unproven if !is_failing && may_be_new_run => State::Up,
         Health::Unproven if !is_failing && unended.is_none() => State::Unproven,
         Health::Runs | Health::Unproven | Health::Down => State::Down,
     };
 
-    let since_ms = facts.outage.map_or(now_ms, |outage| outage.since_ms);
     let is_settled = match subject.state {
         State::Off | State::Unseen => true,
         State::Down | State::Unproven => state == State::Up,

@@ -2,7 +2,7 @@ use super::*;
 use crate::outages::retention::{MAX_BOOTS, MAX_OUTAGES, MAX_REPAIRS, MAX_SPANS, MAX_SUBJECTS};
 use Health::{Down, Recovering, Runs, Unproven, Unseen, Works};
 use zeta_bft_core::fixture;
-use zeta_bft_core::protocol::evidence::{Activity, LastExit, UnitState};
+use zeta_bft_core::protocol::evidence::{Activity, LastExit, UnitContext, UnitState};
 use zeta_bft_core::protocol::markers::AGENT_RELOAD_STATUS;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::fixture::{key, roster};
@@ -164,6 +164,23 @@ fn a_restart_of_a_healthy_subject_or_of_the_warden_is_no_outage_and_is_not_up() 
 
     assert_eq!(scene.outages(), []);
     assert_eq!(scene.periods(), [(State::Up, 0, 10), (State::Up, 14, 20), (State::Up, 25, 30)]);
+}
+
+#[test]
+fn the_runs_of_a_job_are_not_stored_but_its_failure_is_dated_from_the_start_of_the_run() {
+    let mut scene = Scene::new();
+    scene.facts.subjects[0].runs.describe(&UnitContext { is_triggered: true, ..UnitContext::default() });
+    scene.writes.clear();
+
+    for _ in 0..10 {
+        scene.play(&[(Unproven, 2), (Works, 58)]);
+    }
+    assert!(!scene.writes.contains(&Write::PublishAndStore));
+    assert_eq!(scene.periods(), [(State::Up, 0, 610)]);
+
+    scene.play(&[(Unproven, 2), (Down, 28), (Works, 10), (Unproven, 60), (Works, 10)]);
+    assert_eq!(scene.outages(), [(610, Some(640), 30)]);
+    assert_eq!(scene.periods()[2..], [(State::Up, 640, 670), (State::Up, 710, 720)], "a long doubt is no uptime");
 }
 
 #[test]
