@@ -50,6 +50,16 @@ fn a_full_disk_is_one_page_whichever_report_comes_first() {
     }
 }
 
+#[test]
+fn a_full_disks_page_stands_for_stalls_until_ten_minutes_after_it() {
+    let stalls = [listed("stalled", Some("otto"), None), listed("stalled", Some("vera"), Some("silent"))];
+    let mut bench = Bench::new();
+    bench.list([listed("disk_full", None, Some("/"))]).run(20).node.listed.extend(stalls.clone());
+
+    bench.run(80).list([stalls[0].clone()]).run(700);
+    assert_eq!(bench.sent, ["10 disk_full", "110 end of disk_full", "710 stalled"]);
+}
+
 /// The disk is full until second 100, and the Node has `DiskPressure` until second 400.
 fn after_disk_pressure() -> Bench {
     let evictions = Listed { since_ms: Some(10_000), ..listed("workload", Some("k3s"), Some("evictions")) };

@@ -3,7 +3,7 @@
 use super::{Case, remedy};
 use crate::attention::Attention;
 use crate::health::Health;
-use crate::problems::{Kind, Problem, slowness};
+use crate::problems::{Kind, Problem, Severity, slowness};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::warden::PageCause;
@@ -27,7 +27,7 @@ pub(super) fn decide(case: Case<'_>) -> (Option<Attention>, NextStep) {
     let finding = case.finding().filter(|_| case.facts.prospect.explanation.is_none());
     let (attention, step) = choose(case, finding.is_some());
 
-    let advice = sentences([finding.and_then(|finding| finding.advice.clone()), step]);
+    let advice = sentences([case.free_disk(), finding.and_then(|finding| finding.advice.clone()), step]);
     let next_step = NextStep { finding: finding.map(|finding| finding.cause.clone()), advice };
     (attention, next_step)
 }
@@ -83,6 +83,15 @@ impl<'a> Case<'a> {
         let subject = self.facts.subject;
         let persona = subject.name.strip_suffix("/agent").filter(|_| subject.kind == KindName::Agent)?;
         self.facts.problems.iter().find(|it| it.kind == Kind::Agent && it.key.as_deref() == Some(persona))
+    }
+
+    /// The step for a full disk, while a service fails. Its log is not searched for the error, which has too many wordings.
+    fn free_disk(self) -> Option<String> {
+        let is_failing = self.found.has_fault() || self.finding().is_some();
+        let is_service = self.facts.subject.kind == KindName::Unit;
+        let disk = self.facts.problems.iter().find(|it| it.kind == Kind::Disk && it.severity == Severity::Error);
+        let step = disk.filter(|_| is_service && is_failing)?.next_step.as_ref()?;
+        Some(format!("First free disk space: a full disk can cause this. {step}"))
     }
 
     /// The step that brings back the agents whose votes the subject's repair lacks.
