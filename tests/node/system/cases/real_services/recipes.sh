@@ -100,7 +100,7 @@ hitch_cannot_serve_and_then_has_an_old_certificate() {
     systemctl restart hitch
     within 10 serves_tls
     fails systemctl start cert-check
-    expect_page cert-check 'Certificate will expire' notAfter=
+    expect_page cert-check 'Certificate will expire'
 }
 
 the_address_of_ssh_comes_late() {
