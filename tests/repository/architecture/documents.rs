@@ -130,6 +130,25 @@ fn the_security_page_keeps_the_anchors_that_released_pages_link_to() {
 }
 
 #[test]
+fn the_page_of_metrics_keeps_the_released_anchors_of_the_rules_for_pages() {
+    let found = anchors(&read(&repository().join("docs/metrics.md")));
+    let released = [
+        "command",
+        "pages",
+        "retries",
+        "severity-and-timing",
+        "webhook",
+        "what-a-page-says",
+        "when-a-page-resolves",
+        "when-a-problem-pages",
+    ];
+
+    for anchor in released {
+        assert!(found.contains(&anchor.to_owned()), "{anchor}");
+    }
+}
+
+#[test]
 fn every_path_in_crates_that_a_document_names_exists() {
     let mut found = 0;
     for document in files("md") {

@@ -1,4 +1,4 @@
-//! Tests the sizes in docs/metrics.md. Pages reach `zeta-bft page` in a file, as they do under systemd.
+//! Tests the sizes in docs/paging-reference.md. Pages reach `zeta-bft page` in a file, as they do under systemd.
 
 use crate::delivery::SPOOL;
 use crate::write;

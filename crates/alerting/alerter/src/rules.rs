@@ -1,6 +1,6 @@
 //! The table of page causes: how urgent each is, how long it must last, how often it is repeated, and what ends it.
 //!
-//! docs/metrics.md has this table for operators.
+//! docs/paging-reference.md has this table for operators.
 
 use super::facts::Settings;
 use super::notice::{Severity, Topic};
