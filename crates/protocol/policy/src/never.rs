@@ -13,14 +13,14 @@ pub enum Never {
     /// Forbidden even with the operator's approval.
     #[error("`{what}` is not allowed in a repair step: {why}")]
     Always {
-        /// The part of the step's command that needs approval.
+        /// The forbidden text that was found in the step's command or path.
         what: &'static str,
         why: &'static str,
     },
     /// Allowed only with the operator's approval.
     #[error("`{what}` needs operator approval because {why}: add consent = \"quorum+operator\"")]
     WithoutOperator {
-        /// The forbidden text that was found in the step's command or path.
+        /// The part of the step's command that needs approval.
         what: &'static str,
         why: &'static str,
     },

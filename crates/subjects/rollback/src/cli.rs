@@ -8,6 +8,17 @@
 //!   (hoisted) are restored inside the package.
 //! * A copy is valid once the manifest file lists it. A restore verifies the copy's checksum before it replaces
 //!   anything.
+//! * The persona can change the copy, so it protects only against accidents.
+//!
+//! Known limits:
+//!
+//! * A CLI that gets a `chmod` or `chown` in every tick is never copied, nor is one of over 200,000 files.
+//! * The package manager's lock file is not copied.
+//! * A persona that calls no tool does not test a new release's tools.
+//! * A killed npm leaves `.NAME-XXXXXXXX` behind. `npm install` then fails with `ENOTEMPTY` until the operator or a
+//!   rollback removes it.
+//! * A release that kills its wrapper is rolled back after two restart delays, a silent one in under 8 minutes, and
+//!   one that hangs in any other way after three times `tick_limit`.
 
 mod installation;
 mod keeper;

@@ -1,4 +1,7 @@
 //! Times a CLI's first event. Most CLIs print one before they ask their vendor anything.
+//!
+//! An update on trial must be prompt if the saved version's last three ticks had output within [`PROMPT`]. Two ticks that
+//! stay silent for [`FAIL_AFTER`], on a host that is not starved, are then enough for a rollback.
 
 use crate::disks::Disks;
 use std::path::PathBuf;

@@ -1,4 +1,6 @@
 //! Decides who may restore a damaged file.
+//!
+//! The operator must edit a file that belongs to another user, or that does not parse and seems to have a new deny rule.
 
 use super::diagnosis::Diagnosis;
 use super::git;
