@@ -255,6 +255,9 @@ in
           ]
           (name: nullable types.str "A file outside the Nix store, in place of /etc/zeta-bft/keys/page-${name}.");
         severities = option types.bool false "Whether a page that can wait has the severity `warning` instead of `critical`.";
+        digest = nullable types.str "The local time of day, such as \"08:00\", at which the daily digest is sent.";
+        webhookDigest = nullable types.bool "Whether the webhook gets the daily digest.";
+        commandDigest = nullable types.bool "Whether the command gets the daily digest.";
         commandResolved = nullable types.bool "Whether the command is also run when a cause has ended.";
         command = option strings [ ] "Gets the text as its last argument, and ZETA_BFT_PAGE_CAUSE, _SUBJECT and _TEXT in its environment.";
         limit = nullable duration "The time limit of one delivery.";

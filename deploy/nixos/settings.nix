@@ -46,8 +46,13 @@ in
 // optionalAttrs (cfg.runbooks != { }) { runbooks = mapAttrs (_: without null) cfg.runbooks; }
 // optionalAttrs (cfg.policy != { }) { inherit (cfg) policy; }
 // optionalAttrs (cfg.page != null && cfg.page.severities) { page_severities = true; }
+// optionalAttrs (cfg.page != null && cfg.page.digest != null) { page_digest = cfg.page.digest; }
 // optionalAttrs (cfg.page != null) {
-  page = without null (builtins.removeAttrs cfg.page [ "path" "secrets" "severities" "commandResolved" "heartbeatInterval" ] // {
+  page = without null (builtins.removeAttrs cfg.page [
+    "path" "secrets" "severities" "digest" "webhookDigest" "commandDigest" "commandResolved" "heartbeatInterval"
+  ] // {
+    webhook_digest = cfg.page.webhookDigest;
+    command_digest = cfg.page.commandDigest;
     command = if cfg.page.command == [ ] then null else cfg.page.command;
     command_resolved = cfg.page.commandResolved;
     heartbeat_interval = cfg.page.heartbeatInterval;
