@@ -26,9 +26,8 @@ impl TickWait {
     /// How long to wait before the next tick, given the last tick's result `reading`. `now` is Unix time. `random`
     /// supplies the jitter, and must be uniformly distributed.
     pub fn after(&mut self, reading: Reading, now: Duration, random: u32) -> Duration {
-        // Waiting spares the vendor. It does nothing for failing tools or a full disk, which a tick may even mend.
-        let is_local = matches!(reading.reason, Reason::TickFailed | Reason::DiskFull);
-        if reading.fault != Some(FaultClass::Environment) || is_local {
+        // Waiting spares the vendor and the bill. It does nothing for a full disk, which a tick may even mend.
+        if reading.fault != Some(FaultClass::Environment) || reading.reason == Reason::DiskFull {
             self.doubling.reset();
             return self.interval;
         }
@@ -69,9 +68,13 @@ mod tests {
     }
 
     #[test]
-    fn a_good_tick_a_broken_one_failing_tools_or_a_full_disk_end_the_back_off() {
-        let local = [Reason::TickFailed, Reason::DiskFull].map(reading::environment);
-        for other in [reading::GOOD, reading::broken(Reason::TickFailed)].into_iter().chain(local) {
+    fn failing_tools_back_off_because_each_tick_runs_the_model() {
+        assert_eq!(waits(60, &[reading::environment(Reason::TickFailed); 5], 0), [60, 120, 240, 480, 900]);
+    }
+
+    #[test]
+    fn a_good_tick_a_broken_one_or_a_full_disk_end_the_back_off() {
+        for other in [reading::GOOD, reading::broken(Reason::TickFailed), reading::environment(Reason::DiskFull)] {
             assert_eq!(waits(60, &[BLOCKED, BLOCKED, other, BLOCKED], 0), [60, 120, 60, 60]);
         }
     }
