@@ -8,6 +8,7 @@ use std::fs;
 use testkit::whole::{contains, read_whole};
 use zeta_bft_core::protocol::record::RetriesToday;
 use zeta_bft_harness::budget::{Price, Spent};
+use zeta_bft_harness::{Classifier, Harness};
 
 const VERIFY: &str = "verify state/warden/warden.journal history.jsonl state/agent-vera/last.receipt";
 
@@ -109,6 +110,7 @@ fn the_released_ledger_records_still_count_their_retries() {
 #[test]
 fn the_released_price_of_a_token_still_prices_a_killed_tick() {
     let prices: BTreeMap<String, Price> = read_whole(&V0_7.read("files/prices.json"));
-    let killed = Spent { unpriced_tokens: 500, ..Spent::default() };
-    assert_eq!(killed.charge(Some(prices["otto/claude"]), None), 1000);
+    let mut killed = Classifier::new(Some(Harness::Claude), &[], "", &[]).capture();
+    killed.push_stdout(br#"{"type":"assistant","message":{"usage":{"input_tokens":500}}}"#);
+    assert_eq!(Spent::of(&killed).charge(Some(prices["otto/claude"]), None), 1000);
 }

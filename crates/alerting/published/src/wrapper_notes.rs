@@ -59,6 +59,9 @@ pub struct Notes {
     /// Always false with guard posts, which enforce the limits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_at_cost_limit: bool,
+    /// Always `None` with guard posts, and up to 0.7.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spent_limit: Option<SpentLimit>,
     /// The persona's `quiet_interval`, while it skips ticks. That is normal, so it is not on the problem list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quiet_interval: Option<Duration>,
@@ -126,6 +129,21 @@ pub struct CallsNote {
 pub enum Idle {
     NoWork,
     DailyLimit,
+}
+
+/// A daily limit that is used up, and the day's amount.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SpentLimit {
+    /// In millionths of a US dollar.
+    Cost {
+        micros: u64,
+        limit: u64,
+    },
+    Tokens {
+        used: u64,
+        limit: u64,
+    },
 }
 
 /// A cause on this node that blocked the last tick. The tick's error line has the details.
@@ -216,6 +234,20 @@ impl fmt::Display for Stall {
     }
 }
 
+impl fmt::Display for SpentLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Cost { micros, limit } => write!(f, "{} of its {} for today", dollars(micros), dollars(limit)),
+            Self::Tokens { used, limit } => write!(f, "{used} of its {limit} tokens for today, without cache reads"),
+        }
+    }
+}
+
+fn dollars(micros: u64) -> String {
+    let amount = micros as f64 / 1e6;
+    if micros.is_multiple_of(1_000_000) || micros < 10_000 { format!("${amount}") } else { format!("${amount:.2}") }
+}
+
 impl fmt::Display for Idle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -229,6 +261,17 @@ impl fmt::Display for Idle {
 mod tests {
     use super::*;
     use crate::settings_note::{Damage, SettingsStage};
+
+    #[test]
+    fn a_spent_limit_gives_the_amount_and_the_limit() {
+        for (micros, limit, expected) in [
+            (2_012_345, 2_000_000, "$2.01 of its $2 for today"),
+            (500_000, 500_000, "$0.50 of its $0.50 for today"),
+            (1234, 1000, "$0.001234 of its $0.001 for today"),
+        ] {
+            assert_eq!(SpentLimit::Cost { micros, limit }.to_string(), expected);
+        }
+    }
 
     #[test]
     fn notes_whose_texts_are_all_too_long_are_still_read() {

@@ -182,7 +182,7 @@ impl Runner<'_> {
 
         let capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));
         if let Some(watches) = watches {
-            watches.spent.send_replace(capture.spent());
+            watches.spent.send_replace(Spent::of(&capture));
         }
 
         let had_oom_kill = killed_before.is_some_and(|before| cgroup::killed().is_some_and(|now| now > before));

@@ -18,6 +18,7 @@ use crate::{WrapperConfig, repair_query};
 use std::sync::Arc;
 use tokio::sync::watch;
 use zeta_bft_harness::budget::Spent;
+use zeta_bft_harness::daily::Used;
 use zeta_bft_harness::{Ended, Report, RetryWatch};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{TickResult, Verdict, conclude};
@@ -239,9 +240,8 @@ impl Parts {
 
         let (finished, ()) = tokio::join!(run::command(job, watches), self.report_silence(job, changes));
         let Some(finished) = finished else {
-            // No budget is passed, because a restart without a known price must not cost half of it.
-            let spent = *last_spent.borrow();
-            self.schedule.work.charge(self.spending.charge(job, spent, None).await).await;
+            let spent = last_spent.borrow().clone();
+            self.schedule.work.charge(self.spending.settle_interrupted(job, spent).await).await;
             self.keeper.settings.after_tick(TickResult::Unrelated).await;
             return None;
         };
@@ -290,7 +290,8 @@ impl Parts {
             // A report on the brief needs no tool, and rightly stays the same on a healthy node.
             let plain_answer = (capture.tool_calls() == Some(0) && !job.reporting.brief).then(|| capture.answer());
             self.schedule.quiet.postpone_recheck(clock::now());
-            self.schedule.work.end(&job.runner(), is_good, finished.charge_micros, plain_answer).await;
+            let used = Used::by_run(finished.report.usage, finished.charge_micros);
+            self.schedule.work.end(&job.runner(), is_good, used, plain_answer).await;
             self.write_notes(&job.wrapper).await;
         }
     }

@@ -4,8 +4,10 @@
 use crate::plan::{RefusedPlacement, Tier};
 use crate::state::{Cause, DailyUsage, Diagnosis};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use zeta_bft_published::recent_ticks::FailingTicks;
 use zeta_bft_published::staffing::Summary;
+use zeta_bft_published::wrapper_notes::SpentLimit;
 
 /// The output of `zeta-bft posts --json`. Times are RFC 3339.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -36,13 +38,18 @@ pub struct Board {
     pub warning: Option<String>,
 }
 
-/// The personas and vendors that have spent today's `cost_usd_per_day`.
+/// The personas and vendors that have spent today's `cost_usd_per_day` or `tokens_per_day`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct AtCostLimit {
     pub personas: Vec<String>,
     pub model_lines: Vec<String>,
     /// The number of posts that are unstaffed because of that.
     pub idle_posts: u32,
+    /// What each of `personas` has spent.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub by_persona: BTreeMap<String, SpentLimit>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub by_model_line: BTreeMap<String, SpentLimit>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -211,6 +211,7 @@ impl DailyUsage {
             let known = self.questions.entry(member.clone()).or_default();
             known.ticks = known.ticks.max(count.used.ticks);
             known.cost_micros = known.cost_micros.max(count.used.cost_micros);
+            known.tokens = known.tokens.max(count.used.tokens);
         }
     }
 
@@ -234,9 +235,13 @@ impl DailyUsage {
 
     /// The most that such a tick may cost, in millionths of a dollar. `None` if no cost limit applies.
     pub(crate) fn cost_left(&self, plan: &Plan, persona: &str, placement: &Placement) -> Option<u64> {
-        let own = Share { used: self.of_persona(persona), limits: plan.persona(persona)?.limits, parts: 1 };
-        let shares = self.line_shares(plan, persona, placement).chain([own]);
-        shares.filter_map(|share| share.used.cost_left(share.limits, share.parts)).min()
+        self.shares(plan, persona, placement).filter_map(|share| share.used.cost_left(share.limits, share.parts)).min()
+    }
+
+    /// The vendor's limits on such a tick, and the persona's.
+    pub(crate) fn shares(&self, plan: &Plan, persona: &str, placement: &Placement) -> impl Iterator<Item = Share> {
+        let own = plan.persona(persona).map(|it| Share { used: self.of_persona(persona), limits: it.limits, parts: 1 });
+        self.line_shares(plan, persona, placement).chain(own)
     }
 
     /// A persona's ticks and questions.

@@ -65,6 +65,7 @@ pub struct Adapter {
     /// The flags in `extra_args` that replace `headless`.
     pub overridable: &'static [&'static str],
     pub extra_directory: ExtraDirectory,
+    pub reports: Reports,
     /// The flag that limits a run's cost, in US dollars.
     pub budget_flag: Option<&'static str>,
     /// The flag with which `stream-json` output reports hooks.
@@ -80,6 +81,20 @@ pub struct Adapter {
     pub login: Login,
     pub question: QuestionMode,
     pub installation: Installation,
+}
+
+/// The usage in a CLI's structured result. `None` for a figure that it never has.
+#[derive(Clone, Copy, Debug)]
+pub struct Reports {
+    pub tokens: Option<Covers>,
+    pub cost: Option<Covers>,
+}
+
+/// What a figure covers if the run has resumed a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Covers {
+    Run,
+    Session,
 }
 
 #[derive(Clone, Copy, Debug)]

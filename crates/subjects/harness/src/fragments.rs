@@ -108,6 +108,7 @@ pub struct ProgressFragment {
 #[serde(deny_unknown_fields)]
 pub struct LimitsFragment {
     pub(crate) ticks_per_day: Written<u32>,
+    pub(crate) tokens_per_day: Written<u64>,
     pub(crate) cost_usd_per_day: Written<f64>,
 }
 

@@ -38,6 +38,7 @@ mod resume;
 mod retries;
 pub mod rule_errors;
 mod script;
+pub mod session_totals;
 pub mod sessions;
 pub mod settings;
 pub mod settings_files;

@@ -97,16 +97,18 @@ pub struct ProgressSettings {
     pub stalled_after: u32,
 }
 
-/// Limits on the number and cost of ticks per UTC day.
+/// Limits on the number, tokens and cost of ticks per UTC day.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Limits {
     pub ticks: Option<u32>,
+    /// Cache reads do not count.
+    pub tokens: Option<u64>,
     pub cost_usd: Option<f64>,
 }
 
 impl Limits {
     pub fn is_set(self) -> bool {
-        self.ticks.is_some() || self.cost_usd.is_some()
+        self.ticks.is_some() || self.tokens.is_some() || self.cost_usd.is_some()
     }
 }
 

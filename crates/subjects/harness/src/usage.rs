@@ -1,7 +1,6 @@
 //! Tokens and cost, converted from each CLI's fields to one form.
 
 use crate::budget::Spent;
-use crate::daily::micros;
 use serde_json::Value;
 use std::collections::VecDeque;
 
@@ -9,6 +8,8 @@ use std::collections::VecDeque;
 const MAX_REPORTED: u32 = u32::MAX;
 /// How many messages are remembered. Those of subagents can come between the parts of another.
 const RECENT_MESSAGES: usize = 32;
+/// A cache read costs about this part of another input token.
+const CACHE_READ_WEIGHT: f64 = 0.1;
 
 /// A tick's tokens and cost, as reported by its CLI. The token counts do not overlap.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -26,11 +27,28 @@ pub struct Usage {
 }
 
 impl Usage {
-    fn tokens(self) -> u64 {
-        [self.output, self.cache_read, self.cache_write].into_iter().fold(self.input, u64::saturating_add)
+    pub(crate) const fn counts(self) -> [u64; 4] {
+        [self.input, self.output, self.cache_read, self.cache_write]
     }
 
-    fn plus_tokens(self, more: Self) -> Self {
+    pub(crate) const fn of_counts([input, output, cache_read, cache_write]: [u64; 4]) -> Self {
+        Self { input, output, cache_read, cache_write, cost_usd: None }
+    }
+
+    pub(crate) fn tokens(self) -> u64 {
+        self.uncached().saturating_add(self.cache_read)
+    }
+
+    pub(crate) const fn uncached(self) -> u64 {
+        self.input.saturating_add(self.output).saturating_add(self.cache_write)
+    }
+
+    /// The tokens as they count for a price.
+    pub(crate) fn weight(self) -> f64 {
+        self.uncached() as f64 + self.cache_read as f64 * CACHE_READ_WEIGHT
+    }
+
+    pub(crate) fn plus_tokens(self, more: Self) -> Self {
         Self {
             input: self.input.saturating_add(more.input),
             output: self.output.saturating_add(more.output),
@@ -40,8 +58,23 @@ impl Usage {
         }
     }
 
+    fn plus(self, more: Self) -> Self {
+        let cost_usd = self.cost_usd.into_iter().chain(more.cost_usd).reduce(|sum, cost| sum + cost);
+        Self { cost_usd, ..self.plus_tokens(more) }
+    }
+
+    /// Adds up a table with an entry for each model.
+    fn of_models(table: &Value) -> Option<Self> {
+        let of_model = |model: &Value| {
+            let names = ["inputTokens", "outputTokens", "cacheReadInputTokens", "cacheCreationInputTokens"];
+            let count = |name| model[name].as_u64().filter(|count| *count <= u64::from(MAX_REPORTED)).unwrap_or(0);
+            Self { cost_usd: cost(&model["costUSD"]), ..Self::of_counts(names.map(count)) }
+        };
+        Some(table.as_object()?.values().map(of_model).fold(Self::default(), Self::plus))
+    }
+
     fn of(event: &Value) -> Option<Self> {
-        let cost_usd = event["total_cost_usd"].as_f64().filter(|cost| (0.0..=f64::from(MAX_REPORTED)).contains(cost));
+        let cost_usd = cost(&event["total_cost_usd"]);
         let mut blocks: Vec<_> =
             [&event["usage"], &event["stats"]].into_iter().filter(|block| block["input_tokens"].is_number()).collect();
         // Gemini's `json` format has counts per model and no total.
@@ -70,16 +103,16 @@ impl Usage {
     }
 }
 
+fn cost(value: &Value) -> Option<f64> {
+    value.as_f64().filter(|cost| (0.0..=f64::from(MAX_REPORTED)).contains(cost))
+}
+
 /// Adds up a run's usage. A run that is killed has no result, so the tokens of its messages count too.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
-    reported: Option<Usage>,
-    /// The tokens of the messages before the last result, and of those after it.
-    streamed_before: u64,
-    streamed_after: Option<Usage>,
+    spent: Spent,
     /// The latest messages by their id. claude repeats a message's usage with each of its parts.
     recent: VecDeque<(String, Usage)>,
-    has_reached_budget: bool,
 }
 
 impl Meter {
@@ -94,7 +127,7 @@ impl Meter {
             Some((_, known)) => Usage { output: usage.output.saturating_sub(known.output), ..Usage::default() },
             None => usage,
         };
-        self.streamed_after = Some(self.streamed_after.unwrap_or_default().plus_tokens(more));
+        self.spent.unpriced = Some(self.spent.unpriced.unwrap_or_default().plus_tokens(more));
 
         self.recent.extend(id.map(|id| (id.to_owned(), usage)));
         if self.recent.len() > RECENT_MESSAGES {
@@ -103,29 +136,25 @@ impl Meter {
     }
 
     pub fn record_result(&mut self, result: &Value) {
-        self.has_reached_budget = result["subtype"] == "error_max_budget_usd";
-        // After an internal error, a result can have only zeros.
-        let is_complete =
-            |usage: &Usage| self.streamed_after.is_none() || usage.tokens() > 0 || usage.cost_usd > Some(0.0);
-        let Some(usage) = Usage::of(result).filter(is_complete) else { return };
+        let spent = &mut self.spent;
+        spent.has_reached_budget = result["subtype"] == "error_max_budget_usd";
 
-        self.reported = Some(usage);
-        self.streamed_before = self.streamed_before.saturating_add(self.streamed_after.take().map_or(0, Usage::tokens));
+        let itemised = Usage::of_models(&result["model_usage_since_last_result"]);
+        // After an internal error, a result can have only zeros.
+        let is_complete = |usage: &Usage| spent.unpriced.is_none() || usage.tokens() > 0 || usage.cost_usd > Some(0.0);
+        let Some(usage) = itemised.or_else(|| Usage::of(result)).filter(is_complete) else { return };
+
+        spent.is_itemised = itemised.is_some();
+        spent.reported = Some(spent.reported.filter(|_| spent.is_itemised).unwrap_or_default().plus(usage));
+        spent.of_models = Usage::of_models(&result["modelUsage"]).unwrap_or_default();
+        spent.streamed = spent.streamed.plus_tokens(spent.unpriced.take().unwrap_or_default());
     }
 
-    /// The cost is only what the CLI reported.
     pub fn usage(&self) -> Option<Usage> {
-        self.reported.into_iter().chain(self.streamed_after).reduce(Usage::plus_tokens)
+        self.spent.usage()
     }
 
     pub fn spent(&self) -> Spent {
-        let reported = self.reported.unwrap_or_default();
-        Spent {
-            cost_micros: reported.cost_usd.map_or(0, micros),
-            // A result that ends at the budget leaves out the tokens of the last request, but not their cost.
-            priced_tokens: reported.tokens().max(self.streamed_before),
-            unpriced_tokens: self.streamed_after.map_or(0, Usage::tokens),
-            has_reached_budget: self.has_reached_budget,
-        }
+        self.spent.clone()
     }
 }

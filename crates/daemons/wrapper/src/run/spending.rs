@@ -1,16 +1,20 @@
-//! Gives a tick's CLI what is left of the daily cost limit, and finds what the tick counts towards that limit.
+//! Gives a tick's CLI what is left of the daily cost limit, and finds what the tick counts towards the limits.
 
 use super::Finished;
 use crate::counts_file;
 use crate::job::Job;
 use crate::process::program::{self, Program};
 use crate::process::whole_output;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_harness::budget::{self, Price, Spent};
-use zeta_bft_harness::daily::today;
-use zeta_bft_harness::{Harness, question, reading, sessions};
+use zeta_bft_harness::daily::{Used, today};
+use zeta_bft_harness::session_totals::SessionTotals;
+use zeta_bft_harness::{Harness, preset, question, reading, sessions};
 
 const HELP_LIMIT: Duration = Duration::from_secs(15);
 
@@ -21,6 +25,8 @@ pub(crate) struct Spending {
     lists_flag: bool,
     /// The last price of each persona on each CLI. `None` until their file is read.
     prices: Option<BTreeMap<String, Price>>,
+    /// `None` until their file is read.
+    totals: Option<SessionTotals>,
 }
 
 impl Spending {
@@ -56,12 +62,15 @@ impl Spending {
         Some(self.lists_flag)
     }
 
-    /// Sets the tick's charge. A tick that ended at its `budget` has not failed.
+    /// Sets the tick's own usage and its charge. A tick that ended at its `budget` has not failed.
     pub async fn settle(&mut self, job: &Job, budget: Option<u64>, finished: &mut Finished) {
-        let spent = finished.run.capture.spent();
-        finished.charge_micros = self.charge(job, spent, budget).await;
+        let spent = Spent::of(&finished.run.capture);
+        let ends_at_budget = budget.is_some_and(|budget| spent.ends_at(budget));
+        let own = self.own_part(job, spent).await;
+        finished.report.usage = own.usage();
+        finished.charge_micros = self.charge(job, &own, budget).await;
 
-        if budget.is_some_and(|budget| spent.ends_at(budget)) {
+        if ends_at_budget {
             tracing::warn!(persona = %job.persona, "the tick was cut short at the daily cost limit");
             finished.ends_at_cost_limit = true;
             finished.report.reading = reading::GOOD;
@@ -71,24 +80,53 @@ impl Spending {
         self.asked.take_if(|_| finished.report.reading.fault == Some(FaultClass::Broken));
     }
 
-    /// What a run counts towards the limit, in millionths of a dollar.
-    pub async fn charge(&mut self, job: &Job, spent: Spent, budget: Option<u64>) -> u64 {
+    /// What a run that the wrapper's stop has interrupted counts towards the limits.
+    pub async fn settle_interrupted(&mut self, job: &Job, spent: Spent) -> Used {
+        let own = self.own_part(job, spent).await;
+        // No budget is passed, because a restart without a known price must not cost half of it.
+        Used::by_run(own.usage(), self.charge(job, &own, None).await)
+    }
+
+    /// Leaves out the earlier runs of a resumed session.
+    async fn own_part(&mut self, job: &Job, spent: Spent) -> Spent {
+        let Some(cli) = job.harness.or_else(|| job.wrapper.settings.likely_cli()) else { return spent };
+        let file = file(job, "sessions.json");
+        let totals = self.totals.get_or_insert_with(|| counts_file::read(&file));
+
+        let before = totals.clone();
+        let own = totals.own_part(spent, preset::adapter(cli).reports, sessions::are_used_by(cli, &job.argv));
+        if *totals != before {
+            save(file, totals.clone()).await;
+        }
+        own
+    }
+
+    /// What a run counts towards the cost limit, in millionths of a dollar.
+    async fn charge(&mut self, job: &Job, spent: &Spent, budget: Option<u64>) -> u64 {
         let price = if job.cost_left_micros.is_some() { self.latest_price(job, spent.price()).await } else { None };
         spent.charge(price, budget)
     }
 
     /// Stores a `reported` price, and returns the last one.
     async fn latest_price(&mut self, job: &Job, reported: Option<Price>) -> Option<Price> {
-        let file = counts_file::path(&job.wrapper.paths, &job.wrapper.persona).with_extension("prices.json");
+        let file = file(job, "prices.json");
         let key = format!("{}/{}", job.persona, job.harness.map_or("command", Harness::name));
         let prices = self.prices.get_or_insert_with(|| counts_file::read(&file));
         let Some(price) = reported else { return prices.get(&key).copied() };
 
         prices.insert(key, price);
-        let stored = prices.clone();
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || counts_file::write(&file, &stored)).await {
-            tracing::warn!(%error, "cannot save the cost per token; a restart would forget it");
-        }
+        save(file, prices.clone()).await;
         reported
+    }
+}
+
+fn file(job: &Job, extension: &str) -> PathBuf {
+    counts_file::path(&job.wrapper.paths, &job.wrapper.persona).with_extension(extension)
+}
+
+async fn save<T: Serialize + DeserializeOwned + Send + 'static>(file: PathBuf, value: T) {
+    let path = file.clone();
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || counts_file::write(&path, &value)).await {
+        tracing::warn!(?file, %error, "cannot save the last run's usage; a restart would forget it");
     }
 }

@@ -7,6 +7,7 @@ use crate::{WrapperConfig, counts_file};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use zeta_bft_harness::Usage;
 use zeta_bft_harness::daily::{DayCount, Used, micros, today};
 use zeta_bft_posts::{questions, status};
 
@@ -61,7 +62,7 @@ impl Allowance {
         let admit = move || {
             let mut counts = this.counts();
             let is_admitted = !this.is_exhausted(&counts);
-            counts.questions.add(today(), Used { ticks: is_admitted.into(), cost_micros: 0 });
+            counts.questions.add(today(), Used { ticks: is_admitted.into(), ..Used::default() });
             is_admitted
         };
         let is_admitted = tokio::task::spawn_blocking(admit).await.unwrap_or(false);
@@ -72,8 +73,8 @@ impl Allowance {
         is_admitted
     }
 
-    pub(crate) async fn charge_question(self: &Arc<Self>, cost_usd: f64) {
-        self.counts().questions.add(today(), Used { ticks: 0, cost_micros: micros(cost_usd) });
+    pub(crate) async fn charge_question(self: &Arc<Self>, usage: Usage) {
+        self.counts().questions.add(today(), Used::by_run(Some(usage), usage.cost_usd.map_or(0, micros)));
         self.save().await;
     }
 

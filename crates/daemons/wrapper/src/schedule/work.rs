@@ -157,17 +157,17 @@ impl Work {
         Some(has_work)
     }
 
-    /// Adds to the day's cost, and saves the counts.
-    pub async fn charge(&mut self, cost_micros: u64) {
-        self.state.used.cost_micros = self.state.used.cost_micros.saturating_add(cost_micros);
+    /// Adds to the day's counts, and saves them.
+    pub async fn charge(&mut self, used: Used) {
+        self.state.used = self.state.used.plus(used);
         self.save().await;
     }
 
     /// Records a tick that ran the model. `plain_answer` is its answer, if it called no tool.
-    pub async fn end(&mut self, runner: &Runner<'_>, good: bool, cost_micros: u64, plain_answer: Option<&str>) {
+    pub async fn end(&mut self, runner: &Runner<'_>, good: bool, used: Used, plain_answer: Option<&str>) {
         self.last_run_ms = Some(clock::unix_ms());
         self.state.last_tick_failed = !good;
-        self.charge(cost_micros).await;
+        self.charge(used).await;
         if good {
             self.answer = match plain_answer.map(str::trim).filter(|answer| !answer.is_empty()) {
                 Some(answer) if answer == self.answer.0 => (answer.to_owned(), self.answer.1.saturating_add(1)),
@@ -247,6 +247,7 @@ impl Work {
             stall: self.stall(),
             idle: self.idle,
             is_at_cost_limit: self.cost_left() == Some(0),
+            spent_limit: self.used_today().spent_limit(self.settings.limits, 1),
             quiet_interval: self.settings.reporting.quiet_interval.filter(|_| self.is_quiet),
             quiet_since_ms: self.last_run_ms.filter(|_| self.is_quiet),
             failed_check: self.when_error.clone().or_else(|| self.progress_error.clone()),

@@ -22,6 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_harness::daily::Used;
 use zeta_bft_harness::pace::Pace;
 use zeta_bft_harness::{Report, reading};
 use zeta_bft_host::paths::Manager;
@@ -166,12 +167,14 @@ async fn run_one(parts: &mut Parts, host: &Host, tick: &Accepted) -> Option<(Hos
 
     let diagnosis = read_text(&workspace.diagnosis()).ok().filter(|text| !text.trim().is_empty());
     let diagnosis = own_secrets::mask(diagnosis.as_deref().unwrap_or(finished.run.capture.answer()), &job.env);
+    let used = Used::by_run(finished.report.usage, finished.charge_micros);
     let result = HostedResult {
         fault_class: verdict.reading.fault.map(|class| class.to_string()).unwrap_or_default(),
         reason: verdict.reading.reason.to_string(),
         resume_at: verdict.reading.resume_at,
         error_line: verdict.error_line,
-        cost_micros: finished.charge_micros,
+        cost_micros: used.cost_micros,
+        tokens: used.tokens,
         diagnosis: diagnosis.chars().take(MAX_DIAGNOSIS_CHARS).collect(),
     };
     let slow_down = if job.role == Role::Own { parts.schedule.work.slow_down() } else { 1 };

@@ -100,8 +100,8 @@ impl Asker {
 
         self.has_failed.fetch_or(attempt.answer.is_err(), Ordering::Relaxed);
         self.metrics.add_usage(attempt.usage);
-        if let Some(cost_usd) = attempt.usage.and_then(|usage| usage.cost_usd) {
-            self.allowance.charge_question(cost_usd).await;
+        if let Some(usage) = attempt.usage {
+            self.allowance.charge_question(usage).await;
         }
         attempt.answer.map_or_else(Outcome::Failure, Outcome::Answer)
     }

@@ -23,6 +23,7 @@ use zeta_bft_backend::Backend;
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, Reason};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_harness::Reading;
+use zeta_bft_harness::daily::Used;
 use zeta_bft_harness::pace::Pace;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
@@ -212,7 +213,7 @@ fn checked(result: &HostedResult, pace: Pace, wants_diagnosis: bool) -> TickResu
     TickResult {
         reading: Reading { fault, reason, resume_at: result.resume_at },
         error: result.error_line.as_deref().map(untrusted::line),
-        cost_micros: result.cost_micros,
+        used: Used { ticks: 0, cost_micros: result.cost_micros, tokens: result.tokens },
         pace,
         diagnosis: lines.flat_map(wrap).take(MAX_DIAGNOSIS_LINES).collect(),
     }

@@ -6,7 +6,8 @@ use crate::board::{AtCostLimit, Board, CooldownRow, FailingRow, IncidentRow, Pos
 use crate::facts::Pause;
 use crate::layout;
 use crate::plan::{PersonaPlan, Placement};
-use crate::state::{Cause, State};
+use crate::state::{Cause, Share, State};
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use zeta_bft_published::staffing::Summary;
 
@@ -56,19 +57,26 @@ impl Scheduler<'_> {
     fn at_cost_limit(&self, state: &State, posts: &[PostRow]) -> Option<AtCostLimit> {
         let usage = &state.usage;
         let plan = self.plan;
-        let personas = plan.personas.iter().filter(|it| usage.of_persona(&it.name).cost_left(it.limits, 1) == Some(0));
+        let of_persona =
+            |it: &PersonaPlan| Some((it.name.clone(), usage.of_persona(&it.name).spent_limit(it.limits, 1)?));
+        let by_persona: BTreeMap<_, _> = plan.personas.iter().filter_map(of_persona).collect();
         let lines = plan.line_limits.iter();
-        let lines = lines.filter(|(line, limits)| usage.of_line(plan, line).cost_left(**limits, 1) == Some(0));
+        let by_model_line: BTreeMap<_, _> = lines
+            .filter_map(|(line, limits)| Some((line.clone(), usage.of_line(plan, line).spent_limit(*limits, 1)?)))
+            .collect();
 
         let unstaffed = posts.iter().filter(|row| row.state == "unstaffed");
+        let is_spent = |share: Share| share.used.spent_limit(share.limits, share.parts).is_some();
         let has_nothing_left =
-            |it: &&PersonaPlan| it.placements.iter().all(|place| usage.cost_left(plan, &it.name, place) == Some(0));
+            |it: &&PersonaPlan| it.placements.iter().all(|place| usage.shares(plan, &it.name, place).any(is_spent));
         let idle = unstaffed.filter_map(|row| plan.persona(row.persona.as_ref()?)).filter(has_nothing_left);
 
         let found = AtCostLimit {
-            personas: personas.map(|persona| persona.name.clone()).collect(),
-            model_lines: lines.map(|(line, _)| line.clone()).collect(),
+            personas: by_persona.keys().cloned().collect(),
+            model_lines: by_model_line.keys().cloned().collect(),
             idle_posts: u32::try_from(idle.count()).unwrap_or(u32::MAX),
+            by_persona,
+            by_model_line,
         };
         (!found.personas.is_empty() || !found.model_lines.is_empty()).then_some(found)
     }

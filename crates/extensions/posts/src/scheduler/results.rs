@@ -40,7 +40,8 @@ pub enum Outcome {
 pub struct TickResult {
     pub reading: Reading,
     pub error: Option<String>,
-    pub cost_micros: u64,
+    /// Its tokens and cost. The tick itself was counted at its start.
+    pub used: Used,
     pub pace: Pace,
     pub diagnosis: Vec<String>,
 }
@@ -57,7 +58,7 @@ impl Scheduler<'_> {
             }
             Outcome::Interrupted => {}
             Outcome::Ended(result) => {
-                charge(state, &claim, |used| used.cost_micros = used.cost_micros.saturating_add(result.cost_micros));
+                charge(state, &claim, |used| *used = used.plus(result.used));
                 self.record_diagnosis(state, &claim, result);
             }
         }

@@ -8,6 +8,7 @@ use crate::scheduler::{Outcome, Scheduler, TickResult};
 use crate::state::{Claim, Deadline, State};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use zeta_bft_harness::daily::Used;
 use zeta_bft_harness::pace::Pace;
 use zeta_bft_harness::{BLOCKED_RETRY_MAX, Reading};
 
@@ -112,7 +113,7 @@ impl World {
             let result = TickResult {
                 reading: tick.reading,
                 error: None,
-                cost_micros: 250_000,
+                used: Used::by_run(None, 250_000),
                 pace: self.pace,
                 diagnosis: self.diagnosis.clone(),
             };

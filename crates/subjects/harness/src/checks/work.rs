@@ -33,14 +33,22 @@ pub fn limits<'a, F>(
 ) -> Result<Limits, ConfigError> {
     let table = parent.table(table);
     let ticks = table.get(|limits| &limits.ticks_per_day);
+    let tokens = table.get(|limits| &limits.tokens_per_day);
     let cost = table.get(|limits| &limits.cost_usd_per_day);
     if let Some(at) = ticks.as_ref().filter(|at| *at.value == 0) {
         return at.refuse("`ticks_per_day` must be at least 1: remove the key for no limit");
     }
+    if let Some(at) = tokens.as_ref().filter(|at| *at.value == 0) {
+        return at.refuse("`tokens_per_day` must be at least 1: remove the key for no limit");
+    }
     if let Some(at) = cost.as_ref().filter(|at| !(at.value.is_finite() && *at.value > 0.0)) {
         return at.refuse("`cost_usd_per_day` must be above 0: remove the key for no limit");
     }
-    Ok(Limits { ticks: ticks.map(|at| *at.value), cost_usd: cost.map(|at| *at.value) })
+    Ok(Limits {
+        ticks: ticks.map(|at| *at.value),
+        tokens: tokens.map(|at| *at.value),
+        cost_usd: cost.map(|at| *at.value),
+    })
 }
 
 fn progress(keys: &Merged<&PersonaFragment>) -> Result<Option<ProgressSettings>, ConfigError> {

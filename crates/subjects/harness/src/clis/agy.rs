@@ -3,8 +3,8 @@
 //! This preset has not been run against the real program.
 
 use crate::adapter::{
-    Adapter, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation, Isolation, Layout,
-    Login, MovedBy, QuestionMode, Sessions, Storage, UserDir,
+    Adapter, Covers, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation, Isolation,
+    Layout, Login, MovedBy, QuestionMode, Reports, Sessions, Storage, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 
@@ -51,6 +51,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     // Older configurations pass this in `extra_args`.
     overridable: &["--output-format"],
     extra_directory: ExtraDirectory::Always("--add-dir"),
+    reports: Reports { tokens: Some(Covers::Run), cost: None },
     budget_flag: None,
     hook_flag: None,
     validation: None,

@@ -1,8 +1,8 @@
 //! Claude Code (`@anthropic-ai/claude-code`). Sources: recordings of 2.1.330 and its error reference.
 
 use crate::adapter::{
-    Adapter, ExtraDirectory, Extras, Files, Flag, Format, GivenId, Installation, Isolation, Layout, Login, LoginEnd,
-    MovedBy, QuestionMode, Rules, Sessions, Storage, UserDir,
+    Adapter, Covers, ExtraDirectory, Extras, Files, Flag, Format, GivenId, Installation, Isolation, Layout, Login,
+    LoginEnd, MovedBy, QuestionMode, Reports, Rules, Sessions, Storage, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 
@@ -67,6 +67,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     ],
     overridable: &[],
     extra_directory: ExtraDirectory::Always("--add-dir"),
+    // 2.1.270 reports the run's cost, and 2.1.290 the session's. 2.1.310 also itemises the run.
+    reports: Reports { tokens: Some(Covers::Run), cost: Some(Covers::Session) },
     budget_flag: Some("--max-budget-usd"),
     hook_flag: Some("--include-hook-events"),
     // claude goes on without a file that has one invalid value.

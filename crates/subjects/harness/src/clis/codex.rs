@@ -1,8 +1,8 @@
 //! Codex CLI (`@openai/codex`). Sources: recordings of 0.169.0 and `codex-rs/protocol/src/error.rs`.
 
 use crate::adapter::{
-    Adapter, Asking, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation, Isolation,
-    Layout, Login, MovedBy, QuestionMode, Rules, Sessions, Storage, UserDir,
+    Adapter, Asking, Covers, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation,
+    Isolation, Layout, Login, MovedBy, QuestionMode, Reports, Rules, Sessions, Storage, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 use serde_json::json;
@@ -65,6 +65,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     ],
     overridable: &[],
     extra_directory: ExtraDirectory::ToEdit("--add-dir"),
+    reports: Reports { tokens: Some(Covers::Session), cost: None },
     budget_flag: None,
     hook_flag: None,
     validation: None,

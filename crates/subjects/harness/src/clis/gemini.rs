@@ -2,8 +2,8 @@
 //! in version 0.61.0.
 
 use crate::adapter::{
-    Adapter, EmptyHome, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation, Isolation,
-    Layout, Login, MovedBy, QuestionMode, Rules, Sessions, Storage, UserDir,
+    Adapter, Covers, EmptyHome, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation,
+    Isolation, Layout, Login, MovedBy, QuestionMode, Reports, Rules, Sessions, Storage, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 use zeta_bft_core::protocol::evidence::Reason;
@@ -71,6 +71,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     options: OPTIONS,
     overridable: &[],
     extra_directory: ExtraDirectory::Always("--include-directories"),
+    reports: Reports { tokens: Some(Covers::Run), cost: None },
     budget_flag: None,
     hook_flag: None,
     validation: None,

@@ -2,8 +2,8 @@
 //! reports.
 
 use crate::adapter::{
-    Adapter, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Hooks, Installation, Isolation,
-    Layout, Login, MovedBy, QuestionMode, Sessions, Storage, UserDir,
+    Adapter, Covers, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Hooks, Installation,
+    Isolation, Layout, Login, MovedBy, QuestionMode, Reports, Sessions, Storage, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 
@@ -46,6 +46,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     ],
     overridable: &[],
     extra_directory: ExtraDirectory::Never,
+    // Its manual says that it has a cost with an API key, and often none with a login.
+    reports: Reports { tokens: Some(Covers::Run), cost: Some(Covers::Run) },
     budget_flag: None,
     hook_flag: None,
     validation: None,

@@ -2,7 +2,7 @@
 
 use crate::adapter::{
     Adapter, ExtraDirectory, Extras, Files, Flag, ForeignModel, GivenId, HEALTH_PROMPT, Installation, Isolation,
-    Layout, Login, MovedBy, QuestionMode, Sessions, UserDir,
+    Layout, Login, MovedBy, QuestionMode, Reports, Sessions, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 use zeta_bft_core::protocol::evidence::Reason;
@@ -52,6 +52,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     ],
     overridable: &[],
     extra_directory: ExtraDirectory::Never,
+    reports: Reports { tokens: None, cost: None },
     budget_flag: None,
     hook_flag: None,
     validation: None,

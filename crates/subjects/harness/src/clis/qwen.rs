@@ -2,8 +2,8 @@
 //! 0.24.4.
 
 use crate::adapter::{
-    Adapter, ExtraDirectory, Extras, Files, Format, GivenId, HEALTH_PROMPT, Installation, Isolation, Layout, Login,
-    MovedBy, QuestionMode, Sessions, Storage, UserDir,
+    Adapter, Covers, ExtraDirectory, Extras, Files, Format, GivenId, HEALTH_PROMPT, Installation, Isolation, Layout,
+    Login, MovedBy, QuestionMode, Reports, Sessions, Storage, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 
@@ -41,6 +41,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     options: super::gemini::OPTIONS,
     overridable: &[],
     extra_directory: ExtraDirectory::Always("--include-directories"),
+    reports: Reports { tokens: Some(Covers::Session), cost: None },
     budget_flag: None,
     hook_flag: None,
     validation: None,

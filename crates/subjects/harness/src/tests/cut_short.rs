@@ -1,7 +1,7 @@
 //! Ticks that end before the model is done, and what they cost. The events are constructed.
 
 use super::*;
-use crate::budget::{self, Spent};
+use crate::budget::{self, Price};
 use crate::reading::{GOOD, broken, environment};
 use serde_json::Value;
 
@@ -112,10 +112,21 @@ fn tokens_that_no_result_covers_are_charged_at_the_last_price() {
 }
 
 #[test]
+fn a_cache_read_weighs_a_tenth_in_a_price_and_in_a_charge() {
+    let usage = json!({"input_tokens": 100, "cache_read_input_tokens": 9000, "cache_creation_input_tokens": 0});
+    let killed = captured(&[json!({"type": "assistant", "message": {"usage": usage}})]).spent();
+    let cached = json!({"type": "result", "subtype": "success", "total_cost_usd": 0.003, "usage": usage});
+
+    for priced in [result("success", 100, 0.0003), cached] {
+        assert_eq!(killed.charge(captured(&[priced]).spent().price(), None), 3000);
+    }
+}
+
+#[test]
 fn a_run_ends_at_our_budget_only_if_it_has_spent_that() {
     let spent = captured(&[call("a", 100, 0), call("b", 100, 0), result("error_max_budget_usd", 100, 0.6)]).spent();
 
-    assert_eq!(spent, Spent { cost_micros: 600_000, priced_tokens: 200, unpriced_tokens: 0, has_reached_budget: true });
+    assert_eq!(spent.price(), Price::of(600_000, 200.0));
     assert_eq!([600_000, 600_001].map(|budget| spent.ends_at(budget)), [true, false]);
 }
 
@@ -142,7 +153,7 @@ proptest::proptest! {
         let [once, twice] = [1, 2].map(|times| {
             let calls = messages.iter().flat_map(|(id, input, output)| vec![call(&id.to_string(), *input, *output); times]);
             let spent = captured(&[result("success", 1, cost)].into_iter().chain(calls).collect::<Vec<_>>()).spent();
-            (spent, spent.charge(spent.price(), Some(u64::MAX)))
+            (spent.charge(spent.price(), Some(u64::MAX)), spent)
         });
         proptest::prop_assert_eq!(once, twice);
     }
