@@ -324,7 +324,8 @@ impl Node {
     /// Waits until the subject is healthy with a newer process than `old`.
     pub fn wait_replaced(&self, name: &str, old: &UnitState) {
         self.wait_until(PATIENCE, &format!("a new run of {name} is healthy"), || {
-            self.quorum().state(name) == "healthy" && self.unit(name).incarnation != old.incarnation
+            // Read the unit first. A state that is read earlier can be the `healthy` from before the fault.
+            self.unit(name).incarnation != old.incarnation && self.quorum().state(name) == "healthy"
         });
     }
 

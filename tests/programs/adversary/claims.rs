@@ -42,7 +42,7 @@ async fn false_accusations_cause_no_repair_and_leave_no_lasting_state() {
             stage.accuse(&OTHERS, class, false_runs).await;
             all_along(2, "nothing moves", async || stage.runs().await == runs).await;
             if !false_runs {
-                assert_eq!(stage.state("otto").await, "suspect", "the accusation arrived");
+                until("the accusation makes otto suspect", async || stage.state("otto").await == "suspect").await;
             }
         }
     }

@@ -534,8 +534,10 @@ fn a_second_up_or_daemon_on_the_same_directory_is_refused() {
         &directory.refused(&["wrap", "--persona", "otto"]),
         &["wrap-otto/wrap.sock is in use by a running process (pid ", "hint: "],
     );
-    let (code, view) = directory.quorum().unwrap();
-    assert_eq!((code, &view["status"]), (Some(0), &"healthy".into()), "{view}");
+
+    // On a busy machine a verdict can be stale for a moment.
+    let is_healthy = || directory.quorum().is_some_and(|(code, view)| code == Some(0) && view["status"] == "healthy");
+    assert!(testkit::poll::until(LIMIT, PAUSE, is_healthy), "{:?}", directory.quorum());
 }
 
 #[test]

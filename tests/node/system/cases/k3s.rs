@@ -26,8 +26,7 @@ fn etcd_logs_a_full_disk_an_exhausted_quota_and_corruption(stage: &'static Stage
     // Keep writing until a write times out, which is reported as status 0.
     write_until(0);
     kube.await_until("etcd ended", || kube.unit("etcd.service").get("ActiveState") == "failed");
-    let ended = kube.log("etcd.service", "");
-    assert!(ended.contains("no space left on device"), "{ended}");
+    kube.await_line("etcd.service", "", "no space left on device");
     kube.await_until("it is not ready", || kube.get(Client::Probe, "/readyz").status == 500);
     kube.clear_disk();
 

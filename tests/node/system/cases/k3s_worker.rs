@@ -2,8 +2,8 @@
 
 use serde_json::json;
 use testkit::system::kube::{Client, Kube, subject};
-use testkit::system::lab::Unavailable;
-use testkit::system::node::{Config, WATCH};
+use testkit::system::lab::{Unavailable, await_lasting};
+use testkit::system::node::{Config, PATIENCE, WATCH};
 use testkit::system::stage::{COUNTED, Stage};
 
 super::tests! {
@@ -105,12 +105,12 @@ fn a_filling_disk_pages_before_evictions_and_a_cut_off_worker_is_still_restarted
         let shown = kube.exec(&["zeta-bft", command, "k3s", "--json"]);
         assert!(shown.code == 0 && shown.out.contains("\"health\":\"ok\""), "{shown}");
     }
-    let scraped = metrics(&kube);
+    // A page needs only two agents, so the one that is scraped may see the condition later.
     for series in [
         r#"zeta_bft_k3s_warnings{subject="k3s",cause="node_condition"} 1"#,
         r#"zeta_bft_k3s_node_condition{subject="k3s",condition="MemoryPressure"} 1"#,
     ] {
-        assert!(scraped.contains(series), "{series}\n{scraped}");
+        assert!(await_lasting(PATIENCE, || metrics(&kube).contains(series)), "{series}\n{}", metrics(&kube));
     }
     assert_eq!(kube.starts(WORKER), 1);
 

@@ -187,7 +187,8 @@ fn a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets(
         node.sh("cat /var/lib/zeta-bft/warden/pages.json").out.contains("Connection refused")
     });
     let log = || node.ask(&["journalctl", "--no-pager", "-o", "cat"]);
-    assert!(log().contains("page delivery failed") && !log().contains("hunter2"));
+    node.await_until("the failure is logged", || log().contains("page delivery failed"));
+    assert!(!log().contains("hunter2"));
     node.off()?;
     node.boot()?;
     node.await_until("three vendors after the reboot", || node.quorum().view["vendors_live"] == 3);
@@ -367,8 +368,8 @@ fn a_step_for_one_persona_cannot_write_to_another_home(stage: &'static Stage) ->
     assert!(run(0) && wrote("own"), "{}", node.sh("journalctl -u zeta-bft-rung@lior-0").out);
     assert!(!run(1) && !wrote("ottos"), "otto's home");
     assert!(!run(2) && !wrote("roots"), "/usr");
-    let why = node.ask(&["journalctl", "-o", "cat", "-u", "zeta-bft-rung@lior-2.service"]);
-    assert!(why.contains("Read-only file system"), "{why}");
+    let why = || node.ask(&["journalctl", "-o", "cat", "-u", "zeta-bft-rung@lior-2.service"]);
+    assert!(await_lasting(PATIENCE, || why().contains("Read-only file system")), "{}", why());
     Ok(())
 }
 

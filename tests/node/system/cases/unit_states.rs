@@ -1,8 +1,8 @@
 //! States of systemd that are easy to misread. The units are constructed, and budgets and timings are the defaults.
 
 use std::time::Duration;
-use testkit::system::lab::Unavailable;
-use testkit::system::node::{Config, Node, WATCH};
+use testkit::system::lab::{Unavailable, await_lasting};
+use testkit::system::node::{Config, Node, PATIENCE, WATCH};
 use testkit::system::stage::Stage;
 
 super::tests! {
@@ -51,8 +51,8 @@ fn quick_restarts_are_repaired_unless_a_stop_follows(node: &Node) {
         assert!(node.intents(name) > 0);
     }
 
-    let outages = node.ask(&["zeta-bft", "history", "--outages", "--subject", "sshd"]);
-    assert!(outages.contains("start limit"), "{outages}");
+    let outages = || node.ask(&["zeta-bft", "history", "--outages", "--subject", "sshd"]);
+    assert!(await_lasting(PATIENCE, || outages().contains("start limit")), "{}", outages());
 
     node.await_healthy();
     node.ask(&["zeta-bft", "hold", "java", "--reason", "test"]);
