@@ -145,12 +145,17 @@ pub(in super::super) fn has_ended(context: Context<'_>, topic: &Topic) -> bool {
     match Case::of(cause, topic.subject.is_some()).end() {
         End::SubjectWorks => subject.is_none_or(|subject| works_again(subject, cause)),
         End::Warden => is_ruled_out(context, cause, subject),
-        End::Unlisted => would_be_listed,
+        End::Unlisted => would_be_listed && !subject.is_some_and(|subject| is_in_doubt(topic, subject)),
         End::Checked => would_be_listed && !node.unchecked.contains(topic),
         End::Staffed => {
             would_be_listed && node.listed.iter().all(|it| it.topic.known_cause() != Some(PageCause::PostsUnstaffed))
         }
     }
+}
+
+/// The warning about a timer is unlisted during each run by hand, and for a minute after it or a boot.
+fn is_in_doubt(topic: &Topic, subject: &SubjectFacts) -> bool {
+    topic.known_cause() == Some(PageCause::Stalled) && topic.reason.is_none() && subject.runs.is_timer_in_doubt()
 }
 
 fn works_again(subject: &SubjectFacts, cause: PageCause) -> bool {

@@ -110,3 +110,15 @@ fn a_failing_executor_is_not_resolved_while_the_next_warden_takes_its_samples() 
     bench.list(failing()).run(200).restart_warden().list([]).run(40).list(failing()).run(600);
     assert_eq!(bench.sent, ["120 executor_down"]);
 }
+
+#[test]
+fn the_warning_about_a_timer_stays_open_until_that_is_seen_to_repeat() {
+    let timer = |is_timer_in_doubt| {
+        move |db: &mut SubjectFacts| db.runs.describe(&UnitContext { is_timer_in_doubt, ..UnitContext::default() })
+    };
+    let mut bench = Bench::new();
+    bench.with("db", timer(true)).list([listed("stalled", Some("db"), None)]).run(100).reboot().run(100);
+    assert_eq!(bench.sent, ["0 stalled"]);
+
+    assert_eq!(bench.with("db", timer(false)).run(100).sent, ["0 stalled", "210 end of stalled"]);
+}
