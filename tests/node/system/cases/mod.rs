@@ -11,6 +11,7 @@ mod evidence_recorder;
 mod executor;
 mod faults;
 mod fleet;
+mod full_disk;
 mod full_run;
 mod install;
 mod isolation;
@@ -88,6 +89,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         faults::TESTS,
         probes::TESTS,
         messages::TESTS,
+        full_disk::TESTS,
         full_run::TESTS,
         changes::TESTS,
         steps::TESTS,

@@ -1,0 +1,157 @@
+//! Fills a real ext4 that holds the personas' homes and zeta-bft's state. The personas' commands are constructed.
+
+use serde_json::Value;
+use std::fs::{self, File};
+use std::time::Duration;
+use testkit::system::lab::{self, Unavailable};
+use testkit::system::node::{Node, PERSONAS};
+use testkit::system::outcomes::setup;
+use testkit::system::stage::Stage;
+use testkit::webhook::Webhook;
+
+super::tests! {
+    a_tick_that_fills_the_disk_is_ended_and_the_same_users_other_ticks_go_on,
+    a_full_disk_stands_for_stalls_and_is_the_next_step_of_a_failing_service,
+}
+
+const DISK_BYTES: u64 = 2 << 30;
+const HOME: &str = "/var/lib/zeta/otto";
+const HOST_LIMIT: Duration = Duration::from_secs(30);
+
+/// Writes up to 10 MiB a second.
+const ENDLESS_LOG: &str = "while head -c 1M /dev/zero; do sleep 0.1; done >>endless.log";
+/// One long tick, which also holds otto's log open for writing.
+const SLOW_WORK: &str = "exec 3>>endless.log; until test -e stop; do date; sleep 0.2; done >>lior.log; touch finished";
+
+const SHOP: &str = r#"[Service]
+StateDirectory=shop
+ExecStart=/bin/sh -c "while sleep 1; do head -c 64K /dev/zero >>/var/lib/shop/orders; echo $$? >/run/shop; done"
+"#;
+
+/// All personas run as one user, and each tick runs the script `NAME.sh` in that user's home.
+fn start(stage: &'static Stage, head: &str, persona_keys: &str) -> Result<(Node, Webhook), Unavailable> {
+    let machine = stage.with_committee()?;
+    for persona in PERSONAS {
+        let dropin = format!("[Service]\nUser=zeta-otto\nWorkingDirectory={HOME}\nEnvironment=HOME={HOME}\n");
+        machine.prepare(&format!("/etc/systemd/system/zeta-{persona}.service.d/shared.conf"), &dropin)?;
+    }
+    machine.prepare("/etc/systemd/system/shop.service", SHOP)?;
+    machine.boot()?;
+    let node = Node::on(machine);
+    move_state_to_ext4(&node)?;
+
+    let webhook = setup::listen_in(&node)?;
+    let mut config = format!("mode = 'act'\nallow_shared_uid = true\npage.webhook = '{}'\n{head}\n", webhook.url("/"));
+    for persona in PERSONAS {
+        let command = format!("command = ['/bin/sh', '-c', 'sh {persona}.sh; echo done']");
+        config += &format!("[personas.{persona}]\nuser = 'zeta-otto'\ntick_interval = '2s'\n{command}\n{persona_keys}\n");
+        set_script(&node, persona, "head -c 8K /dev/zero >>work")?;
+    }
+    fs::write(node.file("/etc/zeta-bft/conf.d/60-node.toml"), config)?;
+
+    node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);
+    node.ask(&["systemctl", "start", "shop"]);
+    node.await_healthy();
+    Ok((node, webhook))
+}
+
+/// The loop device is freed when the node ends.
+fn move_state_to_ext4(node: &Node) -> Result<(), Unavailable> {
+    let image = tempfile::NamedTempFile::new()?;
+    File::create(&image)?.set_len(DISK_BYTES)?;
+    let path = image.path().to_str().expect("the path is UTF-8");
+    lab::run(HOST_LIMIT, &["mkfs.ext4", "-q", path]).expect_ok();
+
+    let attached = lab::run(HOST_LIMIT, &["losetup", "--find", "--show", path]);
+    let device = attached.expect_ok();
+    let numbers = lab::run(HOST_LIMIT, &["stat", "--format", "%Hr %Lr", device]);
+    let moved = node.sh(&format!(
+        "mknod /dev/ext4 b {} && mount /dev/ext4 /mnt && cp -a /var/lib/. /mnt && mount /dev/ext4 /var/lib && umount /mnt",
+        numbers.expect_ok()
+    ));
+    lab::run(HOST_LIMIT, &["losetup", "--detach", device]).expect_ok();
+    moved.expect_ok();
+    Ok(())
+}
+
+fn set_script(node: &Node, persona: &str, script: &str) -> Result<(), Unavailable> {
+    Ok(fs::write(node.file(&format!("{HOME}/{persona}.sh")), script)?)
+}
+
+fn free_bytes(node: &Node) -> u64 {
+    node.sh("df --block-size 1 --output=avail /var/lib | tail -n 1").expect_ok().trim().parse().unwrap()
+}
+
+fn leave_free(node: &Node, bytes: u64) {
+    node.sh(&format!("fallocate --length {} /var/lib/ballast", free_bytes(node) - bytes)).expect_ok();
+}
+
+/// The pages as `CAUSE SUBJECT TEXT`. `too_slow` is true whenever other tests overload the host.
+fn pages(webhook: &Webhook) -> Vec<String> {
+    let is_page = |body: &Value| body["status"] == "firing" && body["cause"] != "too_slow";
+    let line = |body: Value| ["cause", "subject", "text"].map(|key| body[key].as_str().unwrap_or("-")).join(" ");
+    webhook.accepted().into_iter().filter(is_page).map(line).collect()
+}
+
+fn await_page(node: &Node, webhook: &Webhook, start: &str) -> String {
+    let find = || pages(webhook).into_iter().find(|page| page.starts_with(start));
+    node.await_lasting(start, || find().is_some());
+    find().expect("it has arrived")
+}
+
+fn a_tick_that_fills_the_disk_is_ended_and_the_same_users_other_ticks_go_on(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let (node, webhook) = start(stage, "", "")?;
+    let exists = |name: &str| node.file(&format!("{HOME}/{name}")).exists();
+    set_script(&node, "lior", SLOW_WORK)?;
+    node.await_until("lior's long tick", || exists("lior.log"));
+
+    // The ballast is part of the last minute's growth, so the log must outgrow it or wait.
+    leave_free(&node, DISK_BYTES / 10);
+    node.holds_for(Duration::from_secs(65), "every persona works", || node.quorum().subject("lior")["health"] == "ok");
+    set_script(&node, "otto", ENDLESS_LOG)?;
+
+    let page = await_page(&node, &webhook, "environment otto");
+    println!("{page}\n{} MiB are left", free_bytes(&node) >> 20);
+    assert!(page.contains("filling the disk") && page.contains(&format!("{HOME}/endless.log")), "{page}");
+    assert!(free_bytes(&node) > 0 && exists("endless.log"));
+
+    node.sh(&format!("touch {HOME}/stop")).expect_ok();
+    node.await_until("the end of lior's tick", || exists("finished"));
+    assert_eq!(node.quorum().subject("otto")["health"], "blocked");
+
+    set_script(&node, "otto", "true")?;
+    node.sh(&format!("truncate --size 0 {HOME}/endless.log")).expect_ok();
+    node.await_lasting("otto works again", || node.quorum().subject("otto")["health"] == "ok");
+
+    assert_eq!(PERSONAS.map(|persona| node.intents(persona)), [0; 3]);
+    let critical = webhook.accepted().into_iter().filter(|it| it["status"] == "firing" && it["severity"] == "critical");
+    assert_eq!(critical.count(), 1, "{:?}", pages(&webhook));
+    Ok(())
+}
+
+fn a_full_disk_stands_for_stalls_and_is_the_next_step_of_a_failing_service(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    // `page_interval` limits the wait before a page.
+    let head = "policy.page_interval = '30s'\n\
+                subjects.shop = { kind = 'unit', unit = 'shop.service', probe.exec = ['grep', '-qx', '0', '/run/shop'] }";
+    let (node, webhook) = start(stage, head, "progress = { command = ['wc', '-c', 'work'], stalled_after = 3 }")?;
+
+    // Root may also use the reserved blocks.
+    leave_free(&node, 1 << 20);
+    assert!(!node.sh("cat /dev/zero >/var/lib/rest").ok());
+
+    await_page(&node, &webhook, "disk_full");
+    let page = await_page(&node, &webhook, "still_down shop");
+    let (_, next_step) = page.split_once("Next step:").expect("every page has one");
+    assert!(page.contains("No space left on device") && next_step.contains("First free disk space"), "{page}");
+
+    let is_expected = |page: &String| page.starts_with("disk_full") || page.starts_with("still_down shop");
+    assert!(pages(&webhook).iter().all(is_expected), "{:?}", pages(&webhook));
+
+    node.sh("rm /var/lib/ballast /var/lib/rest").expect_ok();
+    node.await_healthy();
+    Ok(())
+}
