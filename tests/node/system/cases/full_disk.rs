@@ -44,7 +44,8 @@ fn start(stage: &'static Stage, head: &str, persona_keys: &str) -> Result<(Node,
     let mut config = format!("mode = 'act'\nallow_shared_uid = true\npage.webhook = '{}'\n{head}\n", webhook.url("/"));
     for persona in PERSONAS {
         let command = format!("command = ['/bin/sh', '-c', 'sh {persona}.sh; echo done']");
-        config += &format!("[personas.{persona}]\nuser = 'zeta-otto'\ntick_interval = '2s'\n{command}\n{persona_keys}\n");
+        config +=
+            &format!("[personas.{persona}]\nuser = 'zeta-otto'\ntick_interval = '2s'\n{command}\n{persona_keys}\n");
         set_script(&node, persona, "head -c 8K /dev/zero >>work")?;
     }
     fs::write(node.file("/etc/zeta-bft/conf.d/60-node.toml"), config)?;
