@@ -13,6 +13,7 @@ use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::Role;
 use zeta_bft_k3s::advice::datastore;
+use zeta_bft_k3s::advice::with_manual_path;
 use zeta_bft_k3s::decision::classify;
 use zeta_bft_k3s::diagnose::input::{self, Obstacle};
 use zeta_bft_k3s::diagnose::{Scene, State, diagnose, is_k3s_log, order};
@@ -192,7 +193,7 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
         datastore::advise_from_local_files(&mut finding);
     }
 
-    finding.says = scene.explanation(&finding);
+    finding.says = with_manual_path(&scene.explanation(&finding));
 
     let mut minor_lines = log.runs.iter().filter_map(|run| run.log.minor.as_ref());
     let is_minor = minor_lines.any(|minor| classify::log_line(&finding) == Some(&minor.line));

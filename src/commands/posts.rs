@@ -8,6 +8,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_posts::commands::{memory, show};
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_posts::status::{self, Summary};
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
 /// Show which persona staffs each guard post, on which vendor, and why.
@@ -58,7 +59,7 @@ pub(super) fn staffing(paths: &Paths) -> Option<Summary> {
 pub(super) fn load(paths: &Paths) -> Result<(Settings, PostsConfig), Failure> {
     let mut settings = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
     let posts = settings.posts.take().ok_or_else(|| {
-        let hint = format!("{}; see docs/posts.md", platform().add_table("posts", paths.node_toml()));
+        let hint = format!("{}; see {}", platform().add_table("posts", paths.node_toml()), manual::page("posts.md"));
         Failure::new("guard posts are not configured").hint(hint)
     })?;
     Ok((settings, posts))

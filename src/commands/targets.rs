@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use zeta_bft_config::ports::announced;
 use zeta_bft_config::status_page::canonical_host;
 use zeta_bft_host::paths::{Manager, Paths, stopped_persona};
+use zeta_bft_settings::manual;
 
 /// Print this node's metrics addresses as Prometheus targets, in file_sd JSON.
 ///
@@ -72,7 +73,7 @@ fn target(paths: &Paths, daemon: &str, mut address: SocketAddr, host: Option<&st
     match host {
         Some(host) if address.ip().is_loopback() => {
             Err(Failure::new(format!("{daemon} listens on {address}, which cannot be reached as {host}"))
-                .hint("listen on 0.0.0.0 (see docs/monitoring.md), or leave out --host"))
+                .hint(format!("listen on 0.0.0.0 (see {}), or leave out --host", manual::page("monitoring.md"))))
         }
         Some(host) if address.ip().is_unspecified() => Ok(format!("{host}:{}", address.port())),
         _ => Ok(zeta_bft_net::http::on_loopback(address).to_string()),

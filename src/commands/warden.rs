@@ -22,6 +22,7 @@ use zeta_bft_journal::JournalError;
 use zeta_bft_net::keys::KeyFileError;
 use zeta_bft_paging::courier::Courier;
 use zeta_bft_paging::destination::Destination;
+use zeta_bft_settings::manual;
 use zeta_bft_status::problems::journal;
 use zeta_bft_status::problems::warden::{Fault, LastError};
 use zeta_bft_warden::succession::SuccessionError;
@@ -163,9 +164,10 @@ fn explained(error: WardenError) -> Failure {
     let hint = match &error {
         WardenError::Journal(JournalError::Missing { .. }) => "run `zeta-bft init` on a new node",
         WardenError::Journal(JournalError::InUse { .. }) => "stop the other warden, or give this one its own --dir",
-        WardenError::Succession(SuccessionError::RolledBack { .. } | SuccessionError::Unlinked { .. }) => {
-            "restore the roster, or sign the next one with `zeta-bft roster sign`; for a cloned machine see docs/recovery.md"
-        }
+        WardenError::Succession(SuccessionError::RolledBack { .. } | SuccessionError::Unlinked { .. }) => &format!(
+            "restore the roster, or sign the next one with `zeta-bft roster sign`; for a cloned machine see {}",
+            manual::page("recovery.md")
+        ),
         WardenError::Succession(SuccessionError::Unfinished { .. }) => {
             "start the warden once with the old roster and key, so that it records the repair's outcome"
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::wire::Known;
+use zeta_bft_k3s::advice::with_manual_path;
 use zeta_bft_net::v1::{LookView, SubjectView, VerdictView};
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::wording;
@@ -65,7 +66,7 @@ fn verdict_line(subject: &SubjectView, said: &VerdictView) -> String {
 
 fn check_lines(sample: &LookView) -> Vec<String> {
     let class = sample.fault_class.as_deref().unwrap_or("UP");
-    let mut lines = vec![format!("{} ({class}): {}", sample.row, sample.says)];
+    let mut lines = vec![format!("{} ({class}): {}", sample.row, with_manual_path(&sample.says))];
     lines.extend(Some(&sample.seen).filter(|seen| !seen.is_empty()).map(|seen| format!("    {seen}")));
     lines.extend(sample.held_back.iter().map(|why| format!("    no action: {why}")));
     lines.extend(sample.unseen.iter().map(|what| format!("    not checked: {what}")));

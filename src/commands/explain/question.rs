@@ -13,6 +13,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::diagnosis_v1::StartRequest;
 use zeta_bft_net::diagnosis_v1::diagnosis_service_client::DiagnosisServiceClient;
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
 const POLL: Duration = Duration::from_millis(250);
@@ -22,7 +23,8 @@ const EXTRA_WAIT: Duration = Duration::from_mins(5);
 pub(super) fn run(paths: &Paths, subject: &str, json: bool) -> Result<ExitCode, Failure> {
     let settings = zeta_bft_config::load(paths).map_err(|error| Failure::new(error).code(3))?;
     let Some(diagnosis) = settings.diagnosis else {
-        let hint = format!("{}; see docs/diagnosis.md", platform().add_table("diagnosis", paths.node_toml()));
+        let hint =
+            format!("{}; see {}", platform().add_table("diagnosis", paths.node_toml()), manual::page("diagnosis.md"));
         return Err(Failure::new("diagnosis is off by default, because it sends logs to the vendors").hint(hint));
     };
 

@@ -21,6 +21,7 @@ use zeta_bft_k3s::settings::rules::CLUSTER_DNS;
 use zeta_bft_k3s::{Credential, Role};
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::collector;
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::guard::{self, Found};
 use zeta_bft_setup::systemctl;
@@ -82,8 +83,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         .map_err(|error| match error {
             DiscoveryError::Yaml { .. } => Failure::new(error).hint("correct that line; k3s would reject it too"),
             _ => Failure::new(error).hint(format!(
-                "run it as root, or {} as k3s.md describes",
-                platform().add_table("subjects.k3s", "node.toml")
+                "run it as root, or {} as {} describes",
+                platform().add_table("subjects.k3s", "node.toml"),
+                manual::page("k3s.md")
             )),
         })?;
     let file = paths.conf_d().join("k3s.toml");
@@ -252,7 +254,10 @@ fn add_pod_watch(paths: &Paths, found: Option<&Found>, dry_run: bool) -> Result<
     let settings = config::load(paths).map_err(misconfigured)?;
     let subject = settings.k3s.iter().next();
     if subject.is_some_and(|(_, k3s)| k3s.credential == Credential::Nobody) {
-        complain!("warning: the pod watch needs a credential. Issue one as k3s.md describes, and run this again.");
+        complain!(
+            "warning: the pod watch needs a credential. Issue one as {} describes, and run this again.",
+            manual::page("k3s.md")
+        );
         return Ok(false);
     }
     match found.filter(|found| found.setup.server) {

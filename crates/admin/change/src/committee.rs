@@ -17,6 +17,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{PersonaView, QuorumView, SubjectView};
 use zeta_bft_posts::{layout, status};
 use zeta_bft_report::client;
+use zeta_bft_settings::manual;
 use zeta_bft_status::health::is_absent_voter;
 use zeta_bft_status::problems::slowness;
 
@@ -137,7 +138,10 @@ impl Committee<'_> {
             if has_new_key && subjects.iter().any(|subject| subject.held_by == Some(Known(HeldBy::Journal))) {
                 return Err(refusal(
                     "the warden's key cannot be replaced while its journal has a problem",
-                    "see `zeta-bft quorum`, and repair the journal as recovery.md describes",
+                    format!(
+                        "see `zeta-bft quorum`, and repair the journal as {} describes",
+                        manual::page("recovery.md")
+                    ),
                 ));
             }
             Ok(())

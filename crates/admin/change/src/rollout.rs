@@ -13,6 +13,7 @@ use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::{clock, files};
 use zeta_bft_net::v1::QuorumView;
+use zeta_bft_settings::manual;
 
 /// How long a daemon may take to restart and report.
 const COME_BACK: Duration = Duration::from_secs(60);
@@ -182,7 +183,7 @@ impl Rollout<'_> {
         let log = self.committee.services.log_of(daemon);
         let mut hint = format!("see {log}. Fix the cause or undo the change, then run `zeta-bft apply`");
         if *daemon == Daemon::Warden && previous_warden_key(self.committee.paths).exists() {
-            hint += ". If it refuses its new key, keys.md describes how to go back";
+            hint += &format!(". If it refuses its new key, {} describes how to go back", manual::page("keys.md"));
         }
         refusal(format!("{daemon} did not come back, so no other daemon was restarted"), hint)
     }

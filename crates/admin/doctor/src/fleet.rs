@@ -6,7 +6,7 @@ use super::runtime::PATIENCE;
 use zeta_bft_config::ports;
 use zeta_bft_fleet::etcd::{EtcdError, PROBE_LIMIT};
 use zeta_bft_fleet::identity;
-use zeta_bft_fleet::identity::expiry::{self, Expiry, RENEW, WARN_DAYS};
+use zeta_bft_fleet::identity::expiry::{self, Expiry, WARN_DAYS, renewal_advice};
 use zeta_bft_fleet::members::{ALARM_ADVICE, RESTRICTED, RESTRICTED_ADVICE};
 use zeta_bft_fleet::own_member;
 use zeta_bft_fleet::paths::FleetPaths;
@@ -43,7 +43,7 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
     let mut store = identity::store(paths, settings);
     let (etcd, _) = store.probe(PROBE_LIMIT).await;
     for alarm in etcd.raised() {
-        section.error("fleet-etcd-alarm", SUBJECT, alarm.describe(), ALARM_ADVICE);
+        section.error("fleet-etcd-alarm", SUBJECT, alarm.describe(), ALARM_ADVICE.as_str());
     }
     if etcd.is_restricted {
         section.warning("fleet-etcd-restricted", SUBJECT, RESTRICTED, RESTRICTED_ADVICE);
@@ -61,7 +61,7 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
 
     if let Err(error) = store.exchange(settings.node.as_str(), None).await {
         let fix = match &error {
-            error if error.is_out_of_space() => ALARM_ADVICE,
+            error if error.is_out_of_space() => ALARM_ADVICE.as_str(),
             EtcdError::Credential { .. } => JOIN,
             EtcdError::Unavailable(_) => "check `systemctl status zeta-bft-etcd` on the members, and the firewall",
             EtcdError::Refused { .. } => "run `zeta-bft fleet authorize` where you ran `fleet init`",
@@ -90,8 +90,10 @@ fn certificates(all: &[Expiry], now: u64, section: &mut Section) {
                     JOIN,
                 );
             }
-            (Ok(ends), Some(text)) if *ends < now => section.error("fleet-certificate-expired", SUBJECT, text, RENEW),
-            (Ok(_), Some(text)) => section.warning("fleet-certificate-expires", SUBJECT, text, RENEW),
+            (Ok(ends), Some(text)) if *ends < now => {
+                section.error("fleet-certificate-expired", SUBJECT, text, renewal_advice())
+            }
+            (Ok(_), Some(text)) => section.warning("fleet-certificate-expires", SUBJECT, text, renewal_advice()),
             (Ok(_), None) => {}
         }
     }

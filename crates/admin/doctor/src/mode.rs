@@ -8,6 +8,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::ReceiptKind;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_net::v1::HistoryEntry;
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
 const APPLY: &str = "run `zeta-bft apply`";
@@ -49,7 +50,7 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
     if settings.page.heartbeat_interval.is_none() && Manager::of(&settings.paths) == Manager::Systemd {
         let text = "no heartbeat is configured, so you are not paged if this node or its network fails";
         let setting = platform().setting("`heartbeat` under [page] in node.toml", "page.heartbeat");
-        let fix = format!("set {setting} to the URL of an outside monitor; see docs/paging.md");
+        let fix = format!("set {setting} to the URL of an outside monitor; see {}", manual::page("paging.md"));
         section.warning(NO_HEARTBEAT, "page", text, fix);
     }
 

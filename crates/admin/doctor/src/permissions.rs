@@ -8,6 +8,7 @@ use zeta_bft_harness::brief::REPORT_PROMPT;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::{Harness, Invocation, preset};
 use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
 /// Adds a note for each persona whose CLI runs read-only or that may write without `progress`, and a warning if
@@ -78,8 +79,11 @@ fn check_writer(settings: &Settings, name: &PersonaId, persona: &PersonaSettings
     // Only the wrapper sees the files that are mounted into its unit.
     if Notes::read(&settings.paths, name).is_some_and(|notes| notes.has_only_own_rules) {
         let text = "it may write, and has deny rules only in its own files, which a tick can remove".to_owned();
-        let fix = "move the rules that must hold to a file of root's; see \"Restrict a persona\" in personas.md";
-        section.note("persona-own-rules", name.as_str(), text, Some(fix.to_owned()));
+        let fix = format!(
+            "move the rules that must hold to a file of root's; see \"Restrict a persona\" in {}",
+            manual::page("personas.md")
+        );
+        section.note("persona-own-rules", name.as_str(), text, Some(fix));
     }
 }
 

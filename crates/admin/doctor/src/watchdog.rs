@@ -40,7 +40,7 @@ pub(super) fn check(node: &Node, answer: Result<Properties, Unread>) -> Section 
         _ if node.look(Path::new(device)).is_err() => off(format!("there is no {device}"), LOAD_DRIVER),
         _ if has("identity", "Software Watchdog") => off(format!("{device} is only a kernel timer"), LOAD_DRIVER),
         "0" if has("state", "active") => (format!("on: a program other than systemd uses {device}"), None),
-        "0" => off(format!("systemd does not use {device}"), platform().enable_watchdog()),
+        "0" => off(format!("systemd does not use {device}"), &platform().enable_watchdog()),
         _ if has("state", "inactive") => {
             off(format!("systemd has not started {device}"), "check `journalctl -b -g watchdog`")
         }

@@ -10,6 +10,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::settings::config::GRACE;
 use zeta_bft_k3s::settings::discovery::{DiscoveryError, Setup, discover, servers};
 use zeta_bft_k3s::{K3sSettings, holders};
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
 /// The units that k3s's install script and NixOS create. NixOS runs workers as `k3s.service` too.
@@ -43,7 +44,10 @@ pub fn hint(settings: &Settings) -> Option<String> {
         _ if platform().is_nixos() => format!("Found k3s. To guard it, {}.", platform().guard_k3s()),
         Ok(Found { unit, .. }) => format!("Found k3s ({unit}). To guard it, run: zeta-bft guard k3s"),
         Err(error) => {
-            format!("Found k3s, but {error}. To guard it, add [subjects.k3s] to node.toml as k3s.md describes.")
+            format!(
+                "Found k3s, but {error}. To guard it, add [subjects.k3s] to node.toml as {} describes.",
+                manual::page("k3s.md")
+            )
         }
     })
 }
@@ -89,8 +93,9 @@ impl Found {
     pub fn subject(&self, credentials: &Path, has_certificate: bool, lacks_kube_proxy: bool) -> String {
         let role = if self.setup.server { "server" } else { "agent" };
         let mut text = format!(
-            "# Written by `zeta-bft guard k3s`. You may edit it; k3s.md lists the options.\n\
+            "# Written by `zeta-bft guard k3s`. You may edit it; {} lists the options.\n\
              [subjects.k3s]\nkind = \"k3s\"\nrole = \"{role}\"\nunit = {}\nca = {}\n",
+            manual::page("k3s.md"),
             toml::Value::from(&*self.unit),
             quoted(&credentials.join("ca.crt")),
         );

@@ -6,6 +6,7 @@ use crate::{identity, paths::FleetPaths, settings::FleetSettings};
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::types::PublicKey;
+use zeta_bft_settings::manual;
 
 /// How long `status` and the status page wait for each etcd member.
 const QUICK_PROBE_LIMIT: Duration = Duration::from_secs(1);
@@ -37,7 +38,9 @@ impl Fleet {
 
 pub(crate) fn etcd_failed(error: EtcdError) -> Failure {
     let hint = match &error {
-        error if error.is_out_of_space() => "etcd's database is full; see \"etcd's alarms\" in docs/fleet.md",
+        error if error.is_out_of_space() => {
+            &format!("etcd's database is full; see \"etcd's alarms\" in {}", manual::page("fleet.md"))
+        }
         EtcdError::Credential { .. } => "`zeta-bft fleet join` installs the certificates; on a node, run this as root",
         EtcdError::Unavailable(_) => "check `systemctl status zeta-bft-etcd` on the members; a majority must be up",
         EtcdError::Refused { .. } => "run `zeta-bft fleet authorize` if this node was added later",

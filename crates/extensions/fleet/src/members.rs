@@ -96,7 +96,7 @@ impl EtcdHealth {
 
     /// Pairs of a problem and advice for the operator. Alarms come before members that are down.
     pub fn problems(&self) -> Vec<(String, &'static str)> {
-        let alarms = self.raised().iter().map(|alarm| (alarm.describe(), ALARM_ADVICE));
+        let alarms = self.raised().iter().map(|alarm| (alarm.describe(), ALARM_ADVICE.as_str()));
         alarms.chain(self.down().map(|member| (member.describe(), member.advice()))).collect()
     }
 }

@@ -6,6 +6,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_k3s::advice::clock;
 use zeta_bft_k3s::advice::observation::Observation;
+use zeta_bft_k3s::advice::with_manual_path;
 use zeta_bft_k3s::decision::classify::NO_RULE;
 use zeta_bft_k3s::settings::rules;
 use zeta_bft_net::v1::{LookView, QuorumView};
@@ -33,7 +34,8 @@ const MAX_SENTENCES: usize = 8;
 /// sentence has its own length limit, so that a command with a long path stays whole.
 pub(super) fn finding(view: &QuorumView, samples: &[LookView]) -> Option<Finding> {
     let sample = agreed(view, samples, |one, other| one.says == other.says)?;
-    let mut sentences = sample.says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::line);
+    let says = with_manual_path(&sample.says);
+    let mut sentences = says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::line);
 
     Some(Finding {
         cause: sentences.next()?.trim_end_matches('.').to_owned(),

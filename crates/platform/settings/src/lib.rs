@@ -1,6 +1,7 @@
 //! Reads settings from TOML, with errors that name the file and line.
 
 pub mod duration;
+pub mod manual;
 pub mod merged;
 pub mod ownership;
 pub mod platform;

@@ -162,10 +162,11 @@ impl Platform {
         self.either("run `timedatectl set-ntp true`", "set services.timesyncd.enable = true")
     }
 
-    pub fn enable_watchdog(self) -> &'static str {
+    pub fn enable_watchdog(self) -> String {
+        let page = crate::manual::page("recovery.md");
         self.either(
-            "set RuntimeWatchdogSec= in /etc/systemd/system.conf (see \"A hung kernel\" in docs/recovery.md)",
-            "set systemd.watchdog.runtimeTime",
+            format!("set RuntimeWatchdogSec= in /etc/systemd/system.conf (see \"A hung kernel\" in {page})"),
+            "set systemd.watchdog.runtimeTime".to_owned(),
         )
     }
 

@@ -19,3 +19,8 @@ pub(crate) mod renamed;
 pub(crate) mod tunnels;
 pub(crate) mod unreadable;
 mod warning;
+
+/// Gives the manual's page in a finding its path on this node. The rules name it briefly, to stay within their length limit.
+pub fn with_manual_path(says: &str) -> String {
+    says.replace(" docs/recovery.md", &format!(" {}", zeta_bft_settings::manual::page("recovery.md")))
+}

@@ -15,9 +15,12 @@ use zeta_bft_host::paths::Manager;
 use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_host::users::Login;
 use zeta_bft_posts::settings::PostsConfig;
+use zeta_bft_settings::manual;
 use zeta_bft_untrusted as untrusted;
 
-const FIX: &str = "follow \"Share a checkout\" in docs/posts.md";
+fn fix() -> String {
+    format!("follow \"Share a checkout\" in {}", manual::page("posts.md"))
+}
 const SETGID: u32 = 0o2000;
 const GROUP_WRITE: u32 = 0o020;
 
@@ -61,7 +64,7 @@ pub(super) async fn check(node: &Node, settings: &Settings, section: &mut Sectio
         let problems = if is_shared { sharing_problems(node, checkout, place).unwrap_or_default() } else { Vec::new() };
         if !problems.is_empty() {
             let text = format!("it shares {} with another user, but {}", shown(checkout), problems.join("; "));
-            section.warning("checkout-not-shared", name, text, FIX);
+            section.warning("checkout-not-shared", name, text, fix());
         }
     }
 }
@@ -73,7 +76,7 @@ fn check_guests(posts: &PostsConfig, places: &BTreeMap<&str, Workplace>, section
         for host in persona.placements.iter().map(|placement| placement.member.as_str()) {
             if let Some(away) = places.get(host).filter(|away| away.checkout != home.checkout) {
                 let text = format!("it works in {}, but as a guest of {host} in {}", describe(home), describe(away));
-                section.warning("checkout-differs", &persona.name, text, FIX);
+                section.warning("checkout-differs", &persona.name, text, fix());
             }
         }
     }

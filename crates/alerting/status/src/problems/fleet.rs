@@ -5,17 +5,21 @@
 
 use super::{Kind, Node, Problem, Severity};
 use serde::{Deserialize, Serialize};
+use std::sync::LazyLock;
 use std::time::Duration;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
 pub const MEMBER_ADVICE: &str = "Check `systemctl status zeta-bft-etcd` there. If it is gone or has lost its data, see \
      `zeta-bft fleet replace --help`.";
-pub const ALARM_ADVICE: &str = "Save a snapshot and clear the alarm, as \"etcd's alarms\" in docs/fleet.md shows.";
+pub static ALARM_ADVICE: LazyLock<String> = LazyLock::new(|| {
+    format!("Save a snapshot and clear the alarm, as \"etcd's alarms\" in {} shows.", manual::page("fleet.md"))
+});
 pub const UNREACHABLE_ADVICE: &str = "Check `systemctl status zeta-bft-etcd` on the members; a majority must be up. \
      If they are, `journalctl -u zeta-bft-fleet` on this node has the error.";
 pub const BREAKER_ADVICE: &str = "Fix the cause that the failing nodes share, then run `zeta-bft fleet resume`.";
@@ -127,7 +131,7 @@ fn next_step(alert: PageCause, on_systemd: bool) -> &'static str {
         PageCause::FleetUnreachable => UNREACHABLE_ADVICE,
         PageCause::FleetBreaker => BREAKER_ADVICE,
         PageCause::FleetEtcdMember => MEMBER_ADVICE,
-        PageCause::FleetEtcdAlarm => ALARM_ADVICE,
+        PageCause::FleetEtcdAlarm => &ALARM_ADVICE,
         _ => "See `zeta-bft fleet`.",
     }
 }

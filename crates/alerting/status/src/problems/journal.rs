@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_settings::manual;
 
 /// Reports that `open`, the file to which this process appends, is no longer the one at the journal's path.
 ///
@@ -44,14 +45,14 @@ pub fn of_open_file(paths: &Paths, open: &File) -> Option<Problem> {
 
 /// The next step if the warden cannot start because it has no journal.
 pub fn replace_step(paths: &Paths) -> String {
-    const RESTORE: &str = "Restore the journal from a backup; see docs/recovery.md.";
     const RESETS: &str = "Without one, start a new journal, which resets budgets, holds and quarantines";
+    let restore = format!("Restore the journal from a backup; see {}.", manual::page("recovery.md"));
     let old = format!("{}* {}", paths.roster().display(), paths.warden_key().display());
 
     match Manager::of(paths) {
-        Manager::Up => format!("{RESTORE} {RESETS}: stop `zeta-bft up`, move {old} away, and start it again."),
+        Manager::Up => format!("{restore} {RESETS}: stop `zeta-bft up`, move {old} away, and start it again."),
         Manager::Systemd => format!(
-            "{RESTORE} {RESETS}: run `systemctl stop zeta-bft-warden && mv {old} $(mktemp -d /root/zeta-bft.XXXX) && \
+            "{restore} {RESETS}: run `systemctl stop zeta-bft-warden && mv {old} $(mktemp -d /root/zeta-bft.XXXX) && \
              zeta-bft init --no-start && systemctl start zeta-bft-warden && systemctl try-restart 'zeta-bft-agent@*'`."
         ),
     }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::polled::PolledFile;
+use zeta_bft_settings::manual;
 use zeta_bft_untrusted as untrusted;
 
 /// How a question to the warden failed.
@@ -97,9 +98,9 @@ impl Fault {
         match (self, Manager::of(paths)) {
             (Self::JournalMissing, _) => journal::replace_step(paths),
             (Self::Key, _) => format!(
-                "Restore {} from a backup; the warden then starts by itself. Without one, start a new journal; see \
-                 docs/recovery.md.",
-                paths.warden_key().display()
+                "Restore {} from a backup; the warden then starts by itself. Without one, start a new journal; see {}.",
+                paths.warden_key().display(),
+                manual::page("recovery.md")
             ),
             (Self::Other, Manager::Systemd) => {
                 "Fix the cause (see `journalctl -u zeta-bft-warden`), then run `systemctl restart zeta-bft-warden`."

@@ -72,7 +72,7 @@ pub async fn apply(directory: &Path, change: &Change, unlock: bool) -> Result<Do
     }
     let (health, listed) = store.probe(PROBE_LIMIT).await;
     if let Some(alarm) = health.raised().first() {
-        return Err(refused(alarm.describe(), members::ALARM_ADVICE));
+        return Err(refused(alarm.describe(), members::ALARM_ADVICE.as_str()));
     }
     check_directory(directory, &before, &mut store).await?;
     check_members(&before, &steps, &health, &listed)?;

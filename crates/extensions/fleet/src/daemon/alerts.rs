@@ -55,7 +55,7 @@ pub(super) fn own_member_down(node: &str, fault: MemberFault, etcd: &EtcdHealth)
 }
 
 pub(super) fn alarm(alarm: Alarm) -> FleetAlert {
-    alert(PageCause::FleetEtcdAlarm, format!("{}. {ALARM_ADVICE}", alarm.describe()))
+    alert(PageCause::FleetEtcdAlarm, format!("{}. {}", alarm.describe(), *ALARM_ADVICE))
 }
 
 pub(super) fn breaker(breaker: &Switch) -> Option<FleetAlert> {

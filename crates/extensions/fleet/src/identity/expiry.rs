@@ -9,6 +9,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::{clock, files};
 use zeta_bft_net::v1::{FleetAlert, FleetReport};
+use zeta_bft_settings::manual;
 
 const DAY: u64 = 86_400;
 /// `doctor` warns this many days before a certificate expires.
@@ -17,7 +18,10 @@ pub const WARN_DAYS: u64 = 30;
 const PAGE_DAYS: u64 = 14;
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 const MAX_BYTES: u64 = 1024 * 1024;
-pub const RENEW: &str = "run `zeta-bft fleet renew DIR` where you ran `fleet init`; see docs/fleet.md";
+
+pub fn renewal_advice() -> String {
+    format!("run `zeta-bft fleet renew DIR` where you ran `fleet init`; see {}", manual::page("fleet.md"))
+}
 
 pub struct Expiry {
     pub file: PathBuf,
@@ -82,7 +86,7 @@ impl Reminder {
         match &self.problem {
             None if self.all_readable => report.cleared.push(PageCause::FleetCredential.to_string()),
             Some(problem) => {
-                let text = format!("the fleet certificate {problem}; {RENEW}");
+                let text = format!("the fleet certificate {problem}; {}", renewal_advice());
                 report.alerts.push(FleetAlert {
                     cause: PageCause::FleetCredential.to_string(),
                     text,

@@ -43,7 +43,7 @@ fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
     };
 
     for alarm in view.etcd.raised() {
-        add(alarm.describe(), None, ALARM_ADVICE, Some(Kind::Fleet));
+        add(alarm.describe(), None, ALARM_ADVICE.as_str(), Some(Kind::Fleet));
     }
     for member in view.etcd.down() {
         add(member.describe(), None, member.advice(), (member.label() == own_node).then_some(Kind::Fleet));
