@@ -1,5 +1,5 @@
 {
-  description = "zeta-bft: quorum-based repair of a node's AI agents and k3s";
+  description = "zeta-bft: quorum-based repair of a node's AI personas, k3s and other services";
 
   inputs = {
     nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";

@@ -40,7 +40,7 @@ rustPlatform.buildRustPackage {
   # They need a node of their own and its root: `tests/run` in a checkout runs them.
   doCheck = false;
   meta = {
-    description = "Quorum-based repair of a node's AI agents and k3s";
+    description = "Quorum-based repair of a node's AI personas, k3s and other services";
     license = lib.licenses.asl20;
     mainProgram = "zeta-bft";
     platforms = lib.platforms.linux;

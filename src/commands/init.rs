@@ -10,8 +10,9 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths, stopped_persona};
+use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::v1::QuorumRequest;
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::outside::{self, RuleFile};
 use zeta_bft_setup::systemctl::{self, UnitStatus};
@@ -112,6 +113,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         done = follow(&made.settings, args.no_start, false);
         if !args.no_start {
             await_start(paths)?;
+            config::status_page::url(&made.settings).inspect(|url| say!("status page: {url}"));
         }
     }
 
@@ -128,6 +130,13 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
     if !platform().is_nixos() {
         say!("  review {}; after editing it, run `{again} apply`", paths.node_toml().display());
+    }
+    if made.settings.page.destinations().is_empty() {
+        say!(
+            "  pages are only logged. To receive them, {} (see {}), and run `{again} test-page`",
+            platform().add_table("page", paths.node_toml()),
+            manual::page("paging.md")
+        );
     }
     match made.settings.policy.mode {
         Mode::Observe => say!(
@@ -155,10 +164,10 @@ fn check_personas_can_stay_stopped(paths: &Paths) -> Result<(), Failure> {
         return Err(Failure::new("NixOS manages this node's units").hint("set zeta.bft.personas.NAME.stopped = true"));
     }
     if setup::is_initialised(paths) {
-        return Err(Failure::new(SetupError::Finished { roster: paths.roster() }).hint(format!(
-            "to keep a persona stopped, run `systemctl disable --now zeta-NAME` and `install -D -m 644 /dev/null {}`",
-            stopped_persona(paths, "NAME").display()
-        )));
+        let settings = config::load(paths).map_err(super::misconfigured)?;
+        let personas: Vec<_> = settings.personas.keys().cloned().collect();
+        let hint = format!("to turn its personas off, {}", activation::stop_personas_step(&settings, &personas));
+        return Err(Failure::new(SetupError::Finished { roster: paths.roster() }).hint(hint));
     }
     Ok(())
 }

@@ -60,7 +60,7 @@ use zeta_bft_cli::terminal;
 use zeta_bft_host::paths::{Paths, with_fallback};
 use zeta_bft_host::{log, service_manager};
 
-/// Watches this node's AI personas and k3s, and repairs them when a quorum of vendors agrees on a fault.
+/// Watches this node's AI personas, k3s and other services, and repairs them when a quorum of vendors agrees on a fault.
 #[derive(Debug, clap::Parser)]
 #[command(name = "zeta-bft", version = env!("ZETA_BFT_VERSION"))]
 pub struct Cli {

@@ -6,7 +6,7 @@
 mod checkout;
 
 use super::accounts::{Account, Accounts, Cast, Role};
-use super::finding::Section;
+use super::finding::{Finding, Level, Section};
 use super::runtime;
 use super::units::{UnitFacts, property};
 use std::collections::BTreeMap;
@@ -17,7 +17,9 @@ use zeta_bft_harness::script_interpreter;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::ownership::{Kind, Node, Unread};
 use zeta_bft_host::paths::Manager;
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
+use zeta_bft_setup::activation::stop_personas_step;
 use zeta_bft_untrusted as untrusted;
 
 /// The `PATH` of a unit that sets none (systemd.exec(5)).
@@ -43,14 +45,14 @@ enum Problem {
 }
 
 /// Checks that each persona's program, script interpreter and working directory exist. `units` has each unit's
-/// properties from systemd, and is empty under `zeta-bft up`.
+/// properties from systemd, and is empty under `zeta-bft up`. Returns the personas whose CLI is missing.
 pub(super) async fn check(
     node: &Node,
     settings: &Settings,
     units: &BTreeMap<String, UnitFacts>,
     (cast, accounts): (&Cast, &Accounts),
     section: &mut Section,
-) {
+) -> Vec<PersonaId> {
     checkout::check(node, settings, section).await;
     for (id, persona) in &settings.personas {
         let subject = settings.policy.subject(&SubjectName::wrapper(id));
@@ -87,6 +89,27 @@ pub(super) async fn check(
             Err(error) => section.skipped("cli-missing", id.as_str(), format!("its PATH is unknown: {error}")),
         }
     }
+
+    let lacks_cli = |id: &&PersonaId| section.findings.iter().any(|it| is_missing_cli(it) && it.subject == id.as_str());
+    let without_cli: Vec<_> = settings.personas.keys().filter(lacks_cli).cloned().collect();
+    if Manager::of(&settings.paths) == Manager::Systemd {
+        offer_to_stop(settings, &without_cli, section);
+    }
+    without_cli
+}
+
+fn is_missing_cli(finding: &Finding) -> bool {
+    finding.id == "cli-missing" && finding.level == Level::Error
+}
+
+/// Adds to the fix of the last missing CLI how to do without all of them.
+fn offer_to_stop(settings: &Settings, personas: &[PersonaId], section: &mut Section) {
+    let last = section.findings.iter_mut().rfind(|finding| is_missing_cli(finding));
+    let Some(fix) = last.and_then(|finding| finding.fix.as_mut()) else { return };
+
+    let names: Vec<_> = personas.iter().map(PersonaId::as_str).collect();
+    *fix =
+        format!("{fix}. To guard this node without {}, {}", names.join(", "), stop_personas_step(settings, personas));
 }
 
 /// `PATH` and working directory of the wrapper that listens on `socket`.
@@ -159,9 +182,10 @@ impl Context<'_> {
             let text = format!("{} belongs to {owner}, so a bad update cannot be rolled back", part.path.display());
             let table = platform().persona(id);
             let fix = format!(
-                "install the CLI as user {} and set `program` in {table} (see docs/personas.md). Until then, \
+                "install the CLI as user {} and set `program` in {table} (see {}). Until then, \
                  `rollback` restores only its settings",
-                user.name
+                user.name,
+                manual::page("personas.md")
             );
             section.warning("cli-no-rollback", id.as_str(), text, fix);
         }
@@ -194,7 +218,8 @@ impl Context<'_> {
     fn report(&self, id: &PersonaId, what: &str, program: &str, problem: Problem, section: &mut Section) {
         let user = self.user.as_ref().map_or(String::new(), |(user, _)| format!(" for user {}", user.name));
         let install = platform().install_cli(id.as_str(), &user);
-        let fix = format!("{install}, or correct `program` or `command` in {}", platform().persona(id));
+        let guide = manual::page("personas.md");
+        let fix = format!("{install} (see {guide}), or correct `program` or `command` in {}", platform().persona(id));
 
         match problem {
             Problem::Missing => {
@@ -258,6 +283,26 @@ mod tests {
         let files = "EnvironmentFiles=/etc/a (ignore_errors=yes)\nEnvironmentFiles=/etc/b (ignore_errors=yes)";
         let tree = tree.file("/etc/a", "KEY=1\nPATH=\"/usr/bin\"\n");
         assert_eq!(found(&tree, &format!("{UNIT}\n{files}")).await, ["cli-missing"]);
+    }
+
+    #[tokio::test]
+    async fn one_fix_has_the_command_that_stops_every_persona_without_a_cli() {
+        let parsed = config::parse(&config::default_up_toml(true), "node.toml", &Paths::below("/d".as_ref())).unwrap();
+        let settings = Settings { paths: Paths::system(), ..parsed };
+        let units = ["lior", "otto", "vera"].map(|name| format!("Id=zeta-{name}.service\n{UNIT}"));
+        let units = units::parse(&units.join("\n\n"));
+        let known = (&cast(), &Accounts::parse(PASSWD, ""));
+        let mut section = Section::new(Group::Configuration);
+
+        let without_cli = check(&installed("").node(), &settings, &units, known, &mut section).await;
+
+        assert_eq!(without_cli, ["lior", "vera"].map(|name| PersonaId::new(name).unwrap()));
+        let commands = section.findings.iter().filter_map(Finding::command).filter(|it| it.contains("systemctl"));
+        assert_eq!(
+            commands.collect::<Vec<_>>(),
+            ["sh -c 'install -d /etc/zeta-bft/stopped/ && cd /etc/zeta-bft/stopped/ && touch lior vera && \
+              systemctl disable --now zeta-lior.service zeta-vera.service'"]
+        );
     }
 
     #[tokio::test]

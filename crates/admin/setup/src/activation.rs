@@ -13,8 +13,11 @@ use std::io;
 use std::path::PathBuf;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, stopped_persona};
+use zeta_bft_host::permissions::shell_word;
+use zeta_bft_settings::platform::platform;
 
 const TARGET: &str = "zeta-bft.target";
 
@@ -55,6 +58,24 @@ pub fn keep_personas_stopped(settings: &Settings) -> io::Result<()> {
         marker.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         files::replace(&marker, b"", 0o644)
     })
+}
+
+/// The step that turns `personas` off on a node that is set up, as [`keep_personas_stopped`] does on a new one. It is one
+/// command, so that a single `sudo` covers it.
+pub fn stop_personas_step(settings: &Settings, personas: &[PersonaId]) -> String {
+    if platform().is_nixos() {
+        let options: Vec<_> = personas.iter().map(|name| format!("zeta.bft.personas.{name}.stopped = true")).collect();
+        return format!("set {}", options.join(", "));
+    }
+
+    let directory = shell_word(&stopped_persona(&settings.paths, ""));
+    let names: Vec<_> = personas.iter().map(PersonaId::as_str).collect();
+    let subjects = personas.iter().filter_map(|name| settings.policy.subject(&SubjectName::wrapper(name)));
+    let units: Vec<_> = subjects.map(|subject| shell_word(subject.unit.as_ref())).collect();
+
+    let mark = format!("install -d {directory} && cd {directory} && touch {}", names.join(" "));
+    let script = format!("{mark} && systemctl disable --now {}", units.join(" "));
+    format!("run `sh -c {}`", shell_word(script.as_ref()))
 }
 
 /// The units that only the operator may enable: those that were enabled before, and those of stopped personas.

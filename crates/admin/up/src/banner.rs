@@ -19,7 +19,7 @@ pub(super) fn lines(directory: &Directory, dir: &Path, view: Option<&QuorumView>
     let settings = &directory.settings;
     let mut lines =
         vec![ready_line(directory, dir, view), format!("  ticks: {}", ticks(settings, directory.vendor_clis))];
-    lines.extend(status_page(directory).map(|url| format!("  status page: {url}")));
+    lines.extend(config::status_page::url(settings).map(|url| format!("  status page: {url}")));
     if !settings.isolation {
         lines.push("  isolation off: all personas run as one user".into());
     }
@@ -54,16 +54,6 @@ fn ready_line(directory: &Directory, dir: &Path, view: Option<&QuorumView>) -> S
         None => format!("no answer from the warden after {limit} s"),
     };
     format!("ready: {vendors}, quorum of {q}, metrics http://{metrics}/metrics, state in {}", dir.display())
-}
-
-/// The status page URL of the first agent that is listening.
-fn status_page(directory: &Directory) -> Option<String> {
-    directory.settings.status_page.enabled.then_some(())?;
-    directory.settings.personas.keys().find_map(|persona| {
-        let announced =
-            files::read_text(&directory.paths.metrics_address(&format!("agent-{persona}")), files::SMALL_FILE).ok()?;
-        Some(format!("http://{}/", zeta_bft_net::http::on_loopback(announced.trim().parse().ok()?)))
-    })
 }
 
 /// Describes the personas' commands, and whether they use the operator's credentials.

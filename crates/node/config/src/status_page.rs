@@ -1,10 +1,11 @@
-//! The status page's keys in `[metrics]`.
+//! The status page's keys in `[metrics]`, and its address.
 
 use super::ConfigError;
-use crate::Inputs;
+use crate::{Inputs, Settings};
 use rustls::pki_types::ServerName;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use zeta_bft_host::files;
 
 /// Whether agents serve the status page, and for which host names.
 #[derive(Clone, Debug)]
@@ -27,6 +28,18 @@ pub fn canonical_host(host: &str) -> Option<String> {
         return Some(ip.to_string());
     }
     ServerName::try_from(host).ok().map(|_| host.trim_end_matches('.').to_ascii_lowercase())
+}
+
+/// The status page's URL, on the first agent that is listening. `None` if none is, or the page is turned off.
+pub fn url(settings: &Settings) -> Option<String> {
+    settings.status_page.enabled.then_some(())?;
+
+    let announced = |persona| {
+        let file = settings.paths.metrics_address(&format!("agent-{persona}"));
+        files::read_text(&file, files::SMALL_FILE).ok()?.trim().parse::<SocketAddr>().ok()
+    };
+    let address = settings.personas.keys().find_map(announced)?;
+    Some(format!("http://{}/", zeta_bft_net::http::on_loopback(address)))
 }
 
 pub(super) fn from_inputs(inputs: &Inputs) -> Result<StatusPageSettings, ConfigError> {
