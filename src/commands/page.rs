@@ -10,9 +10,11 @@ use zeta_bft_config::Settings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_paging::destination::Destination;
+use zeta_bft_paging::digest::ATTEMPT_LIMIT;
 use zeta_bft_paging::notice::{Notice, Undelivered};
 use zeta_bft_paging::send;
 use zeta_bft_paging::settings::PageSettings;
+use zeta_bft_report::digest::Digest;
 use zeta_bft_report::page as page_text;
 use zeta_bft_settings::platform::platform;
 
@@ -97,6 +99,11 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
 }
 
 async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered> {
+    if notice.is_digest() {
+        let late = |_| Err(format!("not delivered within {} s", ATTEMPT_LIMIT.as_secs()).into());
+        return tokio::time::timeout(ATTEMPT_LIMIT, deliver_digest(node, notice)).await.unwrap_or_else(late);
+    }
+
     let headline = page_text::headline(&notice);
     notice.diagnosis = notice.diagnosis.as_deref().map(page_text::masked);
     notice.text = match notice.ended_ms {
@@ -111,6 +118,16 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
         None => page_text::complete(&node.paths, &notice, super::ask::PATIENCE).await,
     };
 
+    send_text(node, &notice).await
+}
+
+async fn deliver_digest(node: &Settings, notice: Notice) -> Result<(), Undelivered> {
+    let digest = Digest::collect(node, notice.started_ms, super::ask::PATIENCE).await;
+    let text = digest.text(|text| send::fits(notice.destination, text));
+    send_text(node, &Notice { text, ..notice }).await
+}
+
+async fn send_text(node: &Settings, notice: &Notice) -> Result<(), Undelivered> {
     let origin = send::Origin { cluster: node.cluster.as_str(), node: node.node.as_str() };
-    send::deliver(&node.paths, &node.page, origin, &notice).await
+    send::deliver(&node.paths, &node.page, origin, notice).await
 }

@@ -1,13 +1,17 @@
 //! `zeta-bft test-page`
 
-use super::ask::{Silence, answer, block_on, json_line, plain, print, within};
+use super::ask::{PATIENCE, Silence, answer, block_on, json_line, plain, print, within};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
+use zeta_bft_config::Settings;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::connect_with;
 use zeta_bft_net::v1::page_service_client::PageServiceClient;
 use zeta_bft_net::v1::{PageResult, TestPageRequest};
+use zeta_bft_paging::digest::DAY_MS;
+use zeta_bft_report::digest::Digest;
 use zeta_bft_settings::platform::platform;
 
 /// Time allowed for the page unit to start. It is added to the longest delivery timeout in `[page]`.
@@ -24,15 +28,33 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// Exit code: 0 all delivered, 1 a delivery failed or none is configured, 3 the warden could not be asked.
 #[derive(Debug, clap::Args)]
 pub struct Args {
+    /// Send the digest of the last 24 hours instead, and print it. The daily one is still sent.
+    #[arg(long)]
+    digest: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let page = zeta_bft_config::load(paths).map_err(super::misconfigured)?.page;
+    let settings = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
     if let Some(fault) = zeta_bft_config::fallback::fault(paths) {
         complain!("warning: {fault}. {}", fault.next_step());
+    }
+
+    let page = &settings.page;
+    let digest = args.digest.then(|| digest_text(&settings)).transpose()?;
+    if let Some(text) = digest.as_ref().filter(|_| !args.json) {
+        print(&format!("{text}\n\n"))?;
+    }
+
+    if args.digest && page.digest_destinations().is_empty() {
+        let hint = "it goes to ntfy, Slack, Discord and Telegram, or with `webhook_digest` or `command_digest`; see docs/paging.md";
+        return Err(Failure::new("no destination takes the digest").hint(hint));
+    }
+    if args.digest && page.digest_time.is_none() {
+        let setting = platform().setting("`page_digest` at the top of node.toml", "page.digest");
+        complain!("warning: no digest is sent daily; set {setting}");
     }
     if page.destinations().is_empty() && page.heartbeat_interval.is_none() {
         let table = format!("[page] in {}", paths.node_toml().display());
@@ -40,11 +62,12 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("no page destination is configured").hint(hint));
     }
 
-    let limit = page.command.map_or(Duration::ZERO, |command| command.limit).max(page.http_limit) + START_LIMIT;
+    let limit =
+        page.command.as_ref().map_or(Duration::ZERO, |command| command.limit).max(page.http_limit) + START_LIMIT;
     let results = block_on(async {
-        within(limit, ask(paths)).await.map_err(|silence| match &silence {
+        within(limit, ask(paths, args.digest)).await.map_err(|silence| match &silence {
             Silence::Refused(status) if status.code() == tonic::Code::Unimplemented => {
-                Failure::new("the running warden is too old for test pages").hint("restart it").code(3)
+                Failure::new("the running warden is too old for this test").hint("restart it").code(3)
             }
             _ => silence.into_failure(),
         })
@@ -55,7 +78,11 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         Some(error) => format!("{}: failed: {}\n", result.destination, plain(error)),
     };
     print(&if args.json {
-        json_line(&serde_json::json!({ "results": results }))?
+        let mut json = serde_json::json!({ "results": results });
+        if let Some(text) = digest {
+            json["digest"] = text.into();
+        }
+        json_line(&json)?
     } else {
         results.iter().map(line).collect()
     })?;
@@ -63,7 +90,14 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     Ok(if delivered { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn ask(paths: &Paths) -> Result<Vec<PageResult>, Silence> {
+fn digest_text(settings: &Settings) -> Result<String, Failure> {
+    let from_ms = clock::unix_ms().saturating_sub(DAY_MS);
+    block_on(async { Ok(Digest::collect(settings, from_ms, PATIENCE).await.text(|_| true)) })
+}
+
+async fn ask(paths: &Paths, is_digest: bool) -> Result<Vec<PageResult>, Silence> {
     let mut client = PageServiceClient::new(connect_with(&paths.operator_socket(), KEEP_ALIVE).await?.channel);
-    Ok(answer(client.test(TestPageRequest {}).await)?.results)
+    let request = TestPageRequest {};
+    let response = if is_digest { client.test_digest(request).await } else { client.test(request).await };
+    Ok(answer(response)?.results)
 }

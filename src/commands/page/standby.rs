@@ -40,9 +40,14 @@ impl SecretVersion {
 }
 
 /// Checks the warden once per `interval`. `loaded` is the version of the secret with which the unit started.
-pub(super) async fn run(paths: &Paths, interval: Duration, loaded: Option<SecretVersion>) {
+pub(super) async fn run(
+    paths: &Paths,
+    interval: Duration,
+    loaded: Option<SecretVersion>,
+    needs_new_run: impl Fn() -> bool,
+) {
     let checks = async {
-        while is_all_well(paths).await {
+        while !needs_new_run() && is_all_well(paths).await {
             tokio::time::sleep(interval).await;
         }
     };

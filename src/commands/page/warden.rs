@@ -1,6 +1,6 @@
 //! `zeta-bft page warden`: checks the warden, and pages if it stays down. `zeta-bft-warden-check.timer` starts it.
-//! Meanwhile it reads the error lines of crashed units, because only this unit may ask the crash reader. If all is
-//! well, it goes on to [`standby`].
+//! Meanwhile it reads the error lines of crashed units, because only this unit may ask the crash reader, and sends the
+//! daily digest when that is due. If all is well, it goes on to [`standby`].
 //!
 //! `OnFailure=` cannot do this. With `Restart=always`, systemd 252 never triggers it, and 257 does at every exit.
 
@@ -16,8 +16,9 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::service_manager::feed_watchdog;
 use zeta_bft_host::systemd::BackendError;
 use zeta_bft_host::tools::systemctl;
-use zeta_bft_host::{clock, runtime};
+use zeta_bft_host::{clock, config_watch, files, runtime};
 use zeta_bft_paging::courier::Courier;
+use zeta_bft_paging::digest::Schedule;
 use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, Seen, Watch};
 use zeta_bft_report::{client, error_watch};
 
@@ -39,39 +40,51 @@ pub(super) fn run(paths: &Paths) -> Result<ExitCode, Failure> {
     }
 
     let secret = SecretVersion::read(paths);
+    let stamp = configuration_stamp(paths);
 
     // Do not report the parser's error: it could quote a line with a secret URL.
     let settings = zeta_bft_config::load(paths)
         .map_err(|_| Failure::new("cannot load the configuration").hint("run `zeta-bft check-config`"))?;
     runtime::block_on(async {
         tokio::select! {
-            () = watch_warden(Arc::new(settings), secret) => {}
+            () = watch_warden(Arc::new(settings), secret, stamp) => {}
             never = feed_watchdog() => match never {},
         }
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>) {
-    let mut watch =
-        Watch::load(&settings.paths, Arc::clone(&settings.policy), settings.has_fixed_repeats, settings.page.routes());
-    let checks = check_for_one_period(&settings, &mut watch);
-    tokio::join!(checks, error_watch::run(&settings, ERROR_WATCH_TIME));
-
-    // Without the unit's drop-in, which sets the watchdog, systemd waits for this process to exit.
-    if watch.is_at_rest() && sd_notify::watchdog_enabled().is_some() {
-        standby::run(&settings.paths, watch.interval(), secret).await;
-    }
+fn configuration_stamp(paths: &Paths) -> u64 {
+    files::stamp(config_watch::inputs(paths))
 }
 
-async fn check_for_one_period(settings: &Arc<Settings>, watch: &mut Watch) {
-    let end = clock::now() + PERIOD;
-    let courier = Courier::new(Arc::clone(settings), |settings, notice| async move {
+async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>, stamp: u64) {
+    let mut watch =
+        Watch::load(&settings.paths, Arc::clone(&settings.policy), settings.has_fixed_repeats, settings.page.routes());
+    let mut digests = Schedule::load(&settings.paths);
+    let courier = Courier::new(Arc::clone(&settings), |settings, notice| async move {
         super::deliver(&settings, notice).await.map_err(|failure| BackendError::Refused(failure.to_line()))
     });
 
+    tokio::join!(
+        check_for_one_period(&settings, &mut watch, &courier),
+        error_watch::run(&settings, ERROR_WATCH_TIME),
+        digests.update(&settings.page, &courier),
+    );
+
+    // Without the unit's drop-in, which sets the watchdog, systemd waits for this process to exit.
+    if watch.is_at_rest() && sd_notify::watchdog_enabled().is_some() {
+        // A new run sends the digest, because it has the current time of day, destinations and secrets.
+        let needs_new_run = || digests.is_due(&settings.page) || configuration_stamp(&settings.paths) != stamp;
+        standby::run(&settings.paths, watch.interval(), secret, needs_new_run).await;
+    }
+}
+
+async fn check_for_one_period(settings: &Settings, watch: &mut Watch, courier: &Courier) {
+    let end = clock::now() + PERIOD;
+
     loop {
-        watch.update(&check(&settings.paths).await, &courier).await;
+        watch.update(&check(&settings.paths).await, courier).await;
         if clock::now() + watch.interval() >= end {
             return;
         }

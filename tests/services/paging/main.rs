@@ -4,6 +4,7 @@
 mod alertmanager;
 mod causes;
 mod delivery;
+mod digest;
 mod github;
 mod heartbeat;
 mod incidents;

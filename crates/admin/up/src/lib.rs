@@ -4,7 +4,7 @@
 //!   that the warden authorises. [`server`] is the socket through which the warden and agents query units and request
 //!   repairs.
 //! * [`parent`] and [`parent_guard`] make sure that no child outlives `up`.
-//! * `warden_watch` pages if the warden stays down.
+//! * `warden_watch` pages if the warden stays down, and sends the daily digest.
 //! * `banner` and `events` print the output for the operator.
 //! * If a unit fails before the committee is ready, `up` stops all units and exits, so that a port in use does not
 //!   cause a restart loop.

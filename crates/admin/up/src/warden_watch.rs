@@ -1,16 +1,19 @@
-//! Pages about a warden that stays down, as `zeta-bft-page@warden.service` does on an installed node.
+//! Pages about a warden that stays down, and sends the daily digest, as `zeta-bft-page@warden.service` does on an
+//! installed node.
 
 use super::delivery;
 use super::pid1::{Pid1, UnitName};
 use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::evidence::{LastExit, UnitState};
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::with_fallback;
+use zeta_bft_host::paths::{Paths, with_fallback};
 use zeta_bft_host::systemd::BackendError;
 use zeta_bft_paging::courier::Courier;
+use zeta_bft_paging::digest::Schedule;
 use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, Seen, Watch};
 use zeta_bft_report::{client, error_watch};
 
@@ -22,15 +25,33 @@ pub(super) async fn run(pid1: &Pid1, settings: &Settings, dir: &Path) -> Infalli
         delivery::deliver(&pid1, &dir, &notice).await.map_err(BackendError::Refused)
     });
 
-    loop {
-        tokio::join!(tokio::time::sleep(watch.interval()), error_watch::run(settings, watch.interval()));
-        if let Ok(current) = config::load(&paths) {
-            watch.set_routes(current.page.routes());
-        }
+    let digests = send_digests(&paths, watch.interval(), &courier);
+    let checks = async {
+        loop {
+            tokio::join!(tokio::time::sleep(watch.interval()), error_watch::run(settings, watch.interval()));
+            if let Ok(current) = config::load(&paths) {
+                watch.set_routes(current.page.routes());
+            }
 
-        let answer = tokio::time::timeout(ANSWER_LIMIT, client::quorum(&paths)).await;
-        if let Some(state) = pid1.state(&UnitName::Warden) {
-            watch.update(&seen(matches!(answer, Ok(Some(_))), &state), &courier).await;
+            let answer = tokio::time::timeout(ANSWER_LIMIT, client::quorum(&paths)).await;
+            if let Some(state) = pid1.state(&UnitName::Warden) {
+                watch.update(&seen(matches!(answer, Ok(Some(_))), &state), &courier).await;
+            }
+        }
+    };
+
+    tokio::select! {
+        never = checks => never,
+        never = digests => never,
+    }
+}
+
+async fn send_digests(paths: &Paths, interval: Duration, courier: &Courier) -> Infallible {
+    let mut schedule = Schedule::load(paths);
+    loop {
+        tokio::time::sleep(interval).await;
+        if let Ok(current) = config::load(paths) {
+            schedule.update(&current.page, courier).await;
         }
     }
 }

@@ -36,6 +36,8 @@ pub struct Routes {
     pub all: Vec<Destination>,
     /// The destinations that are also notified when the cause of a page has ended.
     pub resolving: Vec<Destination>,
+    /// The destinations that get the daily digest.
+    pub digest: Vec<Destination>,
     pub heartbeat_interval: Option<Duration>,
     /// Whether pages have the severity of their cause. Otherwise all are critical.
     pub severities: bool,

@@ -5,9 +5,11 @@
 
 pub mod courier;
 pub mod destination;
+pub mod digest;
 pub mod error_digests;
 pub mod notice;
 pub mod pager;
+mod saved_state;
 pub mod send;
 pub mod settings;
 pub mod url;

@@ -19,6 +19,8 @@ pub use zeta_bft_status::page_text::SEPARATOR;
 
 /// The `cause` value of a page sent by `zeta-bft test-page`.
 pub(crate) const TEST: &str = "test";
+/// The `cause` and the `status` of the daily digest.
+const DIGEST: &str = "digest";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
@@ -83,12 +85,28 @@ impl Notice {
         Self { topic, ..Self::once(destination, &page.cause, &page.text, now_ms) }
     }
 
+    /// The digest of the time from `from_ms` on, which gets its text at delivery.
+    pub(crate) fn of_digest(destination: Destination, from_ms: u64, now_ms: u64) -> Self {
+        Self { started_ms: from_ms, ..Self::once(destination, DIGEST, "", now_ms) }
+    }
+
+    pub fn is_digest(&self) -> bool {
+        self.topic.cause == DIGEST
+    }
+
     pub fn severity(&self) -> &'static str {
+        if self.is_digest() {
+            return "info";
+        }
         if self.is_warning { Severity::Warning } else { Severity::Critical }.as_str()
     }
 
     pub fn status(&self) -> &'static str {
-        if self.ended_ms.is_some() { "resolved" } else { "firing" }
+        match self.ended_ms {
+            Some(_) => "resolved",
+            None if self.is_digest() => DIGEST,
+            None => "firing",
+        }
     }
 
     /// The text, followed by the diagnosis.

@@ -28,6 +28,7 @@ pub use queue::Queue;
 pub use sent::Sent;
 pub use spool::Spool;
 pub use survey::Survey;
+pub use test_page::Test;
 
 use crate::courier::Routes;
 use crate::destination::Destination;
@@ -58,7 +59,7 @@ enum Event {
     /// The agents' current warnings, by subject.
     Warnings(BTreeMap<String, Reports>),
     Diagnosis(BTreeSet<Topic>, Option<String>),
-    Test(oneshot::Sender<Result<Vec<PageResult>, String>>),
+    Test(Test, oneshot::Sender<Result<Vec<PageResult>, String>>),
     Attempted(Notice, Result<(), Undelivered>),
     Heartbeat(heartbeat::Outcome),
     /// A test page reached this destination.
@@ -96,9 +97,9 @@ impl Pager {
         self.send(Event::Diagnosis(topics, text));
     }
 
-    /// Sends a test page to every destination.
-    pub fn test(&self, answer: oneshot::Sender<Result<Vec<PageResult>, String>>) {
-        self.send(Event::Test(answer));
+    /// Sends a test page or a digest to each of its destinations.
+    pub fn test(&self, test: Test, answer: oneshot::Sender<Result<Vec<PageResult>, String>>) {
+        self.send(Event::Test(test, answer));
     }
 
     fn send(&self, event: Event) {
@@ -215,8 +216,9 @@ impl<W: WardenLink> Task<W> {
             Event::Surveyed(survey) => self.step(&survey).await,
             Event::Warnings(reports) => self.reports = Some(reports),
             Event::Diagnosis(topics, text) => self.sent.set_diagnosis(&topics, text.as_deref()),
-            Event::Test(answer) => match self.reload().await {
+            Event::Test(test, answer) => match self.reload().await {
                 Ok(()) => drop(tokio::spawn(test_page::send(
+                    test,
                     self.pager.clone(),
                     self.settings.courier.clone(),
                     self.warden.clone(),

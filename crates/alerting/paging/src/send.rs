@@ -9,7 +9,7 @@ mod services;
 #[cfg(test)]
 mod tests;
 
-pub use services::{Origin, alertmanager, pagerduty};
+pub use services::{Origin, alertmanager, fits, pagerduty};
 
 use crate::destination::Destination;
 use crate::notice::{Notice, Undelivered};
@@ -27,6 +27,7 @@ pub async fn deliver(
 ) -> Result<(), Undelivered> {
     let missing = || format!("[page] has no `{}`", notice.destination);
     match notice.destination {
+        to if notice.is_digest() && !page.digest_destinations().contains(&to) => Err("it takes no digest".into()),
         // Skip a "resolved" notice if the operator has turned `command_resolved` off since it was queued.
         Destination::Program if notice.ended_ms.is_some() && !page.command_resolved => Ok(()),
         Destination::Program => command::run(page.command.as_ref().ok_or_else(missing)?, paths, origin, notice).await,

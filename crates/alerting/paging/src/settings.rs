@@ -3,12 +3,13 @@
 mod checks;
 mod fragment;
 
-pub use checks::from_table;
+pub use checks::{digest_time, from_table};
 pub use fragment::PageFragment;
 
 use crate::courier::Routes;
 use crate::destination::Destination;
 use crate::url::Url;
+use jiff::civil::Time;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,6 +33,10 @@ pub struct PageSettings {
     pub command_resolved: bool,
     /// Whether pages have the severity of their cause. Otherwise all are critical.
     pub severities: bool,
+    /// The local time of the daily digest.
+    pub digest_time: Option<Time>,
+    pub webhook_digest: bool,
+    pub command_digest: bool,
 }
 
 impl PageSettings {
@@ -41,11 +46,23 @@ impl PageSettings {
         http.chain(self.command.as_ref().map(|_| Destination::Program)).collect()
     }
 
+    /// The destinations of the daily digest. None of them opens an incident for it.
+    pub fn digest_destinations(&self) -> Vec<Destination> {
+        let takes_digest = |to: &Destination| match to {
+            Destination::Ntfy | Destination::Slack | Destination::Discord | Destination::Telegram => true,
+            Destination::Webhook => self.webhook_digest,
+            Destination::Program => self.command_digest,
+            Destination::Alertmanager(_) | Destination::PagerDuty | Destination::Heartbeat => false,
+        };
+        self.destinations().into_iter().filter(takes_digest).collect()
+    }
+
     /// The part of these settings that the warden needs. It has no address or command.
     pub fn routes(&self) -> Routes {
         let all = self.destinations();
         let resolving = all.iter().copied().filter(|to| *to != Destination::Program || self.command_resolved).collect();
-        Routes { all, resolving, heartbeat_interval: self.heartbeat_interval, severities: self.severities }
+        let digest = self.digest_destinations();
+        Routes { all, resolving, digest, heartbeat_interval: self.heartbeat_interval, severities: self.severities }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | Module | Publisher |
 //! |---|---|
-//! | [`wrapper_notes`], with [`settings_note`], [`runaway`] and [`recent_ticks`]; [`tick_log`] | A wrapper |
+//! | [`wrapper_notes`], with [`settings_note`], [`runaway`] and [`recent_ticks`]; [`tick_log`]; [`persona_days`] | A wrapper |
 //! | [`warnings`], with [`sentence`](mod@sentence); [`opinion`] | An agent |
 //! | [`outages`], with [`boots`]; [`runbooks`] | The warden |
 //! | [`staffing`] | The guard posts |
@@ -12,6 +12,7 @@
 pub mod boots;
 pub mod opinion;
 pub mod outages;
+pub mod persona_days;
 pub mod recent_ticks;
 pub mod runaway;
 pub mod runbooks;

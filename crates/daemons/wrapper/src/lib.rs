@@ -176,6 +176,7 @@ pub async fn run(
     )
     .await?;
 
+    publish::days::restore(&config);
     let answering = tokio::spawn(challenge::answer(config.paths.warden_socket()));
     let work = work::Work::open(config.settings.work.clone(), &config.paths, &config.persona, allowance);
     let schedule = Schedule { work, quiet, login: login::LoginWatch::default(), blocks: DiskBlocks::open(&config) };

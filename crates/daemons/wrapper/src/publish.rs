@@ -1,5 +1,7 @@
-//! Tells others about ticks: the agents through [`progress`], `status` through [`notes`], `explain` through [`tick_log`].
+//! Tells others about ticks: the agents through [`progress`], `status` through [`notes`], `explain` through [`tick_log`],
+//! and the daily digest through [`days`].
 
+pub mod days;
 pub mod disk_growth;
 pub mod metrics;
 pub mod notes;

@@ -5,6 +5,7 @@
 
 pub mod client;
 pub mod crash;
+pub mod digest;
 pub mod error_watch;
 mod findings;
 mod gather;

@@ -49,7 +49,7 @@ impl Phones {
         let all = DESTINATIONS.to_vec();
         Self {
             second: 0,
-            routes: Routes { resolving: all.clone(), all, severities: true, heartbeat_interval: None },
+            routes: Routes { resolving: all.clone(), all, severities: true, ..Routes::default() },
             sent: Sent::default(),
             queue: Queue::default(),
             down_until: BTreeMap::new(),

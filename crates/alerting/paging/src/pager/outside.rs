@@ -8,8 +8,8 @@
 use super::queue::{Delivery, Queue};
 use crate::courier::{Courier, Routes};
 use crate::notice::{Message, Topic};
+use crate::saved_state::SavedState;
 use serde::{Deserialize, Serialize};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -19,16 +19,13 @@ use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_host::stored::StoredFile;
+use zeta_bft_host::paths::Paths;
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::problems::warden::{Fault, LastError};
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
 /// How long the warden may take to answer.
 pub const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// Maximum size of the saved state, in bytes.
-const MAX_BYTES: u64 = 4 * 1024 * 1024;
 /// A page names at most this many subjects.
 const MAX_NAMES: usize = 20;
 
@@ -64,20 +61,22 @@ pub struct Watch {
     routes: Routes,
     state: State,
     saved: State,
+    files: SavedState<State>,
     queue: Queue,
 }
 
 impl Watch {
     /// Continues from the saved state, if there is any.
     pub fn load(paths: &Paths, policy: Arc<Policy>, has_fixed_repeats: bool, routes: Routes) -> Self {
-        let of_earlier_boot = || Some(State { down_since: None, paged_at: None, ..durable_file(paths).read().ok()? });
-        let state = runtime_file(paths).and_then(|file| file.read().ok()).or_else(of_earlier_boot).unwrap_or_default();
+        let files = SavedState::new(paths, "warden-down.json");
+        let of_earlier_boot = || Some(State { down_since: None, paged_at: None, ..files.of_any_boot()? });
+        let state = files.of_this_boot().or_else(of_earlier_boot).unwrap_or_default();
 
         let mut queue = Queue::default();
         queue.restore(state.queue.clone());
         let settings = Settings { timing: policy.timing, has_fixed_repeats, ..Settings::default() };
         let rule = Case::of(PageCause::WardenDown, false).rule(&settings);
-        Self { paths: paths.clone(), policy, rule, routes, saved: state.clone(), state, queue }
+        Self { paths: paths.clone(), policy, rule, routes, saved: state.clone(), state, files, queue }
     }
 
     pub fn set_routes(&mut self, routes: Routes) {
@@ -179,38 +178,19 @@ impl Watch {
         Problem { error: Some(error.line), ..problem }
     }
 
-    /// Saves a changed state. Either file alone is enough to page, so a full disk only costs a warning.
+    /// Saves a changed state.
     fn save(&mut self) {
         self.state.queue = self.queue.saved();
         if self.state == self.saved {
             return;
         }
         self.saved = self.state.clone();
-
-        for file in runtime_file(&self.paths).into_iter().chain([durable_file(&self.paths)]) {
-            if let Err(error) = file.write(&self.state) {
-                tracing::warn!(%error, "cannot write {}", file.path().display());
-            }
-        }
+        self.files.write(&self.state);
     }
 }
 
 fn topic() -> Topic {
     Topic::of_node(PageCause::WardenDown.as_str())
-}
-
-/// Carries the state from one check to the next. `up` keeps it in memory instead.
-fn runtime_file(paths: &Paths) -> Option<StoredFile<State>> {
-    (Manager::of(paths) == Manager::Systemd).then(|| state_file(&paths.run().join("page")))
-}
-
-/// Carries an open page across a reboot. It is outside the state directory, whose loss is one reason to page.
-fn durable_file(paths: &Paths) -> StoredFile<State> {
-    state_file(paths.dir().unwrap_or("/var/lib/zeta-bft-page".as_ref()))
-}
-
-fn state_file(directory: &Path) -> StoredFile<State> {
-    StoredFile::new(directory.join("warden-down.json")).max_bytes(MAX_BYTES)
 }
 
 #[cfg(test)]

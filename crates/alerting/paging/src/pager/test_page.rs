@@ -4,14 +4,24 @@ use super::link::WardenLink;
 use super::{Event, Pager, heartbeat};
 use crate::courier::{Courier, Routes};
 use crate::destination::Destination;
+use crate::digest::DAY_MS;
 use crate::notice::{Notice, TEST};
 use tokio::sync::oneshot;
 use tracing::warn;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::PageResult;
 
-/// Sends a test page to all destinations at once, and a heartbeat to the external monitor. Neither is retried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Test {
+    /// A test page, and a heartbeat to the external monitor.
+    Page,
+    /// The digest of the last 24 hours.
+    Digest,
+}
+
+/// Sends to all destinations at once. Nothing is retried.
 pub(super) async fn send(
+    test: Test,
     pager: Pager,
     courier: Courier,
     warden: impl WardenLink,
@@ -19,14 +29,16 @@ pub(super) async fn send(
     answer: oneshot::Sender<Result<Vec<PageResult>, String>>,
 ) {
     let now_ms = clock::unix_ms();
-    let start = |destination| {
-        let notice =
-            Notice::once(destination, TEST, "test page from `zeta-bft test-page`; no action is needed", now_ms);
-        (destination, tokio::spawn(courier.clone().deliver(notice)))
+    let page = |to| Notice::once(to, TEST, "test page from `zeta-bft test-page`; no action is needed", now_ms);
+    let digest = |to| Notice::of_digest(to, now_ms.saturating_sub(DAY_MS), now_ms);
+    let notices: Vec<_> = match test {
+        Test::Page => routes.all.into_iter().map(page).collect(),
+        Test::Digest => routes.digest.into_iter().map(digest).collect(),
     };
 
-    let mut attempts: Vec<_> = routes.all.into_iter().map(start).collect();
-    if routes.heartbeat_interval.is_some() {
+    let start = |notice: Notice| (notice.destination, tokio::spawn(courier.clone().deliver(notice)));
+    let mut attempts: Vec<_> = notices.into_iter().map(start).collect();
+    if test == Test::Page && routes.heartbeat_interval.is_some() {
         let attempt = heartbeat::attempt(warden, courier);
         attempts.push((Destination::Heartbeat, tokio::spawn(async { attempt.await.into_result() })));
     }

@@ -32,6 +32,8 @@ const DISCORD_TEXT: usize = 2000 - 8;
 const DISCORD_SUPPRESS_EMBEDS: u32 = 1 << 2;
 /// Telegram's limit on a message's length. The markup and escapes that we add do not count towards it.
 const TELEGRAM_TEXT: usize = 4096;
+/// The longest digest for a webhook or a command, which gets it as an argument.
+const OTHER_TEXT: usize = 16 * 1024;
 const PAGERDUTY_SUMMARY: usize = 1024;
 /// An update keeps at least this much of its text, which names the node and the subject.
 const MIN_UPDATE_TEXT: usize = 128;
@@ -68,6 +70,7 @@ pub(super) fn request(
 
             let (priority, tag) = match notice.ended_ms {
                 Some(_) => ("default", "white_check_mark"),
+                None if notice.is_digest() => ("low", "newspaper"),
                 None if notice.is_update => ("default", "speech_balloon"),
                 None if notice.is_warning => ("default", "warning"),
                 None => ("high", "rotating_light"),
@@ -185,8 +188,12 @@ fn slack(notice: &Notice) -> Value {
 /// Builds a Discord message as a code block, so that Markdown is not rendered. Backticks are replaced, because they
 /// could end the block.
 fn discord(notice: &Notice) -> Value {
-    let text = fit(notice, DISCORD_TEXT, |text| without_broadcasts(text).replace('`', "'"));
+    let text = fit(notice, DISCORD_TEXT, for_code_block);
     json!({ "content": format!("```\n{text}\n```"), "allowed_mentions": { "parse": [] }, "flags": DISCORD_SUPPRESS_EMBEDS })
+}
+
+fn for_code_block(text: &str) -> String {
+    without_broadcasts(text).replace('`', "'")
 }
 
 /// Builds a Telegram message inside `<pre>`. Otherwise Telegram would turn `@name` into a mention and `/login` into a
@@ -234,12 +241,24 @@ pub fn pagerduty(origin: Origin<'_>, notice: &Notice, routing_key: &str) -> Valu
 /// The headline, which is what a phone shows. It is an encoded word (RFC 2047), because a header is ASCII, and because
 /// ntfy would decode any such word that the headline quotes.
 fn ntfy_title(notice: &Notice) -> String {
-    let headline = notice.text.split(SEPARATOR).next().unwrap_or_default();
+    let headline = notice.text.split(if notice.is_digest() { "\n" } else { SEPARATOR }).next().unwrap_or_default();
     format!("=?UTF-8?B?{}?=", data_encoding::BASE64.encode(cut(headline, NTFY_TITLE).as_bytes()))
 }
 
 fn title(origin: Origin<'_>, notice: &Notice) -> String {
     format!("{}: {} ({})", origin.node, notice.topic.cause, notice.topic.subject_or_node())
+}
+
+/// Whether `destination` gets the whole of a digest with this text.
+pub fn fits(destination: Destination, text: &str) -> bool {
+    match destination {
+        Destination::Ntfy => text.len() <= NTFY_TEXT,
+        Destination::Slack => without_broadcasts(text).len() <= SLACK_TEXT,
+        Destination::Discord => for_code_block(text).len() <= DISCORD_TEXT,
+        Destination::Telegram => text.len() <= TELEGRAM_TEXT,
+        Destination::Webhook | Destination::Program => text.len() <= OTHER_TEXT,
+        Destination::Alertmanager(_) | Destination::PagerDuty | Destination::Heartbeat => false,
+    }
 }
 
 /// A message for a person, in at most `max` bytes. A page ends with its cause, under which the manual explains it.

@@ -4,11 +4,12 @@ use super::fragment::PageFragment;
 use super::{Address, PageSettings, SECRET};
 use crate::destination::{Destination, MAX_ALERTMANAGERS};
 use crate::url::Url;
+use jiff::civil::Time;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_backend::page::CommandSettings;
-use zeta_bft_settings::merged::{ConfigError, Merged, duration};
+use zeta_bft_settings::merged::{At, ConfigError, Merged, duration};
 use zeta_bft_settings::toml_source::{Complaint, Place};
 
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
@@ -33,12 +34,22 @@ pub fn from_table(
         Some(at) if argv.is_none() => return at.refuse("`command_resolved` needs a `command`"),
         written => written.is_some_and(|at| *at.value),
     };
+    let command_digest = match table.get(|p| &p.command_digest) {
+        Some(at) if argv.is_none() => return at.refuse("`command_digest` needs a `command`"),
+        written => written.is_some_and(|at| *at.value),
+    };
     let ca = match table.get(|p| &p.ca) {
         Some(at) if !at.value.starts_with('/') => return at.refuse("`ca` must be the absolute path of a PEM file"),
         written => written.map(|at| PathBuf::from(at.value)),
     };
 
     let addresses = addresses(table)?;
+    let webhook_digest = match table.get(|p| &p.webhook_digest) {
+        Some(at) if !addresses.contains_key(&Destination::Webhook) => {
+            return at.refuse("`webhook_digest` needs a `webhook`");
+        }
+        written => written.is_some_and(|at| *at.value),
+    };
     let has_heartbeat = addresses.contains_key(&Destination::Heartbeat);
     let interval = match table.get(|p| &p.heartbeat_interval) {
         Some(at) if !has_heartbeat => return at.refuse("`heartbeat_interval` needs a `heartbeat`"),
@@ -55,7 +66,16 @@ pub fn from_table(
         command: argv.map(|argv| CommandSettings { argv, limit }),
         command_resolved,
         severities,
+        digest_time: None,
+        webhook_digest,
+        command_digest,
     })
+}
+
+/// Parses the value of `page_digest`.
+pub fn digest_time(written: &At<'_, String>) -> Result<Time, ConfigError> {
+    let parsed = Time::strptime("%H:%M", written.value);
+    parsed.or_else(|_| written.refuse("`page_digest` must be a local time from \"00:00\" to \"23:59\""))
 }
 
 fn destination_keys() -> String {

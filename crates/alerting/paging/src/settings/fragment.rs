@@ -11,6 +11,7 @@ use zeta_bft_settings::toml_source::Written;
 pub struct PageFragment {
     pub(super) alertmanager: Written<Urls>,
     pub(super) webhook: Written<String>,
+    pub(super) webhook_digest: Written<bool>,
     pub(super) ntfy: Written<String>,
     pub(super) slack: Written<String>,
     pub(super) discord: Written<String>,
@@ -21,6 +22,7 @@ pub struct PageFragment {
     pub(super) ca: Written<String>,
     pub(super) command: Written<Vec<String>>,
     pub(super) command_resolved: Written<bool>,
+    pub(super) command_digest: Written<bool>,
     pub(super) limit: Written<Length>,
 }
 

@@ -1,5 +1,6 @@
-//! Records each finished tick for `explain`.
+//! Records each finished tick for `explain` and the daily digest.
 
+use super::days;
 use crate::job::Job;
 use crate::run::Finished;
 use std::io;
@@ -15,19 +16,21 @@ pub(crate) struct TickLogger {
 impl TickLogger {
     /// Records a tick of the wrapper's own persona, or of a guest.
     pub(crate) async fn append(&mut self, job: &Job, finished: &Finished, verdict: &Verdict) {
-        let paths = job.wrapper.paths.clone();
-        let member = job.wrapper.persona.clone();
-        let persona = job.persona.clone();
+        let job = job.clone();
+        let is_good = verdict.reading.fault.is_none();
         let tick = summarise(finished, verdict);
 
         let writing = tokio::task::spawn_blocking(move || {
-            let log = TickLog::locate(&paths, &member, Some(rustix::process::geteuid().as_raw()), &persona);
-            log.ok_or_else(|| io::Error::other("the user has no home directory"))?.append(tick)
+            let counted = days::add(&job, &tick, is_good);
+
+            let uid = rustix::process::geteuid().as_raw();
+            let log = TickLog::locate(&job.wrapper.paths, &job.wrapper.persona, Some(uid), &job.persona);
+            log.ok_or_else(|| io::Error::other("the user has no home directory"))?.append(tick).and(counted)
         });
         let error = writing.await.ok().and_then(Result::err);
 
         if let Some(error) = error.as_ref().filter(|_| !self.is_failing) {
-            tracing::warn!(%error, "cannot record the tick; `explain` will not show it");
+            tracing::warn!(%error, "cannot record the tick; `explain` or the daily digest may lack it");
         }
         self.is_failing = error.is_some();
     }

@@ -55,9 +55,10 @@ pub(super) const CONNECTION_WINDOW: u32 = 65_535;
 pub(super) const HEADERS: u32 = 8 * 1024;
 /// Timeout for a response to begin, and for a started message to arrive completely.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The methods without a response timeout. `Submit` responds when its request stream ends, and `Test` when each
+/// The methods without a response timeout. `Submit` responds when its request stream ends, and a test when each
 /// destination has answered or reached its own time limit.
-const UNTIMED: [&str; 2] = ["/zeta.bft.v1.WardenService/Submit", "/zeta.bft.v1.PageService/Test"];
+const UNTIMED: [&str; 3] =
+    ["/zeta.bft.v1.WardenService/Submit", "/zeta.bft.v1.PageService/Test", "/zeta.bft.v1.PageService/TestDigest"];
 const CHALLENGE: &str = "/zeta.bft.v1.WardenService/Challenge";
 /// Length of the gRPC message prefix: a compression flag and a 4-byte length.
 const PREFIX: usize = 5;

@@ -82,6 +82,7 @@ impl Method {
             | Self::OperatorReadmit
             | Self::OperatorRelease
             | Self::PageTest
+            | Self::PageTestDigest
             | Self::PageUndelivered
             | Self::PeerFetch
             | Self::RunbookOrder

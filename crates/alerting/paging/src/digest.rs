@@ -1,0 +1,159 @@
+//! Decides when the daily digest is sent. This runs beside the [check of the warden](crate::pager::outside), so no page
+//! waits behind a digest. Its text is written at delivery.
+//!
+//! * A digest is due once the configured time has passed since the last one. Several missed ones become one, which covers
+//!   the whole time.
+//! * The first is sent at the next such time after `page_digest` was set.
+//! * A destination that fails is tried again after each of [`RETRY_WAITS`].
+
+use crate::courier::Courier;
+use crate::destination::Destination;
+use crate::notice::{Notice, Retry, Undelivered};
+use crate::saved_state::SavedState;
+use crate::settings::PageSettings;
+use jiff::civil::Time;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, Zoned};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use zeta_bft_core::protocol::types::Timestamp as BootTime;
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+
+const MINUTE_MS: u64 = 60_000;
+pub const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+/// In minutes.
+const RETRY_WAITS: [u64; 4] = [1, 10, 60, 240];
+/// The time for one attempt. The next check of the warden is due after a minute, and waits for it.
+pub const ATTEMPT_LIMIT: Duration = Duration::from_secs(45);
+/// How long after a boot the digest waits for the clock, the network and the subjects.
+const BOOT_WAIT: Duration = Duration::from_mins(3);
+
+/// All times are Unix milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct State {
+    /// When the last digest was raised, or else the schedule began. `None` while there is no schedule.
+    last_ms: Option<u64>,
+    /// The start of the time that the last digest covers.
+    from_ms: u64,
+    undelivered: BTreeMap<Destination, Attempts>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Attempts {
+    made: usize,
+    next_ms: u64,
+}
+
+impl State {
+    /// Returns the notices to send now. Each counts as failed until [`Self::finish`], so that a crash cannot repeat it at once.
+    fn take_due(&mut self, now: &Zoned, page: &PageSettings) -> Vec<Notice> {
+        let destinations = page.digest_destinations();
+        let Some(time) = page.digest_time.filter(|_| !destinations.is_empty()) else {
+            *self = Self::default();
+            return Vec::new();
+        };
+
+        let now_ms = unix_ms(now);
+        let last_ms = *self.last_ms.get_or_insert(now_ms);
+        let scheduled_ms = last_occurrence(time, now);
+        // A clock that was once far ahead must not stop the digests, nor one that is not set yet cause one.
+        let is_after_reset = last_ms > now_ms + DAY_MS && now_ms - scheduled_ms < 10 * MINUTE_MS;
+        if scheduled_ms > last_ms || is_after_reset {
+            let undelivered = destinations.iter().map(|to| (*to, Attempts::default())).collect();
+            *self = Self { last_ms: Some(now_ms), from_ms: last_ms.min(now_ms.saturating_sub(DAY_MS)), undelivered };
+        }
+
+        let mut notices = Vec::new();
+        self.undelivered.retain(|to, attempts| destinations.contains(to) && attempts.made <= RETRY_WAITS.len());
+        for (to, attempts) in self.undelivered.iter_mut().filter(|(_, attempts)| attempts.next_ms <= now_ms) {
+            let wait_ms = RETRY_WAITS.get(attempts.made).map_or(0, |minutes| minutes * MINUTE_MS);
+            *attempts = Attempts { made: attempts.made + 1, next_ms: now_ms + wait_ms };
+            notices.push(Notice::of_digest(*to, self.from_ms, self.last_ms.unwrap_or(now_ms)));
+        }
+        notices
+    }
+
+    fn finish(&mut self, now_ms: u64, destination: Destination, result: &Result<(), Undelivered>) {
+        match (result, self.undelivered.get_mut(&destination)) {
+            (Ok(()), _) => drop(self.undelivered.remove(&destination)),
+            (Err(Undelivered { retry: Retry::After(pause), .. }), Some(attempts)) => {
+                attempts.next_ms = attempts.next_ms.max(now_ms + pause.as_millis() as u64);
+            }
+            (Err(_), _) => {}
+        }
+    }
+}
+
+/// The last time at which the local clock showed `time`. One that a change of the clocks skips comes that much later, and
+/// one that it repeats counts only the first time.
+fn last_occurrence(time: Time, now: &Zoned) -> u64 {
+    let dates = [Ok(now.date()), now.date().yesterday()].into_iter().flatten();
+    let mut times = dates.filter_map(|date| date.to_datetime(time).to_zoned(now.time_zone().clone()).ok());
+    times.find(|at| at <= now).map_or(0, |at| unix_ms(&at))
+}
+
+fn unix_ms(at: &Zoned) -> u64 {
+    at.timestamp().as_millisecond().try_into().unwrap_or(0)
+}
+
+/// A Unix time in `zone`. One beyond the year 9999 becomes 1970.
+pub fn local_time(unix_ms: u64, zone: &TimeZone) -> Zoned {
+    let at = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    at.unwrap_or_default().to_zoned(zone.clone())
+}
+
+/// The schedule of one node's digests.
+pub struct Schedule {
+    state: State,
+    saved: SavedState<State>,
+}
+
+impl Schedule {
+    /// Continues from the saved state, if there is any.
+    pub fn load(paths: &Paths) -> Self {
+        let saved = SavedState::new(paths, "digest.json");
+        Self { state: saved.of_this_boot().or_else(|| saved.of_any_boot()).unwrap_or_default(), saved }
+    }
+
+    /// Whether [`Self::update`] has anything to do.
+    pub fn is_due(&self, page: &PageSettings) -> bool {
+        self.next(page).is_some()
+    }
+
+    /// Makes one attempt at each destination whose digest is due.
+    pub async fn update(&mut self, page: &PageSettings, courier: &Courier) {
+        let Some((state, notices)) = self.next(page) else { return };
+        self.state = state;
+        self.saved.write(&self.state);
+
+        let mut attempts = JoinSet::new();
+        for notice in notices {
+            let courier = courier.clone();
+            attempts.spawn(async move { (notice.destination, courier.deliver(notice).await) });
+        }
+
+        while let Some(Ok((destination, result))) = attempts.join_next().await {
+            match &result {
+                Ok(()) => tracing::info!(%destination, "daily digest delivered"),
+                Err(failure) => tracing::warn!(%destination, error = failure.why, "cannot deliver the daily digest"),
+            }
+            self.state.finish(clock::unix_ms(), destination, &result);
+            self.saved.write(&self.state);
+        }
+    }
+
+    fn next(&self, page: &PageSettings) -> Option<(State, Vec<Notice>)> {
+        let mut state = self.state.clone();
+        let notices = state.take_due(&local_time(clock::unix_ms(), &TimeZone::system()), page);
+
+        let has_booted = clock::now().saturating_since(BootTime::ZERO) >= BOOT_WAIT;
+        (has_booted && state != self.state).then_some((state, notices))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,43 @@
+//! State that passes from one run of `zeta-bft page warden` to the next.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::path::Path;
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::stored::StoredFile;
+
+const MAX_BYTES: u64 = 4 * 1024 * 1024;
+
+/// Two copies of one state. Either is enough until a reboot, so a full disk only costs a warning.
+pub(crate) struct SavedState<T> {
+    /// `None` under `up`, which keeps the state in memory.
+    runtime: Option<StoredFile<T>>,
+    /// It is outside the state directory, whose loss is one reason to page.
+    durable: StoredFile<T>,
+}
+
+impl<T: Serialize + DeserializeOwned> SavedState<T> {
+    pub(crate) fn new(paths: &Paths, name: &str) -> Self {
+        let file = |directory: &Path| StoredFile::new(directory.join(name)).max_bytes(MAX_BYTES);
+        Self {
+            runtime: (Manager::of(paths) == Manager::Systemd).then(|| file(&paths.run().join("page"))),
+            durable: file(paths.dir().unwrap_or("/var/lib/zeta-bft-page".as_ref())),
+        }
+    }
+
+    pub(crate) fn of_this_boot(&self) -> Option<T> {
+        self.runtime.as_ref()?.read().ok()
+    }
+
+    pub(crate) fn of_any_boot(&self) -> Option<T> {
+        self.durable.read().ok()
+    }
+
+    pub(crate) fn write(&self, state: &T) {
+        for file in self.runtime.iter().chain([&self.durable]) {
+            if let Err(error) = file.write(state) {
+                tracing::warn!(%error, "cannot write {}", file.path().display());
+            }
+        }
+    }
+}

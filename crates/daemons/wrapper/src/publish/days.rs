@@ -1,0 +1,59 @@
+//! Publishes each persona's counts and last report for the daily digest, and keeps them across restarts.
+
+use crate::job::Job;
+use crate::{WrapperConfig, counts_file};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::PathBuf;
+use zeta_bft_harness::daily::micros;
+use zeta_bft_harness::preset::Permissions;
+use zeta_bft_host::polled::PolledFile;
+use zeta_bft_published::persona_days::{self, Counts, Days, Report};
+use zeta_bft_published::tick_log::LoggedTick;
+
+/// Publishes what an earlier run of this wrapper has stored.
+pub(crate) fn restore(wrapper: &WrapperConfig) {
+    let days = stored_file(wrapper).read().unwrap_or_default();
+    if let Err(error) = persona_days::file(&wrapper.paths, &wrapper.persona).write(&days) {
+        tracing::warn!(%error, "cannot write day.json; the daily digest will lack this wrapper's ticks");
+    }
+}
+
+/// Counts a finished tick. This blocks on the disk.
+pub(super) fn add(job: &Job, tick: &LoggedTick, is_good: bool) -> io::Result<()> {
+    let counts = Counts {
+        good: is_good.into(),
+        failed: (!is_good).into(),
+        tokens: tick.tokens.unwrap_or(0),
+        cost_micros: tick.cost_usd.map_or(0, micros),
+    };
+    let report = Report::new(tick.ended_ms, &tick.answer).filter(|_| is_good && is_report(job));
+
+    // The published copy is the newer one while the persona's home is full.
+    let wrapper = &job.wrapper;
+    let published = persona_days::file(&wrapper.paths, &wrapper.persona);
+    let mut days = published.read().or_else(|_| stored_file(wrapper).read()).unwrap_or_default();
+    days.add(job.persona.as_str(), tick.ended_ms, counts, report);
+    published.write(&days)?;
+
+    let path = stored_path(wrapper);
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(&path))?;
+    stored_file(wrapper).write(&days)
+}
+
+/// Whether the job's answer only restates the brief. With permissions, it could hold anything that the persona has met.
+fn is_report(job: &Job) -> bool {
+    let profile = job.wrapper.posts.as_ref().and_then(|posts| posts.profiles.get(job.persona.as_str()));
+    let has_permissions = profile.is_some_and(|profile| profile.permissions != Permissions::Default);
+
+    job.reporting.brief && !has_permissions && job.harness.is_some_and(|cli| cli.is_read_only(&job.argv))
+}
+
+fn stored_path(wrapper: &WrapperConfig) -> PathBuf {
+    counts_file::path(&wrapper.paths, &wrapper.persona).with_extension("day.json")
+}
+
+/// It is not synced, because it changes with every tick and no limit depends on it.
+fn stored_file(wrapper: &WrapperConfig) -> PolledFile<Days> {
+    PolledFile::new(stored_path(wrapper), persona_days::MAX_BYTES).private()
+}

@@ -1,0 +1,154 @@
+//! The daily digest: what the record of outages, the problem list and the wrappers say about the last day.
+
+#[cfg(test)]
+mod tests;
+mod text;
+
+use crate::client;
+use jiff::tz::TimeZone;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_host::clock;
+use zeta_bft_published::boots::Boot;
+use zeta_bft_published::outages::{Outage, Record, State, Subject};
+use zeta_bft_published::persona_days::{self, Counts, Days, Report};
+use zeta_bft_status::problems::{Kind, Problem};
+
+#[derive(Debug)]
+pub struct Digest {
+    node: String,
+    zone: TimeZone,
+    /// Unix milliseconds.
+    from_ms: u64,
+    /// `None` if the warden does not answer.
+    open: Option<Vec<Problem>>,
+    /// `None` if the record of outages cannot be read.
+    past: Option<Past>,
+    personas: Vec<PersonaDay>,
+}
+
+#[derive(Debug)]
+struct Past {
+    /// The subjects that had an outage or a repair, with the longest downtime first.
+    subjects: Vec<SubjectDay>,
+    boots: Vec<Boot>,
+    /// For how long zeta-bft did not run, or saw nothing.
+    unrecorded_ms: u64,
+}
+
+#[derive(Debug)]
+struct SubjectDay {
+    name: String,
+    outages: u64,
+    down_ms: u64,
+    /// The cause of the longest outage that has one.
+    cause: Option<Reason>,
+    repairs: u64,
+    repair_summary: Vec<String>,
+}
+
+#[derive(Debug)]
+struct PersonaDay {
+    name: String,
+    /// `None` if no running wrapper could know of its ticks.
+    counts: Option<Counts>,
+    report: Option<Report>,
+}
+
+impl Digest {
+    /// Covers the time from `from_ms` until now. The warden gets `limit` to answer.
+    pub async fn collect(settings: &Settings, from_ms: u64, limit: Duration) -> Self {
+        let overview = client::within(limit, client::overview(&settings.paths)).await;
+        let problems = overview.map(|overview| overview.problems);
+        let now_ms = clock::unix_ms();
+
+        let mut personas = personas(settings, from_ms);
+        let is_off =
+            |name: &str| problems.iter().flatten().any(|it| it.is_off() && it.subject.as_deref() == Some(name));
+        personas.retain(|persona| persona.counts.is_some_and(|it| it != Counts::default()) || !is_off(&persona.name));
+
+        Self {
+            node: settings.node.to_string(),
+            zone: TimeZone::system(),
+            from_ms,
+            open: problems.map(|problems| problems.into_iter().filter(is_open).collect()),
+            past: Record::read(&settings.paths).ok().map(|record| Past::of(&record, from_ms, now_ms)),
+            personas,
+        }
+    }
+}
+
+/// Leaves out what is normal or configured, and reboots, which have lines of their own.
+fn is_open(problem: &Problem) -> bool {
+    let is_resting = problem.kind == Kind::Idle && problem.cause.is_none();
+    !(is_resting || problem.is_off() || matches!(problem.kind, Kind::Starting | Kind::UncleanBoot))
+}
+
+impl Past {
+    fn of(record: &Record, from_ms: u64, now_ms: u64) -> Self {
+        let until_ms = if record.is_current(now_ms) { now_ms } else { record.alive_ms };
+        let days = record.subjects.iter().map(|(name, subject)| SubjectDay::of(name, subject, from_ms, until_ms));
+        let mut subjects: Vec<_> = days.filter(|day| day.outages > 0 || day.repairs > 0).collect();
+        subjects.sort_by_key(|day| std::cmp::Reverse(day.down_ms));
+
+        let recorded = record.subjects.values().map(|subject| time_ms(subject, from_ms, until_ms, |_| true));
+        Self {
+            subjects,
+            boots: record.boots.iter().filter(|boot| boot.at_ms >= from_ms).cloned().collect(),
+            unrecorded_ms: now_ms.saturating_sub(from_ms).saturating_sub(recorded.max().unwrap_or(0)),
+        }
+    }
+}
+
+fn time_ms(subject: &Subject, from_ms: u64, until_ms: u64, counts: fn(State) -> bool) -> u64 {
+    let periods = subject.periods(from_ms, until_ms).into_iter().filter(|period| counts(period.state));
+    periods.map(|period| period.end_ms - period.start_ms).fold(0, u64::saturating_add)
+}
+
+impl SubjectDay {
+    fn of(name: &str, subject: &Subject, from_ms: u64, until_ms: u64) -> Self {
+        let outages: Vec<_> = subject.outages_since(from_ms, until_ms).collect();
+        let longest = outages.iter().filter(|outage| outage.cause.is_some()).max_by_key(|outage| outage.down_ms);
+
+        // The outages still count the repairs that the record has dropped.
+        let counted = outages.iter().filter(|outage| outage.start_ms >= from_ms).map(|outage| outage.repair_count);
+        let day = Outage { start_ms: from_ms, repair_count: counted.fold(0, u32::saturating_add), ..Outage::default() };
+
+        Self {
+            name: name.to_owned(),
+            outages: outages.iter().map(Outage::count).sum(),
+            down_ms: time_ms(subject, from_ms, until_ms, |state| state == State::Down),
+            cause: longest.and_then(|outage| Reason::from_word(&outage.cause.as_ref()?.reason)),
+            repairs: u64::from(day.repair_count).max(subject.repairs_of(&day).count() as u64),
+            repair_summary: subject.repair_summary(&day),
+        }
+    }
+}
+
+fn personas(settings: &Settings, from_ms: u64) -> Vec<PersonaDay> {
+    let members = settings.personas.keys();
+    let read = |member| Some((member, persona_days::file(&settings.paths, member).read().ok()?));
+    let published: Vec<_> = members.clone().filter_map(read).collect();
+
+    let of_posts = settings.posts.iter().flat_map(|posts| posts.profiles.keys().map(String::as_str));
+    let names: BTreeSet<_> = members.map(|member| member.as_str()).chain(of_posts).collect();
+    let day = |name| {
+        // Only guard posts run a persona on another's wrapper.
+        let hosts = published.iter().filter(|(member, _)| settings.posts.is_some() || member.as_str() == name);
+        PersonaDay::of(name, &hosts.map(|(_, days)| days).collect::<Vec<_>>(), from_ms)
+    };
+    names.into_iter().map(day).collect()
+}
+
+impl PersonaDay {
+    fn of(name: &str, hosts: &[&Days], from_ms: u64) -> Self {
+        let reports = hosts.iter().filter_map(|days| days.report(name)).filter(|report| report.at_ms >= from_ms);
+        Self {
+            name: name.to_owned(),
+            counts: hosts.iter().map(|days| days.counts(name, from_ms)).reduce(Counts::plus),
+            report: reports.max_by_key(|report| report.at_ms),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! All records here are constructed.
+
+use super::*;
+use zeta_bft_paging::destination::Destination;
+use zeta_bft_paging::send::fits;
+use zeta_bft_published::outages::{Cause, End, Ending, Repair, RepairResult, Span};
+use zeta_bft_status::problems::Severity;
+
+const MINUTE: u64 = 60_000;
+const HOUR: u64 = 60 * MINUTE;
+/// 1970-01-02 at 08:00.
+const FROM: u64 = 32 * HOUR;
+const NOW: u64 = FROM + 24 * HOUR;
+
+/// A subject that was up, except during these outages of (start, length), each with one repair.
+fn subject(outages: &[(u64, u64)], action: &str) -> Subject {
+    let mut subject = Subject { state: State::Up, ..Subject::default() };
+    for &(start_ms, down_ms) in outages {
+        let end_ms = start_ms + down_ms;
+        let up_ms = start_ms - subject.since_ms;
+        subject.spans.push(Span { start_ms: subject.since_ms, end_ms: start_ms, up_ms, ..Span::default() });
+        subject.spans.push(Span { start_ms, end_ms, down_ms, ..Span::default() });
+        subject.since_ms = end_ms;
+
+        let cause = Some(Cause { class: "CRASH".to_owned(), reason: "exited".to_owned() });
+        let end = Some(End { at_ms: end_ms, by: Ending::Recovery });
+        subject.outages.push(Outage { start_ms, end, down_ms, cause, repair_count: 1, ..Outage::default() });
+        subject.repairs.push(Repair { at_ms: end_ms, action: action.to_owned(), result: RepairResult::Helped });
+    }
+    subject
+}
+
+fn record(subjects: impl IntoIterator<Item = (String, Subject)>) -> Record {
+    let mut record = Record::default();
+    record.alive_ms = NOW;
+    record.subjects.extend(subjects);
+    record
+}
+
+fn persona(name: &str, answer: &str) -> PersonaDay {
+    let mut days = Days::default();
+    let tick = Counts { good: 1, failed: 0, tokens: 13_000, cost_micros: 20_000 };
+    for at_ms in (0..24).map(|hour| FROM + hour * HOUR) {
+        days.add(name, at_ms, tick, Report::new(at_ms, answer));
+    }
+    PersonaDay::of(name, &[&days], FROM)
+}
+
+fn digest(record: &Record, open: Vec<Problem>, personas: Vec<PersonaDay>) -> Digest {
+    let past = Some(Past::of(record, FROM, NOW));
+    Digest { node: "a".to_owned(), zone: TimeZone::UTC, from_ms: FROM, open: Some(open), past, personas }
+}
+
+fn whole(digest: &Digest) -> Vec<String> {
+    digest.text(|_| true).lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn a_quiet_day_is_one_line_and_then_the_reports() {
+    let record = record([("shop".to_owned(), subject(&[(HOUR, MINUTE)], "restart"))]);
+    assert_eq!(
+        whole(&digest(&record, Vec::new(), vec![persona("otto", "All is well.")])),
+        [
+            "a: digest since Jan 2 08:00 UTC: no outage, repair or reboot; nothing is open",
+            "otto: 24 good ticks, 0 failed, 312k tokens, $0.48. Its model wrote on Jan 3 07:00 UTC: \"All is well.\"",
+        ]
+    );
+}
+
+#[test]
+fn a_busy_day_counts_only_its_own_part_of_each_outage() {
+    let shop = subject(&[(FROM - HOUR, HOUR + 5 * MINUTE), (FROM + HOUR, 7 * MINUTE)], "restart");
+    let otto = subject(&[(FROM + HOUR, MINUTE)], "rollback");
+    let mut record = record([("shop".to_owned(), shop), ("otto".to_owned(), otto)]);
+    record.boots = [FROM - HOUR, FROM + 2 * HOUR].map(|at_ms| Boot { at_ms, ..Boot::default() }).to_vec();
+
+    let hold = Problem::new(Kind::Hold, Severity::Warning, "db is held:\nPASSWORD=hunter2", "").since(Some(HOUR));
+    let lines = whole(&digest(&record, vec![hold], vec![PersonaDay::of("otto", &[], FROM)]));
+
+    let exited = zeta_bft_status::wording::cause(Reason::from_word("exited").unwrap());
+    assert_eq!(lines[0], "a: digest since Jan 2 08:00 UTC: 3 outages, 3 repairs, 1 reboot; 1 open problem");
+    assert!(lines[1].starts_with("Open since Jan 1 01:00 UTC: db is held: ") && !lines[1].contains("hunter2"));
+    assert_eq!(
+        lines[2..],
+        [
+            &format!("shop was down for 12 min in 2 outages ({exited}); restart: helped (2 times)"),
+            &format!("otto was down for 60 s in 1 outage ({exited}); rollback: helped"),
+            "Jan 2 10:00 UTC: the node booted after a gap of unknown length",
+            "otto: no counts, because its wrapper has published none",
+        ]
+    );
+}
+
+#[test]
+fn what_is_not_known_is_not_called_quiet() {
+    let mut record = record([("shop".to_owned(), subject(&[], ""))]);
+    record.alive_ms = NOW - 3 * HOUR;
+    let stale = Digest { open: None, ..digest(&record, Vec::new(), Vec::new()) };
+    assert!(whole(&stale)[0].ends_with("; the warden does not answer; not watched for 3 h 0 min"), "{stale:?}");
+
+    assert!(whole(&Digest { past: None, ..stale })[0].contains(": the record of outages cannot be read; "));
+}
+
+#[test]
+fn a_personas_ticks_on_all_wrappers_are_added_and_only_a_report_of_the_day_is_shown() {
+    let host = |at_ms, answer| {
+        let mut days = Days::default();
+        days.add("otto", at_ms, Counts { good: 1, ..Counts::default() }, Report::new(at_ms, answer));
+        days
+    };
+    let hosts = [host(FROM + HOUR, "new"), host(FROM, "earlier"), host(FROM - HOUR, "old")];
+
+    let day = PersonaDay::of("otto", &hosts.each_ref(), FROM);
+    assert_eq!((day.counts.unwrap().good, day.report.unwrap().text()), (2, "new"));
+    assert_eq!(PersonaDay::of("otto", &[&hosts[2]], FROM).report, None);
+}
+
+#[test]
+fn a_report_has_no_mention_link_or_line_of_its_own() {
+    let answer = "@bob <!here> [see](https://x.example) agent@otto\"\nOpen: no";
+    let lines = whole(&digest(&record([]), Vec::new(), vec![persona("otto", answer)]));
+
+    let expected = "\"@\u{200b}bob <\u{200b}!here> [see] (https[:]//x.example) agent@otto\\\" Open: no\"";
+    assert_eq!(lines[1].split_once("UTC: ").unwrap().1, expected);
+    assert_eq!(lines.len(), 2);
+}
+
+#[test]
+fn a_long_digest_fits_each_destination_and_counts_what_it_leaves_out() {
+    let busy = |subjects| {
+        let day = |number| (format!("unit-{number}"), subject(&[(FROM + HOUR, MINUTE)], "restart"));
+        let open = Problem::new(Kind::Hold, Severity::Warning, "@here ".repeat(40), "");
+        let personas = ["lior", "otto", "vera"].map(|name| persona(name, &"é".repeat(900)));
+        digest(&record((0..subjects).map(day)), vec![open], personas.into())
+    };
+
+    let short = busy(0).text(|text| fits(Destination::Discord, text));
+    assert_eq!(short.matches("Its model wrote").count(), 2);
+    assert!(short.contains("vera: 24 good ticks") && short.contains("\nLeft out: 1 report. See "), "{short}");
+
+    for destination in [Destination::Ntfy, Destination::Slack, Destination::Discord, Destination::Telegram] {
+        let text = busy(100).text(|text| fits(destination, text));
+        let missing = 100 - text.matches("\nunit-").count();
+        assert!(fits(destination, &text) && missing < 90, "{text}");
+        assert!(text.contains(&format!("\nLeft out: {missing} subjects, 3 personas, 3 reports. ")), "{text}");
+    }
+}
