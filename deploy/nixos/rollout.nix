@@ -18,7 +18,7 @@ let
   # persona's section only if guard posts can send that persona to it, or if both share a user and so perhaps a CLI.
   wrapperSettings = persona:
     let part = name: section: if posts.on || personas.${name}.user == persona.user then section else personas.${name}.user;
-    in removeAttrs settings [ "mode" "f" "q" "page" "page_severities" "page_digest" "diagnosis" "tcp" "fleet" ] // { personas = mapAttrs part settings.personas; };
+    in removeAttrs settings [ "mode" "f" "q" "page" "page_severities" "ignored_units" "page_digest" "diagnosis" "tcp" "fleet" ] // { personas = mapAttrs part settings.personas; };
 
   running = filterAttrs (_: p: !p.stopped) personas;
   postUnit = number: "${node.postService number}.service";

@@ -42,6 +42,7 @@ in
   personas = mapAttrs persona personas;
 }
 // optionalAttrs cfg.allowSharedUid { allow_shared_uid = true; }
+// optionalAttrs (cfg.ignoredUnits != [ ]) { ignored_units = cfg.ignoredUnits; }
 // optionalAttrs (cfg.subjects != { }) { subjects = mapAttrs (_: subject) cfg.subjects; }
 // optionalAttrs (cfg.runbooks != { }) { runbooks = mapAttrs (_: without null) cfg.runbooks; }
 // optionalAttrs (cfg.policy != { }) { inherit (cfg) policy; }

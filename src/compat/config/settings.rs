@@ -75,7 +75,7 @@ impl Settings {
             page: PageSettings { command: released.page, ..PageSettings::default() },
             probes: BTreeMap::new(), runbooks: Vec::new(), pods: BTreeMap::new(),
             status_page: Default::default(), default_limits: Default::default(), fleet: None, posts: None,
-            diagnosis: None, has_fixed_repeats: true
+            diagnosis: None, node_watch: Default::default(), has_fixed_repeats: true
         } }
     }
 }

@@ -24,6 +24,7 @@ pub const EVERYTHING: &str = r#"{
     };
     diagnosis = { personas = [ "otto" "alexa" ]; perDay = 20; timeLimit = "3m"; };
     cluster = "home";
+    ignoredUnits = [ "backup-*" ];
     f = 1;
     q = 3;
     tickIntervalSec = 90;

@@ -145,6 +145,8 @@ impl Case<'_> {
                 | PageCause::K3sPeer
                 | PageCause::K3sRolledBack
                 | PageCause::UncleanBoot
+                | PageCause::DiskLow
+                | PageCause::UnitFailed
         )
     }
 
@@ -200,6 +202,9 @@ impl Case<'_> {
 
             // What the agents find on a node that still works.
             PageCause::Credential | PageCause::K3sConfig => BaseRule(Warning, minutes(1), Daily, Checked),
+            // If `disk_full` or `eviction_near` is due for the same disk, it is listed within this wait.
+            PageCause::DiskLow => BaseRule(Warning, minutes(1), Daily, Checked),
+            PageCause::UnitFailed => BaseRule(Warning, AT_ONCE, Daily, Checked),
             PageCause::CheckFails => BaseRule(Warning, ERROR_WAIT, Daily, Checked),
             PageCause::NodeCondition => BaseRule(Critical, AT_ONCE, Daily, Checked),
             PageCause::EvictionNear

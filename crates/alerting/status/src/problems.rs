@@ -156,6 +156,10 @@ closed_set!(
         Post = "post",
         Fleet = "fleet",
         Starting = "starting",
+        /// A local file system is nearly full.
+        DiskLow = "disk_low",
+        /// Services or mounts that are no subjects have failed.
+        UnitFailed = "unit_failed",
         /// The node has recently booted without a clean shutdown.
         UncleanBoot = "unclean_boot",
         /// A persona's CLI was recently updated and is still being evaluated, or was rolled back.

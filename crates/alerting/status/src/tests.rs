@@ -415,7 +415,7 @@ fn a_warning_degrades_the_node_but_no_subject() {
 #[test]
 fn only_the_agents_own_warnings_wait_for_their_check() {
     for &cause in PageCause::ALL {
-        let is_warning = PageCause::WARNINGS.contains(&cause);
+        let is_warning = PageCause::WARNINGS.contains(&cause) || PageCause::NODE_WARNINGS.contains(&cause);
 
         assert_eq!(Case::of(cause, true).end() == End::Checked, is_warning, "{cause}");
         assert_eq!(warnings::kind(cause) != problems::Kind::Other, is_warning, "{cause}");

@@ -33,6 +33,8 @@ pub const fn kind(cause: PageCause) -> Kind {
         PageCause::K3sConfig => Kind::K3sConfig,
         PageCause::ClusterDns => Kind::ClusterDns,
         PageCause::K3sTunnel | PageCause::K3sPeer => Kind::K3sCluster,
+        PageCause::DiskLow => Kind::DiskLow,
+        PageCause::UnitFailed => Kind::UnitFailed,
         _ => Kind::Other,
     }
 }

@@ -8,6 +8,7 @@ mod subjects;
 
 use self::personas::personas;
 use super::fragments::ModeWord;
+use super::node_watch::NodeWatch;
 use super::settings::Settings;
 use super::users;
 use super::{ConfigError, k3s, tcp, timing};
@@ -101,6 +102,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         probes,
         runbooks,
         page,
+        node_watch: NodeWatch::from_inputs(inputs, paths)?,
         diagnosis,
         status_page,
         posts,

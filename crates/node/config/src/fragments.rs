@@ -29,6 +29,7 @@ pub(super) struct Fragment {
     pub allow_shared_uid: Written<bool>,
     /// This key is outside `[page]`, so that a `[page]` table can still be appended to the file that `init` writes.
     pub page_severities: Written<bool>,
+    pub ignored_units: Written<Vec<String>>,
     pub personas: BTreeMap<Spanned<String>, PersonaFragment>,
     pub subjects: BTreeMap<Spanned<String>, SubjectFragment>,
     pub runbooks: BTreeMap<Spanned<String>, RunbookFragment>,

@@ -24,6 +24,7 @@ mod fragments;
 pub mod k3s;
 pub mod loaded;
 pub mod months;
+pub mod node_watch;
 mod old_version;
 pub mod polkit;
 pub mod ports;

@@ -1,5 +1,6 @@
 //! The validated configuration. The rest of the program uses only this form.
 
+use super::node_watch::NodeWatch;
 use super::probe::Probe;
 use super::status_page::StatusPageSettings;
 use std::collections::BTreeMap;
@@ -48,6 +49,7 @@ pub struct Settings {
     /// The runbooks, in the order in which they are tried.
     pub runbooks: Vec<RunbookSettings>,
     pub page: PageSettings,
+    pub node_watch: NodeWatch,
     /// `None` if the configuration has no `[diagnosis]` table.
     pub diagnosis: Option<DiagnosisSettings>,
     pub status_page: StatusPageSettings,

@@ -6,6 +6,7 @@ mod files;
 mod k3s;
 mod limits;
 mod never;
+mod node_watch;
 mod page;
 mod patterns;
 mod persona_steps;

@@ -42,6 +42,8 @@ impl Problem {
             Kind::SettingsDamaged | Kind::SettingsLoosened | Kind::SettingsRestored => Some(PageCause::Settings),
             Kind::Stalled => Some(PageCause::Stalled),
             Kind::CrashesOften => Some(PageCause::CrashesOften),
+            Kind::DiskLow => Some(PageCause::DiskLow),
+            Kind::UnitFailed => Some(PageCause::UnitFailed),
             Kind::TooSlow => Some(PageCause::TooSlow),
             Kind::CheckFails => degrades.then_some(PageCause::CheckFails),
             Kind::Credential => degrades.then_some(PageCause::Credential),
@@ -75,7 +77,7 @@ impl Attention {
             (Kind::Hold | Kind::Stopped | Kind::SettingsLoosened | Kind::UncleanBoot, _)
             | (Kind::Unchecked, Severity::Notice) => Self::IfUnintended,
             (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::Idle, _) => Self::NotNeeded,
-            (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked, _) => Self::Needed,
+            (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked | Kind::DiskLow | Kind::UnitFailed, _) => Self::Needed,
             (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes | Kind::Recovering, _) => Self::IfItLasts,
             (Kind::Budget | Kind::BadUpdate | Kind::CrashesOften, _) | (Kind::Post, Severity::Warning) => {
                 Self::IfItLasts

@@ -15,6 +15,10 @@ closed_set!(
         ExecutorDown = "executor_down",
         CollectorDown = "collector_down",
         DiskFull = "disk_full",
+        /// A local file system is nearly full.
+        DiskLow = "disk_low",
+        /// Services or mounts that are no subjects have failed.
+        UnitFailed = "unit_failed",
         TooSlow = "too_slow",
         /// The node has booted without a clean shutdown.
         UncleanBoot = "unclean_boot",
@@ -102,7 +106,7 @@ closed_set!(
 );
 
 impl PageCause {
-    /// The causes that an agent may warn of.
+    /// The causes that an agent may warn of about a subject.
     pub const WARNINGS: &[Self] = &[
         Self::EvictionNear,
         Self::NodeCondition,
@@ -115,6 +119,9 @@ impl PageCause {
         Self::K3sTunnel,
         Self::K3sPeer,
     ];
+
+    /// The causes that an agent may warn of on any node, apart from its subjects.
+    pub const NODE_WARNINGS: &[Self] = &[Self::DiskLow, Self::UnitFailed];
 
     /// The pages that the fleet process may ask for.
     pub const FLEET_ALERTS: &[Self] = &[

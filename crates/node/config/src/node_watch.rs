@@ -1,0 +1,52 @@
+//! The warnings about units that are no subjects and about disks, and `ignored_units`.
+
+use super::{ConfigError, full_unit_name};
+use crate::Inputs;
+use zeta_bft_host::paths::{Manager, Paths};
+
+#[derive(Clone, Debug, Default)]
+pub struct NodeWatch {
+    /// Without `page_severities` a warning would wake someone, and under `up` the machine is not ours to watch.
+    pub is_on: bool,
+    ignored: Vec<String>,
+}
+
+impl NodeWatch {
+    pub(crate) fn from_inputs(inputs: &Inputs, paths: &Paths) -> Result<Self, ConfigError> {
+        let mut ignored = Vec::new();
+        if let Some(written) = inputs.get(|file| &file.ignored_units) {
+            for text in written.value {
+                let complaint = format!(
+                    "invalid pattern {text:?}: write the name of a service or mount unit, in which `*` stands for any \
+                     text, such as \"certbot.service\", \"backup-*\" or \"mnt-data.mount\""
+                );
+                ignored.push(pattern(text).ok_or_else(|| written.place.complain(complaint))?);
+            }
+        }
+
+        let has_severities = inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value);
+        let ignores_all = ignored.iter().any(|pattern| pattern == "*");
+        Ok(Self { is_on: has_severities && !ignores_all && Manager::of(paths) == Manager::Systemd, ignored })
+    }
+
+    pub fn ignores(&self, unit: &str) -> bool {
+        self.ignored.iter().any(|pattern| matches(pattern, unit))
+    }
+}
+
+/// Completes a pattern, as `systemctl` does a name. `None` if it can match no service or mount.
+fn pattern(text: &str) -> Option<String> {
+    let is_valid = text.chars().all(|c| c.is_ascii_alphanumeric() || ":-_.\\@*".contains(c));
+    let pattern = if text.ends_with('*') { text.to_owned() } else { full_unit_name(text) };
+
+    (is_valid && ["*", ".service", ".mount"].iter().any(|end| pattern.ends_with(end))).then_some(pattern)
+}
+
+fn matches(pattern: &str, name: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once('*') else { return pattern == name };
+    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
+
+    let between = name.strip_prefix(start).and_then(|name| name.strip_suffix(end));
+    let after = |name: &str| middle.split('*').try_fold(name, |name, part| Some(name.split_once(part)?.1)).is_some();
+    between.is_some_and(after)
+}
