@@ -46,6 +46,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_host::paths::{Manager, Paths, with_fallback};
 use zeta_bft_net::v1::{HistoryEntry, QuorumView};
+use zeta_bft_published::warnings::Published;
 use zeta_bft_status::committee;
 use zeta_bft_status::problems::Problem;
 use zeta_bft_status::site::Site;
@@ -156,7 +157,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
     });
 
     sections.push(host::clock(&node, &clocks().await));
-    sections.push(disk(paths));
+    sections.push(disk(paths, settings));
     let is_up = !on_node && asked.view.is_ok();
     sections.push(if is_up { host::kernel_for_up(&node) } else { host::kernel(&node) });
     if on_node && bus::is_pid_1(&node) {
@@ -278,9 +279,16 @@ async fn clocks() -> host::Clocks {
     }
 }
 
-fn disk(paths: &Paths) -> Section {
+fn disk(paths: &Paths, settings: Option<&Settings>) -> Section {
     let space = |path: &Path| (path.display().to_string(), host::Space::of(path));
     let spaces = [space(paths.state()), space(paths.run().parent().unwrap_or(paths.run()))];
     let journal = std::fs::metadata(paths.journal()).map(|meta| meta.len()).map_err(Unread::from);
-    host::disk(&spaces, &journal)
+    let mut section = host::disk(&spaces, &journal);
+
+    let personas = settings.into_iter().flat_map(|settings| settings.personas.keys());
+    for path in personas.filter_map(|persona| Published::about_node(paths, persona)).flat_map(|it| it.unmeasured) {
+        let text = "no agent or wrapper can measure this disk, so it gets no `disk_low` warning; check it with `df`";
+        section.skipped("disk-unwatched", &zeta_bft_untrusted::line(&path), text);
+    }
+    section
 }

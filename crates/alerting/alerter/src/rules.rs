@@ -74,6 +74,8 @@ pub struct Rule {
     pub end: End,
     /// How long the end must hold.
     pub calm: Duration,
+    /// Set if each page lists all parts of the problem. A part that the last page lacked is news once that is this old.
+    pub list_update: Option<Duration>,
 }
 
 /// A cause, and the circumstances that select its rule.
@@ -128,7 +130,8 @@ impl Case<'_> {
             (Pace::Hourly, Severity::Critical) => Repeat::SLOWING,
             (Pace::Hourly, Severity::Warning) | (Pace::Daily, _) => Repeat::every(interval.max(DAY)),
         };
-        Rule { severity, wait, repeat, end, calm: self.calm() }
+        let list_update = (self.cause == PageCause::UnitFailed).then_some(interval.min(Duration::from_hours(1)));
+        Rule { severity, wait, repeat, end, calm: self.calm(), list_update }
     }
 
     pub fn end(self) -> End {

@@ -175,7 +175,12 @@ impl Told {
             && !is_asked
             && self.needs_person_since.is_some_and(|since| has_lasted(since, MIN_NEED));
 
-        if (is_other_fault || has_new_part) && self.is_within_bounds(context, trouble.fault) {
+        let is_allowed = || match condition.rule.list_update {
+            Some(gap) => self.changes.last().is_none_or(|(_, at)| context.now.since(*at) >= gap),
+            None => self.is_within_bounds(context, trouble.fault),
+        };
+
+        if (is_other_fault || has_new_part) && is_allowed() {
             Some(Why::Changed)
         } else if is_new_need {
             Some(Why::Request)
@@ -219,6 +224,9 @@ impl Told {
             }
         }
         self.requests.extend(present.iter().filter_map(|condition| condition.request.clone()));
+        if paged.rule.list_update.is_some() {
+            self.parts.clear();
+        }
         self.parts.extend(paged.parts.iter().cloned());
 
         self.lines.quoted.extend(self.lines.unquoted.take());

@@ -15,6 +15,7 @@ use zeta_bft_untrusted as untrusted;
 
 /// Maximum number of warnings per cause.
 const MAX_WARNINGS: usize = 32;
+const MAX_RELATED: usize = 16;
 const MAX_BYTES: u64 = 256 * 1024;
 /// An agent rewrites its warnings file this often even if nothing changed, so that readers know that it is current.
 const REWRITE: Duration = Duration::from_secs(30);
@@ -41,6 +42,9 @@ pub struct Warning {
     /// The run whose log may say why that workload fails. The log itself is private, and never part of a warning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<ContainerRun>,
+    /// The subjects that a failed unit is linked to, or a disk's other mount points. A page about one stands for this.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub related: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,9 +77,10 @@ pub struct Checked {
 /// Limits the number of warnings and makes their text safe to show.
 fn sanitise(warnings: &mut Vec<Warning>) {
     warnings.truncate(MAX_WARNINGS);
-    for Warning { key, text, next_step, error, .. } in warnings {
+    for Warning { key, text, next_step, error, related, .. } in warnings {
         text.sanitise();
-        [key, next_step].into_iter().chain(error).for_each(|text| *text = untrusted::line(text));
+        related.truncate(MAX_RELATED);
+        [key, next_step].into_iter().chain(error).chain(related).for_each(|text| *text = untrusted::line(text));
     }
 }
 
@@ -94,6 +99,9 @@ pub struct Published {
     /// What the agent plans for a failing k3s.
     #[serde(default)]
     pub forecast: Forecast,
+    /// The mount points of the local disks that neither the agent nor a wrapper can measure. They are untrusted text.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmeasured: Vec<String>,
 }
 
 impl Dated for Published {
@@ -107,13 +115,18 @@ impl Dated for Published {
 impl Published {
     /// What the agent of `persona` has published about `subject`. `None` if its file is missing, invalid or stale.
     pub fn about(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Option<Self> {
-        let of_probe = || Some(Self::read(&probes_file(paths, persona))?.about_probe(subject));
-        Self::read(&file(paths, persona, subject)).or_else(of_probe)
+        let of_probe = || Some(Self::read(&probes_file(paths, persona), PageCause::WARNINGS)?.about_probe(subject));
+        Self::read(&file(paths, persona, subject), PageCause::WARNINGS).or_else(of_probe)
     }
 
-    fn read(path: &Path) -> Option<Self> {
+    /// The same about the rest of the node.
+    pub fn about_node(paths: &Paths, persona: &PersonaId) -> Option<Self> {
+        Self::read(&node_file(paths, persona), PageCause::NODE_WARNINGS)
+    }
+
+    fn read(path: &Path, causes: &[PageCause]) -> Option<Self> {
         let mut published: Self = PolledFile::new(path, MAX_BYTES).read_fresh().ok()?;
-        published.causes.retain(|name, _| PageCause::WARNINGS.iter().any(|cause| cause.as_str() == name));
+        published.causes.retain(|name, _| causes.iter().any(|cause| cause.as_str() == name));
         published.causes.values_mut().flatten().for_each(sanitise);
         Some(published)
     }
@@ -148,7 +161,11 @@ fn probes_file(paths: &Paths, persona: &PersonaId) -> PathBuf {
     paths.agent_socket(persona).with_file_name("probe-warnings.json")
 }
 
-/// One agent's warnings about one k3s subject, or about the probes of all units. Clones share them.
+fn node_file(paths: &Paths, persona: &PersonaId) -> PathBuf {
+    paths.agent_socket(persona).with_file_name("node-warnings.json")
+}
+
+/// One agent's warnings about one k3s subject, the probes of all units, or the rest of the node. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Board(Arc<Mutex<State>>);
 
@@ -167,6 +184,11 @@ impl Board {
     /// The board for [`PageCause::CheckFails`] of all units. Each warning's key is its subject's name.
     pub fn of_probes(paths: &Paths, persona: &PersonaId) -> Self {
         Self::at(probes_file(paths, persona))
+    }
+
+    /// The board for [`PageCause::NODE_WARNINGS`].
+    pub fn of_node(paths: &Paths, persona: &PersonaId) -> Self {
+        Self::at(node_file(paths, persona))
     }
 
     fn at(file: PathBuf) -> Self {
@@ -210,6 +232,12 @@ impl Board {
         let mut state = self.state();
         let earlier = std::mem::replace(&mut state.published.forecast, forecast);
         state.has_changed |= earlier != forecast;
+    }
+
+    pub fn set_unmeasured(&self, mount_points: Vec<String>) {
+        let mut state = self.state();
+        state.has_changed |= state.published.unmeasured != mount_points;
+        state.published.unmeasured = mount_points;
     }
 
     /// The number of warnings of `cause`. `None` if the agent found none but could not check everything.
@@ -289,6 +317,6 @@ mod tests {
         assert_eq!([40, 126].map(|seconds| read.check_age(at(seconds)).is_ok()), [true, false]);
 
         assert!(writes(u32::MAX.into()));
-        assert!(Published::read(&path).is_none(), "the file is dated in the future");
+        assert!(Published::read(&path, PageCause::WARNINGS).is_none(), "the file is dated in the future");
     }
 }

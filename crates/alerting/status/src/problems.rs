@@ -32,6 +32,7 @@ pub mod fleet;
 mod handling;
 pub(crate) mod jobs;
 pub mod journal;
+pub(crate) mod node_watch;
 mod overrides;
 mod pages;
 pub mod posts;
@@ -226,8 +227,8 @@ pub struct Problem {
     /// Distinguishes this problem from others of the same kind and subject, so that each has its own start time and
     /// page.
     pub key: Option<String>,
-    /// What the problem is about now, such as a file. Another is news for an open page. Only the warden has it.
-    pub part: Option<String>,
+    /// What the problem is about now, such as files or units. Another is news for an open page. Only the warden has it.
+    pub parts: Vec<String>,
     /// Whether the workload that `key` names is in a crash loop.
     pub is_crash_loop: bool,
 }

@@ -4,6 +4,7 @@
 use super::Background;
 use super::committee::{self, Knowledge};
 use super::overview::Overview;
+use super::problems::node_watch::{self, OpenPage};
 use super::problems::{Kind, Problem, Severity, crashes, excuses, fleet, jobs, recovering, unchecked};
 use super::results::Results;
 use super::site::Site;
@@ -12,14 +13,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use zeta_bft_alerter::{Starts, Topic};
-use zeta_bft_core::protocol::evidence::Part;
+use zeta_bft_core::protocol::evidence::{DownCause, Part};
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_core::protocol::warden::WardenEvent;
-use zeta_bft_core::protocol::warden::facts::{Facts, Health, Plan};
+use zeta_bft_core::protocol::warden::facts::{Facts, Health, Next, Obstacle, Plan};
+use zeta_bft_core::protocol::warden::{PageCause, WardenEvent};
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
+use zeta_bft_published::warnings::Warning;
 
 /// For at most this long after the warden starts, missing agents and unknown health are reported only as "starting".
 pub const START_LIMIT: Duration = Duration::from_secs(20);
@@ -39,6 +41,7 @@ struct State {
     daily_limits: BTreeMap<String, BudgetSpent>,
     facts: Facts,
     warnings: Vec<Problem>,
+    node_warnings: Vec<(PageCause, Warning)>,
     unchecked: Vec<Problem>,
     unclean_boot: Option<Problem>,
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
@@ -95,6 +98,11 @@ impl Tracker {
     /// Stores the problems that the agents' warnings describe.
     pub fn set_warnings(&self, problems: Vec<Problem>) {
         self.state().warnings = problems;
+    }
+
+    /// Stores the agents' warnings about other units and about disks.
+    pub fn set_node_warnings(&self, warnings: Vec<(PageCause, Warning)>) {
+        self.state().node_warnings = warnings;
     }
 
     pub fn set_unclean_boot(&self, problem: Option<Problem>) {
@@ -160,7 +168,18 @@ impl State {
         problems.extend(excuses::problems(&self.facts, &self.starts.problems, &self.site));
         problems.extend(crashes::of_jobs(&self.facts, &self.starts.problems, &self.site));
         problems.extend(self.warnings.iter().chain(&self.unchecked).chain(&self.unclean_boot).cloned());
+
+        let pages: Vec<_> = self.starts.open_pages.keys().map(|subject| self.open_page(subject)).collect();
+        problems.extend(node_watch::problems(&self.node_warnings, &problems, &pages));
         problems
+    }
+
+    fn open_page<'a>(&'a self, subject: &'a str) -> OpenPage<'a> {
+        let failed_unit = match self.facts.subject(subject).map(|facts| &facts.next) {
+            Some(Next::NoRepair(Obstacle::LeftDown { cause: Some(DownCause::FailureOf(unit)), .. })) => Some(unit),
+            _ => None,
+        };
+        OpenPage { subject, failed_unit: failed_unit.map(String::as_str) }
     }
 
     fn of_budget(&self, view: &QuorumView, subject: &SubjectView, at: Background<'_>) -> Option<Problem> {

@@ -16,7 +16,7 @@ use crate::problems::{Kind, Problem, Severity};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_core::protocol::forecast::{Forecast, TrialRestart};
 use zeta_bft_core::protocol::roster::Roster;
-use zeta_bft_core::protocol::types::{SubjectName, VendorId};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::sentence::Sentence;
@@ -52,6 +52,8 @@ const fn headline(cause: PageCause) -> &'static str {
         PageCause::ClusterDns => "the cluster's DNS does not answer",
         PageCause::K3sTunnel => "the tunnel to a k3s server fails",
         PageCause::K3sPeer => "another k3s server has a problem",
+        PageCause::DiskLow => "a disk is nearly full",
+        PageCause::UnitFailed => "a unit fails",
         _ => cause.as_str(),
     }
 }
@@ -71,7 +73,7 @@ pub fn problem(warning: &Warning, cause: PageCause, subject: &SubjectName) -> Pr
     }
 }
 
-/// All agents' warnings about one subject.
+/// All agents' warnings about one subject, or about the rest of the node.
 #[derive(Debug)]
 pub struct Reports {
     files: Vec<(VendorId, Published)>,
@@ -80,13 +82,21 @@ pub struct Reports {
 }
 
 impl Reports {
+    /// Takes the place of a subject's name for the reports about the rest of the node. No subject can have it.
+    pub const NODE: &str = "(node)";
+
     /// Reads the file of warnings that each agent published about `subject`. Skips files that are missing, invalid or
     /// stale.
     pub fn read(paths: &Paths, roster: &Roster, subject: &SubjectName) -> Self {
-        let files = roster.members().filter_map(|member| {
-            let published = Published::about(paths, &member.persona, subject)?;
-            Some((member.vendor.clone(), published))
-        });
+        Self::of_members(roster, |persona| Published::about(paths, persona, subject))
+    }
+
+    pub fn read_of_node(paths: &Paths, roster: &Roster) -> Self {
+        Self::of_members(roster, |persona| Published::about_node(paths, persona))
+    }
+
+    fn of_members(roster: &Roster, read: impl Fn(&PersonaId) -> Option<Published>) -> Self {
+        let files = roster.members().filter_map(|member| Some((member.vendor.clone(), read(&member.persona)?)));
         Self { files: files.collect(), quorum: roster.q() }
     }
 
@@ -100,7 +110,7 @@ impl Reports {
     /// agent.
     pub fn agreed(&self) -> Vec<(PageCause, Warning)> {
         let mut agreed = Vec::new();
-        for &cause in PageCause::WARNINGS {
+        for &cause in PageCause::WARNINGS.iter().chain(PageCause::NODE_WARNINGS) {
             let all = self.files.iter().filter_map(|(_, file)| file.of(cause)).flatten();
             let keys: BTreeSet<_> = all.map(|warning| warning.key.as_str()).collect();
             agreed.extend(keys.into_iter().filter_map(|key| Some((cause, self.merge(cause, key)?))));
@@ -109,11 +119,13 @@ impl Reports {
     }
 
     /// Merges the agents' reports of one warning. Returns `None` unless a quorum of vendors agrees on the advice for
-    /// the operator (`next_step`) and on whether to page.
+    /// the operator (`next_step`), on whether to page, and on what else may stand for it.
     fn merge(&self, cause: PageCause, key: &str) -> Option<Warning> {
         let reports: Vec<_> =
             self.files.iter().filter_map(|(vendor, file)| Some((vendor, file.find(cause, key)?))).collect();
-        let reports = agreement::agreed(&reports, self.quorum, |a, b| a.next_step == b.next_step && a.page == b.page)?;
+        let reports = agreement::agreed(&reports, self.quorum, |a, b| {
+            a.next_step == b.next_step && a.page == b.page && a.related == b.related
+        })?;
         let (_, common) = *agreement::largest_group(&reports, |a, b| a.error == b.error).first()?;
 
         let crash_loops = reports.iter().filter(|(_, warning)| warning.is_crash_loop);
@@ -167,6 +179,11 @@ impl Reports {
     fn quorum_time(&self, time: impl Fn(Forecast) -> Option<u64>) -> Option<u64> {
         let times = self.files.iter().filter_map(|(_, file)| time(file.forecast));
         times.filter(|at| self.quorum_finds(|file| time(file.forecast).is_some_and(|own| own <= *at))).min()
+    }
+
+    /// Whether a quorum has ruled out every warning of `cause`.
+    pub fn have_all_ended(&self, cause: PageCause) -> bool {
+        self.quorum_finds(|file| file.of(cause).is_some_and(<[_]>::is_empty) && file.unknown_keys(cause).is_empty())
     }
 
     pub fn has_ended(&self, cause: PageCause, key: &str) -> bool {

@@ -20,6 +20,7 @@ mod k3s;
 mod lateness;
 mod mailbox;
 pub mod metrics;
+mod node_watch;
 mod observers;
 mod outbox;
 mod pace;
@@ -150,6 +151,7 @@ pub async fn run<B: Backend>(startup: Startup<B>, shutdown: impl Future<Output =
     if settings.diagnosis.as_ref().is_some_and(|table| table.personas.contains(&persona)) {
         tasks.spawn(diagnosis::serve(Arc::new(settings.clone()), persona.clone()));
     }
+    node_watch::start(&settings, &persona, &mut tasks);
     tasks.spawn(units::watch(backend, units, sender));
     let end_when_outdated = follow_warden(&gossip, &mut tasks);
     for peer in personas.iter().filter(|peer| gossip.dials(peer)) {

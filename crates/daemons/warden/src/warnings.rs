@@ -5,6 +5,7 @@ use super::settings::Settings;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_paging::pager::Pager;
@@ -12,12 +13,15 @@ use zeta_bft_status::tracker::Tracker;
 use zeta_bft_status::warnings::{self, Reports};
 
 const POLL: Duration = Duration::from_secs(5);
+/// The warnings about the rest of the node are in no hurry.
+const POLL_OF_NODE: Duration = Duration::from_secs(12);
 
 pub(super) async fn watch(settings: Arc<Settings>, roster: Arc<Roster>, pager: Pager, tracker: Tracker) {
     let subjects = settings.policy.subjects.iter();
     let probed = subjects.filter(|(_, subject)| matches!(subject.kind, SubjectKind::K3s | SubjectKind::Unit));
     let probed: Vec<_> = probed.map(|(name, _)| name).collect();
 
+    let mut alarm = Alarm::new();
     loop {
         let mut problems = Vec::new();
         let mut all = BTreeMap::new();
@@ -28,12 +32,12 @@ pub(super) async fn watch(settings: Arc<Settings>, roster: Arc<Roster>, pager: P
             );
             all.insert(subject.to_string(), reports);
         }
+        let of_node = Reports::read_of_node(&settings.paths, &roster);
         tracker.set_warnings(problems);
+        tracker.set_node_warnings(of_node.agreed());
+        all.insert(Reports::NODE.to_owned(), of_node);
         pager.set_warnings(all);
 
-        if probed.is_empty() {
-            return;
-        }
-        tokio::time::sleep(POLL).await;
+        alarm.next(if probed.is_empty() { POLL_OF_NODE } else { POLL }).await;
     }
 }

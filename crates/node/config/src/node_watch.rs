@@ -46,7 +46,6 @@ fn matches(pattern: &str, name: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else { return pattern == name };
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
 
-    let between = name.strip_prefix(start).and_then(|name| name.strip_suffix(end));
-    let after = |name: &str| middle.split('*').try_fold(name, |name, part| Some(name.split_once(part)?.1)).is_some();
-    between.is_some_and(after)
+    let Some(between) = name.strip_prefix(start).and_then(|name| name.strip_suffix(end)) else { return false };
+    middle.split('*').try_fold(between, |rest, part| Some(rest.split_once(part)?.1)).is_some()
 }

@@ -8,6 +8,7 @@
 mod collect;
 mod document;
 mod limit;
+pub mod local_disks;
 mod log;
 pub mod service;
 mod sources;

@@ -41,6 +41,10 @@ pub(crate) async fn blocking<T: Send + 'static>(
     result.map_err(|_| "the reader panicked".to_owned())?
 }
 
+pub(crate) fn stuck_threads() -> usize {
+    stuck().len()
+}
+
 fn stuck() -> MutexGuard<'static, Vec<(String, JoinHandle<()>)>> {
     let mut stuck = STUCK.lock().unwrap_or_else(PoisonError::into_inner);
     stuck.retain(|(_, thread)| !thread.is_finished());

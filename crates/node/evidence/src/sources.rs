@@ -5,7 +5,7 @@ pub(crate) mod committee;
 pub(crate) mod configuration;
 pub(crate) mod datastore;
 pub(crate) mod disks;
-mod files;
+pub(crate) mod files;
 pub(crate) mod host;
 pub(crate) mod k3s;
 pub(crate) mod network;

@@ -12,6 +12,7 @@ mod filter;
 mod graph;
 mod links;
 mod observer;
+pub mod others;
 pub mod proxy;
 pub mod request;
 mod sample;

@@ -48,6 +48,13 @@ impl Survey {
 
     /// Whether a quorum of agents has checked for a warning without finding it. True for any other topic.
     fn is_ruled_out(&self, topic: &Topic, reports: Option<&BTreeMap<String, Reports>>) -> bool {
+        if let Some(cause) = topic.known_cause().filter(|cause| PageCause::NODE_WARNINGS.contains(cause)) {
+            return reports.and_then(|all| all.get(Reports::NODE)).is_some_and(|reports| match &topic.reason {
+                Some(key) => reports.has_ended(cause, key),
+                None => reports.have_all_ended(cause),
+            });
+        }
+
         let cause = topic.known_cause().filter(|cause| PageCause::WARNINGS.contains(cause));
         let Some((cause, key)) = cause.zip(topic.reason.as_ref()) else { return true };
         let Some(reports) = reports else { return false };

@@ -2,6 +2,7 @@
 
 pub mod growth;
 pub(super) mod runaway;
+pub mod space;
 
 use super::{Kind, Node, Problem, Severity};
 use std::collections::BTreeMap;
@@ -9,6 +10,7 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::permissions::shell_word;
 
 /// Directories that are writable on every node. `/` is not listed, because a read-only image has no free space either,
 /// and in the warden's sandbox every mount looks read-only. The sandbox also hides the personas' homes.
@@ -66,16 +68,9 @@ impl FullDisk {
     }
 
     pub fn next_step(&self) -> String {
-        let mount_point = self.mount_point.display();
         match self.shortage {
-            Shortage::Bytes { .. } => format!(
-                "Find the largest directories with `du -xh -d 3 {mount_point} | sort -h`, then free space or enlarge the \
-                 file system."
-            ),
-            Shortage::Inodes { .. } => format!(
-                "Find the directories with the most files with `du -x --inodes -d 3 {mount_point} | sort -n`, then move \
-                 unneeded files to another file system."
-            ),
+            Shortage::Bytes { .. } => free_space_step(&self.mount_point),
+            Shortage::Inodes { .. } => free_inodes_step(&self.mount_point),
         }
     }
 
@@ -101,6 +96,21 @@ impl fmt::Display for FullDisk {
             Shortage::Inodes { available } => write!(f, "({available} inodes free)"),
         }
     }
+}
+
+pub fn free_space_step(mount_point: &Path) -> String {
+    format!(
+        "Find the largest directories with `du -xh -d 3 {} | sort -h`, then free space or enlarge the file system.",
+        shell_word(mount_point)
+    )
+}
+
+pub fn free_inodes_step(mount_point: &Path) -> String {
+    format!(
+        "Find the directories with the most files with `du -x --inodes -d 3 {} | sort -n`, then move unneeded files to \
+         another file system.",
+        shell_word(mount_point)
+    )
 }
 
 /// A `total` of zero means that the file system has no such limit.

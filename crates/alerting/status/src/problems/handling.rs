@@ -19,7 +19,7 @@ impl Problem {
             topic,
             subject: self.subject.clone(),
             key: self.key.clone(),
-            part: self.part.clone(),
+            part: self.parts.last().cloned(),
             is_error: self.severity == Severity::Error,
             since_ms: self.since_ms,
             is_due_to_hold: self.is_due_to_hold,
@@ -77,7 +77,9 @@ impl Attention {
             (Kind::Hold | Kind::Stopped | Kind::SettingsLoosened | Kind::UncleanBoot, _)
             | (Kind::Unchecked, Severity::Notice) => Self::IfUnintended,
             (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::Idle, _) => Self::NotNeeded,
-            (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked | Kind::DiskLow | Kind::UnitFailed, _) => Self::Needed,
+            (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked | Kind::DiskLow | Kind::UnitFailed, _) => {
+                Self::Needed
+            }
             (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes | Kind::Recovering, _) => Self::IfItLasts,
             (Kind::Budget | Kind::BadUpdate | Kind::CrashesOften, _) | (Kind::Post, Severity::Warning) => {
                 Self::IfItLasts

@@ -124,7 +124,7 @@ pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> P
     };
     let problem = |kind, severity, key: &str, next_step: &str| Problem {
         key: Some(key.to_owned()),
-        part: (kind == Kind::SettingsDamaged).then(|| note.files.clone()),
+        parts: Vec::from_iter((kind == Kind::SettingsDamaged).then(|| note.files.clone())),
         ..Problem::new(kind, severity, format!("{name}'s settings: {note}"), format!("{next_step}{accept}"))
             .about(name.as_str())
     };

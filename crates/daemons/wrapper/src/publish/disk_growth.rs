@@ -1,4 +1,5 @@
-//! Measures the persona's recently written files, so that a page about a full disk can say whose files grew.
+//! Measures the persona's recently written files, so that a page about a full disk can say whose files grew. It also
+//! reports how full their file systems are.
 //!
 //! Listing the files is costly, so it happens only when a file system's free space has changed by a large share.
 
@@ -14,6 +15,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 use zeta_bft_host::clock;
 use zeta_bft_status::problems::disk::growth::{self, Growth, RECENT};
+use zeta_bft_status::problems::disk::space;
 
 /// Short enough to have the result before a full disk pages.
 const POLL: Duration = Duration::from_secs(4);
@@ -45,10 +47,17 @@ pub(crate) async fn keep_publishing(config: &WrapperConfig, disks: Arc<Disks>) -
 fn poll(config: &WrapperConfig, disks: &Disks, dropped: &Receiver<Infallible>) {
     let mut listed: Option<(BTreeMap<u64, FileSystem>, _)> = None;
     let mut is_published = false;
+    let mut report_at = clock::now();
     loop {
         disks.sample();
         let systems = file_systems(&disks.roots);
         let began = clock::now();
+
+        if began >= report_at {
+            report_at = began + space::REPORT_INTERVAL;
+            // `doctor` lists a disk that has no report.
+            let _ = space::publish(&config.paths, &config.persona, systems.values().flat_map(|it| it.roots.first()));
+        }
 
         let is_low = systems.values().any(FileSystem::is_low);
         let is_due = listed.as_ref().map_or(is_low, |(before, at)| {

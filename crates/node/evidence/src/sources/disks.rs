@@ -26,18 +26,29 @@ const SKIPPED_PATHS: [&str; 8] = [
     "/nix/store/",
 ];
 /// zeta-bft's own small mounts, which are listed only if something is wrong with them.
-const OWN: &str = "/run/zeta-bft/";
+pub(crate) const OWN: &str = "/run/zeta-bft/";
 /// The rank of a mount that cannot be measured, and the least rank of a read-only one. Others rank by percent used.
 const UNREADABLE: u64 = 101;
 const READ_ONLY: u64 = 95;
 
 #[derive(Debug)]
-pub(super) struct Mount {
-    pub(super) path: String,
+pub(crate) struct Mount {
+    pub(crate) path: String,
     other_paths: Vec<String>,
-    kind: String,
+    /// `MAJOR:MINOR`, which all mounts of one file system share.
+    pub(crate) device: String,
+    pub(crate) source: String,
+    pub(crate) kind: String,
     pub(super) is_read_only: bool,
+    /// Whether the file system takes writes, if only through another mount.
+    pub(crate) is_writable: bool,
     is_noexec: bool,
+}
+
+impl Mount {
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &String> {
+        [&self.path].into_iter().chain(&self.other_paths)
+    }
 }
 
 pub(crate) async fn read() -> Lines {
@@ -54,37 +65,39 @@ pub(crate) async fn read() -> Lines {
 }
 
 /// Parses `proc_pid_mountinfo(5)`. Mounts of one file system with the same restrictions are merged.
-pub(super) fn mounts(table: &str) -> Vec<Mount> {
-    let mut mounts: Vec<_> = table.lines().rev().filter_map(parse).filter(|(_, mount)| is_relevant(mount)).collect();
-    mounts.sort_by_key(|(_, mount)| mount.path.len());
+pub(crate) fn mounts(table: &str) -> Vec<Mount> {
+    let mut mounts: Vec<_> = table.lines().rev().filter_map(parse).filter(is_relevant).collect();
+    mounts.sort_by_key(|mount| mount.path.len());
 
     let mut paths = BTreeSet::new();
-    mounts.retain(|(_, mount)| paths.insert(mount.path.clone()));
+    mounts.retain(|mount| paths.insert(mount.path.clone()));
 
-    let mut merged: Vec<(_, Mount)> = Vec::new();
-    for (device, mount) in mounts {
-        let key = (device, mount.is_read_only, mount.is_noexec);
-        match merged.iter_mut().find(|(known, _)| *known == key) {
-            Some((_, first)) => first.other_paths.push(mount.path),
-            None => merged.push((key, mount)),
+    let mut merged: Vec<Mount> = Vec::new();
+    for mount in mounts {
+        let key = (&mount.device, mount.is_read_only, mount.is_noexec);
+        match merged.iter_mut().find(|known| (&known.device, known.is_read_only, known.is_noexec) == key) {
+            Some(first) => first.other_paths.push(mount.path),
+            None => merged.push(mount),
         }
     }
-    merged.into_iter().map(|(_, mount)| mount).collect()
+    merged
 }
 
-/// A mount and its device. `procfs-core` leaves the kernel's escapes in the path.
-fn parse(line: &str) -> Option<(String, Mount)> {
+/// `procfs-core` leaves the kernel's escapes in the path.
+fn parse(line: &str) -> Option<Mount> {
     let info = MountInfo::from_line(line).ok()?;
-    let mut options = info.mount_options.keys().chain(info.super_options.keys());
+    let is_writable = !info.super_options.keys().any(|option| matches!(option.as_str(), "ro" | "emergency_ro"));
 
-    let mount = Mount {
+    Some(Mount {
         path: info.mount_point.to_string_lossy().replace("\\040", " "),
         other_paths: Vec::new(),
+        device: info.majmin,
+        source: info.mount_source.unwrap_or_default(),
         kind: info.fs_type,
-        is_read_only: options.any(|option| matches!(option.as_str(), "ro" | "emergency_ro")),
+        is_read_only: !is_writable || info.mount_options.contains_key("ro"),
+        is_writable,
         is_noexec: info.mount_options.contains_key("noexec"),
-    };
-    Some((info.majmin, mount))
+    })
 }
 
 fn is_relevant(mount: &Mount) -> bool {
@@ -107,7 +120,7 @@ async fn measure(mount: &Mount) -> (u64, String) {
 
     let read_only = if mount.is_read_only { ", read-only" } else { "" };
     let noexec = if mount.is_noexec { ", noexec" } else { "" };
-    let paths: Vec<_> = [&mount.path].into_iter().chain(&mount.other_paths).take(MAX_PATHS).cloned().collect();
+    let paths: Vec<_> = mount.paths().take(MAX_PATHS).cloned().collect();
     let name = format!("{} ({}{read_only}{noexec})", paths.join(", "), mount.kind);
     let usage = match usage.await {
         Ok(usage) => usage,

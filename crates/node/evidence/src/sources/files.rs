@@ -11,7 +11,7 @@ use zeta_bft_settings::duration::span;
 /// Large enough for the socket and mount tables of a busy node.
 const MAX_FILE: u64 = 16 * 1024 * 1024;
 
-pub(super) fn read(path: impl AsRef<Path>) -> Result<String, String> {
+pub(crate) fn read(path: impl AsRef<Path>) -> Result<String, String> {
     let path = path.as_ref();
     let bytes = zeta_bft_host::files::read_regular(path, MAX_FILE);
     let bytes = bytes.map_err(|error| format!("{}: {error}", path.display()))?;

@@ -143,7 +143,7 @@ pub(super) async fn invocation(connection: &Connection, path: String) -> Result<
     Ok(Vec::<u8>::try_from(run).ok().and_then(|run| InvocationId::from_slice(&run)).unwrap_or_default())
 }
 
-async fn of_unit(connection: &Connection, path: String) -> zbus::Result<PropertiesProxy<'static>> {
+pub(super) async fn of_unit(connection: &Connection, path: String) -> zbus::Result<PropertiesProxy<'static>> {
     let unit = PropertiesProxy::builder(connection).destination(SYSTEMD).path(path);
     unit.cache_properties(CacheProperties::No).build().await
 }

@@ -28,7 +28,8 @@ const SPIKE: Duration = Duration::from_secs(30);
 const LINGER: Duration = Duration::from_mins(5);
 /// The minimum time between two stored readings. It is also the shortest span over which a rate is computed.
 const STEP: Duration = Duration::from_secs(10);
-const HISTORY: Duration = Duration::from_mins(31);
+/// How long readings are kept, which is enough for every forecast.
+pub const HISTORY: Duration = Duration::from_mins(31);
 
 /// How fast a resource has been used up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,11 +127,11 @@ impl Trend {
 
 /// An agent's recent readings of every resource.
 #[derive(Debug, Default)]
-pub(crate) struct Trends(BTreeMap<(String, Resource), Trend>);
+pub struct Trends(BTreeMap<(String, Resource), Trend>);
 
 impl Trends {
     /// Adds the latest readings, and forgets the resources that are not among them.
-    pub(crate) fn add(&mut self, now: Timestamp, usages: Vec<Usage>) -> Vec<Level> {
+    pub fn add(&mut self, now: Timestamp, usages: Vec<Usage>) -> Vec<Level> {
         let mut earlier = std::mem::take(&mut self.0);
         let add = |usage: Usage| {
             let key = (usage.place.clone(), usage.resource);

@@ -132,7 +132,8 @@ fn of_workload(Failing { workload, pods }: &Failing, pod: &FailingPod, page: boo
     let alike = count(pods.iter().filter(|other| other.fault == pod.fault).count(), "pod");
     let text = sentence![headline(&key, pod.fault), " (", alike, "): ", pod.detail.clone()];
     let is_crash_loop = pod.fault == Fault::CrashLoop;
-    Warning { key, text, next_step, error: pod.message.clone(), page, is_crash_loop, run: pod.run.clone() }
+    let error = pod.message.clone();
+    Warning { key, text, next_step, error, page, is_crash_loop, run: pod.run.clone(), related: Vec::new() }
 }
 
 fn headline(workload: &str, fault: Fault) -> String {

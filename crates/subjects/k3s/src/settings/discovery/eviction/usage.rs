@@ -60,7 +60,7 @@ impl Usage {
 
     /// The time until the eviction threshold is reached, if usage grows by `per_hour` each hour. `None` if that is
     /// zero.
-    pub(crate) fn lasts(&self, per_hour: u64) -> Option<Duration> {
+    pub fn lasts(&self, per_hour: u64) -> Option<Duration> {
         self.headroom().saturating_mul(3600).checked_div(per_hour).map(Duration::from_secs)
     }
 }

@@ -1,0 +1,116 @@
+//! Lists the agents' warnings about units that are no subjects, and about disks. They leave the node healthy.
+
+use super::{Kind, Problem, Severity};
+use std::path::Path;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_host::permissions::shell_word;
+use zeta_bft_published::warnings::Warning;
+
+/// How much of the list of failed units fits into a page beside its next step.
+const MAX_LIST: usize = 1000;
+
+/// Something that a page about a subject's outage says.
+pub(crate) struct OpenPage<'a> {
+    pub subject: &'a str,
+    /// The unit whose failure the page gives as the cause.
+    pub failed_unit: Option<&'a str>,
+}
+
+/// `others` are the problems that were found otherwise.
+pub(crate) fn problems(warnings: &[(PageCause, Warning)], others: &[Problem], pages: &[OpenPage<'_>]) -> Vec<Problem> {
+    let of = |wanted| warnings.iter().filter(move |(cause, _)| *cause == wanted).map(|(_, warning)| warning);
+    let disks = of(PageCause::DiskLow).filter(|disk| !others.iter().any(|other| is_about_disk(other, disk)));
+    let units: Vec<_> = of(PageCause::UnitFailed).filter(|unit| !pages.iter().any(|it| it.explains(unit))).collect();
+
+    disks.map(of_disk).chain(of_units(&units)).collect()
+}
+
+impl OpenPage<'_> {
+    fn explains(&self, unit: &Warning) -> bool {
+        self.failed_unit == Some(&unit.key) || unit.related.iter().any(|subject| subject == self.subject)
+    }
+}
+
+/// The key of `disk_full` is a mount point, and that of `eviction_near` begins with one.
+fn is_about_disk(problem: &Problem, disk: &Warning) -> bool {
+    let mut paths = [&disk.key].into_iter().chain(&disk.related);
+    match (problem.page_cause(), &problem.key) {
+        (Some(PageCause::DiskFull), Some(key)) => paths.any(|path| path == key),
+        (Some(PageCause::EvictionNear), Some(key)) => paths.any(|path| key.starts_with(&format!("{path} "))),
+        _ => false,
+    }
+}
+
+fn of_disk(disk: &Warning) -> Problem {
+    let problem = Problem::new(Kind::DiskLow, Severity::Notice, disk.text.line(), &disk.next_step);
+    Problem { key: Some(disk.key.clone()), error: disk.error.clone(), ..problem }
+}
+
+fn of_units(units: &[&Warning]) -> Option<Problem> {
+    let (first, rest) = units.split_first()?;
+    let mut text = first.text.line();
+    for unit in rest {
+        if text.len() > MAX_LIST {
+            text += "; and more";
+            break;
+        }
+        text += &format!("; {}", unit.text.line());
+    }
+
+    let unit = if rest.is_empty() { shell_word(Path::new(&first.key)) } else { "UNIT".to_owned() };
+    let mut next_step = format!(
+        "Read `journalctl -u {unit}`. Fix and restart the unit, run `systemctl reset-failed {unit}`, or add it to \
+         `ignored_units`."
+    );
+    if units.iter().any(|unit| unit.key.ends_with(".service")) {
+        next_step += &format!(" `zeta-bft guard {unit}` adds a service's error to its pages, and repairs it.");
+    }
+
+    let parts = units.iter().map(|unit| unit.key.clone()).collect();
+    Some(Problem { parts, ..Problem::new(Kind::UnitFailed, Severity::Notice, text, next_step) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warning(cause: PageCause, key: &str, related: &[&str]) -> (PageCause, Warning) {
+        let related = related.iter().map(|&it| it.to_owned()).collect();
+        (cause, Warning { key: key.into(), text: format!("{key} is bad").into(), related, ..Warning::default() })
+    }
+
+    #[test]
+    fn the_units_that_no_open_page_explains_are_one_problem() {
+        let units = [("a.service", &["db"][..]), ("b.service", &["web"]), (r"my\x2ddata.mount", &[])];
+        let units = units.map(|(unit, related)| warning(PageCause::UnitFailed, unit, related));
+        let page = |subject, failed_unit| OpenPage { subject, failed_unit };
+
+        let [all] = &problems(&units, &[], &[])[..] else { panic!("not one problem") };
+        assert_eq!(all.text, r"a.service is bad; b.service is bad; my\x2ddata.mount is bad");
+        assert_eq!((all.parts.len(), all.severity), (3, Severity::Notice));
+
+        let rest = problems(&units, &[], &[page("db", None), page("shop", Some("b.service"))]).remove(0);
+        assert_eq!(
+            rest.next_step.unwrap(),
+            "Read `journalctl -u 'my\\x2ddata.mount'`. Fix and restart the unit, run `systemctl reset-failed \
+             'my\\x2ddata.mount'`, or add it to `ignored_units`."
+        );
+    }
+
+    #[test]
+    fn a_disk_that_has_another_page_gets_no_warning() {
+        let low = [warning(PageCause::DiskLow, "/data", &["/var/lib/rancher"])];
+        let full = Problem::new(Kind::Disk, Severity::Error, "", "");
+        let eviction = Problem::new(Kind::Pressure, Severity::Warning, "", "").paged_as(PageCause::EvictionNear);
+
+        for (other, key, is_listed) in [
+            (&full, "/data", false),
+            (&full, "/", true),
+            (&eviction, "/var/lib/rancher bytes low", false),
+            (&eviction, "/data2 bytes low", true),
+        ] {
+            let other = Problem { key: Some(key.into()), ..other.clone() };
+            assert_eq!(problems(&low, &[other], &[]).len(), usize::from(is_listed), "{key}");
+        }
+    }
+}

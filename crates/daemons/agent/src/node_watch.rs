@@ -1,0 +1,99 @@
+//! Watches the rest of the node: the units that are no subjects, and the local disks. It only publishes warnings.
+
+mod disks;
+mod units;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tracing::{debug, warn};
+use zeta_bft_backend::alarm::Alarm;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_evidence::local_disks;
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Manager;
+use zeta_bft_host::systemd::others;
+use zeta_bft_published::warnings::Board;
+use zeta_bft_status::problems::disk::space;
+
+/// How long a unit must fail before it is reported. Like every wait, it is at most `page_interval`.
+const UNIT_WAIT: Duration = Duration::from_mins(10);
+/// A prime, so that the samples do not keep meeting the same part of a timer's period.
+const UNIT_SAMPLES_PER_WAIT: u32 = 13;
+const DISK_POLL: Duration = Duration::from_secs(30);
+const MIN_POLL: Duration = Duration::from_secs(1);
+
+pub(super) fn start(settings: &Settings, persona: &PersonaId, tasks: &mut JoinSet<()>) {
+    if Manager::of(&settings.paths) != Manager::Systemd {
+        return;
+    }
+
+    let board = Board::of_node(&settings.paths, persona);
+    if !settings.node_watch.is_on {
+        tasks.spawn(publish_nothing(board));
+        return;
+    }
+
+    PageCause::NODE_WARNINGS.iter().for_each(|&cause| board.set(cause, None));
+    let settings = Arc::new(settings.clone());
+    tasks.spawn(watch_units(Arc::clone(&settings), board.clone()));
+    tasks.spawn(watch_disks(settings, board));
+}
+
+/// An empty board resolves the pages from before the watch was turned off.
+async fn publish_nothing(board: Board) {
+    let mut alarm = Alarm::new();
+    loop {
+        publish(&board);
+        alarm.next(DISK_POLL).await;
+    }
+}
+
+async fn watch_units(settings: Arc<Settings>, board: Board) {
+    let subjects: BTreeMap<_, _> =
+        settings.policy.subjects.iter().map(|(name, subject)| (subject.unit.clone(), name.to_string())).collect();
+    let is_left_out =
+        |unit: &str| subjects.contains_key(unit) || unit.starts_with("zeta-bft-") || settings.node_watch.ignores(unit);
+
+    let wait = UNIT_WAIT.min(settings.policy.timing.page_interval);
+    let mut failures = units::Failures::new(clock::monotonic(), wait);
+    let mut alarm = Alarm::new();
+    loop {
+        // The watch of the subjects logs a lost connection.
+        let sample = others::sample(&is_left_out).await.inspect_err(|error| debug!(%error, "cannot list the units"));
+        if let Ok(sample) = sample {
+            board.set_checked(PageCause::UnitFailed, Some(failures.check(clock::monotonic(), sample, &subjects)));
+            publish(&board);
+        }
+        alarm.next(MIN_POLL.max(wait / UNIT_SAMPLES_PER_WAIT)).await;
+    }
+}
+
+async fn watch_disks(settings: Arc<Settings>, board: Board) {
+    let is_wanted = |path: &str| !settings.node_watch.ignores(&disks::mount_unit(path));
+
+    let poll = (settings.policy.timing.page_interval / 10).clamp(MIN_POLL, DISK_POLL);
+    let mut low = disks::LowDisks::new(clock::now());
+    let mut alarm = Alarm::new();
+    loop {
+        let reported = settings.personas.keys().flat_map(|persona| space::reported(&settings.paths, persona)).collect();
+        let measured = local_disks::measure(&is_wanted, &reported).await;
+        let measured = measured.inspect_err(|error| debug!(%error, "cannot list the disks")).ok();
+
+        let unmeasured = measured.iter().flatten().filter(|disk| disk.space.is_none());
+        board.set_unmeasured(unmeasured.map(|disk| disk.path.clone()).collect());
+        board.set_checked(PageCause::DiskLow, measured.map(|disks| low.check(clock::now(), &disks)));
+        publish(&board);
+        alarm.next(poll).await;
+    }
+}
+
+/// Writes on this thread, so that the two watches never write at once. The file is on a tmpfs.
+fn publish(board: &Board) {
+    if let Some(Err(error)) = board.pending_write(clock::now()).map(|write| write()) {
+        warn!(%error, "cannot publish the warnings");
+    }
+}

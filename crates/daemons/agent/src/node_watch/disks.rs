@@ -1,0 +1,124 @@
+//! Decides which local file systems are nearly out of space or inodes. Pure.
+//!
+//! A disk is low if it is over 90 % full and k3s's [forecast](zeta_bft_k3s::probes::pressure) has it full within 6 hours,
+//! or if it is over 95 % full with little left. It then stays low until a further 1 % or 1 GiB is free.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_evidence::local_disks::LocalDisk;
+use zeta_bft_k3s::probes::pressure::{HISTORY, Level, Trends};
+use zeta_bft_k3s::settings::discovery::eviction::usage::{Resource, Usage};
+use zeta_bft_published::sentence;
+use zeta_bft_published::sentence::Figure;
+use zeta_bft_published::warnings::{Checked, Warning};
+use zeta_bft_status::problems::disk::space::Amount;
+use zeta_bft_status::problems::disk::{free_inodes_step, free_space_step};
+
+const FILLING_PERCENT_FREE: u64 = 10;
+const LOW_PERCENT_FREE: u64 = 5;
+const LOW_GIB_FREE: u64 = 10;
+
+pub(super) struct LowDisks {
+    started: Timestamp,
+    trends: Trends,
+    low: BTreeSet<(String, Resource)>,
+}
+
+impl LowDisks {
+    pub(super) fn new(now: Timestamp) -> Self {
+        Self { started: now, trends: Trends::default(), low: BTreeSet::new() }
+    }
+
+    /// Returns one warning for each pool that is low, about the fullest of its file systems.
+    pub(super) fn check(&mut self, now: Timestamp, disks: &[LocalDisk]) -> Checked {
+        let levels = self.trends.add(now, disks.iter().flat_map(usages).collect());
+        let key = |level: &Level| (level.usage.place.clone(), level.usage.resource);
+
+        let mut low: Vec<_> = levels.iter().filter(|level| is_low(level, self.low.contains(&key(level)))).collect();
+        self.low = low.iter().map(|level| key(level)).collect();
+        low.sort_by_key(|level| permille_free(&level.usage));
+
+        let mut pools = BTreeSet::new();
+        let warnings = low.into_iter().filter_map(|level| {
+            let disk = disks.iter().find(|disk| disk.path == level.usage.place)?;
+            pools.insert(&disk.pool).then(|| warning(level, disk))
+        });
+
+        // An earlier agent may have made a forecast for which this one lacks the readings.
+        let is_new_agent = now.saturating_since(self.started) < HISTORY;
+        let may_fill = levels.iter().filter(|level| is_new_agent && is_below(&level.usage, FILLING_PERCENT_FREE));
+        let unmeasured = disks.iter().filter(|disk| disk.space.is_none()).map(|disk| &disk.path);
+
+        let undecided = may_fill.map(|level| &level.usage.place).chain(unmeasured).cloned().collect();
+        Checked { warnings: warnings.collect(), undecided }
+    }
+}
+
+fn usages(disk: &LocalDisk) -> impl Iterator<Item = Usage> {
+    let amounts = disk.space.into_iter().flat_map(|it| [(Resource::Bytes, it.bytes), (Resource::Inodes, it.inodes)]);
+    amounts.filter(|(_, amount)| amount.total > 0).map(|(resource, Amount { free, total })| Usage {
+        place: disk.path.clone(),
+        resource,
+        free,
+        capacity: total,
+        threshold: 0,
+        setting: String::new(),
+    })
+}
+
+fn permille_free(usage: &Usage) -> u64 {
+    (usage.headroom_ratio() * 1000.0) as u64
+}
+
+fn is_below(usage: &Usage, percent_free: u64) -> bool {
+    permille_free(usage) < percent_free * 10
+}
+
+fn is_low(Level { usage, near, .. }: &Level, was_low: bool) -> bool {
+    let slack = u64::from(was_low);
+    let is_little = usage.resource == Resource::Inodes || usage.free < (LOW_GIB_FREE + slack) << 30;
+
+    (*near && is_below(usage, FILLING_PERCENT_FREE + slack)) || (is_little && is_below(usage, LOW_PERCENT_FREE + slack))
+}
+
+fn warning(level: &Level, disk: &LocalDisk) -> Warning {
+    let LocalDisk { path, other_paths, .. } = disk;
+    let usage = &level.usage;
+    let used = Figure::Permille(1000 - permille_free(usage));
+
+    let (state, step) = if usage.resource == Resource::Inodes {
+        let state = sentence!["has used ", used, " of its inodes (", Figure::Count(usage.free), " free)"];
+        (state, free_inodes_step(Path::new(path)))
+    } else {
+        let state = sentence!["is ", used, " full (", Figure::Bytes(usage.free), " free)"];
+        (state, free_space_step(Path::new(path)))
+    };
+    let left = level.rate.filter(|_| level.near).and_then(|rate| usage.lasts(rate.per_hour));
+    let forecast = left.map(|left| sentence![", and at this rate runs out in ", Figure::Seconds(left.as_secs())]);
+
+    Warning {
+        key: path.clone(),
+        text: sentence![format!("the disk at {path} "), state, forecast.unwrap_or_default()],
+        next_step: format!("{step} If it is meant to be this full, add '{}' to `ignored_units`.", mount_unit(path)),
+        page: true,
+        related: other_paths.clone(),
+        ..Warning::default()
+    }
+}
+
+/// The name that `systemd-escape --path --suffix=mount` gives a mount point.
+pub(super) fn mount_unit(path: &str) -> String {
+    let escape = |(place, byte): (usize, u8)| match byte {
+        b'/' => "-".to_owned(),
+        b'.' if place > 0 => ".".to_owned(),
+        _ if byte.is_ascii_alphanumeric() || b":_".contains(&byte) => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+
+    let relative = path.strip_prefix('/').filter(|rest| !rest.is_empty()).unwrap_or(path);
+    format!("{}.mount", relative.bytes().enumerate().map(escape).collect::<String>())
+}
+
+#[cfg(test)]
+mod tests;

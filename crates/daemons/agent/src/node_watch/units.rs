@@ -1,0 +1,142 @@
+//! Decides which of the units that are no subjects have been failing for long enough. Pure.
+//!
+//! A unit's trouble begins when it fails or systemd restarts it. It ends when a run ends well, the unit is stopped or
+//! reset, or it stays up for half of the wait. A job's next run therefore ends nothing until it has succeeded.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::LastExit;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::systemd::others::{OtherDetails, OtherUnit, Phase};
+use zeta_bft_published::sentence;
+use zeta_bft_published::sentence::{Figure, Sentence};
+use zeta_bft_published::warnings::{Checked, Warning};
+
+/// A service that a timer starts is a job, unless it runs for this long.
+const LONGEST_JOB: Duration = Duration::from_hours(24);
+
+/// All times are on `CLOCK_MONOTONIC`, as systemd's are.
+pub(super) struct Failures {
+    started: Timestamp,
+    wait: Duration,
+    units: BTreeMap<String, Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    restarts: u32,
+    /// Whether the last run that was seen to end did so well. Its restarts are then a schedule, and no fault.
+    exits_cleanly: bool,
+    trouble: Option<Trouble>,
+}
+
+struct Trouble {
+    since: Timestamp,
+    /// The last time at which the unit was failed or restarted.
+    latest: Timestamp,
+    /// Those of the last failed run that was seen, or else those of a running unit.
+    details: OtherDetails,
+    has_given_up: bool,
+    is_due: bool,
+}
+
+impl Failures {
+    pub(super) const fn new(now: Timestamp, wait: Duration) -> Self {
+        Self { started: now, wait, units: BTreeMap::new() }
+    }
+
+    /// Returns one warning for each unit. `subjects` has their names by unit.
+    pub(super) fn check(
+        &mut self,
+        now: Timestamp,
+        sample: Vec<OtherUnit>,
+        subjects: &BTreeMap<String, String>,
+    ) -> Checked {
+        // An earlier agent may have reported a unit that this one has not seen fail yet.
+        let is_new_agent = now.saturating_since(self.started) < self.wait * 2;
+
+        let mut earlier = std::mem::take(&mut self.units);
+        let mut checked = Checked::default();
+        for unit in sample {
+            let mut known = earlier.remove(&unit.name).unwrap_or_default();
+            known.follow(now, &unit, self.wait);
+
+            if let Some(trouble) = known.trouble.as_ref().filter(|trouble| trouble.is_due) {
+                checked.warnings.push(trouble.warning(&unit, subjects));
+            } else if is_new_agent && (known.trouble.is_some() || unit.phase == Phase::Changing) {
+                checked.undecided.push(unit.name.clone());
+            }
+            self.units.insert(unit.name, known);
+        }
+
+        checked.warnings.sort_by(|one, other| one.key.cmp(&other.key));
+        checked
+    }
+}
+
+impl Known {
+    fn follow(&mut self, now: Timestamp, unit: &OtherUnit, wait: Duration) {
+        let has_restarted = std::mem::replace(&mut self.restarts, unit.restarts) < unit.restarts;
+        let has_ended = matches!(unit.phase, Phase::Failed | Phase::AwaitsRestart);
+        if let Some(details) = unit.details.as_ref().filter(|_| has_ended || has_restarted) {
+            self.note(now, unit.phase, details);
+        }
+
+        let Some(trouble) = &mut self.trouble else { return };
+        let is_job = trouble.details.has_timer && trouble.has_given_up;
+        let stays_up = if is_job { LONGEST_JOB } else { wait / 2 };
+        if unit.phase == Phase::Running && now.saturating_since(trouble.latest) >= stays_up {
+            *self = Self { restarts: unit.restarts, ..Self::default() };
+            return;
+        }
+
+        // A service that runs may have been fixed, so it counts only up to its last failure.
+        let until = if unit.phase == Phase::Running && !is_job { trouble.latest } else { now };
+        trouble.is_due = !self.exits_cleanly && (trouble.is_due || until.saturating_since(trouble.since) >= wait);
+    }
+
+    /// Records that a run has ended, or that systemd has started another.
+    fn note(&mut self, now: Timestamp, phase: Phase, details: &OtherDetails) {
+        let changed_at = details.changed_at;
+        let new =
+            || Trouble { since: changed_at, latest: now, details: details.clone(), has_given_up: false, is_due: false };
+        let trouble = self.trouble.get_or_insert_with(new);
+        if self.exits_cleanly {
+            trouble.since = changed_at;
+        }
+
+        trouble.has_given_up = phase == Phase::Failed;
+        if matches!(phase, Phase::Failed | Phase::AwaitsRestart) {
+            self.exits_cleanly = phase == Phase::AwaitsRestart && details.result == "success";
+            trouble.latest = now;
+            trouble.details = details.clone();
+        } else {
+            trouble.latest = changed_at;
+        }
+    }
+}
+
+impl Trouble {
+    fn warning(&self, unit: &OtherUnit, subjects: &BTreeMap<String, String>) -> Warning {
+        let OtherDetails { result, exit, linked, .. } = &self.details;
+        let ending = match exit {
+            _ if result == "success" => Sentence::default(),
+            Some(LastExit::Code(status)) => format!(" ({result}, exit status {status})").into(),
+            Some(LastExit::Signal(signal)) => format!(" ({result}, signal {signal})").into(),
+            _ => format!(" ({result})").into(),
+        };
+        let text = if self.has_given_up {
+            let retry = if unit.phase == Phase::Running { ", and runs again" } else { "" };
+            sentence![format!("{} has failed", unit.name), ending, retry]
+        } else {
+            let restarts = Figure::Count(unit.restarts.into());
+            sentence![format!("{} does not stay up after ", unit.name), restarts, " restart(s)", ending]
+        };
+
+        let related = linked.iter().filter_map(|unit| subjects.get(unit)).cloned().collect();
+        Warning { key: unit.name.clone(), text, page: true, related, ..Warning::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests;

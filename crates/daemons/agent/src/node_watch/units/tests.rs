@@ -1,0 +1,98 @@
+use super::*;
+
+const WAIT: Duration = Duration::from_mins(10);
+
+fn at(minute: u64) -> Timestamp {
+    Timestamp::ZERO + Duration::from_mins(1000 + minute)
+}
+
+/// One sample a minute: `F` failed, `a` awaits a restart after a crash, `z` the same after a clean exit, `c` changing,
+/// `r` running, `R` running after a further restart, and `-` stopped.
+fn checks(samples: &str, has_timer: bool) -> Vec<Checked> {
+    let mut failures = Failures::new(at(0), WAIT);
+    let subjects = BTreeMap::from([("postgresql.service".to_owned(), "db".to_owned())]);
+    let mut restarts = 0;
+
+    let check = |(minute, letter): (u64, char)| {
+        restarts += u32::from(letter == 'R');
+        let (phase, result) = match letter {
+            'F' => (Phase::Failed, "exit-code"),
+            'a' => (Phase::AwaitsRestart, "exit-code"),
+            'z' => (Phase::AwaitsRestart, "success"),
+            'c' => (Phase::Changing, "success"),
+            'r' | 'R' => (Phase::Running, "success"),
+            _ => return failures.check(at(minute), Vec::new(), &subjects),
+        };
+
+        let details = OtherDetails {
+            changed_at: at(minute),
+            result: result.into(),
+            exit: (result != "success").then_some(LastExit::Code(3)),
+            has_timer,
+            linked: vec!["postgresql.service".into(), "dbus.socket".into()],
+        };
+        let unit = OtherUnit { name: "x.service".into(), phase, restarts, details: Some(details) };
+        failures.check(at(minute), vec![unit], &subjects)
+    };
+    (0..).zip(samples.chars()).map(check).collect()
+}
+
+fn warned(samples: &str, has_timer: bool) -> String {
+    checks(samples, has_timer).iter().map(|checked| if checked.warnings.is_empty() { '.' } else { 'W' }).collect()
+}
+
+#[test]
+fn a_unit_is_reported_after_ten_minutes_of_trouble_until_it_works() {
+    for (case, samples, expected) in [
+        ("it stays failed, and is reset", "FFFFFFFFFFFF-", "..........WW."),
+        ("a oneshot keeps failing", "FcFcccFcFccc-", "..........WW."),
+        ("a oneshot has a good run", "FFFFFF-FFFFFF", "............."),
+        ("it is fixed just in time", "FFFFFFFFFrrrrrrr", "................"),
+        ("it is fixed later", "FFFFFFFFFFFrrrrrr", "..........WWWWW.."),
+        ("a crash loop", "aRaRaRaRaRaR", "..........WW"),
+        ("a loop that is only seen running", "RrrRrrRrrRrrRrrrrr", "............WWWWW."),
+        ("it crashes now and then", "RrrrrrRrrrrrRrrrrrR", "..................."),
+        ("it restarts after clean exits", "zRRRRRRRRRRRRzR", "..............."),
+        ("such a unit begins to fail", "zRRRRaaaaaaaaaaaz", "...............W."),
+    ] {
+        assert_eq!(warned(samples, false), expected, "{case}");
+    }
+}
+
+#[test]
+fn a_long_run_of_a_timers_job_is_no_good_run_yet() {
+    assert_eq!(warned("Frrrrrrrrrrr-", true), "..........WW.");
+    assert_eq!(warned("Rrrrrrrrrrrr-", true), ".............", "a daemon that a timer starts");
+}
+
+#[test]
+fn a_warning_has_the_last_result_that_was_seen_and_the_linked_subjects() {
+    let last = |samples| checks(samples, false).pop().unwrap().warnings.remove(0);
+
+    assert_eq!(last("FFFFFFFFFFc").text.line(), "x.service has failed (exit-code, exit status 3)");
+    assert_eq!(
+        last("aRRRRRRRRRR").text.line(),
+        "x.service does not stay up after 10 restart(s) (exit-code, exit status 3)"
+    );
+    assert_eq!(last("RRRRRRRRRRR").text.line(), "x.service does not stay up after 11 restart(s)");
+    assert_eq!(last("FFFFFFFFFFF").related, ["db"]);
+}
+
+#[test]
+fn a_new_agent_reports_an_old_failure_at_once_but_no_old_restart() {
+    let old = |name: &str, phase| {
+        let details = OtherDetails { result: "signal".into(), ..OtherDetails::default() };
+        OtherUnit { name: name.into(), phase, restarts: 5, details: Some(details) }
+    };
+    let sample = vec![old("failed.service", Phase::Failed), old("recovered.service", Phase::Running)];
+
+    let checked = Failures::new(at(0), WAIT).check(at(0), sample, &BTreeMap::new());
+    assert_eq!(Vec::from_iter(checked.warnings.iter().map(|it| it.key.as_str())), ["failed.service"]);
+    assert_eq!(checked.undecided, [""; 0]);
+}
+
+#[test]
+fn a_new_agent_does_not_rule_out_a_job_that_runs_or_has_just_failed() {
+    let undecided: Vec<_> = checks("cF-r", false).iter().map(|checked| checked.undecided.len()).collect();
+    assert_eq!(undecided, [1, 1, 0, 0]);
+}
