@@ -37,6 +37,7 @@ use committee::Knowledge;
 use overview::Overview;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
+use zeta_bft_core::protocol::markers;
 use zeta_bft_core::protocol::policy::{KindName, Mode, Policy};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::statement::Vote;
@@ -147,7 +148,7 @@ fn current(status: &SubjectStatus) -> impl Iterator<Item = &(PersonaId, Attestat
 /// The most commonly reported quota reset time, in Unix seconds, among the agents that report an ENVIRONMENT fault.
 fn resume_at(status: &SubjectStatus) -> Option<u64> {
     let blocked = current(status).filter(|(_, said)| said.class == Some(FaultClass::Environment));
-    let times: Vec<_> = blocked.map(|(_, said)| said.resume_at).collect();
+    let times: Vec<_> = blocked.map(|(_, said)| markers::resume_time(said)).collect();
     *times.iter().max_by_key(|time| times.iter().filter(|other| other == time).count())?
 }
 

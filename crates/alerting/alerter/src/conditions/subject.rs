@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{
-    Health, Next, Obstacle, Plan, Restraint, Setback, SetbackKind, SubjectFacts, Undo, Vote,
+    Fault, Health, Next, Obstacle, Plan, Restraint, Setback, SetbackKind, SubjectFacts, Undo, Vote,
 };
 
 /// How long systemd's own restarts may try to fix a unit.
@@ -60,7 +60,10 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn condition(&self, cause: PageCause, reason: Option<Reason>) -> Condition {
         let is_persona = matches!(self.subject.kind, SubjectKind::Wrapper(_));
-        let case = Case { is_persona, detail: reason.map(Reason::as_str), ..Case::of(cause, true) };
+        // A new persona's login is as urgent as its CLI.
+        let is_first_login = reason == Some(Reason::Auth) && self.subject.fault.is_some_and(Fault::is_first_login);
+        let ranked_as = if is_first_login { Some(Reason::TickNotStarted) } else { reason };
+        let case = Case { is_persona, detail: ranked_as.map(Reason::as_str), ..Case::of(cause, true) };
         let mut rule = case.rule(self.context.settings);
         if is_persona && self.needs_notes(cause, reason) {
             rule.wait = self.context.limit(NOTES_LAG);

@@ -75,6 +75,17 @@ fn a_new_persona_that_waits_for_its_cli_is_a_daily_warning_that_asks_for_no_one(
 }
 
 #[test]
+fn a_missing_login_is_the_same_warning_until_the_persona_has_worked_once() {
+    let mut bench = Bench::new();
+    bench.fails("otto", "ENVIRONMENT auth first", blocked(Reason::Auth).1).run(25 * HOUR);
+    assert_eq!(bench.sent, ["120 environment", "86520 environment"]);
+    assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::Severity::Warning);
+
+    bench.recovers("otto").run(HOUR).is_blocked("otto", Reason::Auth).run(1);
+    assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::Severity::Critical);
+}
+
+#[test]
 fn a_persona_whose_tool_calls_all_fail_pages_only_after_two_minutes() {
     let mut bench = Bench::new();
     bench.is_blocked("otto", Reason::TickFailed).run(119).recovers("otto").run(1);

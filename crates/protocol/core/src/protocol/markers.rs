@@ -2,12 +2,14 @@
 //!
 //! A new field would change what agents hash and sign, or break older readers. Only this module knows the values.
 
-use super::evidence::{Attestation, FaultClass, TickEnd};
+use super::evidence::{Attestation, FaultClass, Reason, TickEnd};
 
 pub use zeta_bft_policy::encoding::ROLLBACK_OUTPUT;
 
 /// The `resume_at` of a BROKEN report about a CLI on trial. Older releases ignore that field for BROKEN.
 const ON_TRIAL: u64 = 0;
+/// The `resume_at` of an `auth` verdict about a persona that has never worked.
+const FIRST_LOGIN: u64 = 0;
 /// The `uid` of a fleet-wide hold. No real user has it.
 const FLEET_UID: u32 = u32::MAX;
 /// The exit status of an agent that must restart to load a new roster or configuration: `EX_TEMPFAIL` of sysexits.h.
@@ -66,6 +68,25 @@ impl CliReport for Attestation {
     fn set_cli(&mut self, cli: Cli) {
         cli.encode(self.class, &mut self.resume_at);
     }
+}
+
+impl Attestation {
+    /// Whether the subject is a persona that is not logged in, and has never worked.
+    pub(crate) fn awaits_first_login(&self) -> bool {
+        self.reason == Reason::Auth && self.resume_at == Some(FIRST_LOGIN)
+    }
+
+    /// Has no effect unless the reason is `auth`. A wrapper cannot set this itself.
+    pub(crate) fn set_first_login(&mut self, is_first: bool) {
+        if self.reason == Reason::Auth {
+            self.resume_at = is_first.then_some(FIRST_LOGIN);
+        }
+    }
+}
+
+/// When the subject of an ENVIRONMENT verdict can work again, in Unix seconds.
+pub fn resume_time(verdict: &Attestation) -> Option<u64> {
+    verdict.resume_at.filter(|_| !verdict.awaits_first_login())
 }
 
 /// Who placed a hold.

@@ -382,11 +382,15 @@ impl Observation {
             known.incarnation == incarnation && known.repaired_at.is_some_and(|at| last.began_at <= at)
         });
         match last.fault {
-            Some(FaultClass::Environment) => Attestation {
-                resume_at: last.resume_at,
-                observed_at: reading.at,
-                ..attest(Verdict::Down, Some(FaultClass::Environment), last.reason)
-            },
+            Some(FaultClass::Environment) => {
+                let mut blocked = Attestation {
+                    resume_at: last.resume_at,
+                    observed_at: reading.at,
+                    ..attest(Verdict::Down, Some(FaultClass::Environment), last.reason)
+                };
+                blocked.set_first_login(self.has_never_worked);
+                blocked
+            }
             Some(FaultClass::Broken) if self.has_never_worked && last.reason == Reason::TickNotStarted => Attestation {
                 observed_at: reading.at,
                 ..attest(Verdict::Down, Some(FaultClass::Environment), last.reason)

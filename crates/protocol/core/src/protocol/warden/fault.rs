@@ -1,8 +1,8 @@
 //! Tells one fault of a subject from another.
 //!
 //! A fault is known by its symptom, which is the class and reason of a quorum's verdicts, and by a detail if there is
-//! one: the exit status that systemd reports, or the cause that the agents found in k3s. No single vendor can change
-//! either.
+//! one: the exit status that systemd reports, the cause that the agents found in k3s, or that a login would be the first.
+//! No single vendor can change either.
 
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
@@ -27,6 +27,8 @@ enum Detail {
     Signal(i32),
     /// The observation digest that a quorum shares.
     Cause(Digest),
+    /// The persona that is not logged in has never worked.
+    FirstLogin,
 }
 
 impl Fault {
@@ -43,6 +45,7 @@ impl Fault {
         let [class, reason, ref detail @ ..] = words[..] else { return None };
         let detail = match detail {
             [] => None,
+            ["first"] => Some(Detail::FirstLogin),
             ["code", code] => Some(Detail::ExitCode(code.parse().ok()?)),
             ["signal", signal] => Some(Detail::Signal(signal.parse().ok()?)),
             ["cause", hex] => Some(Detail::Cause(Digest::from_slice(&HEXLOWER.decode(hex.as_bytes()).ok()?)?)),
@@ -63,7 +66,9 @@ impl Fault {
         // An OPERATOR verdict rests on systemd's state alone.
         let has_cause =
             is_k3s && verdict.class != Some(FaultClass::Operator) && verdict.observation != Digest::default();
-        Some(Self { class: verdict.class, reason, detail: has_cause.then_some(Detail::Cause(verdict.observation)) })
+        let cause = has_cause.then_some(Detail::Cause(verdict.observation));
+        let first_login = verdict.awaits_first_login().then_some(Detail::FirstLogin);
+        Some(Self { class: verdict.class, reason, detail: cause.or(first_login) })
     }
 
     /// The most exact fault among `reports` that `has_quorum` accepts. It gets a test for the reports that support one.
@@ -86,7 +91,15 @@ impl Fault {
 
     /// The fault as it is known after the report `newer`, which may lack a detail that was seen before.
     pub(super) fn updated(self, newer: Self) -> Self {
-        if self.differs_from(newer) { newer } else { Self { detail: newer.detail.or(self.detail), ..newer } }
+        // One good tick makes a persona no longer new, but may be too few to end its incident.
+        if self.differs_from(newer) || self.is_first_login() {
+            return newer;
+        }
+        Self { detail: newer.detail.or(self.detail), ..newer }
+    }
+
+    pub fn is_first_login(self) -> bool {
+        self.detail == Some(Detail::FirstLogin)
     }
 
     pub fn meaning(self, kind: &SubjectKind) -> Meaning {
@@ -115,6 +128,7 @@ impl fmt::Display for Fault {
             None => Ok(()),
             Some(Detail::ExitCode(code)) => write!(f, " code {code}"),
             Some(Detail::Signal(signal)) => write!(f, " signal {signal}"),
+            Some(Detail::FirstLogin) => f.write_str(" first"),
             Some(Detail::Cause(digest)) => write!(f, " cause {digest}"),
         }
     }

@@ -38,6 +38,17 @@ fn a_persona_that_has_never_worked_gets_no_vote_for_a_missing_cli_but_does_for_o
 }
 
 #[test]
+fn only_the_agents_own_record_makes_a_missing_login_the_first() {
+    for (mut alone, resume_at, is_first) in [(with_new_otto(), None, true), (Alone::healthy(), Some(0), false)] {
+        let last = TickEnd { resume_at, ..tick(1, Some(FaultClass::Environment), Reason::Auth) };
+        alone.ticks("otto", 2, TickState { last: Some(last), ..TickState::default() }, None);
+
+        assert_eq!(alone.says("otto"), (DOWN, Some(FaultClass::Environment), Reason::Auth));
+        assert_eq!(alone.attestation("otto").awaits_first_login(), is_first);
+    }
+}
+
+#[test]
 fn a_missing_cli_gets_a_vote_unless_the_persona_is_known_to_be_new() {
     // Its next report shows no good tick, as after a restart with an empty home.
     let mut has_worked = with_new_otto();
