@@ -153,6 +153,28 @@ fn a_persona_waits_for_its_cli_only_until_it_has_worked_once() {
         node.ask(&["apply", "--restart-all", "--interrupt-ticks", "--force", "--wait", "1s"]);
     }
     node.wait_until(PATIENCE, "lior is failing", || says("lior: failing"));
+    node.wait_until(PATIENCE, "the advice", || says("no saved copy is left. Install it again"));
+}
+
+#[test]
+fn a_missing_login_is_a_warning_only_until_the_persona_has_worked_once() {
+    let directory = TestDir::new();
+    let login = directory.file("login");
+    let pages = directory.file("pages");
+    let script = format!("if test -e {login}; then date; else echo Not logged in; exit 1; fi");
+    let lior = format!("{}blocked_retry_max = '200ms'\n", tick(&script, "200ms"));
+    let node = directory.up_unchecked(&Config::default().persona("lior", lior).paging(&pages), &[]);
+    let status = || String::from_utf8_lossy(&node.run(&["status"]).stdout).into_owned();
+    let has_paged = || std::fs::read_to_string(&pages).is_ok_and(|text| text.contains("not logged in"));
+
+    node.wait_until(PATIENCE, "lior is blocked", || status().contains("lior: blocked: not logged in"));
+    assert!(!status().contains("1970"), "{}", status());
+    node.holds_for(std::time::Duration::from_secs(3), "no page", || !has_paged());
+
+    std::fs::write(&login, "").unwrap();
+    node.wait_healthy();
+    std::fs::remove_file(&login).unwrap();
+    node.wait_until(PATIENCE, "a page", has_paged);
 }
 
 #[test]

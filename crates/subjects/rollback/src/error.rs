@@ -32,7 +32,7 @@ pub enum RollbackError {
     #[error("the CLI is being installed; nothing was changed")]
     Installing,
     #[error(
-        "no last-known-good copy in {0:?}: no tick has succeeded yet, or the persona's log says why none was saved"
+        "no last-known-good copy in {0:?}: it was deleted, no tick has succeeded yet, or the persona's log says why none was saved"
     )]
     NoCopy(PathBuf),
     #[error("the copy was saved for a different program or different `install_paths`; nothing was restored")]

@@ -19,6 +19,9 @@ pub(super) fn of(case: Case<'_>) -> Option<String> {
     let systemctl = |verb| systemctl(verb, name, site);
     let has_k3s_advice = subject.kind == KindName::K3s && case.finding().is_some_and(|it| it.advice.is_some());
 
+    // A missing CLI differs from its copy, and so is listed if it has one.
+    let has_copy = case.listed(Kind::BadUpdate).or(case.listed(Kind::CliChanged)).is_some();
+
     Some(match (found.health, found.reason) {
         (Health::Ok, _) if found.calls_human() && case.listing.is_some() && case.finding().is_none() => {
             format!("Run `zeta-bft explain {name}` to see what the agents have found.")
@@ -59,6 +62,12 @@ pub(super) fn of(case: Case<'_>) -> Option<String> {
         (Health::Blocked, _) if has_k3s_advice => return None,
         (Health::Blocked, _) => format!("See {log}."),
         (Health::Unknown, _) => format!("If this lasts, see {log}."),
+        (Health::Failing, Some(Reason::TickNotStarted)) if !has_copy => format!(
+            "The CLI is gone or cannot be run, and no saved copy is left. Install it again{} (personas.md, \"Install and \
+             log in\"), or correct `program` or `command` in {}.",
+            as_user(name, site),
+            platform().persona(name)
+        ),
         (Health::Failing, _) if view.mode == Mode::Observe => {
             format!("Observe mode repairs nothing. See {log}, then {}.", systemctl("restart"))
         }

@@ -252,8 +252,11 @@ fn of_personas() -> Vec<(&'static str, Example)> {
         it.details.notes.settings.push(halt);
     });
     let failing = Example::failing("otto", Broken, Reason::TickFailed).with_details(failed_ticks("Cannot find module"));
+    let gone = Example::failing("otto", Broken, Reason::TickNotStarted)
+        .with_details(failed_ticks("cannot start claude: No such file or directory (os error 2)"));
 
     vec![
+        ("A persona has deleted its home", gone.next(Held, paused(HeldBy::Ladder, Outlook::NeedsOperator))),
         ("A persona is logged out", logged_out()),
         ("A persona's quota is used up", blocked(Reason::Quota, "You have hit your usage limit")),
         ("A vendor's API fails", blocked(Reason::VendorDown, "API Error: 529 Overloaded")),
