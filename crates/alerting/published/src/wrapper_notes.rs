@@ -17,8 +17,8 @@ use zeta_bft_net::grpc::sizes::MAX_LINE;
 use zeta_bft_untrusted as untrusted;
 
 const MAX_DISK_BLOCKS: usize = 4;
-/// Twelve lines of text, two for each disk block, and as much as two more for the keys and numbers.
-const MAX_BYTES: u64 = ((14 + 2 * MAX_DISK_BLOCKS) * MAX_LINE) as u64;
+/// Thirteen lines of text, two for each disk block, and as much as two more for the keys and numbers.
+const MAX_BYTES: u64 = ((15 + 2 * MAX_DISK_BLOCKS) * MAX_LINE) as u64;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -37,6 +37,9 @@ pub struct Notes {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login_ends_ms: Option<u64>,
     pub stall: Option<Stall>,
+    /// Set if no tool call has succeeded in the last ticks of that stall.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stalled_calls: Option<CallsNote>,
     /// Whether the CLI has run for five minutes without a first event.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_silent: bool,
@@ -184,7 +187,7 @@ impl Notes {
     fn sanitised(mut self) -> Self {
         let versions = self.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]);
         let tick_error = self.failing_ticks.iter_mut().flat_map(|ticks| &mut ticks.error);
-        let call = self.calls.iter_mut().map(|calls| &mut calls.call);
+        let call = self.calls.iter_mut().chain(&mut self.stalled_calls).map(|calls| &mut calls.call);
         for text in versions.chain(&mut self.failed_check).chain(tick_error).chain(call).chain(&mut self.unloaded_rules)
         {
             *text = untrusted::line(text);
@@ -289,6 +292,7 @@ mod tests {
                 cli: Some(CliChange { stage: Stage::FailsOnTrial, new_version: long(), old_version: long() }),
                 settings: vec![SettingsNote { files: long(), damage: Damage::McpServer, stage, exposure: None }; 3],
                 calls: Some(CallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
+                stalled_calls: Some(CallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
                 stall: Some(Stall { ticks: u32::MAX, since_ms: u64::MAX }),
                 failed_check: Some(long()),
                 unloaded_rules: Some(long()),

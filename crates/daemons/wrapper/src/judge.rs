@@ -73,6 +73,7 @@ impl Judge {
             has_known_cause: matches_pattern(job, &finished.report),
             is_vendor_cli: job.wrapper.settings.cli().is_some(),
             ends_wrapper: finished.ends_wrapper,
+            has_crashed_at_start: finished.report.has_crashed_at_start,
             is_silent: finished.start == Start::Failed,
             has_room_again: finished.has_room_again,
             ends_at_cost_limit: finished.ends_at_cost_limit,

@@ -127,9 +127,15 @@ pub(crate) async fn command(job: &Job, watches: Watches) -> Option<Finished> {
     }
 
     if report.reading.fault.is_some() {
-        report.error_line.get_or_insert_with(|| match start {
-            Start::Failed => format!("the CLI printed no event within {} s", FAIL_AFTER.as_secs()),
-            _ => describe_silent_failure(run.ended, total),
+        report.error_line.get_or_insert_with(|| {
+            let failure = match start {
+                Start::Failed => format!("the CLI printed no event within {} s", FAIL_AFTER.as_secs()),
+                _ => describe_silent_failure(run.ended, total),
+            };
+            match classifier.last_on_stderr(&run.capture).filter(|_| run.ended == Ended::TimedOut) {
+                Some(line) => format!("{failure}; last on stderr: {}", own_secrets::mask(&line, runner.env)),
+                None => failure,
+            }
         });
     }
     Some(Finished { start, ..Finished::new(run, report) })

@@ -297,11 +297,13 @@ impl Parts {
     }
 
     pub async fn write_notes(&mut self, wrapper: &WrapperConfig) {
+        let history = self.judge.history(&wrapper.persona);
         let notes = Notes {
             login_ends_ms: login::ends_at_ms(&wrapper.settings).await,
             cli: self.keeper.cli.note(),
             settings: self.keeper.settings.notes(),
-            calls: self.judge.history(&wrapper.persona).warning(),
+            calls: history.warning(),
+            stalled_calls: self.schedule.work.stall().and_then(|stall| history.cause_of_stall(stall.ticks)),
             unloaded_rules: self.inspector.rules.errors().find(|error| !self.keeper.settings.explains(error)).cloned(),
             has_only_own_rules: self.inspector.rules.are_only_own(),
             is_disk_full: self.disks.is_full(),

@@ -33,6 +33,8 @@ pub struct Capture {
     stderr: Tail,
     /// Stays empty for Codex, whose stderr can hold the conversation.
     stderr_head: Vec<u8>,
+    /// The number of the model's events at the last output on stderr.
+    events_at_stderr: u64,
     rule_errors: RuleErrors,
     /// The start of the unfinished last line of stderr. Only Codex's is kept.
     stderr_line: Vec<u8>,
@@ -85,6 +87,7 @@ impl Capture {
 
     pub fn push_stderr(&mut self, bytes: &[u8]) {
         self.stderr.push(bytes);
+        self.events_at_stderr = self.work.model_events;
         if self.adapter.is_some_and(|adapter| adapter.format == Some(Format::Codex)) {
             bytes.iter().for_each(|byte| self.read_codex_log(*byte));
         } else {
@@ -201,6 +204,11 @@ impl Capture {
     /// Whether the model or one of its tools still worked at the end of a tick that took `duration`.
     pub(super) fn was_working(&self, duration: Duration) -> bool {
         self.active_at.is_some_and(|at| duration.saturating_sub(at) <= MAX_PAUSE.min(duration / 2))
+    }
+
+    /// Whether the model went on after the last output on stderr, which therefore did not stop it.
+    pub(super) const fn has_worked_since_stderr(&self) -> bool {
+        self.work.model_events > self.events_at_stderr
     }
 
     pub fn spent(&self) -> Spent {

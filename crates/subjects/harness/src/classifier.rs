@@ -46,6 +46,8 @@ pub struct Report {
     pub error_line: Option<String>,
     /// The fault that `error_line` explains in our own words.
     pub login_fault: Option<LoginFault>,
+    /// Whether the CLI exited with an uncaught exception before its first event, and named no outside cause.
+    pub has_crashed_at_start: bool,
     /// Tokens and cost, if the CLI reported them.
     pub usage: Option<Usage>,
 }
@@ -54,7 +56,7 @@ impl Report {
     const GOOD: Self = Self::new(reading::GOOD, None);
 
     pub const fn new(reading: Reading, error_line: Option<String>) -> Self {
-        Self { reading, error_line, login_fault: None, usage: None }
+        Self { reading, error_line, login_fault: None, has_crashed_at_start: false, usage: None }
     }
 }
 
@@ -119,6 +121,12 @@ impl<'a> Classifier<'a> {
             report.error_line = report.login_fault.map(remedy::explain).or(report.error_line);
         }
         Report { usage: capture.meter.usage(), ..report }
+    }
+
+    /// The last line on stderr, which may explain a tick that went silent without an error. It is untrusted text.
+    pub fn last_on_stderr(&self, capture: &Capture) -> Option<String> {
+        let stderr = capture.stderr();
+        self.adapter.map_or_else(|| stderr.lines(), |adapter| error_text::own_stderr(adapter, stderr)).pop()
     }
 
     fn any_command(&self, tick: Outcome<'_>, now: &Zoned) -> Report {
@@ -199,10 +207,14 @@ impl<'a> Classifier<'a> {
             return Report::new(reading::environment(Reason::Auth), Some(prompt));
         }
 
+        let has_thrown = !capture.has_worked_since_stderr() && error_text::has_uncaught_exception(adapter, tick.stderr);
+        let hangs_after_crash = has_thrown && tick.ended == Ended::TimedOut;
+
         // An `unmarked` error is just the CLI's last output, in which no line was labelled as an error. After exit 0 or
         // a timeout, ignore it, because it is usually a start-up notice. After a crash, keep it as a possible
         // explanation.
-        let error = error.filter(|error| !error.unmarked || !matches!(tick.ended, Ended::Exited(0) | Ended::TimedOut));
+        let has_crashed = hangs_after_crash || !matches!(tick.ended, Ended::Exited(0) | Ended::TimedOut);
+        let error = error.filter(|error| !error.unmarked || has_crashed);
         let reading = match (tick.ended, event) {
             (Ended::Exited(0), _) if error.is_none() && lacks_json => return without_events(adapter, tick),
             (Ended::Exited(0), Some(Event::Progress)) if error.is_none() => {
@@ -214,9 +226,13 @@ impl<'a> Classifier<'a> {
                 return Report::new(reading::environment(Reason::TickTimeout), Some(line));
             }
             (Ended::TimedOut, Some(Event::Failed(_))) => reading::broken(Reason::TickFailed),
+            _ if hangs_after_crash => reading::broken(Reason::TickFailed),
             (ended, _) => unexplained(ended),
         };
-        Report::new(reading, error.and_then(|error| error.line()))
+
+        let has_crashed_at_start =
+            has_thrown && self.expects_json && !capture.has_event() && matches!(tick.ended, Ended::Exited(_));
+        Report { has_crashed_at_start, ..Report::new(reading, error.and_then(|error| error.line())) }
     }
 
     /// Classifies the tick with the regular expressions that the operator configured for the persona. If the CLI prints

@@ -4,7 +4,7 @@ use super::adapter::{Adapter, Layout};
 use super::outcome::{Ended, Outcome};
 use super::pattern::Pattern;
 use super::tail::Tail;
-use super::wordings::{LOGIN_PROMPT, REQUIRED_MCP};
+use super::wordings::{LOGIN_PROMPT, REQUIRED_MCP, UNCAUGHT};
 use zeta_bft_core::protocol::evidence::Reason;
 
 /// Some CLIs print an error to stdout in place of an answer. Output with more lines than this is never taken for such
@@ -180,6 +180,16 @@ pub(super) fn login_prompt(adapter: &Adapter, tick: Outcome<'_>) -> Option<Strin
 
     let last_lines = [tick.stdout, tick.stderr].map(|stream| stream.lines().into_iter().rev().take(UNMARKED_LINES));
     last_lines.into_iter().flatten().find(|line| !line.starts_with('{') && LOGIN_PROMPT.is_match(line))
+}
+
+/// The lines that the CLI itself wrote to stderr. A transcript has none, because it also holds the output of tools.
+pub(super) fn own_stderr(adapter: &Adapter, stderr: &Tail) -> Vec<String> {
+    let may_be_cut_off = adapter.layout == Layout::Transcript && stderr.total() > Tail::KEPT as u64;
+    if may_be_cut_off || has_transcript(adapter, stderr) { Vec::new() } else { stderr.lines() }
+}
+
+pub(super) fn has_uncaught_exception(adapter: &Adapter, stderr: &Tail) -> bool {
+    own_stderr(adapter, stderr).iter().any(|line| UNCAUGHT.is_match(line))
 }
 
 fn significant_lines(text: &str) -> Vec<&str> {

@@ -17,6 +17,9 @@ pub const GOOD: Reading = Reading { fault: None, reason: Reason::TickOk, resume_
 /// The CLI stopped the model's turn, as gemini's loop detector does. That also happens to honest work.
 pub const STOPPED_TURN: Reading = environment(Reason::TickHollow);
 
+/// The CLI is being installed, which is no failure of its persona.
+pub const AWAITS_INSTALLER: Reading = environment(Reason::TickNotStarted);
+
 pub const fn broken(reason: Reason) -> Reading {
     Reading { fault: Some(FaultClass::Broken), reason, resume_at: None }
 }

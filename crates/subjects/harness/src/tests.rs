@@ -2,6 +2,7 @@
 //! `tests/formats/recordings/vendor.rs`.
 
 mod adapters;
+mod crashes;
 mod cut_short;
 mod plain_commands;
 mod retries;

@@ -27,6 +27,12 @@ pub(super) static CRASH: Pattern = Pattern::new(concat!(
     r"|^(error: )?(unknown|unexpected) (option|argument)|^bun is a fast javascript runtime",
 ));
 
+/// Matches a line with which a runtime, or a CLI's last handler, reports an exception that nothing else has handled.
+pub(super) static UNCAUGHT: Pattern = Pattern::new(concat!(
+    r"\b(uncaught|unhandled) ?(promise )?(exception|rejection|[a-z]*error)|^this error originated either by throwing\b",
+    r"|^an unexpected critical error|^(node\.js|bun) v\d|^thread '[ -~]*panicked|^panic: |^traceback \(most recent",
+));
+
 /// Matches the start of an HTML document, or the title of a bot filter's page.
 pub(super) static WEB_PAGE: Pattern =
     Pattern::new(r"<!doctype html|<html\b|\bjust a moment\.\.\.|\battention required!|\bblocked by cloudflare\b");
@@ -34,6 +40,7 @@ pub(super) static WEB_PAGE: Pattern =
 /// Matches a file-system error as Node.js, Bun, Rust and Go print it. A missing file counts only in a CLI's own directory.
 pub(super) static FILE_ERROR: Pattern = Pattern::new(concat!(
     r"\be(acces|perm|rofs|isdir|notdir|loop|io): |\(os error (13|20|21|30|40)\)|\bread-?only ?file ?system\b",
+    r"|\boperation not permitted\b",
     r"|\bkind: (permissiondenied|[a-z]*adirectory)\b|\b(open|mkdir|rename|stat) /[!-~]*: (permission denied|[a-z ]*a directory)",
     r"|\b(enoent|eexist): [ -~]*/\.(claude|codex|gemini|qwen|grok|kiro)\b|\b(readonly|unable to open) database\b",
 ));

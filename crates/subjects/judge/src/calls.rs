@@ -104,20 +104,20 @@ fn count_tick_without_call(persona: &mut PersonaHistory, tick: &Observed<'_>) {
 }
 
 fn count_tick_without_success(persona: &mut PersonaHistory, tick: &Observed<'_>, run: &Run<'_>) {
-    let series =
-        persona.without_success.get_or_insert(WithoutSuccess { since_ms: tick.now_ms, ticks: 0, warning: None });
+    let first = WithoutSuccess { since_ms: tick.now_ms, ticks: 0, warning: None, latest: None };
+    let series = persona.without_success.get_or_insert(first);
     series.ticks = series.ticks.saturating_add(1).min(FAILED_TICKS);
 
-    let has_lasted = !persona.has_worked || tick.now_ms.saturating_sub(series.since_ms) >= WARN_AFTER_MS;
-    series.warning = (has_lasted && series.ticks == FAILED_TICKS).then(|| {
-        let call = run.shell_error.or(run.failed_call).unwrap_or_default();
-        let changes = tick.settings.changes.as_ref().map(|changes| format!("; {changes}")).unwrap_or_default();
-        CallsNote {
-            since_ms: series.since_ms,
-            call: format!("{call}{changes}"),
-            lacks_permission: !persona.has_worked && run.tools.all.denied > 0,
-        }
+    let call = run.shell_error.or(run.failed_call).unwrap_or_default();
+    let changes = tick.settings.changes.as_ref().map(|changes| format!("; {changes}")).unwrap_or_default();
+    series.latest = Some(CallsNote {
+        since_ms: series.since_ms,
+        call: format!("{call}{changes}"),
+        lacks_permission: !persona.has_worked && run.tools.all.denied > 0,
     });
+
+    let has_lasted = !persona.has_worked || tick.now_ms.saturating_sub(series.since_ms) >= WARN_AFTER_MS;
+    series.warning = series.latest.clone().filter(|_| has_lasted && series.ticks == FAILED_TICKS);
 }
 
 fn describe(run: &Run<'_>) -> String {

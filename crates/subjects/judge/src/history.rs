@@ -123,6 +123,9 @@ pub struct PersonaHistory {
     pub(super) good_program: Option<String>,
     #[serde(skip)]
     pub(super) has_reported_damage: bool,
+    /// Whether no tick has been good, and the last one failed before it could miss a login, as without a CLI.
+    #[serde(skip)]
+    pub(super) is_being_set_up: bool,
     /// When the first of the unconfirmed failures in a row ended, in Unix milliseconds.
     #[serde(skip)]
     pub(super) unconfirmed_since_ms: Option<u64>,
@@ -135,6 +138,9 @@ pub(super) struct WithoutSuccess {
     /// Counted up to [`FAILED_TICKS`].
     pub ticks: u32,
     pub warning: Option<CallsNote>,
+    /// What the warning says or would say.
+    #[serde(skip)]
+    pub latest: Option<CallsNote>,
 }
 
 impl PersonaHistory {
@@ -162,6 +168,11 @@ impl PersonaHistory {
     /// The warning about calls that do not succeed. A persona whose calls cannot run is paged for that instead.
     pub fn warning(&self) -> Option<CallsNote> {
         self.without_success.as_ref()?.warning.clone().filter(|_| !self.calls_keep_failing())
+    }
+
+    /// Describes the calls of a persona that has made no progress for `ticks`, if none has succeeded lately.
+    pub fn cause_of_stall(&self, ticks: u32) -> Option<CallsNote> {
+        self.without_success.as_ref().filter(|series| series.ticks >= ticks.min(FAILED_TICKS))?.latest.clone()
     }
 
     pub(super) const fn calls_keep_failing(&self) -> bool {

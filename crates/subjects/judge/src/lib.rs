@@ -93,7 +93,11 @@ pub fn judge(history: &History, tick: &Observed<'_>) -> (Verdict, History) {
     next.persona.last_tick_failed = verdict.reading.fault.is_some();
     next.persona.has_reported_damage = verdict.is_about_damage;
     let is_pending = verdict.standing == Standing::Unconfirmed || (tick.is_installing && next.cli.is_none());
-    next.persona.unconfirmed_since_ms = is_pending.then(|| history.persona.unconfirmed_since_ms.unwrap_or(tick.now_ms));
+    let is_logged_out = verdict.reading.reason == Reason::Auth;
+    // The time for a first login begins once the CLI is installed.
+    let since_ms = history.persona.unconfirmed_since_ms.filter(|_| !(is_logged_out && history.persona.is_being_set_up));
+    next.persona.unconfirmed_since_ms = is_pending.then(|| since_ms.unwrap_or(tick.now_ms));
+    next.persona.is_being_set_up = !next.persona.has_answered && next.persona.last_tick_failed && !is_logged_out;
     (verdict, next)
 }
 
@@ -155,7 +159,7 @@ impl Case<'_> {
         let error = self.run.error_line.or(self.run.failed_call).unwrap_or("its tool calls cannot run");
         let wait = INSTALL_SPACING.saturating_sub(self.run.duration).max(AT_ONCE);
         let awaits_cli = self.tick.has_installer || self.run.ended == Ended::NotStarted;
-        let reason = if awaits_cli { Reason::TickNotStarted } else { Reason::Setup };
+        let reading = if awaits_cli { reading::AWAITS_INSTALLER } else { reading::environment(Reason::Setup) };
         let error_line = if self.tick.has_installer {
             "npm is still installing the CLI".to_owned()
         } else {
@@ -167,7 +171,7 @@ impl Case<'_> {
             error_line: Some(error_line),
             // Only a CLI that does not start is sure to cost no tokens.
             next_tick_in: (!is_overdue || self.is_crash()).then_some(wait),
-            ..Verdict::of(reading::environment(reason))
+            ..Verdict::of(reading)
         }
     }
 
@@ -177,6 +181,7 @@ impl Case<'_> {
 
     fn is_crash(&self) -> bool {
         self.run.reading.reason == Reason::CliBroken
+            || self.run.has_crashed_at_start
             || matches!(self.run.ended, Ended::Signalled(_) | Ended::NotStarted)
     }
 
@@ -297,9 +302,10 @@ impl Case<'_> {
         let is_refusal = matches!(self.run.reading.reason, Reason::Setup | Reason::Auth) && !self.run.has_known_cause;
         let may_be_logging_in = self.run.is_vendor_cli
             && self.run.reading.reason == Reason::Auth
-            && self.unconfirmed_for().is_some_and(|time| time < LOGIN_GRACE);
+            && (persona.is_being_set_up || self.unconfirmed_for().is_some_and(|time| time < LOGIN_GRACE));
         let is_stopped_turn = self.run.reading == reading::STOPPED_TURN;
-        let may_pass = is_stopped_turn || self.run.has_room_again || (is_refusal && persona.has_answered);
+        let may_pass =
+            is_stopped_turn || self.run.has_room_again || (is_refusal && (persona.has_answered || may_be_logging_in));
         may_pass && (!persona.last_tick_failed || may_be_logging_in)
     }
 

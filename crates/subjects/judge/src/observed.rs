@@ -48,6 +48,8 @@ pub struct Run<'a> {
     pub is_vendor_cli: bool,
     /// Whether this stands for several runs, each of which ended its wrapper.
     pub ends_wrapper: bool,
+    /// Whether it exited with an uncaught exception before its first event, and named no outside cause.
+    pub has_crashed_at_start: bool,
     /// Whether it was stopped because it gave no first event.
     pub is_silent: bool,
     /// Whether it stayed silent after a full disk, which has room again.

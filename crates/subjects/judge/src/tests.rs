@@ -23,6 +23,8 @@ enum Event {
     Quota,
     NoNetwork,
     Crash,
+    /// The CLI exits with an uncaught exception before its first event, but its probe works.
+    Throws,
     /// The CLI stops a model that repeats a working call.
     Loop,
     CostLimit,
@@ -186,6 +188,7 @@ fn run(event: Event) -> Run<'static> {
         NoNetwork => reading::environment(Reason::NetworkDown),
         Loop => reading::environment(Reason::TickHollow),
         Crash => reading::broken(Reason::CliBroken),
+        Throws => reading::broken(Reason::TickFailed),
         _ => reading::GOOD,
     };
 
@@ -199,6 +202,7 @@ fn run(event: Event) -> Run<'static> {
         has_known_cause: false,
         is_vendor_cli: true,
         ends_wrapper: false,
+        has_crashed_at_start: event == Throws,
         is_silent: false,
         has_room_again: false,
         ends_at_cost_limit: event == CostLimit,
@@ -357,6 +361,8 @@ fn settings_that_the_cli_may_be_ignoring_do_not_become_the_copy() {
 fn two_ticks_are_brought_forward_after_a_change_and_only_those_after_a_crash_are_not_spaced_out() {
     for (change, tick, expected) in [
         (Update, Crash, [Some(1), Some(1), None]),
+        (Update, Throws, [Some(1), Some(1), None]),
+        (HourPasses, Throws, [None; 3]),
         (Update, Http400, [Some(12), Some(12), None]),
         (OwnEdit, NotFound, [Some(12), Some(12), None]),
         (OwnEdit, CommandFails, [None; 3]),
@@ -437,6 +443,42 @@ fn a_missing_login_is_reported_only_once_a_new_login_would_be_over() {
     });
     assert_eq!(shown, [Unconfirmed, Unconfirmed, Unconfirmed, Blocked, Blocked]);
     assert_eq!(wrapper.play(&[CallWorks, LoggedOut, LoggedOut]), [Good, Unconfirmed, Unconfirmed]);
+}
+
+#[test]
+fn a_new_persona_gets_the_same_time_for_its_login_once_its_cli_is_installed() {
+    for is_installing in [false, true] {
+        let mut wrapper = Wrapper { is_installing, ..Wrapper::new() };
+        wrapper.play(&[Crash]);
+        wrapper.is_installing = false;
+
+        let shown = [100, 115, 130, 145, 160].map(|seconds| {
+            wrapper.now_ms = seconds * 1000;
+            wrapper.play(&[LoggedOut])[0]
+        });
+        assert_eq!(shown, [Unconfirmed, Unconfirmed, Unconfirmed, Blocked, Blocked], "{is_installing}");
+    }
+
+    // Without an earlier result, the agents would take it for healthy.
+    assert_eq!(Wrapper::new().play(&[LoggedOut]), [Blocked]);
+}
+
+#[test]
+fn failed_calls_explain_a_stall_if_none_has_succeeded_in_its_last_ticks() {
+    for (events, stalled_for, is_explained) in [
+        (&[CommandFails; 6][..], 6, true),
+        (&[CallWorks, CommandFails, CommandFails, CommandFails], 4, true),
+        (&[CommandFails], 1, true),
+        (&[CallWorks, CommandFails, CommandFails], 3, false),
+        (&[CommandFails, CommandFails, CommandFails, CallWorks], 4, false),
+        (&[CommandFails, CommandFails, CommandFails, NoCall, NoCall, NoCall], 6, false),
+    ] {
+        let mut wrapper = Wrapper::working();
+        wrapper.play(events);
+
+        let call = wrapper.history.persona.cause_of_stall(stalled_for).map(|note| note.call);
+        assert_eq!(call.as_deref(), is_explained.then_some("Bash `git pull`"), "{events:?}");
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Writes `notes.json`, and logs its news.
 
 use crate::WrapperConfig;
-use zeta_bft_harness::reading::STOPPED_TURN;
+use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
 use zeta_bft_judge::Verdict;
 use zeta_bft_published::recent_ticks::RecentTicks;
 use zeta_bft_published::wrapper_notes::Notes;
@@ -23,6 +23,7 @@ impl NotesFile {
         match verdict {
             None => self.recent.record_skip(),
             Some(verdict) if verdict.reading.fault.is_none() => self.recent.record_success(),
+            Some(verdict) if verdict.reading == AWAITS_INSTALLER => {}
             Some(verdict) => {
                 let error = verdict.error_line.as_deref().map(zeta_bft_untrusted::line);
                 self.recent.record_failure(error, verdict.reading == STOPPED_TURN);
@@ -38,6 +39,10 @@ impl NotesFile {
         notes.is_silent = self.is_silent;
         notes.failing_ticks = self.recent.report();
         let old = self.written.as_ref();
+        // A stall that names the failing call needs no second warning. One that came first stays open.
+        if notes.stalled_calls.is_some() && old.is_none_or(|old| old.calls.is_none()) {
+            notes.calls = None;
+        }
         if old == Some(&notes) {
             return;
         }
@@ -59,6 +64,24 @@ impl NotesFile {
                 tracing::warn!(%error, "cannot write notes.json; `status` will not show trials or stalls")
             }
             Err(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zeta_bft_core::protocol::evidence::Reason;
+    use zeta_bft_harness::reading::{GOOD, broken};
+
+    #[test]
+    fn ticks_during_an_installation_are_not_frequent_failures() {
+        for (failure, is_reported) in [(AWAITS_INSTALLER, false), (broken(Reason::TickNotStarted), true)] {
+            let mut file = NotesFile::default();
+            for reading in [failure, failure, GOOD].repeat(4) {
+                file.count(Some(&Verdict::of(reading)));
+            }
+            assert_eq!(file.recent.report().is_some(), is_reported, "{failure:?}");
         }
     }
 }

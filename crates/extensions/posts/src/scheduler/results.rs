@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::Reading;
 use zeta_bft_harness::daily::Used;
 use zeta_bft_harness::pace::Pace;
-use zeta_bft_harness::reading::STOPPED_TURN;
+use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
 use zeta_bft_host::backoff::doubled;
 
 /// The delay before the next attempt, if a tick did not start or was interrupted.
@@ -141,7 +141,7 @@ impl Scheduler<'_> {
         };
 
         // A failed attempt to return from a failover loses no work, because the next tick follows at once.
-        if !claim.trial {
+        if !claim.trial && result.reading != AWAITS_INSTALLER {
             entry.recent.record_failure(result.error.clone(), result.reading == STOPPED_TURN);
         }
 

@@ -37,6 +37,7 @@ pub(crate) fn run_with(reading: Reading) -> Run<'static> {
         has_known_cause: false,
         is_vendor_cli: false,
         ends_wrapper: false,
+        has_crashed_at_start: false,
         is_silent: false,
         has_room_again: false,
         ends_at_cost_limit: false,
