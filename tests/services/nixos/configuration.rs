@@ -93,7 +93,7 @@ pub const EVERYTHING: &str = r#"{
     policy = { node_per_day = 25; hang.patience = "700ms"; drill.enabled = false; };
     page = {
       ntfy = "secret"; slack = "secret"; discord = "secret"; telegram = "secret"; pagerduty = "https://pager.example.org/v2/enqueue";
-      heartbeat = "secret"; heartbeatInterval = "2m"; severities = true;
+      heartbeat = "secret"; heartbeatInterval = "2m"; severities = true; digest = "07:30"; webhookDigest = true; commandDigest = true;
       command = [ "/bin/true" ]; limit = "30s"; commandResolved = true; alertmanager = "http://a:9093"; webhook = "secret"; ca = "/etc/ca.pem";
     };
     metrics = { warden = "127.0.0.1:9999"; statusPage = true; statusHosts = [ "node-1.lan" ]; };
@@ -198,6 +198,9 @@ fn every_nix_option_reaches_the_parsed_settings() {
     assert_eq!((settings.f, settings.q, settings.policy.mode), (1, 3, Mode::Act));
     assert_eq!(settings.cluster.to_string(), "home");
     assert!(node.node_toml().contains("page_severities"));
+    for key in ["page_digest", "webhook_digest", "command_digest"] {
+        assert!(node.node_toml().contains(key), "{key}");
+    }
     assert!(node.node_toml().contains("quiet_interval"));
     assert!(node.node_toml().contains("time_limit"));
     assert_eq!(settings.warden_metrics.port(), 9999);

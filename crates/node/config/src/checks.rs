@@ -26,7 +26,7 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::users::Users;
 use zeta_bft_k3s::settings::config::K3sConfig;
-use zeta_bft_paging::settings::PageSettings;
+use zeta_bft_paging::settings::{PageSettings, digest_time};
 use zeta_bft_settings::duration::Length;
 use zeta_bft_settings::merged::{At, duration};
 
@@ -131,10 +131,12 @@ fn command_limit(written: Option<At<'_, Length>>, default: Duration) -> Result<D
 }
 
 fn page(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
+    let digest_time = inputs.get(|file| &file.page_digest).as_ref().map(digest_time).transpose()?;
     let Some(header) = inputs.get(|file| &file.page) else { return Ok(PageSettings::default()) };
     let table = inputs.table(|file| Some(file.page.as_ref()?.get_ref()));
     let severities = inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value);
-    zeta_bft_paging::settings::from_table(&table, &header.place, severities)
+    let page = zeta_bft_paging::settings::from_table(&table, &header.place, severities)?;
+    Ok(PageSettings { digest_time, ..page })
 }
 
 fn diagnosis(

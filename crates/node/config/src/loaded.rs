@@ -132,8 +132,10 @@ fn part_read_by(daemon: &Daemon, file: &Table, has_posts: bool) -> Table {
     let mut part = file.clone();
     match daemon {
         Daemon::Wrapper(persona) => return released_digest::part_of_wrapper(persona, file, has_posts),
-        Daemon::Post(_) => part.retain(|key, _| !matches!(key, "mode" | "f" | "q" | "page" | "tcp")),
-        Daemon::Warden | Daemon::Executor | Daemon::Agent(_) | Daemon::Fleet => part.retain(|key, _| key != "page"),
+        Daemon::Post(_) => part.retain(|key, _| !matches!(key, "mode" | "f" | "q" | "page" | "page_digest" | "tcp")),
+        Daemon::Warden | Daemon::Executor | Daemon::Agent(_) | Daemon::Fleet => {
+            part.retain(|key, _| !matches!(key, "page" | "page_digest"));
+        }
     }
     part
 }

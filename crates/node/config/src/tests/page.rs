@@ -54,6 +54,8 @@ fn errors_about_an_invalid_page_table_do_not_leak_secret_urls() {
         ("webhook = 'https://me:hunter2@a/'", "put the URL in keys/page-webhook-url"),
         ("webhook = 'secret'\nca = 'ca.pem'", "absolute path"),
         ("webhook = 'secret'\ncommand_resolved = true", "needs a `command`"),
+        ("webhook = 'secret'\ncommand_digest = true", "needs a `command`"),
+        ("ntfy = 'secret'\nwebhook_digest = true", "needs a `webhook`"),
     ] {
         let error = read(&[&format!("[page]\n{table}")]).unwrap_err();
         assert!(error.contains(expected) && !error.contains("hunter2"), "{table}: {error}");
@@ -82,5 +84,17 @@ fn the_page_unit_and_the_nixos_module_pass_on_every_secret() {
             assert!(unit.contains(&format!("SetCredential=page-{name}:")), "{name}");
             assert!(options.contains(&format!("\"{name}\"")), "{name}");
         }
+    }
+}
+
+#[test]
+fn the_digests_time_is_checked_even_without_a_destination() {
+    for (written, time) in [("00:00", "00:00:00"), ("8:05", "08:05:00"), ("23:59", "23:59:00")] {
+        let (_, page) = read(&[&format!("page_digest = '{written}'"), "page.ntfy = 'secret'"]).unwrap();
+        assert_eq!(page.digest_time.unwrap().to_string(), time);
+    }
+    for written in ["", "8", "24:00", "08:60", "8:00 pm", "08:00Z", "08:00:00"] {
+        let error = read(&[&format!("page_digest = '{written}'")]).unwrap_err();
+        assert!(error.contains("must be a local time"), "{written}: {error}");
     }
 }
