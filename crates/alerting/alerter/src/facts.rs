@@ -50,8 +50,8 @@ pub struct Listed {
     pub subject: Option<String>,
     /// Tells it from other problems of its cause.
     pub key: Option<String>,
-    /// What it is about now, such as a file. Another is a change.
-    pub part: Option<String>,
+    /// What it is about now, such as files or units. Another is a change.
+    pub parts: Vec<String>,
     pub is_error: bool,
     /// In Unix milliseconds.
     pub since_ms: Option<u64>,

@@ -28,6 +28,7 @@ mod logs;
 mod machines;
 mod messages;
 mod nixos;
+mod node_watch;
 mod operator;
 mod outages;
 mod outcomes;
@@ -111,6 +112,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         limits::TESTS,
         doctor::TESTS,
         logs::TESTS,
+        node_watch::TESTS,
         outages::TESTS,
         readers::TESTS,
         recipes::TESTS,
@@ -178,11 +180,14 @@ pub fn systemd_facing() -> impl Iterator<Item = Test> {
         "an_auto_restart_that_a_dependency_refuses_is_reported_as_blocked",
         "repairs_work_after_dbus_polkit_and_systemd_restart",
         "a_unit_that_starts_instantly_is_recorded_as_repaired",
+        "failed_units_get_one_warning_and_leave_the_node_healthy",
+        "a_stock_server_gets_no_warning_from_a_boot_and_an_upgrade",
         // Sandboxes and polkit.
         "an_agent_cannot_read_keys_or_trace_or_signal_other_processes",
         "a_persona_cannot_restart_units_or_kill_other_wrappers",
         "the_wardens_user_can_start_page_units_and_nothing_else",
         "pages_arrive_while_run_is_full",
+        "low_disks_get_a_warning_each_although_a_mount_hangs",
         "the_warden_has_no_network_and_its_scrape_port_comes_from_systemd",
         "the_units_meet_their_documented_exposure_scores",
         "a_runtime_directory_is_not_mounted_or_unmounted_while_its_daemon_runs",

@@ -124,7 +124,7 @@ fn of_listed(context: Context<'_>, listed: &Listed) -> Condition {
             Readiness::AfterWait
         },
         about: subject.clone(),
-        parts: listed.part.iter().cloned().collect(),
+        parts: listed.parts.clone(),
         since: listed.since_ms.map(|unix_ms| context.now.at_unix_ms(unix_ms)),
         is_silenced: listed.is_due_to_hold || is_held || is_unwanted,
         ..Condition::new(topic.clone(), rule)

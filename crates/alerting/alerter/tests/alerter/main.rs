@@ -97,7 +97,7 @@ fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> Listed {
         },
         subject,
         key,
-        part: None,
+        parts: Vec::new(),
         is_error: false,
         since_ms: None,
         is_due_to_hold: false,

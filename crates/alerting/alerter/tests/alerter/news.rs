@@ -117,8 +117,27 @@ fn a_personas_other_error_line_is_news_after_a_recovery_or_about_its_settings() 
 #[test]
 fn another_damaged_file_is_news_while_the_first_page_waits_to_resolve() {
     let damaged =
-        |file: &str| [Listed { part: Some(file.into()), ..listed("settings", Some("otto"), Some("damaged")) }];
+        |file: &str| [Listed { parts: vec![file.into()], ..listed("settings", Some("otto"), Some("damaged")) }];
     let mut bench = Bench::new();
     bench.list(damaged("a")).run(100).list([]).run(5).list(damaged("b")).run(100);
     assert_eq!(bench.sent, ["10 settings", "109 settings"]);
+}
+
+fn failed(units: &[&str]) -> [Listed; 1] {
+    [Listed { parts: units.iter().map(|&unit| unit.into()).collect(), ..listed("unit_failed", None, None) }]
+}
+
+#[test]
+fn a_further_failed_unit_is_news_at_most_once_an_hour() {
+    let mut bench = Bench::new();
+    bench.list(failed(&["a"])).run(600).list(failed(&["a", "b"])).run(600).restart_warden();
+    bench.list(failed(&["a", "b", "c"])).run(2 * HOUR).list(failed(&["a"])).run(2 * HOUR);
+    assert_eq!(bench.pages("unit_failed"), [0, HOUR]);
+}
+
+#[test]
+fn a_failed_unit_that_the_last_page_did_not_list_is_news_again() {
+    let mut bench = Bench::new();
+    bench.list(failed(&["a", "b"])).run(HOUR).list(failed(&["a"])).run(25 * HOUR).list(failed(&["a", "b"])).run(60);
+    assert_eq!(bench.pages("unit_failed"), [0, 24 * HOUR, 26 * HOUR]);
 }

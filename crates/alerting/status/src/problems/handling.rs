@@ -19,7 +19,7 @@ impl Problem {
             topic,
             subject: self.subject.clone(),
             key: self.key.clone(),
-            part: self.parts.last().cloned(),
+            parts: self.parts.clone(),
             is_error: self.severity == Severity::Error,
             since_ms: self.since_ms,
             is_due_to_hold: self.is_due_to_hold,

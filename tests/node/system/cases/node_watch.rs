@@ -1,0 +1,165 @@
+//! The warnings about units that are no subjects, and about any local disk.
+
+use crate::packages;
+use serde_json::Value;
+use std::time::Duration;
+use testkit::system::lab::{Unavailable, await_true};
+use testkit::system::node::{Config, Node, PATIENCE};
+use testkit::system::stage::Stage;
+
+super::tests! {
+    failed_units_get_one_warning_and_leave_the_node_healthy,
+    low_disks_get_a_warning_each_although_a_mount_hangs,
+    a_stock_server_gets_no_warning_from_a_boot_and_an_upgrade,
+}
+
+/// `page_interval` shortens a failed unit's 10 minutes to [`WAIT`].
+const SETTINGS: &str = r#"[policy]
+page_interval = "20s"
+[page]
+command = ["/bin/sh", "-c", 'printf "%s %s\n" "$ZETA_BFT_PAGE_CAUSE" "$0" >>/var/lib/zeta-bft-page/sent']
+command_resolved = true
+"#;
+const WAIT: Duration = Duration::from_secs(20);
+
+const UNITS: [(&str, &str); 9] = [
+    ("backup.service", "[Service]\nType=oneshot\nExecStart=sh -c 'sleep 1; test -e /srv/ok || exit 3'"),
+    ("backup.timer", "[Timer]\nOnActiveSec=1\nOnUnitInactiveSec=1\nAccuracySec=100ms"),
+    ("loop.service", "[Service]\nExecStart=sh -c 'sleep 3; exit 4'\nRestart=always"),
+    ("late.service", "[Service]\nExecStartPre=sh -c 'exit 5'\nExecStart=sleep infinity"),
+    ("mnt.mount", "[Mount]\nWhat=none\nWhere=/mnt\nType=tmpfs\nOptions=nonsense"),
+    ("ignored-1.service", "[Service]\nExecStart=false"),
+    ("echo.socket", "[Socket]\nListenStream=127.0.0.1:7007\nAccept=yes"),
+    ("echo@.service", "[Service]\nExecStart=false"),
+    ("schema.service", "[Service]\nType=oneshot\nExecStart=false"),
+];
+const SHOP: &str = "[Unit]\nRequires=schema.service\nAfter=schema.service\n[Service]\nExecStart=sleep infinity";
+
+/// A FUSE mount whose daemon never answers.
+const HUNG_MOUNT: &str = "mkdir -p /srv/hung; test -e /dev/fuse || mknod /dev/fuse c 10 229; exec 3<>/dev/fuse
+    mount -cit fuse.hung -o fd=3,rootmode=40000,user_id=0,group_id=0,allow_other hung /srv/hung && exec sleep infinity";
+
+/// A server's usual packages, and those of the base image whose upgrades restart services.
+const SERVER: &str = "--reinstall systemd dbus dbus-daemon polkitd libc6 udev systemd-timesyncd openssh-server cron \
+    logrotate man-db e2fsprogs unattended-upgrades";
+const STOCK_TIMERS: &str = "apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer fstrim.timer";
+
+fn config() -> Config {
+    Config::acting().with_rare_ticks().with(SETTINGS)
+}
+
+/// The texts of the listed problems of one kind.
+fn listed(node: &Node, kind: &str) -> String {
+    let status: Value = serde_json::from_str(&node.sh("zeta-bft status --json").out).expect("status prints JSON");
+    let problems = status["problems"].as_array().into_iter().flatten().filter(|problem| problem["kind"] == kind);
+    problems.filter_map(|problem| problem["text"].as_str()).collect::<Vec<_>>().join("\n")
+}
+
+fn sent(node: &Node) -> String {
+    node.sh("cat /var/lib/zeta-bft-page/sent").out
+}
+
+#[track_caller]
+fn await_sent(node: &Node, parts: &[&str]) -> String {
+    let find = || sent(node).lines().find(|line| parts.iter().all(|part| line.contains(part))).map(str::to_owned);
+    assert!(await_true(PATIENCE * 2, || find().is_some()), "no message has {parts:?}:\n{}", sent(node));
+    find().inspect(|message| println!("{message}")).expect("it was just there")
+}
+
+fn failed_units_get_one_warning_and_leave_the_node_healthy(stage: &'static Stage) -> Result<(), Unavailable> {
+    let machine = stage.with_committee()?;
+    machine.prepare("/etc/zeta-bft/conf.d/60-ignored.toml", "ignored_units = ['ignored-*']\n")?;
+    for (name, text) in UNITS {
+        machine.prepare(&format!("/etc/systemd/system/{name}"), text)?;
+    }
+    let node = Node::set_up(machine, &config().service("shop", SHOP, ""))?;
+
+    node.sh("systemctl start backup.timer loop ignored-1 echo.socket; systemd-run false; curl -m 2 127.0.0.1:7007");
+    node.sh("systemctl start mnt.mount");
+    let first = ["backup.service has failed (exit-code, exit status 3)", "loop.service does not stay up", "mnt.mount"];
+    let page = await_sent(&node, &first);
+    assert!(page.starts_with("unit_failed ") && page.contains("`systemctl reset-failed UNIT`"), "{page}");
+
+    let failed = node.ask(&["systemctl", "--failed"]);
+    for left_out in ["ignored-1", "echo@", "run-", "schema"] {
+        assert!(failed.contains(left_out) && !listed(&node, "unit_failed").contains(left_out), "{left_out}: {failed}");
+    }
+
+    node.sh("printf '[Service]\\nType=oneshot\\nExecStart=true' >/etc/systemd/system/schema.service").expect_ok();
+    node.sh("systemctl daemon-reload && systemctl start shop").expect_ok();
+    node.sh("systemctl start late");
+    await_sent(&node, &["backup.service", "late.service has failed (exit-code, exit status 5)"]);
+    node.await_healthy();
+    assert!(node.ask(&["zeta-bft", "status"]).contains("late.service has failed"));
+
+    node.sh("systemctl restart 'zeta-bft-agent@*' zeta-bft-warden").expect_ok();
+    let is_open = || !sent(&node).lines().any(|line| line.starts_with("unit_failed ") && line.contains("ended after"));
+    node.holds_for(WAIT, "the warning outlasts a restart", is_open);
+
+    node.sh("touch /srv/ok; systemctl stop loop; systemctl reset-failed late loop mnt.mount");
+    await_sent(&node, &["unit_failed ", "ended after"]);
+    assert_eq!(listed(&node, "unit_failed"), "");
+    Ok(())
+}
+
+fn low_disks_get_a_warning_each_although_a_mount_hangs(stage: &'static Stage) -> Result<(), Unavailable> {
+    let machine = stage.with_committee()?;
+    machine.prepare("/etc/zeta-bft/conf.d/60-ignored.toml", r"ignored_units = ['srv-my\x2dcache.mount']")?;
+    let node = Node::set_up(machine, &config())?;
+
+    let mounts = "for path in /srv/data /srv/mail /srv/my-cache /root/private /var/lib/zeta/otto; do
+        mkdir -p $path && mount -t tmpfs -o size=20m,nr_inodes=100 none $path; done
+        mkdir /srv/data-again && mount --bind /srv/data /srv/data-again && systemctl restart zeta-otto";
+    node.sh(mounts).expect_ok();
+    node.ask(&["systemd-run", "--unit=hung", "sh", "-c", HUNG_MOUNT]);
+    node.await_until("the mount hangs", || node.sh("timeout -s KILL 1 stat -f /srv/hung").code == 137);
+
+    let fill = "for path in /srv/data /srv/my-cache /var/lib/zeta/otto; do fallocate -l 19700k $path/big; done
+        cd /srv/mail && touch $(seq 97)";
+    node.sh(fill).expect_ok();
+    await_sent(&node, &["disk_low ", "the disk at /srv/data is 96.2% full", "`du -xh -d 3 /srv/data |", "srv-data.mount"]);
+    await_sent(&node, &["disk_low ", "the disk at /srv/mail has used 98.0% of its inodes"]);
+    await_sent(&node, &["disk_low ", "the disk at /var/lib/zeta/otto is 96."]);
+    node.await_healthy();
+
+    let low = listed(&node, "disk_low");
+    assert_eq!(low.matches("the disk at /srv/").count(), 2, "{low}");
+    let doctor = node.sh("zeta-bft doctor").out;
+    assert!(doctor.contains("/root/private: no agent or wrapper can measure this disk"), "{doctor}");
+
+    node.sh("rm /srv/data/big").expect_ok();
+    await_sent(&node, &["disk_low ", "ended after", "/srv/data"]);
+
+    node.sh("mount -t tmpfs -o size=20m none /var/log && fallocate -l 19700k /var/log/big").expect_ok();
+    node.await_until("/var/log is low", || listed(&node, "disk_low").contains("/var/log "));
+    node.sh("cat /dev/zero >>/var/log/big");
+    await_sent(&node, &["disk_full ", "the disk at /var/log is full"]);
+    assert!(!listed(&node, "disk_low").contains("/var/log "));
+    Ok(())
+}
+
+/// A node has no mirror, so the packages are reinstalled. That runs the same scripts as their upgrade.
+fn a_stock_server_gets_no_warning_from_a_boot_and_an_upgrade(stage: &'static Stage) -> Result<(), Unavailable> {
+    let machine = stage.with_committee_under(&[&packages::layer(stage, "server", SERVER)?])?;
+    let node = Node::set_up(machine, &config())?;
+    node.sh(&format!("systemctl unmask {STOCK_TIMERS}")).expect_ok();
+    node.off()?;
+    node.boot()?;
+    node.await_healthy();
+
+    node.sh("systemctl start logrotate man-db dpkg-db-backup fstrim e2scrub_all systemd-tmpfiles-clean").expect_ok();
+    let upgrade = "DEBIAN_FRONTEND=noninteractive apt-get -qy install --reinstall /opt/packages/*.deb";
+    let log = node.exec_within(PATIENCE * 5, &["sh", "-c", upgrade]).expect_ok().to_owned();
+    assert!(log.contains("Setting up systemd ") && log.contains("Setting up openssh-server "), "{log}");
+
+    // The node's root is the host's disk, which may really be low.
+    let is_quiet = || {
+        let has_other_disk = listed(&node, "disk_low").lines().any(|text| !text.starts_with("the disk at / "));
+        !has_other_disk && listed(&node, "unit_failed").is_empty() && !sent(&node).contains("unit_failed")
+    };
+    node.holds_for(WAIT * 2, "there is no warning", is_quiet);
+
+    node.sh("echo Nonsense >/etc/ssh/sshd_config; systemctl restart ssh");
+    await_sent(&node, &["unit_failed ", "ssh.service"]);
+    Ok(())
+}
