@@ -12,6 +12,7 @@ use zeta_bft_net::v1::page_service_client::PageServiceClient;
 use zeta_bft_net::v1::{PageResult, TestPageRequest};
 use zeta_bft_paging::digest::DAY_MS;
 use zeta_bft_report::digest::Digest;
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
 /// Time allowed for the page unit to start. It is added to the longest delivery timeout in `[page]`.
@@ -58,7 +59,11 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
     if page.destinations().is_empty() && page.heartbeat_interval.is_none() {
         let table = format!("[page] in {}", paths.node_toml().display());
-        let hint = format!("add a destination under {}; see docs/paging.md", platform().setting(&table, "page"));
+        let hint = format!(
+            "add a destination under {}; see {}",
+            platform().setting(&table, "page"),
+            manual::page("paging.md")
+        );
         return Err(Failure::new("no page destination is configured").hint(hint));
     }
 

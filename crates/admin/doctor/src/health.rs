@@ -4,6 +4,7 @@
 use super::finding::{Level, Section};
 use super::runtime::PATIENCE;
 use zeta_bft_core::protocol::policy::KindName;
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_report::{Listed, Reader, Report};
@@ -14,10 +15,22 @@ use zeta_bft_status::problems::{Kind, Problem, Severity};
 /// The kinds of problem that mean that a subject tries to work and cannot.
 const NOT_WORKING: [Kind; 3] = [Kind::Failing, Kind::NoGoodTick, Kind::Blocked];
 
-/// Adds findings for the warden's `problems`, and for each other subject whose last tick failed.
-pub(super) async fn check(paths: &Paths, view: &QuorumView, listed_problems: &[Problem], section: &mut Section) {
+/// Adds findings for the warden's `problems`, and for each other subject whose last tick failed. The personas
+/// `without_cli` already have a finding, so their waiting for it gets no second one.
+pub(super) async fn check(
+    paths: &Paths,
+    view: &QuorumView,
+    listed_problems: &[Problem],
+    without_cli: &[PersonaId],
+    section: &mut Section,
+) {
     let mut problems = listed_problems.to_vec();
     for subject in &view.subjects {
+        if without_cli.iter().any(|persona| persona.as_str() == subject.name) && awaits_cli(view, subject) {
+            problems.retain(|problem| !is_health_of(problem, subject));
+            continue;
+        }
+
         let listed = Listed { view, problems: listed_problems, subject };
         let response = Report::collect(Reader::Operator, paths, listed, PATIENCE).await.response;
         if let Some(problem) = problems.iter_mut().find(|problem| is_health_of(problem, subject)) {
@@ -32,6 +45,12 @@ pub(super) async fn check(paths: &Paths, view: &QuorumView, listed_problems: &[P
     problems.iter().filter(|problem| problem.kind != Kind::Agent).for_each(|problem| listed(problem, section));
     view.subjects.iter().for_each(|subject| pause(subject, section));
     shared_cause(view, &problems, section);
+}
+
+/// Whether a persona's ticks do not start, and no repair will follow. That includes its first tick.
+fn awaits_cli(view: &QuorumView, persona: &SubjectView) -> bool {
+    let found = health::assess(view, persona);
+    found.awaits_cli() || found.first_tick.is_some()
 }
 
 fn is_health_of(problem: &Problem, subject: &SubjectView) -> bool {

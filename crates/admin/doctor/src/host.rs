@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_journal::{MAX_FILE, RESERVE};
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
 /// 2026-01-01 as Unix time. This program was released later, so an earlier system time must be wrong.
@@ -159,7 +160,8 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
     let limit = mebibytes(MAX_FILE);
     if size > MAX_FILE {
         let text = format!("its size is {shown}, above the limit of {limit}; the warden will not start");
-        let fix = "restore the journal from a backup, or start a new one (see docs/recovery.md)";
+        let fix =
+            format!("restore the journal from a backup, or start a new one (see {})", manual::page("recovery.md"));
         section.error("journal-size", "journal", text, fix);
     } else if size > MAX_FILE / 2 {
         let text = format!("its size is {shown}; the warden should have compacted it");

@@ -103,8 +103,11 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
             set_up::check_copy_directory(paths, &mut configuration);
         }
     }
+    let mut without_cli = Vec::new();
     if let Some(settings) = settings {
-        programs::check(&node, settings, units.as_ref().unwrap_or(&BTreeMap::new()), known, &mut configuration).await;
+        without_cli =
+            programs::check(&node, settings, units.as_ref().unwrap_or(&BTreeMap::new()), known, &mut configuration)
+                .await;
     }
 
     let mut sections = vec![configuration];
@@ -139,7 +142,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
                 collector::check(&collector::of(settings), clock::now(), &mut section);
             }
             if let Ok(view) = &asked.view {
-                health::check(paths, view, problems, &mut section).await;
+                health::check(paths, view, problems, &without_cli, &mut section).await;
             }
             if let Some(fleet) = &settings.fleet {
                 fleet::check(&zeta_bft_fleet::paths::FleetPaths(paths.clone()), fleet, &mut section).await;
@@ -150,11 +153,13 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
             // The warden runs on the last valid configuration, so its problems can still be shown.
             let mut section = Section::skipped_whole(Group::Runtime, NO_SETTINGS);
             if let Ok(view) = &asked.view {
-                health::check(&with_fallback(paths.clone()), view, problems, &mut section).await;
+                health::check(&with_fallback(paths.clone()), view, problems, &without_cli, &mut section).await;
             }
             section
         }
     });
+
+    sections.extend(settings.filter(|_| asked.view.is_ok()).and_then(runtime::status_page));
 
     sections.push(host::clock(&node, &clocks().await));
     sections.push(disk(paths, settings));

@@ -163,6 +163,14 @@ pub fn check(
     ))
 }
 
+/// A note with the status page's address. It is a section of its own, so that the daemons keep their summary.
+pub(super) fn status_page(settings: &Settings) -> Option<Section> {
+    let url = zeta_bft_config::status_page::url(settings)?;
+    let mut section = Section::new(Group::Runtime);
+    section.note("status-page", "status page", url, None);
+    Some(section)
+}
+
 fn directories(
     node: &Node,
     paths: &Paths,

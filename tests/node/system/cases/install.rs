@@ -1,5 +1,8 @@
 //! Installing, upgrading and removing the Debian package.
 
+mod first_node;
+
+use first_node::the_readme_leads_to_a_healthy_node_whose_status_page_can_be_shared;
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node, PATIENCE, PERSONAS, WATCH};
 use testkit::system::stage::{self, Stage};
@@ -7,6 +10,8 @@ use zeta_bft::protocol::statement::ReceiptKind;
 
 super::tests! {
     installing_the_package_and_running_init_starts_a_committee,
+    the_readme_leads_to_a_healthy_node_whose_status_page_can_be_shared,
+    the_command_that_init_and_doctor_print_turns_the_personas_off,
     an_upgrade_stops_at_the_first_broken_agent_and_a_downgrade_restores_it,
     removing_the_package_leaves_no_unit_or_polkit_rule,
 }
@@ -65,6 +70,32 @@ fn installing_the_package_and_running_init_starts_a_committee(stage: &'static St
     assert_eq!(node.intents("lior"), 1);
     node.await_until("its receipt", || node.history().iter().any(|entry| entry["outcome"] == "ok"));
     node.verify();
+    Ok(())
+}
+
+fn the_command_that_init_and_doctor_print_turns_the_personas_off(stage: &'static Stage) -> Result<(), Unavailable> {
+    let machine = stage.with_package()?;
+    stage::install(&machine)?;
+    let node = Node::on(machine);
+    let printed = node.ask(&["zeta-bft", "init"]);
+    assert!(printed.contains("status page: http://127.0.0.1:9465/") && printed.contains("test-page"), "{printed}");
+    node.await_until("no persona has a CLI", || {
+        let status = node.exec(&["zeta-bft", "status"]).out;
+        PERSONAS.iter().all(|persona| status.contains(&format!("{persona}: waits for its CLI")))
+    });
+
+    let refusal = node.exec(&["zeta-bft", "init", "--no-personas"]);
+    assert!(!refusal.ok(), "{refusal}");
+    let command = refusal.err.split('`').find(|part| part.starts_with("sh -c")).expect("a command");
+    let doctor = node.exec(&["zeta-bft", "doctor"]).out;
+    assert_eq!(doctor.matches(command).count(), 1, "{doctor}");
+    assert_eq!(doctor.matches("was not found").count(), PERSONAS.len(), "{doctor}");
+    assert!(!doctor.contains("waits for its CLI") && doctor.contains("http://127.0.0.1:9465/"), "{doctor}");
+
+    node.sh(&format!("umask 077; {command}")).expect_ok();
+    node.await_until("the node is healthy", || node.exec(&["zeta-bft", "status"]).ok());
+    let doctor = node.exec(&["zeta-bft", "doctor"]).out;
+    assert!(!doctor.contains("was not found") && !doctor.contains("is disabled"), "{doctor}");
     Ok(())
 }
 

@@ -18,11 +18,12 @@ use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_settings::manual;
 use zeta_bft_untrusted as untrusted;
 
+const SETGID: u32 = 0o2000;
+const GROUP_WRITE: u32 = 0o020;
+
 fn fix() -> String {
     format!("follow \"Share a checkout\" in {}", manual::page("posts.md"))
 }
-const SETGID: u32 = 0o2000;
-const GROUP_WRITE: u32 = 0o020;
 
 /// The git checkout in which a wrapper runs its ticks, and the user that runs them.
 struct Workplace {

@@ -10,6 +10,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_published::settings_note::{Damage, Exposure, REJECTED_SLOTS, SettingsNote, SettingsStage};
 use zeta_bft_published::wrapper_notes::{CallsNote, CliChange, Idle, Notes, Stage};
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
@@ -154,9 +155,12 @@ pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> P
                 return restored("Check the rejected file for any change that you want to keep.");
             }
 
-            let next_step = "A tick may have gone on without its rules, so check its commands in the persona's log. \
-                             Move rules that must hold to a file of root's (personas.md, \"Restrict a persona\").";
-            Problem { attention: Some(Attention::Needed), ..restored(next_step) }
+            let next_step = format!(
+                "A tick may have gone on without its rules, so check its commands in the persona's log. \
+                 Move rules that must hold to a file of root's ({}, \"Restrict a persona\").",
+                manual::page("personas.md")
+            );
+            Problem { attention: Some(Attention::Needed), ..restored(&next_step) }
         }
     }
 }
