@@ -68,7 +68,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             complain!("note: {id}: {message}");
         }
     }
-    for note in clis::notes(&settings) {
+    for note in clis::notes(&settings).into_iter().chain(config::limits::without_effect(&settings)) {
         complain!("note: {note}");
     }
     for (family, text) in clis::shared_families(&settings) {

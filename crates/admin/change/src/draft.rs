@@ -164,6 +164,9 @@ impl Draft {
 
         writes.extend(next.writes);
         notes.extend(next.notes);
+        if matches!(request, Request::Apply { .. }) {
+            notes.extend(config::limits::without_effect(&settings));
+        }
         let vendors = next.roster.vendors().len();
         if vendors >= 5 && next.roster.q() < 3 && current.vendors().len() < vendors {
             notes.push(format!(

@@ -22,6 +22,7 @@ pub mod files;
 mod fleet;
 mod fragments;
 pub mod k3s;
+pub mod limits;
 pub mod loaded;
 pub mod months;
 pub mod node_watch;

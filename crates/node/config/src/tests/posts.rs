@@ -84,6 +84,7 @@ fn an_invalid_posts_setting_is_rejected_with_its_location_and_reason() {
         ("model_lines.openai.tiers.best.model = 'm'".into(), "unknown value `best`"),
         ("model_lines.openai.tiers.high.model = '--yolo'".into(), "`model` cannot start with `-`"),
         ("model_lines.openai.limits.cost_usd_per_day = nan".into(), "must be above 0"),
+        ("personas.otto.limits.tokens_per_day = 0".into(), "`tokens_per_day` must be at least 1"),
         ("personas.otto.limits.ticks_per_day = 0".into(), "must be at least 1"),
         ("personas.otto.identity.token = { file = 't', env = 'T', model_lines = ['openai'] }".into(), "absolute path"),
         ("[personas.nova]\ncommand = ['x']\npreferences.model_lines = ['openai']".into(), "no member for `command`"),
@@ -130,4 +131,25 @@ fn a_persona_keeps_its_default_prompt_on_every_vendor() {
     for name in ["otto", "nova"] {
         assert_eq!(posts.profiles[name].prompt.as_deref(), Some("<<autonomous-loop>>"));
     }
+}
+
+#[test]
+fn a_limit_that_a_cli_cannot_enforce_gets_a_note_with_and_without_posts() {
+    let no_cost = |name: &str| {
+        format!("{name}: `cost_usd_per_day` cannot limit codex, which reports no cost. Use `limits.tokens_per_day`")
+    };
+    let plain = "otto: `tokens_per_day` cannot limit claude, whose plain text has no usage. Use `limits.ticks_per_day`";
+    let notes = |files: &[&str]| crate::limits::without_effect(&load(files).unwrap());
+    let base = default_up_toml(true);
+    let cost = "[personas]\notto.limits.cost_usd_per_day = 2\nvera.limits.cost_usd_per_day = 2\n";
+
+    for posts in ["", "[posts]"] {
+        assert_eq!(notes(&[&base, posts, cost]), [no_cost("vera")]);
+        assert_eq!(notes(&[&base, posts, "personas.vera.limits.tokens_per_day = 5"]), [""; 0]);
+    }
+    assert_eq!(notes(&[&base, "[posts]", "model_lines.openai.limits.cost_usd_per_day = 2"]), [no_cost("openai")]);
+
+    let otto = |command: &str| format!("[personas.otto]\ncommand = {command}\nlimits.tokens_per_day = 5\n");
+    assert_eq!(notes(&[&default_up_toml(false), &otto("['claude', '-p', 'go']")]), [plain]);
+    assert_eq!(notes(&[&default_up_toml(false), &otto("['/srv/tick.sh']")]), [""; 0]);
 }
