@@ -148,8 +148,9 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
             format!("Check the vendor's status page; ticks are retried. {NO_RESTART}")
         }
         Reason::TickFailed => format!(
-            "Run that call{as_user} in a login shell, and fix what it reports. Check any file that the error names. If \
-             the persona no longer needs its tools, {restart}."
+            "Run that call{as_user} in a login shell, and fix what it reports. Check any file that the error names. \
+             Ticks are retried less and less often. To get one at once, or if the persona no longer needs its tools, \
+             {restart}."
         ),
         Reason::NetworkDown => format!("Check this node's DNS, proxy and routes. {for_variable}"),
         Reason::DiskFull => {
