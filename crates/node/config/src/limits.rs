@@ -43,7 +43,8 @@ fn describe(name: &str, limits: Limits, cli: Harness, is_plain: bool) -> Option<
     if is_plain || reports.tokens.is_none() {
         let keys = [limits.cost_usd.map(|_| "`cost_usd_per_day`"), limits.tokens.map(|_| "`tokens_per_day`")];
         let keys = Vec::from_iter(keys.into_iter().flatten()).join(" and ");
-        let text = format!("{name}: {keys} cannot limit {cli}, whose plain text has no usage. Use `limits.ticks_per_day`");
+        let text =
+            format!("{name}: {keys} cannot limit {cli}, whose plain text has no usage. Use `limits.ticks_per_day`");
         return (!keys.is_empty()).then_some(text);
     }
     (limits.cost_usd.is_some() && reports.cost.is_none()).then(|| {
