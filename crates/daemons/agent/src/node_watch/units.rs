@@ -106,12 +106,14 @@ impl Known {
         }
 
         trouble.has_given_up = phase == Phase::Failed;
-        if matches!(phase, Phase::Failed | Phase::AwaitsRestart) {
-            self.exits_cleanly = phase == Phase::AwaitsRestart && details.result == "success";
-            trouble.latest = now;
+        trouble.latest = if matches!(phase, Phase::Failed | Phase::AwaitsRestart) { now } else { changed_at };
+
+        // The details are read after the phase, and may be those of the next run, which has no result yet.
+        if details.result != "success" {
+            self.exits_cleanly = false;
             trouble.details = details.clone();
-        } else {
-            trouble.latest = changed_at;
+        } else if details.has_exited {
+            self.exits_cleanly = phase == Phase::AwaitsRestart;
         }
     }
 }

@@ -45,6 +45,8 @@ pub struct OtherDetails {
     pub changed_at: Timestamp,
     /// systemd's `Result`, which each start resets to `success`.
     pub result: String,
+    /// Whether the main process of the present run has ended.
+    pub has_exited: bool,
     /// How the command that failed has ended.
     pub exit: Option<LastExit>,
     pub has_timer: bool,
@@ -131,6 +133,7 @@ fn details(properties: &BTreeMap<&str, &Variant<'_>>) -> OtherDetails {
                 details.changed_at = Timestamp::from_nanos(micros.saturating_mul(1000));
             }
             ("Result", Variant::Str(result)) => details.result = result.to_string(),
+            ("ExecMainCode", Variant::I32(code)) => details.has_exited = *code != 0,
             _ => links.set(name, value),
         }
     }

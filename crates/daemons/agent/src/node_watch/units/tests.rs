@@ -7,7 +7,7 @@ fn at(minute: u64) -> Timestamp {
 }
 
 /// One sample a minute: `F` failed, `a` awaits a restart after a crash, `z` the same after a clean exit, `c` changing,
-/// `r` running, `R` running after a further restart, and `-` stopped.
+/// `r` running, `R` running after a further restart, `n` restarted while it was sampled, and `-` stopped.
 fn checks(samples: &str, has_timer: bool) -> Vec<Checked> {
     let mut failures = Failures::new(at(0), WAIT);
     let subjects = BTreeMap::from([("postgresql.service".to_owned(), "db".to_owned())]);
@@ -18,7 +18,7 @@ fn checks(samples: &str, has_timer: bool) -> Vec<Checked> {
         let (phase, result) = match letter {
             'F' => (Phase::Failed, "exit-code"),
             'a' => (Phase::AwaitsRestart, "exit-code"),
-            'z' => (Phase::AwaitsRestart, "success"),
+            'z' | 'n' => (Phase::AwaitsRestart, "success"),
             'c' => (Phase::Changing, "success"),
             'r' | 'R' => (Phase::Running, "success"),
             _ => return failures.check(at(minute), Vec::new(), &subjects),
@@ -28,6 +28,7 @@ fn checks(samples: &str, has_timer: bool) -> Vec<Checked> {
             changed_at: at(minute),
             result: result.into(),
             exit: (result != "success").then_some(LastExit::Code(3)),
+            has_exited: "Faz".contains(letter),
             has_timer,
             linked: vec!["postgresql.service".into(), "dbus.socket".into()],
         };
@@ -51,6 +52,7 @@ fn a_unit_is_reported_after_ten_minutes_of_trouble_until_it_works() {
         ("it is fixed later", "FFFFFFFFFFFrrrrrr", "..........WWWWW.."),
         ("a crash loop", "aRaRaRaRaRaR", "..........WW"),
         ("a loop that is only seen running", "RrrRrrRrrRrrRrrrrr", "............WWWWW."),
+        ("a restart is no clean exit", "aRRRRnRRRRRR", "..........WW"),
         ("it crashes now and then", "RrrrrrRrrrrrRrrrrrR", "..................."),
         ("it restarts after clean exits", "zRRRRRRRRRRRRzR", "..............."),
         ("such a unit begins to fail", "zRRRRaaaaaaaaaaaz", "...............W."),
