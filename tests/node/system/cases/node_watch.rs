@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::time::Duration;
 use testkit::system::lab::{Unavailable, await_true};
 use testkit::system::node::{Config, Node, PATIENCE};
-use testkit::system::stage::Stage;
+use testkit::system::stage::{Stage, install};
 
 super::tests! {
     failed_units_get_one_warning_and_leave_the_node_healthy,
@@ -140,8 +140,10 @@ fn low_disks_get_a_warning_each_although_a_mount_hangs(stage: &'static Stage) ->
 
 /// A node has no mirror, so the packages are reinstalled. That runs the same scripts as their upgrade.
 fn a_stock_server_gets_no_warning_from_a_boot_and_an_upgrade(stage: &'static Stage) -> Result<(), Unavailable> {
-    let machine = stage.with_committee_under(&[&packages::layer(stage, "server", SERVER)?])?;
-    let node = Node::set_up(machine, &config())?;
+    let node = Node::on(stage.with_package_under(&[&packages::layer(stage, "server", SERVER)?])?);
+    install(&node)?;
+    node.exec_within(PATIENCE * 3, &["zeta-bft", "init"]).expect_ok();
+    std::fs::write(node.file("/etc/zeta-bft/conf.d/50-test.toml"), config().text())?;
     node.sh(&format!("systemctl unmask {STOCK_TIMERS}")).expect_ok();
     node.off()?;
     node.boot()?;

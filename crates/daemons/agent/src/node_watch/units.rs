@@ -111,7 +111,10 @@ impl Known {
         // The details are read after the phase, and may be those of the next run, which has no result yet.
         if details.result != "success" {
             self.exits_cleanly = false;
-            trouble.details = details.clone();
+            // A reload of systemd loses the status of a failed mount.
+            if trouble.details.changed_at != changed_at {
+                trouble.details = details.clone();
+            }
         } else if details.has_exited {
             self.exits_cleanly = phase == Phase::AwaitsRestart;
         }
