@@ -157,8 +157,11 @@ fill_the_disk_of_redis() {
     within 10 answers MISCONF redis redis ping
 }
 
+REDIS_DISK=' firing disk_low .*the disk at /var/lib/redis '
+
 the_disk_of_redis_is_full() {
     expect_only_a_page redis MISCONF fill_the_disk_of_redis
+    within 90 grep -q "$REDIS_DISK" /run/pages || violation "there is no warning about the disk of redis"
     expect_data redis
 
     rm /var/lib/redis/filler
@@ -405,7 +408,8 @@ has_no_open_page() { [[ -z $(open_pages) ]]; }
 
 every_page_had_a_cause_and_resolves() {
     local noise
-    noise=$(all_pages | grep -vE '^[0-9]+ (postgres|redis|nginx|haproxy|site|proxy|replica|starved|stalled|stuck|sessions) ' | xargs -d '\n') || true
+    noise=$(all_pages | grep -v "$REDIS_DISK" |
+        grep -vE '^[0-9]+ (postgres|redis|nginx|haproxy|site|proxy|replica|starved|stalled|stuck|sessions) ' | xargs -d '\n') || true
     [[ -z $noise ]] || violation "there are pages about what had no fault: $noise"
 
     within 120 has_no_open_page || violation "these pages are not resolved: $(open_pages | xargs -d '\n')"
