@@ -42,7 +42,8 @@ const HUNG_MOUNT: &str = "mkdir -p /srv/hung; test -e /dev/fuse || mknod /dev/fu
 /// A server's usual packages, and those of the base image whose upgrades restart services.
 const SERVER: &str = "--reinstall systemd dbus dbus-daemon polkitd libc6 udev systemd-timesyncd openssh-server cron \
     logrotate man-db e2fsprogs unattended-upgrades";
-const STOCK_TIMERS: &str = "apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer fstrim.timer";
+const STOCK_TIMERS: &str =
+    "apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer fstrim.timer";
 
 fn config() -> Config {
     Config::acting().with_rare_ticks().with(SETTINGS)
@@ -117,7 +118,10 @@ fn low_disks_get_a_warning_each_although_a_mount_hangs(stage: &'static Stage) ->
     let fill = "for path in /srv/data /srv/my-cache /var/lib/zeta/otto; do fallocate -l 19700k $path/big; done
         cd /srv/mail && touch $(seq 97)";
     node.sh(fill).expect_ok();
-    await_sent(&node, &["disk_low ", "the disk at /srv/data is 96.2% full", "`du -xh -d 3 /srv/data |", "srv-data.mount"]);
+    await_sent(
+        &node,
+        &["disk_low ", "the disk at /srv/data is 96.2% full", "`du -xh -d 3 /srv/data |", "srv-data.mount"],
+    );
     await_sent(&node, &["disk_low ", "the disk at /srv/mail has used 98.0% of its inodes"]);
     await_sent(&node, &["disk_low ", "the disk at /var/lib/zeta/otto is 96."]);
     node.await_healthy();

@@ -94,7 +94,7 @@ fn warning(level: &Level, disk: &LocalDisk) -> Warning {
         let state = sentence!["is ", used, " full (", Figure::Bytes(usage.free), " free)"];
         (state, free_space_step(Path::new(path)))
     };
-    let left = level.rate.filter(|_| level.near).and_then(|rate| usage.lasts(rate.per_hour));
+    let left = level.rate.filter(|_| level.near && usage.free > 0).and_then(|rate| usage.lasts(rate.per_hour));
     let forecast = left.map(|left| sentence![", and at this rate runs out in ", Figure::Seconds(left.as_secs())]);
 
     Warning {

@@ -35,7 +35,7 @@ fn a_filling_disk_is_low_only_if_it_is_over_90_percent_and_full_within_six_hours
         texts(&checks[30])
     };
 
-    let expected = "the disk at /data is 92.0% full (80.0 GiB free), and at this rate runs out in 2 h";
+    let expected = "the disk at /data is 92.0% full (80.0 GiB free), and at this rate runs out in 2 h 0 min";
     assert_eq!(after_half_an_hour(80, 40), [expected]);
     assert_eq!(after_half_an_hour(80, 10), [""; 0]);
     assert_eq!(after_half_an_hour(120, 60), [""; 0]);
