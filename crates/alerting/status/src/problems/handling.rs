@@ -42,8 +42,6 @@ impl Problem {
             Kind::SettingsDamaged | Kind::SettingsLoosened | Kind::SettingsRestored => Some(PageCause::Settings),
             Kind::Stalled => Some(PageCause::Stalled),
             Kind::CrashesOften => Some(PageCause::CrashesOften),
-            Kind::DiskLow => Some(PageCause::DiskLow),
-            Kind::UnitFailed => Some(PageCause::UnitFailed),
             Kind::TooSlow => Some(PageCause::TooSlow),
             Kind::CheckFails => degrades.then_some(PageCause::CheckFails),
             Kind::Credential => degrades.then_some(PageCause::Credential),
@@ -53,6 +51,7 @@ impl Problem {
             // The problem's source names the cause of these.
             Kind::Pressure | Kind::Workload | Kind::ClusterDns | Kind::K3sCluster => self.cause.filter(|_| degrades),
             Kind::Post | Kind::Fleet | Kind::Idle | Kind::RolledBack | Kind::UncleanBoot => self.cause,
+            Kind::DiskLow | Kind::UnitFailed => self.cause,
             // The operator's own doing.
             Kind::Hold | Kind::Unapplied | Kind::RolloutFailed | Kind::OldVersion | Kind::Unchecked => None,
             // The alerter has a subject's health from the protocol core.

@@ -43,7 +43,7 @@ fn is_about_disk(problem: &Problem, disk: &Warning) -> bool {
 
 fn of_disk(disk: &Warning) -> Problem {
     let problem = Problem::new(Kind::DiskLow, Severity::Notice, disk.text.line(), &disk.next_step);
-    Problem { key: Some(disk.key.clone()), error: disk.error.clone(), ..problem }
+    Problem { key: Some(disk.key.clone()), error: disk.error.clone(), ..problem.paged_as(PageCause::DiskLow) }
 }
 
 fn of_units(units: &[&Warning]) -> Option<Problem> {
@@ -67,7 +67,8 @@ fn of_units(units: &[&Warning]) -> Option<Problem> {
     }
 
     let parts = units.iter().map(|unit| unit.key.clone()).collect();
-    Some(Problem { parts, ..Problem::new(Kind::UnitFailed, Severity::Notice, text, next_step) })
+    let problem = Problem::new(Kind::UnitFailed, Severity::Notice, text, next_step);
+    Some(Problem { parts, ..problem.paged_as(PageCause::UnitFailed) })
 }
 
 #[cfg(test)]
@@ -88,6 +89,7 @@ mod tests {
         let [all] = &problems(&units, &[], &[])[..] else { panic!("not one problem") };
         assert_eq!(all.text, r"a.service is bad; b.service is bad; my\x2ddata.mount is bad");
         assert_eq!((all.parts.len(), all.severity), (3, Severity::Notice));
+        assert_eq!(all.page_cause(), Some(PageCause::UnitFailed));
 
         let rest = problems(&units, &[], &[page("db", None), page("shop", Some("b.service"))]).remove(0);
         assert_eq!(
