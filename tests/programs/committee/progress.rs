@@ -6,11 +6,16 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in};
 
-/// A fake CLI that logs the time and whether its prompt mentions a stall. Each tick costs $0.25.
+/// A fake CLI that logs the time and whether its prompt mentions a stall. Each tick costs $0.25. While the file `rebase`
+/// exists, it makes a call that fails.
 const CLI: &str = r#"#!/bin/sh
 case $1 in --version | --help) echo 1.0.0; exit ;; esac
 case "$*" in *"You are stalled"*) told=told ;; *) told=untold ;; esac
 echo "$(date +%s%3N) $told" >>ticks
+if [ -e rebase ]; then
+  echo '{"type":"assistant","message":{"content":[{"type":"tool_use","name":"Bash","input":{"command":"git rebase"}}]}}'
+  echo '{"type":"user","message":{"content":[{"type":"tool_result","is_error":true,"content":"Exit code 128\\nfatal: half done"}]}}'
+fi
 echo '{"type":"assistant","session_id":"s","message":{"content":[{"type":"text","text":"Standing by."}]}}'
 echo '{"type":"result","subtype":"success","is_error":false,"num_turns":1,"result":"Standing by.","total_cost_usd":0.25,"usage":{}}'
 "#;
@@ -67,6 +72,19 @@ fn a_stalled_persona_is_warned_and_slowed_and_causes_one_page_but_no_repair() {
         assert_eq!(read(&node, "pages").lines().filter(|page| page.contains("otto is stalled")).count(), 1);
         assert_eq!((node.starts("otto"), node.receipts().len()), (1, 0));
     }
+}
+
+#[test]
+fn a_stall_in_which_every_call_fails_names_that_call() {
+    let directory = TestDir::new();
+    fs::write(directory.file("rebase"), "").unwrap();
+    let config = config(&directory, "progress = { command = ['true'], stalled_after = 3 }\n", "");
+    let node = directory.up_unchecked(&config, &[]);
+
+    node.wait_until(PATIENCE, "a page", || read(&node, "pages").contains("otto answers, but none of its tool calls"));
+    node.wait_until(PATIENCE, "ticks after the page", || ticks(&node) >= 6);
+    let pages = read(&node, "pages");
+    assert!(pages.lines().count() == 1 && pages.contains("`git rebase` exits with 128: fatal: half done"), "{pages}");
 }
 
 #[test]

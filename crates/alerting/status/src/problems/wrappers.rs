@@ -32,6 +32,10 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
 
 fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<Item = Problem> {
     let stall = notes.stall.map(|stall| {
+        if let Some(calls) = &notes.stalled_calls {
+            return Problem { key: None, ..of_calls(name, calls) }.since(Some(stall.since_ms));
+        }
+
         let text = format!("{name} is stalled: {stall}");
         let next_step =
             "Read its last answers in its log. Give it work, or change its prompt and run `zeta-bft apply`.";
