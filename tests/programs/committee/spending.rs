@@ -1,4 +1,4 @@
-//! Tests that ticks stay within the daily cost limit, under `zeta-bft up` with a fake claude.
+//! Tests that ticks stay within the daily limits on cost and tokens, under `zeta-bft up` with a fake claude.
 
 use rustix::process::Signal;
 use std::fs;
@@ -57,7 +57,7 @@ fn a_tick_ends_at_the_lowest_remainder_with_one_warning_and_no_fault() {
     {
         let (mut dir, config) = prepare(SPENDS_ALL, LIMIT);
         let config = config.with(tables);
-        let warning = format!("{name} has spent its cost_usd_per_day");
+        let warning = format!("{name} has spent ${0} of its ${0} for today", budgets[0]);
 
         for _start in 0..2 {
             let node = dir.up_unchecked(&config, &["--verbose"]);
@@ -84,7 +84,7 @@ fn a_killed_tick_is_charged_for_its_tokens_and_said_to_be_working() {
     for tables in ["", POSTS] {
         let (dir, config) = prepare("sleep 600", &format!("{LIMIT}tick_limit = '3s'\nblocked_retry_max = '1s'\n"));
         let node = dir.up_unchecked(&config.with(tables), &["--verbose"]);
-        await_page(&node, "otto has spent its cost_usd_per_day");
+        await_page(&node, "otto has spent $1 of its $1 for today");
 
         assert_eq!(lines(&node, "budgets"), ["1", "0.75", "0.5", "0.25"]);
         await_output(&node, &["status"], "otto: blocked: ticks time out");
@@ -125,5 +125,64 @@ fn no_budget_is_added_without_a_cost_limit_or_if_the_help_lacks_the_flag() {
 
         await_output(&node, &["status"], "its daily limit is reached");
         assert_eq!(lines(&node, "budgets"), ["none"; 4]);
+    }
+}
+
+#[test]
+fn the_token_limit_leaves_out_cache_reads_and_survives_a_restart() {
+    let usage =
+        r#"{"input_tokens":100,"output_tokens":200,"cache_creation_input_tokens":300,"cache_read_input_tokens":9000}"#;
+    let later = format!(r#"echo '{{"type":"result","subtype":"success","result":"Done.","usage":{usage}}}'; exit"#);
+    let limit = "limits.tokens_per_day = 2000\n";
+    let of_vendor = format!("{POSTS}[model_lines.anthropic]\n{limit}");
+
+    for (options, tables, name) in [(limit, "", "otto"), (limit, POSTS, "otto"), ("", &of_vendor, "anthropic")] {
+        let (mut dir, config) = prepare(&later, options);
+        let config = config.with(tables);
+        let warning = format!("{name} has spent 2200 of its 2000 tokens for today, without cache reads");
+
+        for _start in 0..2 {
+            let node = dir.up_unchecked(&config, &["--verbose"]);
+            await_output(&node, &["status"], &warning);
+            await_page(&node, &warning);
+            node.holds_for(Duration::from_secs(2), "one page", || lines(&node, "pages").len() == 1);
+
+            assert_eq!(lines(&node, "budgets"), ["none"; 3], "{tables}");
+            dir = node.stop(Signal::TERM).1;
+        }
+    }
+}
+
+#[test]
+fn a_resumed_session_is_charged_once_for_each_run_across_restarts() {
+    // Each run adds $0.25 to the session, for ever more tokens. The first, which `CLI` answers, belongs to no session.
+    let later = r#"runs=$(($(wc -l <budgets) - 1))
+echo '{"type":"result","subtype":"success","result":"Done.","session_id":"c4ad7ad8-fa2f-4d33-ba40-71bc31aa7092",
+"total_cost_usd":'$((runs * 25))'e-2,"usage":{"input_tokens":'$runs'000},
+"modelUsage":{"m":{"inputTokens":'$((runs * (runs + 1) * 500))'}}}'; exit"#;
+    let (mut dir, config) = prepare(later, "extra_args = ['--continue']\n");
+
+    for (limit, ticks) in [("0.75", 3), ("1.50", 6)] {
+        let config = config.clone().with(&format!("[personas.otto.limits]\ncost_usd_per_day = {limit}\n"));
+        let node = dir.up_unchecked(&config, &["--verbose"]);
+        await_output(&node, &["status"], &format!("otto has spent ${limit} of its ${limit} for today"));
+
+        assert_eq!(lines(&node, "budgets").len(), ticks);
+        dir = node.stop(Signal::TERM).1;
+    }
+}
+
+#[test]
+fn check_config_and_apply_name_a_cost_limit_without_effect() {
+    let (dir, config) = prepare("", "");
+    let vera = format!("harness = 'codex'\nprogram = '{}/claude'\nwhen = ['false']\n{LIMIT}", dir.path().display());
+    let node = dir.up_unchecked(&config.persona("vera", vera), &["--verbose"]);
+    await_output(&node, &["status"], "vera is idle");
+
+    for command in ["check-config", "apply"] {
+        let output = node.run(&[command]);
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(text.contains("vera: `cost_usd_per_day` cannot limit codex"), "{text}");
+        assert!(text.contains("Use `limits.tokens_per_day`"), "{text}");
     }
 }

@@ -55,12 +55,15 @@ pub fn problems(node: &Node) -> Vec<Problem> {
 
 fn of_cost_limits(reached: &AtCostLimit) -> impl Iterator<Item = Problem> {
     let personas = reached.personas.iter().take(MAX_ROWS).filter(|name| PersonaId::new(name).is_ok());
-    let personas = personas.map(|name| wrappers::at_cost_limit(name, &platform().persona(name)).about(name));
+    let personas = personas.map(|name| {
+        wrappers::at_cost_limit(name, reached.by_persona.get(name).copied(), &platform().persona(name)).about(name)
+    });
 
     let lines = reached.model_lines.iter().take(MAX_ROWS).filter(|line| VendorId::new(line).is_ok());
     personas.chain(lines.map(|line| {
         let table = if platform().is_nixos() { "zeta.guardPosts.modelLines" } else { "model_lines" };
-        Problem { key: Some(line.clone()), ..wrappers::at_cost_limit(line, &format!("{table}.{line}")) }
+        let spent = reached.by_model_line.get(line).copied();
+        Problem { key: Some(line.clone()), ..wrappers::at_cost_limit(line, spent, &format!("{table}.{line}")) }
     }))
 }
 

@@ -80,7 +80,7 @@ fn a_loop_is_cut_short_without_a_repair(node: &Node) {
     mock::configure_cli(node, "otto", "claude");
     node.ask(&["systemctl", "restart", "zeta-otto", "zeta-lior"]);
 
-    await_output(node, PAGES, "otto has spent its cost_usd_per_day");
+    await_output(node, PAGES, "otto has spent $1.20 of its $1 for today");
     // Each request costs $0.30.
     await_output(node, "zeta-bft explain otto", "$1.2001");
     await_output(node, "zeta-bft status", "lior: blocked: ticks end without an answer");

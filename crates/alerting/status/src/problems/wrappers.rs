@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_published::settings_note::{Damage, Exposure, REJECTED_SLOTS, SettingsNote, SettingsStage};
-use zeta_bft_published::wrapper_notes::{CallsNote, CliChange, Idle, Notes, Stage};
+use zeta_bft_published::wrapper_notes::{CallsNote, CliChange, Idle, Notes, SpentLimit, Stage};
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
@@ -55,7 +55,8 @@ fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<
         };
         Problem::new(Kind::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
     });
-    let cost = notes.is_at_cost_limit.then(|| at_cost_limit(name.as_str(), &table));
+    let is_spent = notes.is_at_cost_limit || notes.spent_limit.is_some();
+    let cost = is_spent.then(|| at_cost_limit(name.as_str(), notes.spent_limit, &table));
     let silence = notes.is_silent.then(|| of_silence(name));
     let calls = notes.calls.as_ref().map(|calls| of_calls(name, calls));
     let cli = notes.cli.as_ref().map(|change| of_cli(name, change, uid));
@@ -89,9 +90,11 @@ fn of_unloaded_rules(name: &PersonaId, error: &str) -> Problem {
     }
 }
 
-/// Reports that `name` has spent what the configuration's `table` allows. The node stays healthy.
-pub fn at_cost_limit(name: &str, table: &str) -> Problem {
-    let text = format!("{name} has spent its cost_usd_per_day: {}", Idle::DailyLimit);
+/// Reports that `name` has spent what the configuration's `table` allows. The node stays healthy. Older releases
+/// publish no amount.
+pub fn at_cost_limit(name: &str, spent: Option<SpentLimit>, table: &str) -> Problem {
+    let amount = spent.map_or_else(|| "its cost_usd_per_day".to_owned(), |spent| spent.to_string());
+    let text = format!("{name} has spent {amount}; ticks resume at 00:00 UTC");
     let problem = Problem::new(Kind::Idle, Severity::Notice, text, raise_limits(table));
     Problem { attention: Some(Attention::IfUnintended), ..problem.paged_as(PageCause::CostLimit) }
 }
