@@ -123,7 +123,7 @@ fn daily_tick_and_cost_limits_apply_without_guard_posts_and_survive_a_restart() 
         let config = config(&directory, limits, "");
         for _ in 0..2 {
             let node = directory.up(&config, &[]);
-            await_output(&node, &["status"], "its daily limit is reached");
+            await_output(&node, &["status"], "ticks resume at 00:00 UTC");
             assert_eq!(ticks(&node), allowed, "{limits}");
             directory = node.stop(Signal::TERM).1;
         }
