@@ -124,12 +124,14 @@ fn a_digest_that_was_missed_is_sent_once_and_a_hanging_one_delays_no_page() {
     );
     let config = node.read("etc/node.toml").replace("echo \"$*\"", &hangs);
     write(&node, "etc/node.toml", &format!("page_digest = '{time}'\n{config}"));
-    write(&node, "digest.json", &json!({ "last_ms": clock::unix_ms() - 3 * DAY_MS }).to_string());
+    let last_ms = clock::unix_ms() - 3 * DAY_MS;
+    write(&node, "digest.json", &json!({ "last_ms": last_ms }).to_string());
 
     let node = node.started();
     let digests = || webhook.accepted().into_iter().filter(|body| body["status"] == "digest").collect::<Vec<Value>>();
     wait_until("the missed digest", || digests().len() == 1 && node.read("runs") == "digest\n");
-    assert!(digests()[0]["text"].as_str().unwrap().contains("; not watched for 7"), "{:?}", digests());
+    let covers_from: jiff::Timestamp = digests()[0]["started_at"].as_str().unwrap().parse().unwrap();
+    assert_eq!(covers_from.as_millisecond(), last_ms.cast_signed());
 
     write(&node, "error", crate::LOGIN);
     wait_until("the command gets a page", || node.read("pages").contains("otto"));

@@ -14,7 +14,8 @@ use zeta_bft_host::clock;
 use zeta_bft_published::boots::Boot;
 use zeta_bft_published::outages::{Outage, Record, State, Subject};
 use zeta_bft_published::persona_days::{self, Counts, Days, Report};
-use zeta_bft_status::problems::{Kind, Problem};
+use zeta_bft_status::attention::Attention;
+use zeta_bft_status::problems::{Kind, Problem, Severity};
 
 #[derive(Debug)]
 pub struct Digest {
@@ -31,6 +32,8 @@ pub struct Digest {
 
 #[derive(Debug)]
 struct Past {
+    /// When the record begins, if that is within the day.
+    begins_ms: Option<u64>,
     /// The subjects that had an outage or a repair, with the longest downtime first.
     subjects: Vec<SubjectDay>,
     boots: Vec<Boot>,
@@ -80,10 +83,10 @@ impl Digest {
     }
 }
 
-/// Leaves out what is normal or configured, and reboots, which have lines of their own.
+/// Leaves out what needs no action or is configured, and reboots, which have lines of their own.
 fn is_open(problem: &Problem) -> bool {
-    let is_resting = problem.kind == Kind::Idle && problem.cause.is_none();
-    !(is_resting || problem.is_off() || matches!(problem.kind, Kind::Starting | Kind::UncleanBoot))
+    let is_news = problem.severity == Severity::Notice && problem.attention() == Attention::NotNeeded;
+    !(is_news || problem.is_off() || matches!(problem.kind, Kind::Starting | Kind::UncleanBoot))
 }
 
 impl Past {
@@ -93,11 +96,16 @@ impl Past {
         let mut subjects: Vec<_> = days.filter(|day| day.outages > 0 || day.repairs > 0).collect();
         subjects.sort_by_key(|day| std::cmp::Reverse(day.down_ms));
 
+        let first_ms = |subject: &Subject| subject.spans.first().map_or(subject.since_ms, |span| span.start_ms);
+        let begins_ms = record.subjects.values().map(first_ms).min().filter(|begins_ms| *begins_ms > from_ms);
+        let length_ms = now_ms.saturating_sub(begins_ms.unwrap_or(from_ms));
+
         let recorded = record.subjects.values().map(|subject| time_ms(subject, from_ms, until_ms, |_| true));
         Self {
+            begins_ms,
             subjects,
             boots: record.boots.iter().filter(|boot| boot.at_ms >= from_ms).cloned().collect(),
-            unrecorded_ms: now_ms.saturating_sub(from_ms).saturating_sub(recorded.max().unwrap_or(0)),
+            unrecorded_ms: length_ms.saturating_sub(recorded.max().unwrap_or(0)),
         }
     }
 }

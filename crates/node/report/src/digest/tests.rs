@@ -1,10 +1,10 @@
 //! All records here are constructed.
 
 use super::*;
+use zeta_bft_alerter::Spells;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::send::fits;
 use zeta_bft_published::outages::{Cause, End, Ending, Repair, RepairResult, Span};
-use zeta_bft_status::problems::Severity;
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -79,7 +79,7 @@ fn a_busy_day_counts_only_its_own_part_of_each_outage() {
 
     let exited = zeta_bft_status::wording::cause(Reason::from_word("exited").unwrap());
     assert_eq!(lines[0], "a: digest since Jan 2 08:00 UTC: 3 outages, 3 repairs, 1 reboot; 1 open problem");
-    assert!(lines[1].starts_with("Open since Jan 1 01:00 UTC: db is held: ") && !lines[1].contains("hunter2"));
+    assert!(lines[1].starts_with("Open: db is held: ") && !lines[1].contains("hunter2"));
     assert_eq!(
         lines[2..],
         [
@@ -117,10 +117,10 @@ fn a_personas_ticks_on_all_wrappers_are_added_and_only_a_report_of_the_day_is_sh
 
 #[test]
 fn a_report_has_no_mention_link_or_line_of_its_own() {
-    let answer = "@bob <!here> [see](https://x.example) agent@otto\"\nOpen: no";
+    let answer = "@bob <!here> [see](https://x.example) x@here\"\nWWW.b.gg/x, e.g. a.service 1.2.";
     let lines = whole(&digest(&record([]), Vec::new(), vec![persona("otto", answer)]));
 
-    let expected = "\"@\u{200b}bob <\u{200b}!here> [see] (https[:]//x.example) agent@otto\\\" Open: no\"";
+    let expected = "\"@\u{200b}bob <\u{200b}!here> [see] (https[:]//x[.]example) x@\u{200b}here\\\" WWW.b[.]gg/x, e.g. a.service 1.2.\"";
     assert_eq!(lines[1].split_once("UTC: ").unwrap().1, expected);
     assert_eq!(lines.len(), 2);
 }
@@ -129,7 +129,7 @@ fn a_report_has_no_mention_link_or_line_of_its_own() {
 fn a_long_digest_fits_each_destination_and_counts_what_it_leaves_out() {
     let busy = |subjects| {
         let day = |number| (format!("unit-{number}"), subject(&[(FROM + HOUR, MINUTE)], "restart"));
-        let open = Problem::new(Kind::Hold, Severity::Warning, "@here ".repeat(40), "");
+        let open = Problem::new(Kind::Other, Severity::Warning, "@here ".repeat(40), "");
         let personas = ["lior", "otto", "vera"].map(|name| persona(name, &"é".repeat(900)));
         digest(&record((0..subjects).map(day)), vec![open], personas.into())
     };
@@ -144,4 +144,44 @@ fn a_long_digest_fits_each_destination_and_counts_what_it_leaves_out() {
         assert!(fits(destination, &text) && missing < 90, "{text}");
         assert!(text.contains(&format!("\nLeft out: {missing} subjects, 3 personas, 3 reports. ")), "{text}");
     }
+}
+
+#[test]
+fn an_open_problem_has_only_a_date_that_outlasts_the_warden() {
+    let problem = |kind, text: &str| Problem::new(kind, Severity::Warning, text, "").about("otto").since(Some(NOW));
+    let earlier = Some(Spells { since_ms: FROM, down_ms: MINUTE });
+    let open = vec![
+        Problem { earlier, ..problem(Kind::Failing, "otto is failing") },
+        problem(Kind::Recovering, "otto was down for 5 min of the last 12"),
+        problem(Kind::Hold, "otto is held: ask @everyone"),
+        problem(Kind::Stopped, "otto is stopped"),
+    ];
+
+    assert_eq!(
+        whole(&digest(&record([]), open, vec![PersonaDay::of("otto", &[], FROM)]))[1..],
+        [
+            "Open since Jan 2 08:00 UTC: otto is failing",
+            "Open since Jan 3 08:00 UTC: otto works now, but its page is still open",
+            "Open: otto is held: ask @\u{200b}everyone",
+            "Open: otto is stopped",
+            "otto: no counts, because it is stopped",
+        ]
+    );
+}
+
+#[test]
+fn a_notice_that_needs_no_action_is_not_open() {
+    for (kind, expected) in [(Kind::CliChanged, false), (Kind::Idle, false), (Kind::Unapplied, true)] {
+        assert_eq!(is_open(&Problem::new(kind, Severity::Notice, "", "")), expected, "{kind:?}");
+    }
+    assert!(is_open(&zeta_bft_status::problems::wrappers::at_cost_limit("otto", None, "")));
+}
+
+#[test]
+fn a_new_nodes_digest_begins_with_its_record() {
+    let shop = Subject { state: State::Up, since_ms: NOW - HOUR, ..Subject::default() };
+    assert_eq!(
+        whole(&digest(&record([("shop".to_owned(), shop)]), Vec::new(), Vec::new())),
+        ["a: digest since Jan 3 07:00 UTC: no outage, repair or reboot; nothing is open"]
+    );
 }

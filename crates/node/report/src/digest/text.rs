@@ -5,13 +5,14 @@ use std::time::Duration;
 use zeta_bft_paging::digest::local_time;
 use zeta_bft_published::persona_days::{Counts, Report};
 use zeta_bft_settings::duration::span;
-use zeta_bft_status::problems::Problem;
+use zeta_bft_status::problems::{Kind, Problem};
 use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
 
 /// Restarts of the warden leave shorter gaps in the record.
 const NOTABLE_GAP_MS: u64 = 10 * 60_000;
-const ZERO_WIDTH_SPACE: char = '\u{200b}';
+/// Endings of file and unit names that are no top-level domain.
+const EXTENSIONS: [&str; 8] = ["conf", "json", "log", "service", "socket", "timer", "toml", "yaml"];
 
 struct Line {
     /// What the line is counted as if it is left out.
@@ -49,7 +50,8 @@ impl Digest {
 
         let gap_ms = self.past.as_ref().map(|past| past.unrecorded_ms).filter(|gap_ms| *gap_ms >= NOTABLE_GAP_MS);
         let gap = gap_ms.map(|gap_ms| format!("; not watched for {}", length(gap_ms))).unwrap_or_default();
-        format!("{}: digest since {}: {past}; {open}{gap}", self.node, self.time(self.from_ms))
+        let since_ms = self.past.as_ref().and_then(|past| past.begins_ms).unwrap_or(self.from_ms);
+        format!("{}: digest since {}: {past}; {open}{gap}", self.node, self.time(since_ms))
     }
 
     fn lines(&self) -> Vec<Line> {
@@ -61,15 +63,29 @@ impl Digest {
         let boots = boots.map(|boot| line("reboot", format!("{}: {}", self.time(boot.at_ms), boot.text())));
         let personas = self.personas.iter().map(|day| Line {
             report: day.report.as_ref().map(|report| self.report_text(report)),
-            ..line("persona", persona_line(day))
+            ..line("persona", persona_line(day, self.is_stopped(&day.name)))
         });
 
         open.chain(subjects).chain(boots).chain(personas).collect()
     }
 
+    fn is_stopped(&self, name: &str) -> bool {
+        self.open.iter().flatten().any(|it| it.kind == Kind::Stopped && it.subject.as_deref() == Some(name))
+    }
+
     fn open_line(&self, problem: &Problem) -> String {
-        let since = problem.since_ms.map(|since_ms| format!(" since {}", self.time(since_ms))).unwrap_or_default();
-        format!("Open{since}: {}", untrusted::line(&problem.text))
+        // The warden dates any other problem from when it first saw it, which may be its own restart.
+        let is_outage = matches!(problem.kind, Kind::Failing | Kind::NoGoodTick | Kind::Blocked | Kind::Recovering);
+        let dated = problem.span().filter(|_| is_outage || problem.page_cause().is_some());
+        let since = dated.map(|dated| format!(" since {}", self.time(dated.start_ms()))).unwrap_or_default();
+
+        let text = match (problem.kind, &problem.subject) {
+            // The subject's own line has its downtime.
+            (Kind::Recovering, Some(name)) => format!("{name} works now, but its page is still open"),
+            (Kind::Hold, _) => inert(&untrusted::line(&problem.text)),
+            _ => untrusted::line(&problem.text),
+        };
+        format!("Open{since}: {text}")
     }
 
     fn report_text(&self, report: &Report) -> String {
@@ -115,9 +131,10 @@ fn subject_line(day: &SubjectDay) -> String {
     format!("{} {outages}; {}", day.name, day.repair_summary.join("; "))
 }
 
-fn persona_line(day: &PersonaDay) -> String {
+fn persona_line(day: &PersonaDay, is_stopped: bool) -> String {
     let Some(Counts { good, failed, tokens, cost_micros }) = day.counts else {
-        return format!("{}: no counts, because its wrapper has published none", day.name);
+        let why = if is_stopped { "it is stopped" } else { "its wrapper has published none" };
+        return format!("{}: no counts, because {why}", day.name);
     };
 
     let mut parts = vec![counted(good, "good tick"), format!("{failed} failed")];
@@ -131,13 +148,17 @@ fn persona_line(day: &PersonaDay) -> String {
     format!("{}: {}", day.name, parts.join(", "))
 }
 
-/// Breaks links and mentions, because a webhook or a command may pass the text to any service. A unit's name keeps its `@`.
+/// Breaks links and mentions, because a webhook or a command may pass the text to any service.
 fn inert(text: &str) -> String {
-    let mut safe = String::new();
-    for character in text.replace("://", "[:]//").replace("www.", "www[.]").replace("](", "] (").chars() {
-        let is_mention = character == '@' && !safe.ends_with(char::is_alphanumeric);
-        safe.push(character);
-        safe.extend((is_mention || character == '<').then_some(ZERO_WIDTH_SPACE));
+    let text = text.replace("://", "[:]//").replace("](", "] (").replace('@', "@\u{200b}").replace('<', "<\u{200b}");
+
+    let mut parts = text.split('.');
+    let mut safe = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let word = part.split(|character: char| !character.is_alphabetic()).next().unwrap_or_default();
+        let is_domain = word.chars().count() > 1 && !EXTENSIONS.contains(&word);
+        safe.push_str(if is_domain { "[.]" } else { "." });
+        safe.push_str(part);
     }
     safe
 }
