@@ -3,8 +3,9 @@
 use crate::{import_graph, imports, refuse, sources};
 
 /// What every part may use, then the five parts of a tick, then its sequence and the callers of that.
-const ORDER: [&str; 12] = [
+const ORDER: [&str; 13] = [
     "counts_file",
+    "disks",
     "repair_query",
     "process",
     "job",

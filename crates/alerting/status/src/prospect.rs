@@ -5,6 +5,7 @@
 
 mod ladder;
 mod obstacles;
+pub(crate) mod pending;
 mod plan;
 mod unit_note;
 

@@ -3,6 +3,8 @@
 //! NixOS generates node.toml, the units and the users, so there each phrase names the option that does it. Phrases begin
 //! in lower case and have no full stop.
 
+pub mod manual;
+
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -163,7 +165,7 @@ impl Platform {
     }
 
     pub fn enable_watchdog(self) -> String {
-        let page = crate::manual::page("recovery.md");
+        let page = manual::page("recovery.md");
         self.either(
             format!("set RuntimeWatchdogSec= in /etc/systemd/system.conf (see \"A hung kernel\" in {page})"),
             "set systemd.watchdog.runtimeTime".to_owned(),

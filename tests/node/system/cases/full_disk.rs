@@ -138,7 +138,8 @@ fn a_full_disk_stands_for_stalls_and_is_the_next_step_of_a_failing_service(
     // `page_interval` limits the wait before a page.
     let head = "policy.page_interval = '30s'\n\
                 subjects.shop = { kind = 'unit', unit = 'shop.service', probe.exec = ['/bin/grep', '-qx', '0', '/run/shop'] }";
-    let (node, webhook) = start(stage, head, "progress = { command = ['/usr/bin/wc', '-c', 'work'], stalled_after = 3 }")?;
+    let (node, webhook) =
+        start(stage, head, "progress = { command = ['/usr/bin/wc', '-c', 'work'], stalled_after = 3 }")?;
 
     // Root may also use the reserved blocks.
     leave_free(&node, 1 << 20);

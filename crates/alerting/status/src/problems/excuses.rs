@@ -1,6 +1,7 @@
 //! Warns of a subject that works, but whose reload or queued systemd job does not end.
 
 use super::{Kind, Problem, Severity};
+use crate::prospect::pending::{next_step, state};
 use crate::site::Site;
 use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
@@ -28,24 +29,4 @@ pub(crate) fn problems(facts: &Facts, starts: &BTreeMap<Topic, u64>, site: &Site
         (excuse.is_over(facts.at) || starts.contains_key(&problem.listed()?.topic)).then_some(problem)
     };
     facts.subjects.iter().filter_map(of_subject).collect()
-}
-
-/// Words that follow the subject's name, and precede a length of time.
-pub(crate) const fn state(pending: Pending) -> &'static str {
-    match pending {
-        Pending::Reload => "has been reloading",
-        Pending::QueuedJob => "has had a systemd job queued",
-    }
-}
-
-pub(crate) fn next_step(pending: Pending, unit: &str) -> String {
-    match pending {
-        Pending::Reload => format!(
-            "Find the reload's error in `journalctl -u {unit}`, and check the service's configuration, because a bad one \
-             keeps it from starting. Then run `systemctl restart {unit}`."
-        ),
-        Pending::QueuedJob => {
-            "`systemctl list-jobs --after --before` shows what the job waits for. Fix or stop that unit.".to_owned()
-        }
-    }
 }

@@ -1,8 +1,7 @@
 //! Puts into words what systemd shows of a unit beyond its exit status: its result, a pending job, or what its stop waits for.
 
 use super::obstacles::explained;
-use super::{Prospect, Scene};
-use crate::problems::excuses;
+use super::{Prospect, Scene, pending};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{RunResult, StopStage, UnitNote};
 use zeta_bft_core::protocol::warden::facts::{Health, Next, Obstacle, SubjectFacts};
@@ -23,10 +22,10 @@ pub(super) fn pending_job(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Pros
     let unit = scene.site.unit(&scene.subject.name).unwrap_or(&scene.subject.name);
     let lasted = span(scene.now.saturating_since(excuse.since));
     let probe = if scene.found.is_from_probe(scene.subject) { "its probe fails, and " } else { "" };
-    let text = format!("{probe}it {} for at least {lasted}", excuses::state(excuse.pending));
+    let text = format!("{probe}it {} for at least {lasted}", pending::state(excuse.pending));
 
     let repair = Some("no repair while a systemd job is pending".to_owned());
-    Some(Prospect { repair, ..explained(text, excuses::next_step(excuse.pending, unit)) })
+    Some(Prospect { repair, ..explained(text, pending::next_step(excuse.pending, unit)) })
 }
 
 /// `None` unless a stop is slow, and nothing else keeps the subject from working.

@@ -1,6 +1,6 @@
 //! Names the pages of the manual in hints.
 
-use crate::platform::platform;
+use super::platform;
 
 /// The path of a page, such as `paging.md`, on this node. NixOS does not install the manual, so there it is the path in
 /// the source.
