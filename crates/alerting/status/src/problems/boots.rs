@@ -13,8 +13,12 @@ use zeta_bft_published::outages::Record;
 const LISTED_FOR: Duration = Duration::from_hours(1);
 
 pub fn problem(record: &Record, now: Timestamp) -> Option<Problem> {
-    let is_recent = |boot: &Boot| now < Timestamp::ZERO + Duration::from_millis(boot.noticed_after_ms) + LISTED_FOR;
-    let boot = record.present_boot().filter(|boot| boot.is_unclean && is_recent(boot))?;
+    let (later_boots, boot) = record.boots.iter().rev().enumerate().find(|(_, boot)| boot.is_unclean)?;
+    // `now` counts from the present boot, which may be a later, clean one.
+    let earlier_by = Duration::from_millis(record.present_boot()?.at_ms.checked_sub(boot.at_ms)?);
+    if now + earlier_by >= Timestamp::ZERO + Duration::from_millis(boot.noticed_after_ms) + LISTED_FOR {
+        return None;
+    }
 
     let is_of_last_day = |other: &Boot| Duration::from_millis(boot.at_ms.abs_diff(other.at_ms)) < DAY;
     let times = match record.boots.iter().filter(|other| other.is_unclean && is_of_last_day(other)).count() {
@@ -23,7 +27,8 @@ pub fn problem(record: &Record, now: Timestamp) -> Option<Problem> {
     };
 
     let text = format!("at {}, {}{times}", rfc3339_s(boot.at_ms / 1000), boot.text());
-    let next_step = "Look for the cause in `journalctl -b -1 -e`. A power cut or a hard reset leaves no line there.";
+    let log = format!("journalctl -b -{} -e", later_boots + 1);
+    let next_step = format!("Look for the cause in `{log}`. A power cut or a hard reset leaves no line there.");
     let problem = Problem::new(Kind::UncleanBoot, Severity::Notice, text, next_step);
     Some(problem.paged_as(PageCause::UncleanBoot).since(Some(boot.at_ms)))
 }
@@ -65,6 +70,17 @@ mod tests {
 
         record.boots[0].noticed_after_ms = 2 * HOUR_MS;
         assert!(text(&record, 179).is_some() && text(&record, 180).is_none());
+    }
+
+    #[test]
+    fn a_clean_reboot_does_not_shorten_that_hour() {
+        let mut record = record(&[(3, true), (4, false)]);
+        record.boots[1].at_ms = 3 * HOUR_MS + 180_000;
+
+        assert!(text(&record, 56).unwrap().starts_with("at 1970-01-01T03:00:00Z"));
+        assert_eq!(text(&record, 57), None);
+        let next_step = problem(&record, Timestamp::ZERO).unwrap().next_step.unwrap();
+        assert!(next_step.contains("journalctl -b -2 -e"), "{next_step}");
     }
 
     #[test]
