@@ -1,7 +1,7 @@
 //! Reads values from a stack of configuration files, in which the last value of a key wins.
 
 use crate::duration::Length;
-use crate::toml_source::{Complaint, Place, Source, Written, from_toml, remark_on};
+use crate::toml_source::{Complaint, Place, Source, Written, remark_on};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -41,7 +41,7 @@ pub struct Merged<F> {
 impl<F: DeserializeOwned> Merged<F> {
     pub fn new(sources: Vec<Source>) -> Result<Self, ConfigError> {
         let parse = |source: Source| {
-            let table = toml::from_str(&source.text).map_err(|error| from_toml(&source, &error))?;
+            let table = crate::toml_source::parse::<F>(&source)?;
             Ok((Arc::new(source), Some(table)))
         };
         Ok(Self { files: sources.into_iter().map(parse).collect::<Result<_, Complaint>>()? })

@@ -3,6 +3,7 @@
 //! The caret is drawn here because `toml` renders only its own errors, not those of later checks, and prints a line of
 //! any length. A diagnostics crate would add far more code to the configuration loader, which also runs as root.
 
+use serde::de::DeserializeOwned;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -169,11 +170,38 @@ pub fn from_toml(source: &Source, error: &toml::de::Error) -> Complaint {
             return Complaint::new(source, span, format!("{word} `{name}`"), Some(remark));
         }
     }
+    // `toml` passes on an unquoted time or date as a map.
+    let starts_with_digit = |value: &str| value.starts_with(|c: char| c.is_ascii_digit());
+    if message.starts_with("invalid type: map") && source.text.get(span.start..).is_some_and(starts_with_digit) {
+        return Complaint::new(source, span, "unexpected time or date".into(), Some("put it in quotes".into()));
+    }
+
     let mut lines = message.lines().map(str::trim).filter(|line| !line.is_empty());
     let first = lines.next().unwrap_or("invalid TOML").to_owned();
     let rest: Vec<_> = lines.collect();
     let remark = lookalike(&source.text, span.start).or_else(|| (!rest.is_empty()).then(|| rest.join("; ")));
     Complaint::new(source, span, first, remark)
+}
+
+/// Parses a configuration file. A key that was appended to it lands in its last table, so an unknown key gets a hint if
+/// it is valid at the top level.
+pub(crate) fn parse<F: DeserializeOwned>(source: &Source) -> Result<F, Complaint> {
+    toml::from_str::<F>(&source.text).map_err(|error| {
+        let mut complaint = from_toml(source, &error);
+        let unknown = error.message().strip_prefix("unknown field `").and_then(|rest| rest.split('`').next());
+        let is_header = complaint.excerpt.trim_start().starts_with('[');
+
+        if !is_header && unknown.is_some_and(is_top_level_key::<F>) {
+            complaint.remark = Some("this is a top-level key: move it above the first [table]".into());
+        }
+        complaint
+    })
+}
+
+/// Whether `F` has this key. serde lists a type's keys only when it refuses an unknown one.
+fn is_top_level_key<F: DeserializeOwned>(key: &str) -> bool {
+    let refusal = toml::from_str::<F>("no-such-key = 0").err();
+    refusal.is_some_and(|error| error.message().contains(&format!("`{key}`")) && key != "no-such-key")
 }
 
 /// Returns a hint if the line containing byte `at` has a character that was probably pasted from a web page, such as a

@@ -11,6 +11,26 @@ fn an_error_shows_the_line_a_caret_and_the_nearest_valid_name() {
 }
 
 #[test]
+fn a_top_level_key_inside_a_table_gets_a_hint_to_move_it() {
+    const HINT: &str = "move it above the first [table]";
+
+    for line in ["page_digest = '08:00'", "ignored_units = []", "page.ntfy = 'https://a/b'"] {
+        let text = complaint(&with(&format!("[metrics]\n{line}\n")));
+        assert!(text.ends_with(HINT), "{text}");
+    }
+    for table in ["[metrics]\ndigest = 1\n", "[metrics.page]\n"] {
+        let text = complaint(&with(table));
+        assert!(text.contains("unknown field") && !text.contains(HINT), "{text}");
+    }
+}
+
+#[test]
+fn an_unquoted_time_gets_a_hint_to_quote_it() {
+    let text = complaint(&format!("page_digest = 08:00\n{GOOD}"));
+    assert!(text.ends_with("put it in quotes"), "{text}");
+}
+
+#[test]
 fn each_invalid_configuration_has_a_specific_error() {
     let run = |argv: &str| with(&format!("[[personas.otto.ladder]]\naction = \"run\"\nargv = {argv}\n"));
     let aside = |action: &str, path: &str| {
