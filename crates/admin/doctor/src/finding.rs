@@ -8,8 +8,10 @@ use zeta_bft_host::ownership::Unread;
 pub(super) const UNALTERED: &str = "its contents are as you expect";
 pub(super) const ONLY_OURS: &str = "only zeta-bft uses it";
 
-/// The one warning that leaves the exit code at 0, because nodes without a heartbeat passed in earlier releases.
+/// This warning leaves the exit code at 0, because nodes without a heartbeat passed in earlier releases.
 pub(super) const NO_HEARTBEAT: &str = "no-heartbeat";
+/// A failed unit that is no subject, or a low disk. Such a warning does not change the exit code either.
+pub(crate) const NODE_WATCH: &str = "node-watch";
 
 /// The severity of a finding, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -160,7 +162,7 @@ impl Section {
     }
 
     pub fn level(&self) -> Level {
-        let counted = self.findings.iter().filter(|finding| finding.id != NO_HEARTBEAT);
+        let counted = self.findings.iter().filter(|finding| ![NO_HEARTBEAT, NODE_WATCH].contains(&finding.id));
         counted.map(|finding| finding.level).max().unwrap_or(Level::Ok)
     }
 }

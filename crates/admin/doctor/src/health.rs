@@ -1,7 +1,7 @@
 //! Turns the warden's list of problems into findings, so that `doctor` agrees with `status`. A finding about a
 //! subject's health includes the details that `zeta-bft explain` shows.
 
-use super::finding::{Level, Section};
+use super::finding::{Level, NODE_WATCH, Section};
 use super::runtime::PATIENCE;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -75,6 +75,7 @@ fn listed(problem: &Problem, section: &mut Section) {
         Kind::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
         Kind::CollectorDown => ("collector-down", subject),
         Kind::Unchecked => ("subject-unchecked", subject),
+        Kind::DiskLow | Kind::UnitFailed => (NODE_WATCH, subject),
         _ => ("node-problem", subject),
     };
     section.push(level(problem), id, subject, text, Some(fix(problem)));
@@ -91,6 +92,7 @@ fn level(problem: &Problem) -> Level {
         (Kind::Unknown, _) => Level::Skipped,
         // A probe that has never passed leaves the node healthy, but its set-up is incomplete.
         (Kind::CheckFails, _) => Level::Warning,
+        (Kind::DiskLow | Kind::UnitFailed, _) => Level::Warning,
         (Kind::Hold | Kind::Repair, _) | (_, Severity::Notice) => Level::Ok,
         (_, Severity::Warning) => Level::Warning,
     }

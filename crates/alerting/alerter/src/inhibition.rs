@@ -96,6 +96,7 @@ fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condi
 
     match (cause, effect) {
         _ if target.topic.is_about_sandboxes() && stops_pods => return Some(SANDBOXES_AFTERMATH),
+        (PageCause::Environment, PageCause::DiskLow) if is_full_disk(source) => {}
         (PageCause::DiskFull, PageCause::Stalled) => return Some(DISK_AFTERMATH),
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoQuorum) if target.topic.subject.is_none() => {}
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoVote) => {}

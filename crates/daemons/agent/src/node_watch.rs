@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tracing::{debug, warn};
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_config::Settings;
+use zeta_bft_config::node_watch::mount_unit;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_evidence::local_disks;
@@ -68,12 +69,16 @@ async fn watch_units(settings: Arc<Settings>, board: Board) {
             board.set_checked(PageCause::UnitFailed, Some(failures.check(clock::monotonic(), sample, &subjects)));
             publish(&board);
         }
-        alarm.next(MIN_POLL.max(wait / UNIT_SAMPLES_PER_WAIT)).await;
+
+        let restarting = failures.restarting();
+        let next_sample = alarm.next(MIN_POLL.max(wait / UNIT_SAMPLES_PER_WAIT));
+        let ends = others::await_ends(&restarting, next_sample).await;
+        failures.note_ends(ends);
     }
 }
 
 async fn watch_disks(settings: Arc<Settings>, board: Board) {
-    let is_wanted = |path: &str| !settings.node_watch.ignores(&disks::mount_unit(path));
+    let is_wanted = |path: &str| !settings.node_watch.ignores(&mount_unit(path));
 
     let poll = (settings.policy.timing.page_interval / 10).clamp(MIN_POLL, DISK_POLL);
     let mut low = disks::LowDisks::new(clock::now());

@@ -34,6 +34,19 @@ impl NodeWatch {
     }
 }
 
+/// The name that `systemd-escape --path --suffix=mount` gives a mount point.
+pub fn mount_unit(path: &str) -> String {
+    let escape = |(place, byte): (usize, u8)| match byte {
+        b'/' => "-".to_owned(),
+        b'.' if place > 0 => ".".to_owned(),
+        _ if byte.is_ascii_alphanumeric() || b":_".contains(&byte) => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+
+    let relative = path.strip_prefix('/').filter(|rest| !rest.is_empty()).unwrap_or(path);
+    format!("{}.mount", relative.bytes().enumerate().map(escape).collect::<String>())
+}
+
 /// Completes a pattern, as `systemctl` does a name. `None` if it can match no service or mount.
 fn pattern(text: &str) -> Option<String> {
     let is_valid = text.chars().all(|c| c.is_ascii_alphanumeric() || ":-_.\\@*".contains(c));

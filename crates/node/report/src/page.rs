@@ -6,6 +6,7 @@ use super::{Listed, Reader, Report, findings, gather, sources};
 use crate::client;
 use std::time::Duration;
 use zeta_bft_config::Settings;
+use zeta_bft_config::node_watch::mount_unit;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
@@ -58,6 +59,12 @@ pub fn removal(topic: &Topic, settings: &Settings) -> Option<String> {
     let cause = topic.known_cause()?;
     let (is_removed, text) = match cause {
         PostsUnstaffed | FewVendors => (settings.posts.is_none(), "guard posts are no longer configured"),
+        PageCause::UnitFailed => (!settings.node_watch.is_on, "failed units are no longer reported"),
+        PageCause::DiskLow => {
+            let path = topic.reason.as_deref()?;
+            let is_ignored = !settings.node_watch.is_on || settings.node_watch.ignores(&mount_unit(path));
+            return is_ignored.then(|| format!("the disk at {path} is no longer watched"));
+        }
         _ if cause == FleetProcess || PageCause::FLEET_ALERTS.contains(&cause) => {
             (settings.fleet.is_none(), "this node is no longer in a fleet")
         }
@@ -72,6 +79,10 @@ pub fn removal(topic: &Topic, settings: &Settings) -> Option<String> {
 fn what_ended(notice: &Notice, ended_ms: u64) -> String {
     let rounded = |ms: u64| span(Duration::from_secs(ms.div_ceil(1000)));
     let lasted = rounded(ended_ms.saturating_sub(span_of(notice).start_ms()));
+    // A unit also leaves the list when it is reset, stopped, ignored or guarded.
+    if notice.topic.known_cause() == Some(PageCause::UnitFailed) {
+        return format!("no unit is left to report after {lasted}. Was: {}", headline(notice));
+    }
     let Some((name, outage)) = notice.topic.subject.as_ref().zip(notice.outage.as_ref()) else {
         return format!("ended after {lasted}. Was: {}", headline(notice));
     };
@@ -230,6 +241,7 @@ mod tests {
             ("stalled", Some("otto"), "ended after 9 s. Was: text"),
             ("credential", None, "ended after 9 s. Was: text"),
             ("disk_full", None, "ended after 9 s. Was: text"),
+            ("unit_failed", None, "failed units are no longer reported"),
         ] {
             let mut notice = Notice::once(Destination::Webhook, cause, "text", 0);
             notice.topic.subject = subject.map(str::to_owned);

@@ -22,7 +22,8 @@ command_resolved = true
 "#;
 const WAIT: Duration = Duration::from_secs(20);
 
-const UNITS: [(&str, &str); 9] = [
+const UNITS: [(&str, &str); 10] = [
+    ("worker.service", "[Service]\nExecStart=sleep 3\nRestart=always"),
     ("backup.service", "[Service]\nType=oneshot\nExecStart=sh -c 'sleep 1; test -e /srv/ok || exit 3'"),
     ("backup.timer", "[Timer]\nOnActiveSec=1\nOnUnitInactiveSec=1\nAccuracySec=100ms"),
     ("loop.service", "[Service]\nExecStart=sh -c 'sleep 3; exit 4'\nRestart=always"),
@@ -75,9 +76,12 @@ fn failed_units_get_one_warning_and_leave_the_node_healthy(stage: &'static Stage
     }
     let node = Node::set_up(machine, &config().service("shop", SHOP, ""))?;
 
-    node.sh("systemctl start backup.timer loop ignored-1 echo.socket; systemd-run false; curl -m 2 127.0.0.1:7007");
+    node.sh(
+        "systemctl start backup.timer loop worker ignored-1 echo.socket; systemd-run false; curl -m 2 127.0.0.1:7007",
+    );
     node.sh("systemctl start mnt.mount");
-    let first = ["backup.service has failed (exit-code, exit status 3)", "loop.service does not stay up", "mnt.mount"];
+    let first =
+        ["backup.service has failed (exit-code, exit status 3)", "restart(s) (exit-code, exit status 4)", "mnt.mount"];
     let page = await_sent(&node, &first);
     assert!(page.starts_with("unit_failed ") && page.contains("`systemctl reset-failed UNIT`"), "{page}");
 
@@ -94,11 +98,13 @@ fn failed_units_get_one_warning_and_leave_the_node_healthy(stage: &'static Stage
     assert!(node.ask(&["zeta-bft", "status"]).contains("late.service has failed"));
 
     node.sh("systemctl restart 'zeta-bft-agent@*' zeta-bft-warden").expect_ok();
-    let is_open = || !sent(&node).lines().any(|line| line.starts_with("unit_failed ") && line.contains("ended after"));
+    let is_open = || !sent(&node).lines().any(|line| line.starts_with("unit_failed ") && line.contains("resolved: "));
     node.holds_for(WAIT, "the warning outlasts a restart", is_open);
 
+    assert!(!sent(&node).contains("worker.service"), "{}", sent(&node));
+
     node.sh("touch /srv/ok; systemctl stop loop; systemctl reset-failed late loop mnt.mount");
-    await_sent(&node, &["unit_failed ", "ended after"]);
+    await_sent(&node, &["unit_failed ", "resolved: no unit is left to report"]);
     assert_eq!(listed(&node, "unit_failed"), "");
     Ok(())
 }

@@ -264,3 +264,13 @@ fn the_fleets_page_stands_for_a_server_that_went_missing_at_the_same_time() {
         assert_eq!(bench.sent.iter().filter(|it| it.ends_with("end of k3s_peer")).count(), pages, "{:?}", bench.sent);
     }
 }
+
+#[test]
+fn a_low_disk_waits_while_a_persona_is_paged_for_a_full_one() {
+    let mut bench = Bench::new();
+    bench.is_blocked("otto", Reason::DiskFull).list([listed("disk_low", None, Some("/home"))]).run(300);
+    assert_eq!(bench.pages("disk_low").len(), 0);
+
+    bench.recovers("otto").run(300);
+    assert_eq!(bench.pages("disk_low").len(), 1);
+}

@@ -63,7 +63,8 @@ fn of_units(units: &[&Warning]) -> Option<Problem> {
          `ignored_units`."
     );
     if units.iter().any(|unit| unit.key.ends_with(".service")) {
-        next_step += &format!(" `zeta-bft guard {unit}` adds a service's error to its pages, and repairs it.");
+        next_step +=
+            &format!(" Once a service runs, `zeta-bft guard {unit}` adds its error to its pages, and repairs it.");
     }
 
     let parts = units.iter().map(|unit| unit.key.clone()).collect();

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use zeta_bft_config::node_watch::mount_unit;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_evidence::local_disks::LocalDisk;
 use zeta_bft_k3s::probes::pressure::{HISTORY, Level, Trends};
@@ -105,19 +106,6 @@ fn warning(level: &Level, disk: &LocalDisk) -> Warning {
         related: other_paths.clone(),
         ..Warning::default()
     }
-}
-
-/// The name that `systemd-escape --path --suffix=mount` gives a mount point.
-pub(super) fn mount_unit(path: &str) -> String {
-    let escape = |(place, byte): (usize, u8)| match byte {
-        b'/' => "-".to_owned(),
-        b'.' if place > 0 => ".".to_owned(),
-        _ if byte.is_ascii_alphanumeric() || b":_".contains(&byte) => char::from(byte).to_string(),
-        _ => format!("\\x{byte:02x}"),
-    };
-
-    let relative = path.strip_prefix('/').filter(|rest| !rest.is_empty()).unwrap_or(path);
-    format!("{}.mount", relative.bytes().enumerate().map(escape).collect::<String>())
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //!
 //! A unit's trouble begins when it fails or systemd restarts it. It ends when a run ends well, the unit is stopped or
 //! reset, or it stays up for half of the wait. A job's next run therefore ends nothing until it has succeeded.
+//! Restarts alone are never reported, because a worker may exit on purpose: a run must be seen to fail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +15,8 @@ use zeta_bft_published::warnings::{Checked, Warning};
 
 /// A service that a timer starts is a job, unless it runs for this long.
 const LONGEST_JOB: Duration = Duration::from_hours(24);
+/// Each takes one of the 512 match rules that the bus allows.
+const MAX_RESTARTING: usize = 64;
 
 /// All times are on `CLOCK_MONOTONIC`, as systemd's are.
 pub(super) struct Failures {
@@ -43,6 +46,26 @@ struct Trouble {
 impl Failures {
     pub(super) const fn new(now: Timestamp, wait: Duration) -> Self {
         Self { started: now, wait, units: BTreeMap::new() }
+    }
+
+    /// The services that systemd has recently restarted, whose ends [`Self::note_ends`] needs.
+    pub(super) fn restarting(&self) -> Vec<String> {
+        let restarting = self.units.iter().filter(|(_, known)| known.restarts > 0 && known.trouble.is_some());
+        restarting.map(|(name, _)| name.clone()).take(MAX_RESTARTING).collect()
+    }
+
+    /// Takes how runs have ended between two samples.
+    pub(super) fn note_ends(&mut self, ends: BTreeMap<String, OtherDetails>) {
+        for (name, end) in ends {
+            let Some(known) = self.units.get_mut(&name) else { continue };
+            known.exits_cleanly = end.result == "success";
+            if !known.exits_cleanly
+                && let Some(trouble) = &mut known.trouble
+            {
+                trouble.details.result = end.result;
+                trouble.details.exit = end.exit;
+            }
+        }
     }
 
     /// Returns one warning for each unit. `subjects` has their names by unit.
@@ -92,7 +115,8 @@ impl Known {
 
         // A service that runs may have been fixed, so it counts only up to its last failure.
         let until = if unit.phase == Phase::Running && !is_job { trouble.latest } else { now };
-        trouble.is_due = !self.exits_cleanly && (trouble.is_due || until.saturating_since(trouble.since) >= wait);
+        let has_failed = !self.exits_cleanly && (trouble.has_given_up || trouble.details.result != "success");
+        trouble.is_due = has_failed && (trouble.is_due || until.saturating_since(trouble.since) >= wait);
     }
 
     /// Records that a run has ended, or that systemd has started another.

@@ -5,7 +5,8 @@ use super::links::Links;
 use super::proxy::{SERVICE, UNIT};
 use std::collections::BTreeMap;
 use std::path::Path;
-use zbus::{Connection, Variant};
+use tokio_stream::StreamExt as _;
+use zbus::{Connection, Message, MessageStream, Variant};
 use zeta_bft_policy::evidence::LastExit;
 use zeta_bft_policy::types::Timestamp;
 
@@ -84,6 +85,60 @@ pub async fn sample(is_left_out: impl Fn(&str) -> bool) -> Result<Vec<OtherUnit>
         units.extend(read(&connection, name, phase, &is_left_out).await?);
     }
     Ok(units)
+}
+
+/// Waits for `until`, and returns how the last run of each of these services has ended meanwhile. A sample seldom shows
+/// that, because systemd forgets it at the restart, 100 ms later.
+pub async fn await_ends(units: &[String], until: impl Future<Output = ()>) -> BTreeMap<String, OtherDetails> {
+    let mut ends = BTreeMap::new();
+    let listen = async {
+        if !units.is_empty()
+            && let Err(error) = follow(units, &mut ends).await
+        {
+            tracing::debug!(%error, "cannot follow the services that restart");
+        }
+        std::future::pending::<()>().await;
+    };
+
+    tokio::select! {
+        () = until => {}
+        () = listen => {}
+    }
+    ends
+}
+
+/// systemd sends these D-Bus signals because the watch of the subjects has subscribed.
+async fn follow(units: &[String], ends: &mut BTreeMap<String, OtherDetails>) -> Result<(), Lost> {
+    let connection = bus::connect_for_reads().await?;
+    let daemon = bus::bus(&connection).await?;
+
+    let mut by_path = BTreeMap::new();
+    for unit in units {
+        let path = bus::object_of(unit);
+        bus::follow_unit(&daemon, &path).await?;
+        by_path.insert(path, unit.clone());
+    }
+
+    let mut messages = MessageStream::from(&connection);
+    loop {
+        let message = messages.next().await.ok_or(Lost::Closed)??;
+        if let Some((path, end)) = end_in(&message)
+            && let Some(unit) = by_path.get(&path)
+        {
+            ends.insert(unit.clone(), end);
+        }
+    }
+}
+
+/// The object path and the details in a service's `PropertiesChanged`, if its run is over.
+fn end_in(message: &Message) -> Option<(String, OtherDetails)> {
+    let path = message.header().path()?.to_string();
+    let body = message.body();
+    let (_, changed, _): (&str, BTreeMap<&str, Variant<'_>>, Vec<&str>) = body.deserialize().ok()?;
+
+    let end = details(&changed.iter().map(|(name, value)| (*name, value)).collect());
+    let is_over = !end.result.is_empty() && (end.has_exited || end.result != "success");
+    is_over.then_some((path, end))
 }
 
 /// With `Accept=yes`, `NAME.socket` starts `NAME@NUMBER-PEER.service`. But `postgresql@15-main` looks the same.

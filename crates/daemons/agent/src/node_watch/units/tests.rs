@@ -8,19 +8,27 @@ fn at(minute: u64) -> Timestamp {
 
 /// One sample a minute: `F` failed, `a` awaits a restart after a crash, `z` the same after a clean exit, `c` changing,
 /// `r` running, `R` running after a further restart, `n` restarted while it was sampled, and `-` stopped.
+/// `X` and `Z` are as `R`, after a crash or a clean exit that was heard between the samples.
 fn checks(samples: &str, has_timer: bool) -> Vec<Checked> {
     let mut failures = Failures::new(at(0), WAIT);
     let subjects = BTreeMap::from([("postgresql.service".to_owned(), "db".to_owned())]);
     let mut restarts = 0;
 
     let check = |(minute, letter): (u64, char)| {
-        restarts += u32::from(letter == 'R');
+        restarts += u32::from("RXZ".contains(letter));
+        if "XZ".contains(letter) {
+            let result = if letter == 'X' { "exit-code" } else { "success" };
+            let exit = (letter == 'X').then_some(LastExit::Code(3));
+            let end = OtherDetails { result: result.into(), exit, ..OtherDetails::default() };
+            failures.note_ends(failures.restarting().into_iter().map(|unit| (unit, end.clone())).collect());
+        }
+
         let (phase, result) = match letter {
             'F' => (Phase::Failed, "exit-code"),
             'a' => (Phase::AwaitsRestart, "exit-code"),
             'z' | 'n' => (Phase::AwaitsRestart, "success"),
             'c' => (Phase::Changing, "success"),
-            'r' | 'R' => (Phase::Running, "success"),
+            'r' | 'R' | 'X' | 'Z' => (Phase::Running, "success"),
             _ => return failures.check(at(minute), Vec::new(), &subjects),
         };
 
@@ -51,7 +59,10 @@ fn a_unit_is_reported_after_ten_minutes_of_trouble_until_it_works() {
         ("it is fixed just in time", "FFFFFFFFFrrrrrrr", "................"),
         ("it is fixed later", "FFFFFFFFFFFrrrrrr", "..........WWWWW.."),
         ("a crash loop", "aRaRaRaRaRaR", "..........WW"),
-        ("a loop that is only seen running", "RrrRrrRrrRrrRrrrrr", "............WWWWW."),
+        ("a loop that is only seen running", "RrrXrrXrrXrrXrrrrr", "............WWWWW."),
+        ("a worker that is only seen running", "RrZrZrZrZrZrZr", ".............."),
+        ("restarts of which no end is known", "RRRRRRRRRRRRRR", ".............."),
+        ("a worker that once crashed", "RXZZZZZZZZZZZZ", ".............."),
         ("a restart is no clean exit", "aRRRRnRRRRRR", "..........WW"),
         ("it crashes now and then", "RrrrrrRrrrrrRrrrrrR", "..................."),
         ("it restarts after clean exits", "zRRRRRRRRRRRRzR", "..............."),
@@ -76,7 +87,10 @@ fn a_warning_has_the_last_result_that_was_seen_and_the_linked_subjects() {
         last("aRRRRRRRRRR").text.line(),
         "x.service does not stay up after 10 restart(s) (exit-code, exit status 3)"
     );
-    assert_eq!(last("RRRRRRRRRRR").text.line(), "x.service does not stay up after 11 restart(s)");
+    assert_eq!(
+        last("RXXXXXXXXXX").text.line(),
+        "x.service does not stay up after 11 restart(s) (exit-code, exit status 3)"
+    );
     assert_eq!(last("FFFFFFFFFFF").related, ["db"]);
 }
 
