@@ -236,6 +236,9 @@ impl Report {
             Level::Error | Level::Warning => {
                 format!("{}, {}{skipped}", counted(self.errors, "error"), counted(self.warnings, "warning"))
             }
+            _ if self.findings.iter().any(|finding| finding.id == NODE_WATCH) => {
+                format!("no problems found in zeta-bft; {}{skipped}", counted(self.warnings, "warning"))
+            }
             _ if self.warnings > 0 => format!("no problems found, apart from the missing heartbeat{skipped}"),
             Level::Ok | Level::Skipped => format!("no problems found{skipped}"),
         }
