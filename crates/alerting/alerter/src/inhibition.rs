@@ -56,18 +56,25 @@ pub(super) fn share_waits(context: Context<'_>, observations: &mut [Observation<
     }
 }
 
+/// `began` is the start of the outage that `condition` belongs to.
 pub(super) fn is_inhibited<'a>(
     context: Context<'_>,
     condition: &Condition,
+    began: Moment,
     mut others: impl Iterator<Item = &'a Group>,
 ) -> bool {
+    let is_block = matches!(disk_report(&condition.topic, false), Some(DiskReport::Blocked));
+
     others.any(|group| {
         let aftermath = |source| aftermath(context, group, source, condition);
         let by_open =
             group.is_page_current(context) && group.alerts.iter().any(|alert| aftermath(&alert.topic).is_some());
 
         let by_resolved = group.resolved.as_ref().is_some_and(|(at, topics)| {
-            topics.iter().filter_map(aftermath).any(|time| context.now.since(*at) < context.limit(time))
+            // A later block has a cause of its own. A new warden may date an old block from its own start.
+            let is_new_block = is_block && context.started.is_before(*at) && at.is_before(began);
+            !is_new_block
+                && topics.iter().filter_map(aftermath).any(|time| context.now.since(*at) < context.limit(time))
         });
         by_open || by_resolved
     })

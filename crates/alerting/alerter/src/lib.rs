@@ -71,7 +71,8 @@ impl Alerter {
             let mut group = self.groups.remove(&key).unwrap_or_else(|| Group::new(now));
             if !group.is_open() {
                 for condition in &mut conditions {
-                    condition.is_silenced |= inhibition::is_inhibited(context, condition, self.groups.values());
+                    condition.is_silenced |=
+                        inhibition::is_inhibited(context, condition, group.began(), self.groups.values());
                 }
             }
 

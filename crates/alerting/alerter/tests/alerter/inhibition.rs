@@ -60,6 +60,16 @@ fn a_full_disks_page_stands_for_stalls_until_ten_minutes_after_it() {
     assert_eq!(bench.sent, ["10 disk_full", "110 end of disk_full", "710 stalled"]);
 }
 
+#[test]
+fn a_block_that_begins_after_a_full_disks_resolution_pages() {
+    let mut bench = Bench::new();
+    bench.list([listed("disk_full", None, Some("/var/log"))]).run(100).list([]).run(80);
+    assert_eq!(bench.sent, ["10 disk_full", "110 end of disk_full"]);
+
+    bench.is_blocked("otto", Reason::DiskFull).run(30);
+    assert!(bench.sent.len() == 3 && bench.sent[2].ends_with(" environment"), "{:?}", bench.sent);
+}
+
 /// The disk is full until second 100, and the Node has `DiskPressure` until second 400.
 fn after_disk_pressure() -> Bench {
     let evictions = Listed { since_ms: Some(10_000), ..listed("workload", Some("k3s"), Some("evictions")) };
