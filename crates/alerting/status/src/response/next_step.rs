@@ -89,9 +89,7 @@ impl<'a> Case<'a> {
     fn free_disk(self) -> Option<String> {
         let is_failing = self.found.has_fault() || self.finding().is_some();
         let is_service = self.facts.subject.kind == KindName::Unit;
-        let disk = self.facts.problems.iter().find(|it| it.kind == Kind::Disk && it.severity == Severity::Error);
-        let step = disk.filter(|_| is_service && is_failing)?.next_step.as_ref()?;
-        Some(format!("First free disk space: a full disk can cause this. {step}"))
+        disk_steps(self.facts.problems).filter(|_| is_service && is_failing)
     }
 
     /// The step that brings back the agents whose votes the subject's repair lacks.
@@ -116,4 +114,37 @@ impl<'a> Case<'a> {
 
 fn sentences<const N: usize>(parts: [Option<String>; N]) -> Option<String> {
     parts.into_iter().flatten().reduce(|all, next| format!("{all} {next}"))
+}
+
+/// Names every disk that may have no space left. The text of a low disk says how much it has.
+fn disk_steps(problems: &[Problem]) -> Option<String> {
+    let full = problems.iter().filter(|it| it.kind == Kind::Disk && it.severity == Severity::Error);
+    let steps = full.filter_map(|it| it.next_step.clone()).reduce(|all, next| format!("{all} {next}"));
+    let low = problems.iter().filter(|it| it.kind == Kind::DiskLow).map(|it| it.text.clone());
+    let low = low.reduce(|all, next| format!("{all}; {next}"));
+
+    sentences([
+        steps.map(|steps| format!("First free disk space: a full disk can cause this. {steps}")),
+        low.map(|low| format!("Check whether it lacks space: {low}.")),
+    ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_full_or_low_disk_is_named() {
+        let problems = [
+            Problem::new(Kind::Disk, Severity::Notice, "the files of otto grew", "Check them."),
+            Problem::new(Kind::DiskLow, Severity::Notice, "the disk at /srv is 100% full", "Free /srv."),
+            Problem::new(Kind::Disk, Severity::Error, "", "Free /tmp."),
+            Problem::new(Kind::Disk, Severity::Error, "", "Free /var/log."),
+        ];
+        let expected = "First free disk space: a full disk can cause this. Free /tmp. Free /var/log. \
+                        Check whether it lacks space: the disk at /srv is 100% full.";
+
+        assert_eq!(disk_steps(&problems).as_deref(), Some(expected));
+        assert_eq!(disk_steps(&problems[..1]), None);
+    }
 }
