@@ -49,6 +49,18 @@ pub const RUN_OVERRIDE: &str = "80-up.toml";
 const DRILL_OVERRIDE: &str = "90-drill.toml";
 const DRILL: &str = "# Written by `zeta-bft up --drill`, and removed by the next `zeta-bft up` without it.\n\
                      [policy.drill]\nenabled = true\n";
+/// What a daemon publishes beside its socket, and is stale once it has exited.
+const RUNTIME_FILES: [&str; 9] = [
+    "metrics",
+    "loaded.json",
+    "notes.json",
+    "outages.json",
+    "late.json",
+    "last-error.json",
+    "day.json",
+    "disk-space.json",
+    "disk-growth.json",
+];
 /// How long the daemons of a killed `up` may take to exit.
 const EXIT_LIMIT: Duration = Duration::from_secs(8);
 
@@ -166,9 +178,7 @@ fn leftovers(paths: &Paths) -> std::io::Result<Vec<PathBuf>> {
     let left = |path: &PathBuf| {
         path.extension().is_some_and(|kind| kind == "sock")
             || path.file_name().is_some_and(|name| {
-                ["metrics", "loaded.json", "notes.json", "outages.json", "late.json", "last-error.json"]
-                    .iter()
-                    .any(|own| name == *own || name == format!("{own}.new").as_str())
+                RUNTIME_FILES.iter().any(|own| name == *own || name == format!("{own}.new").as_str())
             })
     };
     found.retain(left);

@@ -151,8 +151,8 @@ impl<'a> Case<'a> {
 
     /// Whether stating only the agents' view of the subject would hide `problem`.
     fn is_stated(self, problem: &Problem) -> bool {
-        matches!(problem.kind, Kind::Failing | Kind::Recovering)
-            || (self.found.health == Health::Ok && problem.severity == Severity::Error)
+        let is_trouble = problem.severity == Severity::Error || problem.kind == Kind::Stalled;
+        matches!(problem.kind, Kind::Failing | Kind::Recovering) || (self.found.health == Health::Ok && is_trouble)
     }
 
     /// Whether the subject fails, and neither the operator nor the state of its unit rules out a step.
