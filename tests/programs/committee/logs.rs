@@ -11,9 +11,13 @@ use testkit::process::kill;
 
 #[test]
 fn up_passes_the_json_log_format_to_every_daemon() {
-    let config =
-        Config::default().persona("lior", tick("echo 'Invalid API key. Please run /login' >&2; exit 1", "200ms"));
-    let node = TestDir::new().up_unchecked(&config, &["--log-format", "json"]);
+    let directory = TestDir::new();
+    let worked = directory.file("worked");
+    // A missing login pages at once only after a good tick.
+    let script =
+        format!("mkdir {worked} 2>/dev/null && exec date; echo 'Invalid API key. Please run /login' >&2; exit 1");
+    let config = Config::default().persona("lior", tick(&script, "200ms"));
+    let node = directory.up_unchecked(&config, &["--log-format", "json"]);
     kill(node.pid("otto"), Signal::KILL);
     node.wait_until(PATIENCE, "events of `up` and of the warden", || {
         node.log().contains("killed by signal 9") && node.log().contains("page: ")
