@@ -43,7 +43,7 @@ for word; do
     @openai/codex@*) cp -P /opt/npm/codex "$4/bin" ;;
     @google/gemini-cli@*) cp -P /opt/npm/gemini "$4/bin" ;;
     # A killed npm loses every package that it was given, and a rollback restores only the CLI.
-    node@22) case $* in *gemini*) exit 1 ;; esac; cp -P /opt/npm/node "$4/bin" ;;
+    node-linux-*@22) case $* in *gemini*) exit 1 ;; esac; cp -P /opt/npm/node "$4/bin" ;;
     esac
 done
 END
