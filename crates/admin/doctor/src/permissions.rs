@@ -70,7 +70,7 @@ fn check_writer(settings: &Settings, name: &PersonaId, persona: &PersonaSettings
         let text = "it may write, but nothing checks that its work gets done".to_owned();
         let fix = format!(
             "to be warned of a stall, set `progress` in {} to a command whose output changes with the work, \
-             such as [\"git\", \"rev-parse\", \"HEAD\"]",
+             such as [\"git\", \"for-each-ref\", \"refs/heads\"]",
             platform().persona(name)
         );
         section.note("persona-no-progress", name.as_str(), text, Some(fix));

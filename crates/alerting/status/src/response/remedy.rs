@@ -9,6 +9,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_published::wrapper_notes::Obstacle;
+use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
 /// `None` if the subject needs no attention.
@@ -63,9 +64,10 @@ pub(super) fn of(case: Case<'_>) -> Option<String> {
         (Health::Blocked, _) => format!("See {log}."),
         (Health::Unknown, _) => format!("If this lasts, see {log}."),
         (Health::Failing, Some(Reason::TickNotStarted)) if !has_copy => format!(
-            "The CLI is gone or cannot be run, and no saved copy is left. Install it again{} (personas.md, \"Install and \
+            "The CLI is gone or cannot be run, and no saved copy is left. Install it again{} ({}, \"Install and \
              log in\"), or correct `program` or `command` in {}.",
             as_user(name, site),
+            manual::page("personas.md"),
             platform().persona(name)
         ),
         (Health::Failing, _) if view.mode == Mode::Observe => {

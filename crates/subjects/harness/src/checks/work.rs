@@ -59,7 +59,7 @@ fn progress(keys: &Merged<&PersonaFragment>) -> Result<Option<ProgressSettings>,
         at => at.map_or(STALLED_AFTER, |at| *at.value),
     };
     let Some(command) = table.get(|progress| &progress.command) else {
-        let example = r#"for example, command = ["git", "rev-parse", "HEAD"]"#;
+        let example = r#"for example, command = ["git", "for-each-ref", "refs/heads"]"#;
         return header.place.refuse_with("`progress` has no `command`", example);
     };
     Ok(optional_command(command)?.map(|command| ProgressSettings { command, stalled_after }))
