@@ -123,7 +123,7 @@ fn no_budget_is_added_without_a_cost_limit_or_if_the_help_lacks_the_flag() {
         fs::write(dir.file("help"), help).unwrap();
         let node = dir.up_unchecked(&config, &["--verbose"]);
 
-        await_output(&node, &["status"], "its daily limit is reached");
+        await_output(&node, &["status"], "ticks resume at 00:00 UTC");
         assert_eq!(lines(&node, "budgets"), ["none"; 4]);
     }
 }

@@ -197,7 +197,7 @@ fn questions_share_the_daily_limits_with_ticks(tables: &str) {
     let node = directory.up(&config, &[]);
     let await_limit = |persona: &str| {
         if tables.is_empty() {
-            await_output(&node, &format!("explain {persona}"), &["has spent $2 of its $1 for today"]);
+            await_output(&node, &format!("explain {persona}"), &["its daily limit is reached"]);
         } else {
             await_output(&node, "posts --json", &[&format!("{persona} has reached its daily limit")]);
         }
