@@ -50,6 +50,8 @@ fn start(stage: &'static Stage, head: &str, persona_keys: &str) -> Result<(Node,
     }
     fs::write(node.file("/etc/zeta-bft/conf.d/60-node.toml"), config)?;
 
+    // This lets the agents run a probe.
+    node.ask(&["zeta-bft", "init", "--refresh"]);
     node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);
     node.ask(&["systemctl", "start", "shop"]);
     node.await_healthy();
