@@ -1,6 +1,6 @@
 //! Times a reload or a queued systemd job, during which a unit may count as working.
 //!
-//! systemd's own timestamps cannot date these. A job has none, and version 252 begins a stuck reload anew at each time-out.
+//! systemd's own timestamps cannot date these. A job has none, and version 252 resets it whenever a reload times out.
 
 use crate::protocol::evidence::{JobTrouble, Pending, UnitContext, UnitState};
 use crate::protocol::types::Timestamp;
