@@ -126,6 +126,13 @@ struct Run {
     has_job: bool,
 }
 
+impl Run {
+    /// Failures count together only while this stays the same.
+    const fn key(self) -> (Incarnation, bool) {
+        (self.id, self.has_job)
+    }
+}
+
 impl Prober {
     /// Probes until the event loop exits. A challenge triggers an immediate probe if the service is already considered
     /// broken.
@@ -137,9 +144,18 @@ impl Prober {
         let mut resumed_at = Timestamp::ZERO;
         let mut challenge = None;
         let mut last_failure = None;
+        let mut counted = None;
 
         loop {
             let run = self.run(&units);
+            // A unit's state is unknown during each `daemon-reload`, which changes nothing about its run.
+            let is_known = units.state(&self.subject).is_some();
+            if is_known && std::mem::replace(&mut counted, run.map(Run::key)) != counted {
+                streak.interrupt();
+                self.results.lock().remove(&self.subject);
+                due = Timestamp::ZERO;
+            }
+
             let probing = async {
                 let Some(run) = run else { return std::future::pending().await };
                 tokio::time::sleep(due.saturating_since(clock::now())).await;
@@ -150,9 +166,6 @@ impl Prober {
             let (run, began, outcome) = tokio::select! {
                 biased;
                 () = self.run_changed(&mut units, run) => {
-                    streak.interrupt();
-                    self.results.lock().remove(&self.subject);
-                    due = Timestamp::ZERO;
                     challenge = None;
                     continue;
                 }
@@ -209,8 +222,7 @@ impl Prober {
     }
 
     async fn run_changed(&self, units: &mut KnownUnits, from: Option<Run>) {
-        let key = |run: Option<Run>| run.map(|run| (run.id, run.has_job));
-        while key(self.run(units)) == key(from) {
+        while self.run(units).map(Run::key) == from.map(Run::key) {
             units.changed().await;
         }
     }

@@ -6,6 +6,7 @@ use testkit::system::stage::Stage;
 
 super::tests! {
     a_probe_that_cannot_run_or_never_passed_causes_no_restart,
+    a_probes_failures_add_up_although_systemd_keeps_reloading,
 }
 
 const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
@@ -62,5 +63,17 @@ fn a_probe_that_cannot_run_or_never_passed_causes_no_restart(stage: &'static Sta
     // The probes were configured behind `apply`'s back, so only now are their programs allowed.
     node.exec_within(testkit::system::node::PATIENCE * 3, &["zeta-bft", "apply"]).expect_ok();
     await_explained(&node, "forbidden", &["forbidden: healthy"]);
+    Ok(())
+}
+
+fn a_probes_failures_add_up_although_systemd_keeps_reloading(stage: &'static Stage) -> Result<(), Unavailable> {
+    let keys = r#"ladder = [{ action = "restart" }]
+        probe = { exec = ["/usr/bin/test", "!", "-e", "/run/broken"], interval = "5s", failures = 3, grace = "0s" }"#;
+    let node = Node::with(stage, &Config::acting().service("shop", SLEEPER, keys))?;
+    node.exec_within(testkit::system::node::PATIENCE * 3, &["zeta-bft", "apply"]).expect_ok();
+    node.await_healthy();
+
+    node.sh("systemd-run sh -c 'while sleep 2; do systemctl daemon-reload; done' && touch /run/broken").expect_ok();
+    node.await_until("its restart", || node.intents("shop") > 0);
     Ok(())
 }

@@ -80,7 +80,7 @@ impl Streak {
     }
 
     /// Resets the failure count, because the unit was restarted, stopped, frozen or reloaded. The time of a silence
-    /// runs on, or a frequent `daemon-reload` would keep a hung service from its restart.
+    /// runs on, or frequent reloads would keep a hung service from its restart.
     pub(super) fn interrupt(&mut self) {
         *self = Self { silent_since: self.silent_since, ..Self::new(self.has_passed, self.patience) };
     }

@@ -163,7 +163,7 @@ enum Event {
     FailInReload,
     CannotRun,
     Restart,
-    DaemonReload,
+    Reload,
 }
 
 const DEAD: Event = Event::Fail(Dead);
@@ -190,7 +190,7 @@ fn status_with(written: WrittenKeys, events: &[Event]) -> Status {
                 streak.runs_since(now);
                 continue;
             }
-            Event::DaemonReload => {
+            Event::Reload => {
                 streak.interrupt();
                 continue;
             }
@@ -257,7 +257,7 @@ fn a_running_service_is_broken_only_after_three_minutes_without_any_answer() {
     for (halfway, seconds, expected) in [
         (silent, 170, waits),
         (silent, 180, Status::Broken),
-        (Event::DaemonReload, 180, Status::Broken),
+        (Event::Reload, 180, Status::Broken),
         (Event::CannotRun, 180, Status::Broken),
         (Event::Fail(Starved), 180, Status::Broken),
         (Event::Pass, 180, waits),
