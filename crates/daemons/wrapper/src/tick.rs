@@ -291,7 +291,7 @@ impl Parts {
             let plain_answer = (capture.tool_calls() == Some(0) && !job.reporting.brief).then(|| capture.answer());
             self.schedule.quiet.postpone_recheck(clock::now());
             let used = Used::by_run(finished.report.usage, finished.charge_micros);
-            self.schedule.work.end(&job.runner(), is_good, used, plain_answer, self.disks.is_full()).await;
+            self.schedule.work.end(&job.runner(), is_good, used, plain_answer).await;
             self.write_notes(&job.wrapper).await;
         }
     }

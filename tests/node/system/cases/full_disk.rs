@@ -1,4 +1,4 @@
-//! Fills a real ext4 that holds the personas' homes and zeta-bft's state. The personas' commands are constructed.
+//! Fills a real ext4 that holds the personas' home, with or without zeta-bft's state. The personas' commands are constructed.
 
 use serde_json::Value;
 use std::fs::{self, File};
@@ -12,10 +12,12 @@ use testkit::webhook::Webhook;
 super::tests! {
     a_tick_that_fills_the_disk_is_ended_and_the_same_users_other_ticks_go_on,
     a_full_disk_stands_for_stalls_and_is_the_next_step_of_a_failing_service,
+    a_full_home_is_the_next_step_of_stalls_and_a_silent_tick_starts_again_once_there_is_room,
 }
 
 const DISK_BYTES: u64 = 2 << 30;
 const HOME: &str = "/var/lib/zeta/otto";
+const STATE: &str = "/var/lib";
 const HOST_LIMIT: Duration = Duration::from_secs(30);
 
 /// Writes up to 10 MiB a second.
@@ -23,13 +25,34 @@ const ENDLESS_LOG: &str = "while head -c 1M /dev/zero; do sleep 0.1; done >>endl
 /// One long tick, which also holds otto's log open for writing.
 const SLOW_WORK: &str = "exec 3>>endless.log; until test -e stop; do date; sleep 0.2; done >>lior.log; touch finished";
 
+const PROGRESS: &str = "progress = { command = ['/usr/bin/wc', '-c', 'work'], stalled_after = 3 }";
+
+/// gemini was seen to print nothing on a full disk, and to hang on after space was freed.
+const GEMINI: &str = r#"#!/bin/sh
+[ "$1" != --version ] || exec echo 0.72.0
+head -c 8K /dev/zero >>session 2>/dev/null || exec sleep infinity
+echo '{"type":"init","session_id":"s"}'
+echo '{"type":"message","role":"assistant","content":"All is well."}'
+echo '{"type":"result","status":"success"}'
+"#;
+
 const SHOP: &str = r#"[Service]
 StateDirectory=shop
 ExecStart=/bin/sh -c "while sleep 1; do head -c 64K /dev/zero >>/var/lib/shop/orders; echo $$? >/run/shop; done"
 "#;
 
-/// All personas run as one user, and each tick runs the script `NAME.sh` in that user's home.
-fn start(stage: &'static Stage, head: &str, persona_keys: &str) -> Result<(Node, Webhook), Unavailable> {
+/// The keys of a persona whose tick runs the script `NAME.sh` in its home.
+fn scripted(persona: &str) -> String {
+    format!("command = ['/bin/sh', '-c', 'sh {persona}.sh; echo done']")
+}
+
+/// All personas run as one user. The ext4 is mounted at `volume`.
+fn start(
+    stage: &'static Stage,
+    volume: &str,
+    head: &str,
+    keys_of: fn(&str) -> String,
+) -> Result<(Node, Webhook), Unavailable> {
     let machine = stage.with_committee()?;
     for persona in PERSONAS {
         let dropin = format!("[Service]\nUser=zeta-otto\nWorkingDirectory={HOME}\nEnvironment=HOME={HOME}\n");
@@ -38,14 +61,13 @@ fn start(stage: &'static Stage, head: &str, persona_keys: &str) -> Result<(Node,
     machine.prepare("/etc/systemd/system/shop.service", SHOP)?;
     machine.boot()?;
     let node = Node::on(machine);
-    move_state_to_ext4(&node)?;
+    move_to_ext4(&node, volume)?;
+    node.ask(&["sh", "-c", r#"rm -f /usr/bin/gemini; echo "$0" >/usr/bin/gemini; chmod 755 /usr/bin/gemini"#, GEMINI]);
 
     let webhook = setup::listen_in(&node)?;
     let mut config = format!("mode = 'act'\nallow_shared_uid = true\npage.webhook = '{}'\n{head}\n", webhook.url("/"));
     for persona in PERSONAS {
-        let command = format!("command = ['/bin/sh', '-c', 'sh {persona}.sh; echo done']");
-        config +=
-            &format!("[personas.{persona}]\nuser = 'zeta-otto'\ntick_interval = '2s'\n{command}\n{persona_keys}\n");
+        config += &format!("[personas.{persona}]\nuser = 'zeta-otto'\ntick_interval = '2s'\n{}\n", keys_of(persona));
         set_script(&node, persona, "head -c 8K /dev/zero >>work")?;
     }
     fs::write(node.file("/etc/zeta-bft/conf.d/60-node.toml"), config)?;
@@ -59,7 +81,7 @@ fn start(stage: &'static Stage, head: &str, persona_keys: &str) -> Result<(Node,
 }
 
 /// The loop device is freed when the node ends.
-fn move_state_to_ext4(node: &Node) -> Result<(), Unavailable> {
+fn move_to_ext4(node: &Node, directory: &str) -> Result<(), Unavailable> {
     let image = tempfile::NamedTempFile::new()?;
     File::create(&image)?.set_len(DISK_BYTES)?;
     let path = image.path().to_str().expect("the path is UTF-8");
@@ -69,7 +91,7 @@ fn move_state_to_ext4(node: &Node) -> Result<(), Unavailable> {
     let device = attached.expect_ok();
     let numbers = lab::run(HOST_LIMIT, &["stat", "--format", "%Hr %Lr", device]);
     let moved = node.sh(&format!(
-        "mknod /dev/ext4 b {} && mount /dev/ext4 /mnt && cp -a /var/lib/. /mnt && mount /dev/ext4 /var/lib && umount /mnt",
+        "mknod /dev/ext4 b {} && mount /dev/ext4 /mnt && cp -a {directory}/. /mnt && mount /dev/ext4 {directory} && umount /mnt",
         numbers.expect_ok()
     ));
     lab::run(HOST_LIMIT, &["losetup", "--detach", device]).expect_ok();
@@ -82,11 +104,21 @@ fn set_script(node: &Node, persona: &str, script: &str) -> Result<(), Unavailabl
 }
 
 fn free_bytes(node: &Node) -> u64 {
-    node.sh("df --block-size 1 --output=avail /var/lib | tail -n 1").expect_ok().trim().parse().unwrap()
+    node.sh(&format!("df --block-size 1 --output=avail {HOME} | tail -n 1")).expect_ok().trim().parse().unwrap()
 }
 
 fn leave_free(node: &Node, bytes: u64) {
-    node.sh(&format!("fallocate --length {} /var/lib/ballast", free_bytes(node) - bytes)).expect_ok();
+    node.sh(&format!("fallocate --length {} {HOME}/ballast", free_bytes(node) - bytes)).expect_ok();
+}
+
+/// Root may also use the reserved blocks.
+fn fill(node: &Node) {
+    leave_free(node, 1 << 20);
+    assert!(!node.sh(&format!("cat /dev/zero >>{HOME}/ballast")).ok());
+}
+
+fn make_room(node: &Node) {
+    node.sh(&format!("rm {HOME}/ballast")).expect_ok();
 }
 
 /// The pages as `CAUSE SUBJECT TEXT`. `too_slow` is true whenever other tests overload the host.
@@ -105,7 +137,7 @@ fn await_page(node: &Node, webhook: &Webhook, start: &str) -> String {
 fn a_tick_that_fills_the_disk_is_ended_and_the_same_users_other_ticks_go_on(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
-    let (node, webhook) = start(stage, "", "")?;
+    let (node, webhook) = start(stage, STATE, "", scripted)?;
     let exists = |name: &str| node.file(&format!("{HOME}/{name}")).exists();
     set_script(&node, "lior", SLOW_WORK)?;
     node.await_until("lior's long tick", || exists("lior.log"));
@@ -140,12 +172,8 @@ fn a_full_disk_stands_for_stalls_and_is_the_next_step_of_a_failing_service(
     // `page_interval` limits the wait before a page.
     let head = "policy.page_interval = '30s'\n\
                 subjects.shop = { kind = 'unit', unit = 'shop.service', probe.exec = ['/bin/grep', '-qx', '0', '/run/shop'] }";
-    let (node, webhook) =
-        start(stage, head, "progress = { command = ['/usr/bin/wc', '-c', 'work'], stalled_after = 3 }")?;
-
-    // Root may also use the reserved blocks.
-    leave_free(&node, 1 << 20);
-    assert!(!node.sh("cat /dev/zero >/var/lib/rest").ok());
+    let (node, webhook) = start(stage, STATE, head, |persona| format!("{}\n{PROGRESS}", scripted(persona)))?;
+    fill(&node);
 
     await_page(&node, &webhook, "disk_full");
     let page = await_page(&node, &webhook, "still_down shop");
@@ -155,7 +183,35 @@ fn a_full_disk_stands_for_stalls_and_is_the_next_step_of_a_failing_service(
     let is_expected = |page: &String| page.starts_with("disk_full") || page.starts_with("still_down shop");
     assert!(pages(&webhook).iter().all(is_expected), "{:?}", pages(&webhook));
 
-    node.sh("rm /var/lib/ballast /var/lib/rest").expect_ok();
+    make_room(&node);
     node.await_healthy();
+    Ok(())
+}
+
+/// A home's own volume has no critical page, and without `page_severities` no page at all.
+fn a_full_home_is_the_next_step_of_stalls_and_a_silent_tick_starts_again_once_there_is_room(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let keys_of = |persona: &str| match persona {
+        "lior" => String::new(),
+        _ => format!("{}\n{PROGRESS}", scripted(persona)),
+    };
+    let (node, webhook) = start(stage, HOME, "", keys_of)?;
+    let session_bytes = || fs::metadata(node.file(&format!("{HOME}/session"))).map_or(0, |it| it.len());
+    fill(&node);
+
+    let is_silent = || pages(&webhook).iter().any(|page| page.starts_with("stalled lior"));
+    assert!(lab::await_true(Duration::from_mins(7), is_silent), "{:?}", pages(&webhook));
+    for persona in PERSONAS {
+        let page = await_page(&node, &webhook, &format!("stalled {persona}"));
+        assert!(page.contains("Next step: Its home, `working_dir` or /tmp was on a full disk"), "{page}");
+    }
+    await_page(&node, &webhook, "disk_low");
+
+    let before = session_bytes();
+    make_room(&node);
+    node.await_until("lior's next tick", || session_bytes() > before);
+    node.await_lasting("lior works again", || node.quorum().subject("lior")["health"] == "ok");
+    assert_eq!(PERSONAS.map(|persona| node.intents(persona)), [0; 3]);
     Ok(())
 }

@@ -163,16 +163,8 @@ impl Work {
         self.save().await;
     }
 
-    /// Records a tick that ran the model. `plain_answer` is its answer, if it called no tool. `is_disk_full` is about
-    /// the persona's own directories.
-    pub async fn end(
-        &mut self,
-        runner: &Runner<'_>,
-        good: bool,
-        used: Used,
-        plain_answer: Option<&str>,
-        is_disk_full: bool,
-    ) {
+    /// Records a tick that ran the model. `plain_answer` is its answer, if it called no tool.
+    pub async fn end(&mut self, runner: &Runner<'_>, good: bool, used: Used, plain_answer: Option<&str>) {
         self.last_run_ms = Some(clock::unix_ms());
         self.state.last_tick_failed = !good;
         self.charge(used).await;
@@ -181,9 +173,8 @@ impl Work {
                 Some(answer) if answer == self.answer.0 => (answer.to_owned(), self.answer.1.saturating_add(1)),
                 answer => (answer.unwrap_or_default().to_owned(), 1),
             };
-            // The disk's page explains such a tick. A stall would outlast that page, because it delays the next tick.
-            let is_excused =
-                self.settings.progress.is_some() && (is_disk_full || disk::full(&self.paths).next().is_some());
+            // The disk's critical page explains such a tick. A stall would outlast it, because it delays the next tick.
+            let is_excused = self.settings.progress.is_some() && disk::full(&self.paths).next().is_some();
             self.measure_progress(runner, (!is_excused).into()).await;
             self.save().await;
         } else {
