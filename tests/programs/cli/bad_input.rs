@@ -103,6 +103,9 @@ impl TestDir {
 
     /// The contents of all persistent files: configuration, keys, roster and journal.
     fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+        // A running warden records each subject's start.
+        let is_being_written =
+            |path: &Path| path.to_string_lossy().contains("outages.json") && self.paths.warden_socket().exists();
         let mut found = BTreeMap::new();
         let mut directories = vec![self.paths.config().to_owned(), self.paths.state().to_owned()];
         while let Some(directory) = directories.pop() {
@@ -110,7 +113,7 @@ impl TestDir {
                 let path = entry.unwrap().path();
                 if path.is_dir() {
                     directories.push(path);
-                } else if path.extension().is_none_or(|kind| kind != "lock") {
+                } else if path.extension().is_none_or(|kind| kind != "lock") && !is_being_written(&path) {
                     // Read only regular files below 1 GiB, because some tests replace a file with a pipe, a device or a
                     // huge sparse file.
                     let is_readable = path.metadata().is_ok_and(|meta| meta.is_file() && meta.len() < 1 << 30);
