@@ -73,7 +73,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return remove(paths, &settings, typed, &args.options);
     }
 
-    let Guardable { unit, hides_its_exit, final_exits } = guardable::find(typed)?;
+    let Guardable { unit, is_job, hides_its_exit, final_exits } = guardable::find(typed)?;
     let name = subject_name(&settings, &unit, args.name.as_ref())?;
     let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.probe()? };
     let has_probe = subject.probe.is_some() || settings.probes.contains_key(&name);
@@ -84,7 +84,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     say!("{unit} is guarded as subject {name}. See `zeta-bft explain {name}`.");
-    if !has_probe {
+    if !has_probe && is_job {
+        say!("You are paged if a run fails, and warned if one without a time limit takes over an hour.");
+    } else if !has_probe {
         say!("It has no probe, so a hang goes unnoticed. To add one, run this again with --http, --tcp or -- COMMAND.");
     } else if args.tcp.is_some() && args.expect.is_none() {
         say!("A hung service still accepts connections. To notice a hang, run this again with --send and --expect.");

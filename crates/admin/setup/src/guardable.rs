@@ -17,6 +17,8 @@ const PROPERTIES: &str = "Id,LoadState,ActiveState,UnitFileState,Type,RemainAfte
 pub struct Guardable {
     /// The unit's real name.
     pub unit: String,
+    /// Whether a timer or a path unit starts it.
+    pub is_job: bool,
     /// systemd knows no main process of this daemon, and so never learns how it exited.
     pub hides_its_exit: bool,
     /// The value of `RestartPreventExitStatus=`, if it has one.
@@ -38,7 +40,8 @@ pub fn find(typed: &str) -> Result<Guardable, Failure> {
     }
 
     let final_exits = shown.get("RestartPreventExitStatus").filter(|exits| !exits.is_empty()).map(str::to_owned);
-    Ok(Guardable { unit: unit.to_owned(), hides_its_exit: hides_its_exit(&shown), final_exits })
+    let is_job = shown.get("TriggeredBy").unwrap_or_default().split_whitespace().any(|it| !it.ends_with(".socket"));
+    Ok(Guardable { unit: unit.to_owned(), is_job, hides_its_exit: hides_its_exit(&shown), final_exits })
 }
 
 fn hides_its_exit(shown: &Properties) -> bool {

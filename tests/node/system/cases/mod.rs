@@ -46,6 +46,7 @@ mod runbooks;
 mod self_damage;
 mod shapes;
 mod steps;
+mod timers;
 mod unit_states;
 mod vendor_clis;
 mod vendor_presets;
@@ -94,6 +95,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         full_run::TESTS,
         changes::TESTS,
         steps::TESTS,
+        timers::TESTS,
         unit_states::TESTS,
         executor::TESTS,
         k3s_faults::TESTS,
@@ -180,6 +182,7 @@ pub fn systemd_facing() -> impl Iterator<Item = Test> {
         "an_auto_restart_that_a_dependency_refuses_is_reported_as_blocked",
         "repairs_work_after_dbus_polkit_and_systemd_restart",
         "a_unit_that_starts_instantly_is_recorded_as_repaired",
+        "a_timers_page_stays_open_until_the_timer_repeats_and_its_job_succeeds",
         "failed_units_get_one_warning_and_leave_the_node_healthy",
         "a_stock_server_gets_no_warning_from_a_boot_and_an_upgrade",
         // Sandboxes and polkit.

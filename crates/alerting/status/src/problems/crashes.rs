@@ -24,7 +24,7 @@ pub(crate) fn frequent(facts: &Facts, site: &Site) -> Vec<Problem> {
     facts.subjects.iter().filter(is_listed).map(problem).collect()
 }
 
-/// The jobs whose page is still open, although a reboot or `reset-failed` has made systemd forget their failure.
+/// The jobs whose page is still open, although a new run, a reboot or `reset-failed` has made systemd forget their failure.
 pub(crate) fn of_jobs(facts: &Facts, starts: &BTreeMap<Topic, u64>, site: &Site) -> Vec<Problem> {
     let problem = |(topic, since_ms): (&Topic, &u64)| {
         let name = topic.outage_of()?;
@@ -32,7 +32,10 @@ pub(crate) fn of_jobs(facts: &Facts, starts: &BTreeMap<Topic, u64>, site: &Site)
 
         let text = format!("{name}'s job has not succeeded since it last failed");
         let unit = site.unit(name).unwrap_or(name);
-        let next_step = format!("See {}. To run the job now, run `systemctl start {unit}`.", advice::log(name, site));
+        let next_step = format!(
+            "See {}. Unless a run is under way, start one with `systemctl start {unit}`.",
+            advice::log(name, site)
+        );
         let problem = Problem::new(Kind::Failing, Severity::Warning, text, next_step);
         Some(Problem { is_explained: true, ..problem.about(name).since(Some(*since_ms)) })
     };

@@ -1,8 +1,8 @@
 //! Builds the record of outages from the core's facts. It has no clock, I/O or timer.
 //!
 //! * An outage is recorded once the subject is `Down`, or pages while it is not shown to work. The core dates its start.
-//! * It ends when the subject first works, is held or is stopped. A failure before the core has confirmed the recovery
-//!   continues it, and so does one that outlasts a restart of the warden.
+//! * It ends when the subject first works, is held or is stopped. For a job, that takes a good run. A failure before the
+//!   core has confirmed the recovery continues it, and so does one that outlasts a restart of the warden.
 //! * Time in which the warden did not run or could not see is neither up nor down.
 
 use super::retention;
@@ -243,8 +243,11 @@ fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms
     let may_be_new_run =
         facts.runs.is_triggered() && subject.state == State::Up && now_ms.saturating_sub(since_ms) < NEW_RUN_LAG_MS;
 
+    // A job counts as working while it runs again, and once systemd has forgotten its failure.
+    let is_failed_job = unended.is_some() && facts.runs.awaits_good_run();
+
     let state = match facts.health {
-        Health::Works | Health::Recovering => State::Up,
+        Health::Works | Health::Recovering if !is_failed_job => State::Up,
         // A new process ends a crash or a hang. Only a good tick ends any other fault of a persona.
         Health::Runs if unended.is_none_or(is_of_process) => State::Up,
         Health::Stopped { .. } => State::Off,
@@ -252,7 +255,7 @@ fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms
         Health::Unseen => State::Unseen,
         Health::Unproven if !is_failing && may_be_new_run => State::Up,
         Health::Unproven if !is_failing && unended.is_none() => State::Unproven,
-        Health::Runs | Health::Unproven | Health::Down => State::Down,
+        Health::Works | Health::Recovering | Health::Runs | Health::Unproven | Health::Down => State::Down,
     };
 
     let is_settled = match subject.state {

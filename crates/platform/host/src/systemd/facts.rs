@@ -84,8 +84,7 @@ pub(super) struct Facts {
     start_limit: Option<u64>,
     stop_limit: Option<u64>,
     abort_limit: Option<u64>,
-    /// Whether this is a timer that is meant to fire more than once.
-    repeats: bool,
+    schedule: timer::Schedule,
     runtime_limit: Option<u64>,
     /// When an earlier `RuntimeMaxSec=` ended a run.
     timed_out_at: Option<u64>,
@@ -210,7 +209,7 @@ impl Facts {
             "TimeoutStartUSec" => self.start_limit = limit(value),
             "TimeoutStopUSec" => self.stop_limit = limit(value),
             "TimeoutAbortUSec" => self.abort_limit = limit(value),
-            "TimersMonotonic" | "TimersCalendar" => self.repeats |= timer::repeats(value),
+            "TimersMonotonic" | "TimersCalendar" | "NextElapseUSecRealtime" => self.schedule.set(name, value),
             "RuntimeMaxUSec" => self.runtime_limit = limit(value),
             "RestartPreventExitStatus" => self.prevent_restart.set(value),
             "SuccessExitStatus" => self.successes.set(value),

@@ -1,8 +1,30 @@
 //! What a timer's properties say about its next run.
 
-use super::Facts;
+use super::{Facts, limit};
 use zbus::Variant;
 use zeta_bft_policy::evidence::SubState;
+
+/// The entries of a timer that are meant to fire more than once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Schedule {
+    /// `OnUnitActiveSec=` or `OnUnitInactiveSec=`.
+    follows_runs: bool,
+    /// `OnCalendar=` with a wildcard or a step.
+    follows_calendar: bool,
+    /// Whether the calendar had a date left when the timer last waited.
+    has_next_date: bool,
+}
+
+impl Schedule {
+    pub(super) fn set(&mut self, name: &str, value: &Variant<'_>) {
+        match name {
+            "TimersMonotonic" => self.follows_runs = repeats(value),
+            "TimersCalendar" => self.follows_calendar = repeats(value),
+            // `NextElapseUSecRealtime` is 0 without a date, and infinite unless the timer waits.
+            _ => self.has_next_date = limit(value).map_or(self.has_next_date, |date| date != 0),
+        }
+    }
+}
 
 impl Facts {
     /// Whether this is a timer without a next run.
@@ -17,13 +39,20 @@ impl Facts {
 
     /// Whether this is a timer that is meant to fire more than once.
     pub(in crate::systemd) const fn repeats(&self) -> bool {
-        self.repeats
+        self.schedule.follows_runs || self.schedule.follows_calendar
+    }
+
+    /// Whether a repeating entry of this timer will start `job` again. A timer also waits for a one-time entry.
+    pub(in crate::systemd) fn will_repeat(&self, job: &Self) -> bool {
+        let Schedule { follows_runs, follows_calendar, has_next_date } = self.schedule;
+        let has_next_run = (follows_runs && job.start_began_at() != 0) || (follows_calendar && has_next_date);
+        has_next_run && !self.has_elapsed()
     }
 }
 
 /// Whether `TimersMonotonic` or `TimersCalendar` has an entry that is meant to fire more than once. Each entry starts
 /// with the name of its setting and that setting's value.
-pub(super) fn repeats(entries: &Variant<'_>) -> bool {
+fn repeats(entries: &Variant<'_>) -> bool {
     let Variant::Array(entries) = entries else { return false };
     entries.iter().any(|entry| {
         let Variant::Structure(entry) = entry else { return false };

@@ -1,9 +1,9 @@
 //! Finds a job that counts as working, although its timer will not start it again or its run does not end.
 
-use super::{Expectations, Graph, Reading, Unit};
+use super::{Graph, Reading, Unit};
 use crate::systemd::facts::{Clocks, Phase};
 use std::time::Duration;
-use zeta_bft_policy::evidence::{ExitZero, JobTrouble};
+use zeta_bft_policy::evidence::JobTrouble;
 use zeta_bft_policy::types::Timestamp;
 
 /// A timer with only `OnUnitActiveSec=` has no next run until its job has run once, which may follow in a moment.
@@ -16,7 +16,6 @@ impl Graph {
         name: &str,
         unit: &Unit,
         reading: &Reading,
-        expected: Expectations,
         clocks: Clocks,
     ) -> Option<(JobTrouble, Timestamp)> {
         let facts = &unit.facts;
@@ -38,7 +37,7 @@ impl Graph {
                 let (timer, since) = self.repeating_timer(name, unit, clocks)?;
                 Some((JobTrouble::TimerBlocked(timer), since + TIMER_GRACE))
             }
-            Phase::Up if reading.context.is_job && expected.exit_zero != Some(ExitZero::Fault) => {
+            Phase::Up if reading.context.is_job => {
                 long_run(reading.state.active_since.filter(|_| self.is_started_repeatedly(name, unit)))
             }
             Phase::Up | Phase::Waiting | Phase::Down => None,
@@ -47,8 +46,8 @@ impl Graph {
 
     /// A boot, a restart of the timer or a run by hand begins [`TIMER_GRACE`] again, and may have fixed nothing.
     pub(super) fn is_timer_in_doubt(&self, name: &str, unit: &Unit, clocks: Clocks) -> bool {
-        self.repeating_timer(name, unit, clocks).is_some()
-            && (self.have_all_elapsed(name, unit) || unit.facts.remains_after_exit())
+        let will_repeat = self.active_triggers(name, unit).any(|(_, trigger)| trigger.facts.will_repeat(&unit.facts));
+        self.repeating_timer(name, unit, clocks).is_some() && (!will_repeat || unit.facts.remains_after_exit())
     }
 
     fn have_all_elapsed(&self, name: &str, unit: &Unit) -> bool {

@@ -50,7 +50,7 @@ impl Graph {
     ) -> Reading {
         let mut reading = Reading { state, context: UnitContext::default(), expires_at: None };
         let Some(unit) = self.units.get(name) else { return reading };
-        reading.context = self.context(name, unit, clocks);
+        reading.context = self.context(name, unit, expected, clocks);
         let is_triggered = self.is_triggered(name, unit);
         let is_live =
             |trigger: &str| self.units[trigger].phase == Phase::Up && !self.units[trigger].facts.is_disabled();
@@ -80,7 +80,7 @@ impl Graph {
             self.judge_triggered(name, unit, clocks, &mut reading);
         }
 
-        let (trouble, trouble_at) = self.job_trouble(name, unit, &reading, expected, clocks).unzip();
+        let (trouble, trouble_at) = self.job_trouble(name, unit, &reading, clocks).unzip();
         reading.context.job_trouble = trouble.filter(|_| trouble_at <= Some(clocks.boot));
         let coming =
             [trouble_at, unit.facts.stop_is_slow_at(clocks)].into_iter().flatten().filter(|at| *at > clocks.boot);
@@ -192,7 +192,7 @@ impl Graph {
         self.is_job(name, unit) || self.triggers(name, unit).any(|trigger| trigger.ends_with(".socket"))
     }
 
-    fn context(&self, name: &str, unit: &Unit, clocks: Clocks) -> UnitContext {
+    fn context(&self, name: &str, unit: &Unit, expected: Expectations, clocks: Clocks) -> UnitContext {
         // systemd also starts what a running dependency wants.
         let reached =
             self.reach(self.restarted_with(name, unit).into_iter(), |facts| facts.links.pulled_in().collect());
@@ -221,6 +221,7 @@ impl Graph {
         // A reader may get to the end of a run only when the next has begun.
         let runs_again = matches!(unit.phase, Phase::Starting | Phase::Up);
         let last_ended = unit.after_run.as_ref().filter(|_| runs_again).unwrap_or(&unit.facts);
+        let is_declared_daemon = expected.exit_zero == Some(ExitZero::Fault) && !unit.facts.is_oneshot();
 
         UnitContext {
             cause: None,
@@ -231,7 +232,7 @@ impl Graph {
             is_own_stop: false,
             has_no_process: unit.facts.remains_without_process() || is_group,
             parts,
-            is_job: self.is_job(name, unit),
+            is_job: self.is_job(name, unit) && !is_declared_daemon,
             is_triggered: self.is_triggered(name, unit),
             has_succeeded: unit.facts.has_succeeded(),
             ran_out_of_time: last_ended.ran_out_of_time(),

@@ -120,6 +120,29 @@ fn an_elapsed_timer_is_trouble_only_if_it_is_meant_to_repeat() {
 }
 
 #[test]
+fn a_timer_that_waits_only_for_a_one_time_entry_is_still_in_doubt() {
+    let state =
+        |name: &'static str, date: u64| vec![("SubState", name.into()), ("NextElapseUSecRealtime", date.into())];
+    let mut systemd = Systemd::with_timer("elapsed", "OnCalendar", Some("2026-*-* 03:00:00"));
+    for (case, signal, is_in_doubt) in [
+        ("OnActiveSec= was added", state("waiting", 0), true),
+        ("that run", state("running", u64::MAX), true),
+        ("the dates were extended", state("waiting", MINUTE), false),
+        ("a run by the calendar", state("running", u64::MAX), false),
+        ("no date is left", state("elapsed", u64::MAX), true),
+    ] {
+        systemd.signal(TIMER, signal);
+        assert_eq!(systemd.judge().context.is_timer_in_doubt, is_in_doubt, "{case}");
+    }
+
+    let mut systemd = Systemd::with_timer("waiting", "OnUnitActiveUSec", None);
+    for (last_start, is_in_doubt) in [(0, true), (MINUTE, false)] {
+        systemd.signal(APP, vec![("InactiveExitTimestampMonotonic", last_start.into())]);
+        assert_eq!(systemd.judge().context.is_timer_in_doubt, is_in_doubt);
+    }
+}
+
+#[test]
 fn a_job_that_remains_active_blocks_its_repeating_timer() {
     let mut systemd = Systemd::with_timer("running", "OnCalendar", Some("*-*-* 03:00:00"));
     systemd.signal(APP, vec![("RemainAfterExit", true.into())]);
@@ -162,6 +185,7 @@ fn a_simple_job_is_trouble_after_an_hour_unless_it_has_a_time_limit_or_may_be_a_
         systemd.signal(APP, limits.into_iter().chain([("Type", "simple".into())]).collect());
         systemd.start(APP);
 
+        assert_eq!(systemd.judge().context.is_job, exit_zero.is_none(), "{case}");
         assert_eq!(systemd.job_after(59 * MINUTE), (true, None), "{case}");
         assert_eq!(systemd.judge().expires_at.is_some(), is_trouble, "{case}");
         let trouble = is_trouble.then_some(JobTrouble::LongRun(RunLimit::Runtime));

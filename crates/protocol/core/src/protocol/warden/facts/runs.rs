@@ -27,7 +27,7 @@ pub struct Runs {
     last_crash: Option<Timestamp>,
     /// Whether the last exit that was seen was planned. An exit that was not seen is taken to be of the same kind.
     was_planned: bool,
-    /// Whether the last finished run of a timer's job is known to have succeeded. `None` for other units.
+    /// Whether a timer's job is known to have succeeded since it last failed or hung. `None` for other units.
     has_job_succeeded: Option<bool>,
     good_run: Option<InvocationId>,
     note: Option<UnitNote>,
@@ -53,9 +53,12 @@ impl Runs {
     pub fn observe(&mut self, now: Timestamp, unit: &UnitState, context: &UnitContext) {
         self.excuse = Excuse::of(now, unit, context, self.excuse);
 
-        let stays_good = self.has_job_succeeded == Some(true) && unit.activity != Activity::Failed;
-        self.has_job_succeeded = context.is_job.then_some(context.has_succeeded || stays_good);
-        let good_run = context.has_succeeded.then_some(unit.incarnation.invocation).or(self.good_run);
+        // A job that is stopped in the middle of its run may exit with 0.
+        let has_succeeded = context.has_succeeded && !unit.stop_requested;
+        let is_bad = unit.activity == Activity::Failed || matches!(context.job_trouble, Some(JobTrouble::LongRun(_)));
+        let stays_good = self.has_job_succeeded == Some(true) && !is_bad;
+        self.has_job_succeeded = context.is_job.then_some(has_succeeded || stays_good);
+        let good_run = has_succeeded.then_some(unit.incarnation.invocation).or(self.good_run);
         self.good_run = good_run.filter(|_| self.has_job_succeeded == Some(true));
 
         if self.since.is_some_and(|since| now > since + LOOP_ENDS_AFTER) {
@@ -158,6 +161,7 @@ fn push<T, const N: usize>(latest: &mut [Option<T>; N], new: T) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::evidence::RunLimit;
     use crate::protocol::types::Incarnation;
 
     const WAITING: Activity = Activity::AutoRestart { due: Timestamp::ZERO, wait: Duration::ZERO };
@@ -206,6 +210,28 @@ mod tests {
     fn the_unseen_exits_of_a_unit_that_exits_on_purpose_are_no_crashes() {
         let seen: fn(u32) -> &'static [Activity] = |exits| if exits == 2 { &[WAITING] } else { &[] };
         assert_eq!(first_warning_seeing(seen, 170, LastExit::Code(0), false), None);
+    }
+
+    #[test]
+    fn a_job_that_hung_awaits_a_run_that_ends_by_itself() {
+        let unit = UnitState { activity: Activity::Active, ..UnitState::never_started(Incarnation::default()) };
+        let stopped = UnitState { activity: Activity::Inactive, stop_requested: true, ..unit };
+        let running = UnitContext { is_job: true, ..UnitContext::default() };
+        let ended = UnitContext { has_succeeded: true, ..running.clone() };
+        let hung = UnitContext { job_trouble: Some(JobTrouble::LongRun(RunLimit::Runtime)), ..running.clone() };
+
+        let mut runs = Runs::default();
+        for (case, unit, context, awaits_good_run) in [
+            ("a good run", &unit, &ended, false),
+            ("the next run", &unit, &running, false),
+            ("it hangs", &unit, &hung, true),
+            ("it exits with 0 on a stop", &stopped, &ended, true),
+            ("the run after that", &unit, &running, true),
+            ("that run ends", &unit, &ended, false),
+        ] {
+            runs.observe(Timestamp::ZERO, unit, context);
+            assert_eq!(runs.awaits_good_run(), awaits_good_run, "{case}");
+        }
     }
 
     #[test]
