@@ -109,7 +109,7 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
     notice.text = match notice.ended_ms {
         _ if notice.destination == Destination::Heartbeat => String::new(),
         Some(ended_ms) => {
-            let removal = page_text::removal(&notice.topic, node);
+            let removal = page_text::removal(&notice, node);
             format!("{}: resolved: {}", node.node, page_text::resolution(&notice, ended_ms, removal))
         }
         None if notice.is_update && !notice.destination.tracks_alerts() => {

@@ -23,7 +23,13 @@ pub(super) struct Context<'a> {
     pub(super) facts: Facts<'a>,
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
+    /// The subjects that are meant to run. The pages of any other are resolved.
+    pub(super) fn subjects(self) -> impl Iterator<Item = &'a SubjectFacts> {
+        let Facts { warden, node } = self.facts;
+        warden.subjects.iter().filter(|subject| !node.turned_off.contains(subject.name.as_str()))
+    }
+
     pub(super) fn interval(self) -> Duration {
         self.settings.timing.page_interval
     }

@@ -35,6 +35,8 @@ pub struct NodeFacts {
     pub is_starting: bool,
     /// The value of `page_severities`, which can change while the warden runs.
     pub has_severities: bool,
+    /// The personas that the configuration keeps stopped.
+    pub turned_off: BTreeSet<String>,
     /// The open alerts about warnings that no quorum of agents has ruled out.
     pub unchecked: BTreeSet<Topic>,
     /// The latest error line of each crashed unit or failing persona, by subject.

@@ -25,7 +25,7 @@ pub(super) fn observe<'a>(context: Context<'a>, groups: &mut BTreeMap<Key, Group
         }
     }
 
-    for subject in &context.facts.warden.subjects {
+    for subject in context.subjects() {
         let key = Key::Subject(subject.name.to_string());
         if subject.outage.is_some() {
             groups.entry(key.clone()).or_insert_with(|| Group::new(context.now));

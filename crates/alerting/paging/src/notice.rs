@@ -71,6 +71,9 @@ pub struct Notice {
     /// Whether the page repeats an earlier one, without news.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_reminder: bool,
+    /// Whether this resolved notice is sent because the configuration now keeps its persona stopped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_turned_off: bool,
 }
 
 impl Notice {
@@ -150,6 +153,8 @@ pub(crate) struct Message {
     pub(crate) still_open: Option<String>,
     #[serde(skip)]
     pub(crate) is_reminder: bool,
+    #[serde(skip)]
+    pub(crate) is_turned_off: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) diagnosis: Option<String>,
     /// When the page was last raised, in Unix milliseconds.
@@ -186,6 +191,7 @@ impl Message {
             diagnosis: self.diagnosis.filter(|_| self.ended_ms.is_none()),
             is_update: false,
             is_reminder: self.is_reminder,
+            is_turned_off: self.is_turned_off,
         }
     }
 

@@ -290,6 +290,7 @@ impl<W: WardenLink> Task<W> {
                 for topic in &topics {
                     info!(cause = topic.cause, subject = topic.subject_or_node(), "page resolved");
                 }
+                survey.turned_off().for_each(|persona| self.sent.set_turned_off(persona, &topics));
                 self.dispatch(now).resolved(&topics, ended_ms, spells);
                 self.announce_open_pages();
             }

@@ -13,7 +13,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::SubjectView;
-use zeta_bft_paging::notice::{Notice, Topic};
+use zeta_bft_paging::notice::Notice;
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::overview::Overview;
@@ -49,10 +49,14 @@ pub fn resolution(notice: &Notice, ended_ms: u64, removal: Option<String>) -> St
 }
 
 /// Says that what a page is about is no longer configured, if so. That resolves the page, although its problem may last.
-pub fn removal(topic: &Topic, settings: &Settings) -> Option<String> {
+pub fn removal(notice: &Notice, settings: &Settings) -> Option<String> {
     use PageCause::{FewVendors, FleetProcess, PostsUnstaffed};
 
+    let topic = &notice.topic;
     if let Some(name) = &topic.subject {
+        if notice.is_turned_off {
+            return Some(format!("{name} is turned off"));
+        }
         return settings.policy.named(name).is_err().then(|| format!("{name} is no longer guarded"));
     }
 
@@ -137,7 +141,7 @@ async fn of_ended(
     }
 
     fields.push(Field::new(Label::Action.as_str(), Attention::NotNeeded.text()));
-    let end = settings.and_then(|settings| removal(&notice.topic, settings));
+    let end = settings.and_then(|settings| removal(notice, settings));
     let end = end.map_or("ended before this page was delivered:".to_owned(), |removal| format!("{removal}. Was:"));
     let headline = format!("{end} {}", headline(notice));
     PageText { headline, fields, ..PageText::default() }
@@ -245,8 +249,12 @@ mod tests {
         ] {
             let mut notice = Notice::once(Destination::Webhook, cause, "text", 0);
             notice.topic.subject = subject.map(str::to_owned);
-            assert_eq!(resolution(&notice, 9000, removal(&notice.topic, &settings)), expected);
+            assert_eq!(resolution(&notice, 9000, removal(&notice, &settings)), expected);
         }
+
+        let mut notice = Notice { is_turned_off: true, ..Notice::once(Destination::Webhook, "environment", "text", 0) };
+        notice.topic.subject = Some("otto".to_owned());
+        assert_eq!(resolution(&notice, 9000, removal(&notice, &settings)), "otto is turned off");
     }
 
     #[test]

@@ -12,6 +12,7 @@ super::tests! {
     installing_the_package_and_running_init_starts_a_committee,
     the_readme_leads_to_a_healthy_node_whose_status_page_can_be_shared,
     the_command_that_init_and_doctor_print_turns_the_personas_off,
+    turning_a_persona_off_resolves_its_page,
     an_upgrade_stops_at_the_first_broken_agent_and_a_downgrade_restores_it,
     removing_the_package_leaves_no_unit_or_polkit_rule,
 }
@@ -96,6 +97,21 @@ fn the_command_that_init_and_doctor_print_turns_the_personas_off(stage: &'static
     node.await_until("the node is healthy", || node.exec(&["zeta-bft", "status"]).ok());
     let doctor = node.exec(&["zeta-bft", "doctor"]).out;
     assert!(!doctor.contains("was not found") && !doctor.contains("is disabled"), "{doctor}");
+    Ok(())
+}
+
+fn turning_a_persona_off_resolves_its_page(stage: &'static Stage) -> Result<(), Unavailable> {
+    let pages = r#"[page]
+        command = ["/bin/sh", "-c", 'printf "%s\n" "$0" >>/var/lib/zeta-bft-page/sent']
+        command_resolved = true"#;
+    let node = Node::healthy_with(stage, &Config::observing().with(pages))?;
+    let sent = || node.sh("cat /var/lib/zeta-bft-page/sent").out;
+    node.signal("zeta-otto.service", "STOP");
+    node.await_lasting("otto's page", || sent().contains("otto"));
+
+    let refusal = node.exec(&["zeta-bft", "init", "--no-personas"]);
+    node.sh(refusal.err.split('`').find(|part| part.starts_with("sh -c")).expect("a command")).expect_ok();
+    node.await_lasting("its resolved notice", || sent().contains("resolved: otto is turned off"));
     Ok(())
 }
 

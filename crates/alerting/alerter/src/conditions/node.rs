@@ -22,7 +22,7 @@ const APPROVAL_WAIT: Duration = Duration::from_secs(45);
 pub(in super::super) fn of_node(context: Context<'_>) -> Vec<Condition> {
     let warden = context.facts.warden;
     let mut all = of_warden(context);
-    all.extend(warden.subjects.iter().filter_map(|subject| of_stop(context, subject)));
+    all.extend(context.subjects().filter_map(|subject| of_stop(context, subject)));
     all.extend(
         warden.dissents.iter().map(|(persona, _)| about(context, PageCause::Dissent, &SubjectName::agent(persona))),
     );
@@ -132,7 +132,8 @@ fn of_listed(context: Context<'_>, listed: &Listed) -> Condition {
 }
 
 fn subject_of<'a>(context: Context<'a>, topic: &Topic) -> Option<&'a SubjectFacts> {
-    context.facts.warden.subject(topic.subject.as_deref()?)
+    let name = topic.subject.as_deref()?;
+    context.subjects().find(|subject| subject.name.as_str() == name)
 }
 
 /// Whether there is evidence that the problem is over, given that it has no condition now.
@@ -153,9 +154,10 @@ pub(in super::super) fn has_ended(context: Context<'_>, topic: &Topic) -> bool {
     }
 }
 
-/// The warning about a timer is unlisted during each run by hand, and for a minute after it or a boot.
+/// The warning about a job is unlisted for the first hour of each run, and for a minute after a run or a boot.
 fn is_in_doubt(topic: &Topic, subject: &SubjectFacts) -> bool {
-    topic.known_cause() == Some(PageCause::Stalled) && topic.reason.is_none() && subject.runs.is_timer_in_doubt()
+    let is_about_runs = topic.known_cause() == Some(PageCause::Stalled) && topic.reason.is_none();
+    is_about_runs && (subject.runs.is_timer_in_doubt() || subject.runs.awaits_good_run())
 }
 
 fn works_again(subject: &SubjectFacts, cause: PageCause) -> bool {

@@ -122,3 +122,32 @@ fn the_warning_about_a_timer_stays_open_until_that_is_seen_to_repeat() {
 
     assert_eq!(bench.with("db", timer(false)).run(100).sent, ["0 stalled", "210 end of stalled"]);
 }
+
+#[test]
+fn the_warning_about_a_job_that_hung_stays_open_until_a_good_run() {
+    let job = |has_succeeded| {
+        let context = UnitContext { is_job: true, has_succeeded, ..UnitContext::default() };
+        move |db: &mut SubjectFacts| {
+            db.runs.observe(Timestamp::ZERO, &UnitState::never_started(Default::default()), &context)
+        }
+    };
+    let mut bench = Bench::new();
+    bench.with("db", job(false)).list([listed("stalled", Some("db"), None)]).run(100).list([]).run(100);
+    assert_eq!(bench.sent, ["0 stalled"]);
+
+    assert_eq!(bench.with("db", job(true)).run(100).sent, ["0 stalled", "210 end of stalled"]);
+}
+
+#[test]
+fn a_personas_page_outlasts_its_stop_but_ends_when_it_is_turned_off() {
+    let mut bench = Bench::new();
+    bench.is_blocked("otto", Reason::Quota).run(100);
+    bench.with("otto", |otto| {
+        otto.health = Health::Stopped { is_own_stop: false };
+        (otto.outage, otto.fault, otto.next) = (None, None, Next::Nothing);
+    });
+    assert_eq!(bench.run(100).sent, ["0 environment"]);
+
+    bench.node.turned_off.insert("otto".to_owned());
+    assert_eq!(bench.run(100).sent, ["0 environment", "210 end of environment"]);
+}

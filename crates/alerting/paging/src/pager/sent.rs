@@ -84,6 +84,14 @@ impl Sent {
         }
     }
 
+    /// Notes that those of the alerts on `topics` which are about `persona` end because it was turned off.
+    pub(super) fn set_turned_off(&mut self, persona: &str, topics: &[Topic]) {
+        let messages = self.0.iter_mut().map(|alert| &mut alert.message);
+        for message in messages.filter(|message| topics.contains(&message.topic)) {
+            message.is_turned_off |= message.topic.subject.as_deref() == Some(persona);
+        }
+    }
+
     pub(super) fn diagnoses(&self) -> BTreeMap<Topic, u64> {
         self.open().filter_map(|message| Some((message.topic.clone(), message.diagnosis_digest()?))).collect()
     }

@@ -10,6 +10,7 @@ use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_status::health;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Problem};
 use zeta_bft_status::warnings::{self, Reports};
@@ -40,10 +41,19 @@ impl Survey {
             listed: problems.iter().filter_map(Problem::listed).collect(),
             is_starting: is_starting || !self.is_complete,
             has_severities: routes.severities,
+            turned_off: self.turned_off().map(str::to_owned).collect(),
             unchecked: unchecked.cloned().collect(),
             error_lines: if has_outage { error_digests::load(paths) } else { BTreeMap::new() },
             diagnoses: sent.diagnoses(),
         }
+    }
+
+    /// The personas that the configuration keeps stopped.
+    pub(super) fn turned_off(&self) -> impl Iterator<Item = &str> {
+        let view = &self.overview.view;
+        let subjects =
+            view.subjects.iter().filter(|subject| health::assess(view, subject).is_declared_stopped(subject));
+        subjects.map(|subject| subject.name.as_str())
     }
 
     /// Whether a quorum of agents has checked for a warning without finding it. True for any other topic.
