@@ -164,7 +164,7 @@ impl State {
         let mut problems = surveyed.to_vec();
         problems.extend(fleet::of_reports(&self.facts, surveyed, self.site.on_systemd));
         problems.extend(crashes::frequent(&self.facts, &self.site));
-        problems.extend(jobs::problems(&self.facts, &self.site));
+        problems.extend(jobs::problems(&self.facts, &self.starts.problems, &self.site));
         problems.extend(excuses::problems(&self.facts, &self.starts.problems, &self.site));
         problems.extend(crashes::of_jobs(&self.facts, &self.starts.problems, &self.site));
         problems.extend(self.warnings.iter().chain(&self.unchecked).chain(&self.unclean_boot).cloned());

@@ -54,6 +54,7 @@ fn a_timers_page_stays_open_until_the_timer_repeats_and_its_job_succeeds(
     set_timer(&node, "report", &format!("{expired}\nOnActiveSec=1h"));
     node.sh("echo 'until test -e /srv/go; do sleep 1; done' >/srv/backup; systemctl start backup").expect_ok();
     node.holds_for(STAYS_OPEN, "both pages stay open", || messages(&node, "resolved: ") == 0);
+    assert!(node.sh("zeta-bft status").out.contains("report's job hung or no longer ran"));
     let outages = node.ask(&["zeta-bft", "history", "--outages"]);
     assert!(outages.lines().any(|line| line.contains("backup") && line.contains("still down")), "{outages}");
 

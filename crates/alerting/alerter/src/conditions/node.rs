@@ -154,10 +154,9 @@ pub(in super::super) fn has_ended(context: Context<'_>, topic: &Topic) -> bool {
     }
 }
 
-/// The warning about a job is unlisted for the first hour of each run, and for a minute after a run or a boot.
+/// A job's trouble does not show in the first hour of a run, or for a minute after a run or a boot.
 fn is_in_doubt(topic: &Topic, subject: &SubjectFacts) -> bool {
-    let is_about_runs = topic.known_cause() == Some(PageCause::Stalled) && topic.reason.is_none();
-    is_about_runs && (subject.runs.is_timer_in_doubt() || subject.runs.awaits_good_run())
+    topic.known_cause() == Some(PageCause::Stalled) && topic.reason.is_none() && subject.runs.is_job_in_doubt()
 }
 
 fn works_again(subject: &SubjectFacts, cause: PageCause) -> bool {

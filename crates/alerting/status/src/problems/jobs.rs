@@ -2,38 +2,52 @@
 
 use super::{Kind, Problem, Severity};
 use crate::site::Site;
+use std::collections::BTreeMap;
+use zeta_bft_alerter::Topic;
 use zeta_bft_core::protocol::evidence::{JobTrouble, RunLimit};
 use zeta_bft_core::protocol::warden::facts::{Facts, SubjectFacts};
 use zeta_bft_settings::platform::platform;
 
-pub(crate) fn problems(facts: &Facts, site: &Site) -> Vec<Problem> {
-    let working = facts.subjects.iter().filter(|job| job.health.is_up());
-    working.filter_map(|job| Some(problem(job, job.runs.job_trouble()?, site))).collect()
+/// `starts` has the problems that the alerter knows. Such a warning stays until the job is seen to work.
+pub(crate) fn problems(facts: &Facts, starts: &BTreeMap<Topic, u64>, site: &Site) -> Vec<Problem> {
+    let of_job = |job: &SubjectFacts| {
+        let trouble = job.runs.job_trouble();
+        let problem = (trouble.is_some() || job.runs.is_job_in_doubt()).then(|| problem(job, trouble, site))?;
+        (trouble.is_some() || starts.contains_key(&problem.listed()?.topic)).then_some(problem)
+    };
+    facts.subjects.iter().filter(|job| job.health.is_up()).filter_map(of_job).collect()
 }
 
-fn problem(job: &SubjectFacts, trouble: &JobTrouble, site: &Site) -> Problem {
+fn problem(job: &SubjectFacts, trouble: Option<&JobTrouble>, site: &Site) -> Problem {
     let name = job.name.as_str();
     let unit = site.unit(name).unwrap_or(name);
 
     let (text, next_step) = match trouble {
-        JobTrouble::TimerElapsed(timer) => (
+        Some(JobTrouble::TimerElapsed(timer)) => (
             format!("{name}'s job no longer runs: {timer} has elapsed, although it is meant to repeat"),
             format!(
                 "See `systemctl cat {timer}`. OnUnitActiveSec= and OnUnitInactiveSec= count from a first run: start that \
                  with `systemctl start {unit}`, and add OnActiveSec= for later boots. If it has OnCalendar=, extend its dates."
             ),
         ),
-        JobTrouble::TimerBlocked(timer) => (
+        Some(JobTrouble::TimerBlocked(timer)) => (
             format!("{name}'s job no longer runs: {timer} cannot start {unit}, which stays active after its run"),
             format!(
                 "Remove RemainAfterExit= from {unit}, then run `systemctl daemon-reload` and `systemctl restart {unit}`."
             ),
         ),
-        JobTrouble::LongRun(limit) => (
+        Some(JobTrouble::LongRun(limit)) => (
             format!(
                 "{name}'s job has been running for over an hour with no time limit; further runs are skipped until it ends"
             ),
             format!("See `journalctl -u {unit}`. {}", for_long_run(name, unit, *limit)),
+        ),
+        None => (
+            format!("{name}'s job hung or no longer ran, and is not yet seen to run regularly again"),
+            format!(
+                "This ends once a run succeeds and its timer will repeat. See `systemctl status {unit}` and \
+                 `systemctl list-timers --all`."
+            ),
         ),
     };
     Problem { is_explained: true, ..Problem::new(Kind::Stalled, Severity::Warning, text, next_step).about(name) }

@@ -227,7 +227,7 @@ impl Graph {
             cause: None,
             note: unit.facts.note(clocks),
             job_trouble: None,
-            is_timer_in_doubt: self.is_timer_in_doubt(name, unit, clocks),
+            is_timer_in_doubt: self.is_timer_in_doubt(name, unit, clocks) && !is_declared_daemon,
             pending: unit.facts.pending(),
             is_own_stop: false,
             has_no_process: unit.facts.remains_without_process() || is_group,

@@ -143,6 +143,17 @@ fn a_timer_that_waits_only_for_a_one_time_entry_is_still_in_doubt() {
 }
 
 #[test]
+fn a_declared_daemon_leaves_its_timer_in_no_doubt() {
+    let mut systemd = Systemd::with_timer("running", "OnCalendar", Some("*-*-* *:*:00"));
+    systemd.signal(APP, vec![("Type", "simple".into())]);
+    systemd.start(APP);
+    assert!(systemd.judge().context.is_timer_in_doubt, "no date has been seen");
+
+    systemd.expected = Expectations { exit_zero: Some(ExitZero::Fault) };
+    assert!(!systemd.judge().context.is_timer_in_doubt);
+}
+
+#[test]
 fn a_job_that_remains_active_blocks_its_repeating_timer() {
     let mut systemd = Systemd::with_timer("running", "OnCalendar", Some("*-*-* 03:00:00"));
     systemd.signal(APP, vec![("RemainAfterExit", true.into())]);

@@ -115,8 +115,9 @@ impl Runs {
         self.job_trouble.as_ref()
     }
 
-    pub const fn is_timer_in_doubt(&self) -> bool {
-        self.is_timer_in_doubt
+    /// Whether this is a job that has yet to show that it runs again and succeeds. Its [`JobTrouble`] may return.
+    pub fn is_job_in_doubt(&self) -> bool {
+        self.is_timer_in_doubt || self.awaits_good_run()
     }
 
     /// Whether a timer, socket or path unit starts each run.
