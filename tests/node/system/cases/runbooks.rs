@@ -8,6 +8,7 @@ use crate::driver;
 use crash_loops::a_unit_in_a_crash_loop_gets_its_runbook;
 use lost_results::{
     a_ladder_starts_the_crashed_unit_if_dbus_restarts_during_its_step,
+    a_run_that_began_after_the_step_is_not_restarted_by_a_late_executor,
     a_runbook_that_worked_is_kept_if_dbus_restarts_during_its_step,
     a_runbook_that_worked_is_kept_if_the_executor_restarts_during_its_step,
     a_runbook_that_worked_is_kept_if_the_node_reboots_during_its_step,
@@ -24,6 +25,7 @@ super::tests! {
     a_runbook_that_worked_is_kept_if_the_node_reboots_during_its_step,
     a_runbook_that_worked_is_kept_if_the_executor_restarts_during_its_step,
     a_ladder_starts_the_crashed_unit_if_dbus_restarts_during_its_step,
+    a_run_that_began_after_the_step_is_not_restarted_by_a_late_executor,
 }
 
 const PAGE_ONLY: &str = "ladder = [{ action = \"page\" }]";

@@ -22,9 +22,13 @@ fn config(ladder: &str) -> Config {
 
 /// A node on which the runbook's step has moved the lock aside and is still running.
 fn during_a_runbook(stage: &'static Stage) -> Result<Node, Unavailable> {
+    during_a_runbook_with(stage, "")
+}
+
+fn during_a_runbook_with(stage: &'static Stage, keys: &str) -> Result<Node, Unavailable> {
     let runbook = format!(
         "[runbooks.clear-lock]\nsubject = 'tunnel'\ndescription = 'Move a stale lock file aside.'\nchosen_by = 'check'\n\
-         verify = '2s'\ncheck = ['/usr/bin/test', '-e', '/opt/lock']\nrun = {}\nundo = {}\n",
+         verify = '2s'\ncheck = ['/usr/bin/test', '-e', '/opt/lock']\nrun = {}\nundo = {}\n{keys}\n",
         rename("lock", "lock.old"),
         rename("lock.old", "lock"),
     );
@@ -118,5 +122,24 @@ pub(super) fn a_ladder_starts_the_crashed_unit_if_dbus_restarts_during_its_step(
     node.ask(&RESTART_DBUS);
     assert_eq!(finish(&node), Some(Outcome::Ok));
     assert!(node.unit(UNIT).runs());
+    Ok(())
+}
+
+pub(super) fn a_run_that_began_after_the_step_is_not_restarted_by_a_late_executor(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let node = during_a_runbook_with(stage, "restart = true")?;
+    let step = "zeta-bft-runbook@clear-lock.run.service";
+    node.signal("zeta-bft-hand.service", "STOP");
+    node.ask(&["rm", "/opt/wait"]);
+    node.await_until("the step's end", || node.unit(step).get("ActiveState") == "inactive");
+
+    node.ask(&["systemctl", "start", UNIT]);
+    let started = node.unit(UNIT);
+    node.signal("zeta-bft-hand.service", "CONT");
+
+    let has_ended = || node.receipts_of("tunnel").iter().any(|receipt| receipt.outcome == Some(Outcome::Ok));
+    node.await_until("the step's receipt", has_ended);
+    assert_eq!(node.unit(UNIT).run(), started.run());
     Ok(())
 }

@@ -7,7 +7,7 @@
 //! * A crashed unit is also started if the command's result is lost, or if the command outlived the previous executor.
 //!   Otherwise the warden would find the unit down, and undo a step that worked.
 
-use super::step_unit::{Progress, output};
+use super::step_unit::{self, Progress, output};
 use super::{Execution, JOB_LIMIT, POLL, final_check, unchanged, untouched_if_unreachable};
 use crate::executor::Executor;
 use crate::policy::{Kind, Runbook, Store};
@@ -52,15 +52,17 @@ pub(super) async fn act(
         execution.check_before_step().await?;
     }
 
+    let began_at = clock::now();
     let mut result = execution.run_command(runbook, step.undo).await;
+    let ended_at = step_unit::ended_at(&executor.store.paths.rung_output(&runbook.instance(step.undo)), began_at);
     match &mut result {
         Ok(report) => {
-            if let Err(error) = execution.start_subject(runbook.restart).await {
+            if let Err(error) = execution.start_subject(runbook.restart, ended_at).await {
                 report.output += &format!("\n{} was not started: {error}", subject.unit);
             }
         }
         // The command may have changed nothing, so leave a running unit alone.
-        Err(error) if is_lost(error) => drop(execution.start_subject(false).await),
+        Err(error) if is_lost(error) => drop(execution.start_subject(false, ended_at).await),
         Err(_) => {}
     }
     result
@@ -105,7 +107,7 @@ pub(in crate::executor) async fn resume(executor: &Executor) -> Option<Result<()
     if ended == Progress::Failed || !may_act {
         return None;
     }
-    Some(execution.start_subject(runbook.restart).await)
+    Some(execution.start_subject(runbook.restart, clock::now()).await)
 }
 
 impl Execution<'_> {
@@ -125,8 +127,7 @@ impl Execution<'_> {
     }
 
     /// Starts or restarts the subject's unit if needed. Retries while the unit changes state or D-Bus reconnects.
-    async fn start_subject(&mut self, restart: bool) -> Result<(), BackendError> {
-        let ended_at = clock::now();
+    async fn start_subject(&mut self, restart: bool, ended_at: Timestamp) -> Result<(), BackendError> {
         let deadline = clock::deadline(SETTLE_LIMIT);
         while let Err(error) = self.follow_up(restart, ended_at).await {
             let may_pass = is_lost(&error) || matches!(error, BackendError::Untouched(_));

@@ -3,12 +3,13 @@
 use super::{Execution, POLL};
 use std::io::Read as _;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
 use zeta_bft_host::systemd::bus::{is_from_systemd, manager};
 use zeta_bft_host::systemd::proxy::FAIL;
 use zeta_bft_host::systemd::{ActReport, BackendError, is_lost, refused};
 use zeta_bft_host::{clock, files};
+use zeta_bft_policy::types::Timestamp;
 
 /// The maximum number of bytes to read from a step's output.
 const OUTPUT_MAX: usize = 4096;
@@ -87,6 +88,17 @@ impl Execution<'_> {
             _ => Progress::Running,
         })
     }
+}
+
+/// When a step ended, by the age of its output. A busy systemd reports the end seconds later. It is now, if the file's
+/// time is not within the step.
+pub(super) fn ended_at(output: &Path, began_at: Timestamp) -> Timestamp {
+    let now = clock::now();
+    let written = output.metadata().and_then(|file| file.modified()).ok();
+    let age = written.and_then(|written| clock::unix().checked_sub(written.duration_since(UNIX_EPOCH).ok()?));
+
+    let took = age.and_then(|age| now.saturating_since(began_at).checked_sub(age));
+    took.map_or(now, |took| began_at + took)
 }
 
 /// Reads a step's saved output, which may be missing.
