@@ -29,7 +29,8 @@ pub fn start_serf() -> Result<Vec<Process>, Unavailable> {
 /// How many members the first serf agent sees with this status.
 pub fn serf_members(status: &str) -> usize {
     let members = Command::new("serf").args(["members", "-status", status, "-rpc-addr=127.0.0.1:17383"]).output();
-    members.map_or(0, |members| String::from_utf8_lossy(&members.stdout).lines().count())
+    // Without a match, it prints an empty line.
+    members.map_or(0, |members| String::from_utf8_lossy(&members.stdout).matches(status).count())
 }
 
 /// Measures the CPU and memory use of a new committee. For comparison, also measures the processes whose pids are in
