@@ -12,12 +12,12 @@ use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_settings::platform::platform;
 
 const PROPERTIES: &str = "Id,LoadState,ActiveState,UnitFileState,Type,RemainAfterExit,MainPID,ConsistsOf,TriggeredBy,\
-    Triggers,RestartPreventExitStatus";
+    Triggers,WantedBy,RestartPreventExitStatus";
 
 pub struct Guardable {
     /// The unit's real name.
     pub unit: String,
-    /// Whether a timer or a path unit starts it.
+    /// Whether a timer or a path unit starts it, and it is no daemon that also starts at boot.
     pub is_job: bool,
     /// systemd knows no main process of this daemon, and so never learns how it exited.
     pub hides_its_exit: bool,
@@ -40,8 +40,13 @@ pub fn find(typed: &str) -> Result<Guardable, Failure> {
     }
 
     let final_exits = shown.get("RestartPreventExitStatus").filter(|exits| !exits.is_empty()).map(str::to_owned);
-    let is_job = shown.get("TriggeredBy").unwrap_or_default().split_whitespace().any(|it| !it.ends_with(".socket"));
-    Ok(Guardable { unit: unit.to_owned(), is_job, hides_its_exit: hides_its_exit(&shown), final_exits })
+    Ok(Guardable { unit: unit.to_owned(), is_job: is_job(&shown), hides_its_exit: hides_its_exit(&shown), final_exits })
+}
+
+fn is_job(shown: &Properties) -> bool {
+    let get = |name| shown.get(name).unwrap_or_default();
+    let is_scheduled = get("TriggeredBy").split_whitespace().any(|trigger| !trigger.ends_with(".socket"));
+    is_scheduled && (get("Type") == "oneshot" || get("WantedBy").is_empty())
 }
 
 fn hides_its_exit(shown: &Properties) -> bool {
@@ -103,6 +108,18 @@ mod tests {
         let idle = "ActiveState=inactive\nUnitFileState=disabled\nTriggeredBy=a.socket";
         for changes in ["", "UnitFileState=static", "ConsistsOf=b.service", "Type=oneshot\nMainPID=0", idle] {
             assert_eq!(objection_to("a.service", changes), "", "{changes}");
+        }
+    }
+
+    #[test]
+    fn a_daemon_that_starts_at_boot_is_no_job_although_it_has_a_trigger() {
+        for (properties, expected) in [
+            ("Type=oneshot\nTriggeredBy=a.timer\nWantedBy=multi-user.target", true),
+            ("Type=simple\nTriggeredBy=a.timer\nWantedBy=", true),
+            ("Type=notify\nTriggeredBy=a.socket a.path\nWantedBy=multi-user.target", false),
+            ("Type=simple\nTriggeredBy=a.socket\nWantedBy=", false),
+        ] {
+            assert_eq!(is_job(&properties.into()), expected, "{properties}");
         }
     }
 
