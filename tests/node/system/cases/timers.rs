@@ -52,7 +52,8 @@ fn a_timers_page_stays_open_until_the_timer_repeats_and_its_job_succeeds(
     await_message(&node, "report.timer has elapsed");
 
     set_timer(&node, "report", &format!("{expired}\nOnActiveSec=1h"));
-    node.sh("echo 'until test -e /srv/go; do sleep 1; done' >/srv/backup; systemctl start backup").expect_ok();
+    std::fs::write(node.file("/srv/backup"), "trap 'exit 0' TERM\nuntil test -e /srv/go; do sleep 1; done\n")?;
+    node.sh("for order in start restart stop start; do systemctl $order backup; sleep 2; done").expect_ok();
     node.holds_for(STAYS_OPEN, "both pages stay open", || messages(&node, "resolved: ") == 0);
     assert!(node.sh("zeta-bft status").out.contains("report's job hung or no longer ran"));
     let outages = node.ask(&["zeta-bft", "history", "--outages"]);

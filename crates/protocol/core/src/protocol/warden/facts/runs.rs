@@ -53,8 +53,8 @@ impl Runs {
     pub fn observe(&mut self, now: Timestamp, unit: &UnitState, context: &UnitContext) {
         self.excuse = Excuse::of(now, unit, context, self.excuse);
 
-        // A job that is stopped in the middle of its run may exit with 0.
-        let has_succeeded = context.has_succeeded && !unit.stop_requested;
+        // A job that is stopped in the middle of its run may exit with 0. systemd reports that exit before the stop's end.
+        let has_succeeded = context.has_succeeded && !unit.stop_requested && !unit.job_pending;
         let is_bad = unit.activity == Activity::Failed || matches!(context.job_trouble, Some(JobTrouble::LongRun(_)));
         let stays_good = self.has_job_succeeded == Some(true) && !is_bad;
         self.has_job_succeeded = context.is_job.then_some(has_succeeded || stays_good);
@@ -216,6 +216,7 @@ mod tests {
     #[test]
     fn a_job_that_hung_awaits_a_run_that_ends_by_itself() {
         let unit = UnitState { activity: Activity::Active, ..UnitState::never_started(Incarnation::default()) };
+        let stopping = UnitState { activity: Activity::Inactive, job_pending: true, ..unit };
         let stopped = UnitState { activity: Activity::Inactive, stop_requested: true, ..unit };
         let running = UnitContext { is_job: true, ..UnitContext::default() };
         let ended = UnitContext { has_succeeded: true, ..running.clone() };
@@ -226,7 +227,8 @@ mod tests {
             ("a good run", &unit, &ended, false),
             ("the next run", &unit, &running, false),
             ("it hangs", &unit, &hung, true),
-            ("it exits with 0 on a stop", &stopped, &ended, true),
+            ("it exits with 0 on a stop", &stopping, &ended, true),
+            ("the stop is done", &stopped, &ended, true),
             ("the run after that", &unit, &running, true),
             ("that run ends", &unit, &ended, false),
         ] {
