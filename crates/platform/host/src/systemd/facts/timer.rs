@@ -32,6 +32,11 @@ impl Facts {
         self.sub() == Some(SubState::Elapsed)
     }
 
+    /// Whether this is a timer that has fired. It plans its next run, or elapses, only when its unit is down again.
+    pub(in crate::systemd) fn awaits_end_of_run(&self) -> bool {
+        self.sub() == Some(SubState::Running)
+    }
+
     /// Whether this service stays active after its run, so that no timer can start it again.
     pub(in crate::systemd) const fn remains_after_exit(&self) -> bool {
         self.remain_after_exit

@@ -10,7 +10,7 @@
 //!   that is no oneshot, and that starts at boot or whose timer has fired for the last time, as it was meant to.
 
 use super::{Ending, Event, Graph, MAX_DEPTH, Unit};
-use crate::systemd::facts::{Clocks, Phase};
+use crate::systemd::facts::{Clocks, Facts, Phase};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_policy::evidence::{
@@ -183,8 +183,14 @@ impl Graph {
         if unit.facts.is_oneshot() {
             return schedules.next().is_some();
         }
+
+        // A timer that fires once only delays the start of a daemon.
+        let is_spent = |timer: &Facts| {
+            let has_fired = timer.has_elapsed() || (timer.awaits_end_of_run() && unit.phase != Phase::Down);
+            has_fired && !timer.repeats()
+        };
         unit.facts.links.wanted_by.is_empty()
-            && schedules.map(|trigger| &self.units[trigger].facts).any(|it| it.repeats() || !it.has_elapsed())
+            && schedules.any(|trigger| trigger.ends_with(".path") || !is_spent(&self.units[trigger].facts))
     }
 
     /// Whether the unit is meant to be idle between its runs.
@@ -234,7 +240,7 @@ impl Graph {
             parts,
             is_job: self.is_job(name, unit) && !is_declared_daemon,
             is_triggered: self.is_triggered(name, unit),
-            has_succeeded: unit.facts.has_succeeded(),
+            has_succeeded: unit.facts.has_succeeded() || unit.facts.remains_without_process(),
             ran_out_of_time: last_ended.ran_out_of_time(),
             is_forgotten: unit.facts.links.wanted_by.is_empty() && self.triggers(name, unit).next().is_none(),
             would_start: would_start.collect(),

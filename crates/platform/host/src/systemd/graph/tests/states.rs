@@ -161,6 +161,7 @@ fn a_job_that_remains_active_blocks_its_repeating_timer() {
 
     systemd.start(APP);
     assert_eq!(systemd.job_after(MINUTE), (true, Some(JobTrouble::TimerBlocked(TIMER.into()))));
+    assert!(systemd.judge().context.has_succeeded, "a page about a failed run can end");
 }
 
 #[test]
@@ -183,14 +184,12 @@ fn a_running_job_works_and_is_trouble_after_an_hour_unless_it_has_a_time_limit()
 
 #[test]
 fn a_simple_job_is_trouble_after_an_hour_unless_it_has_a_time_limit_or_may_be_a_daemon() {
-    let repeating = "OnUnitActiveUSec";
-    for (case, setting, limit, exit_zero, is_trouble) in [
-        ("no limit", repeating, u64::MAX, None, true),
-        ("RuntimeMaxSec=", repeating, 120 * MINUTE, None, false),
-        ("exit0 = fault", repeating, u64::MAX, Some(ExitZero::Fault), false),
-        ("a timer that fires once", "OnBootUSec", u64::MAX, None, false),
+    for (case, limit, exit_zero, is_trouble) in [
+        ("no limit", u64::MAX, None, true),
+        ("RuntimeMaxSec=", 120 * MINUTE, None, false),
+        ("exit0 = fault", u64::MAX, Some(ExitZero::Fault), false),
     ] {
-        let mut systemd = Systemd::with_timer("running", setting, None);
+        let mut systemd = Systemd::with_timer("running", "OnUnitActiveUSec", None);
         systemd.expected = Expectations { exit_zero };
         let limits = [("RuntimeMaxUSec", limit.into()), ("TimeoutStartUSec", MINUTE.into())];
         systemd.signal(APP, limits.into_iter().chain([("Type", "simple".into())]).collect());
@@ -201,6 +200,26 @@ fn a_simple_job_is_trouble_after_an_hour_unless_it_has_a_time_limit_or_may_be_a_
         assert_eq!(systemd.judge().expires_at.is_some(), is_trouble, "{case}");
         let trouble = is_trouble.then_some(JobTrouble::LongRun(RunLimit::Runtime));
         assert_eq!(systemd.job_after(MINUTE), (true, trouble), "{case}");
+    }
+}
+
+#[test]
+fn a_simple_service_is_no_job_once_its_one_time_timer_has_started_it() {
+    for (case, timer_state, runs, is_job) in [
+        ("it waits for the timer", "waiting", false, true),
+        ("it was started by hand", "waiting", true, true),
+        ("its start is queued", "running", false, true),
+        ("the timer has started it", "running", true, false),
+        ("it has been restarted", "elapsed", true, false),
+    ] {
+        let mut systemd = Systemd::with_timer(timer_state, "OnBootUSec", None);
+        systemd.signal(APP, vec![("Type", "simple".into()), ("RuntimeMaxUSec", u64::MAX.into())]);
+        if runs {
+            systemd.start(APP);
+        }
+
+        assert_eq!(systemd.judge().context.is_job, is_job, "{case}");
+        assert_eq!(systemd.job_after(60 * MINUTE), (true, None), "{case}");
     }
 }
 
