@@ -11,7 +11,10 @@ use testkit::webhook::Webhook;
 pub const SPOOL: &str = "state/warden/pages.json";
 /// The warden's saved pages (`pages.json`), with one unresolved page about guard posts. Such a page is left over when
 /// `[posts]` is removed from the configuration. An earlier release saved it, so its secret is not masked.
-const OPEN_PAGE: &str = r#"{"version":1,"alerts":[{"topic":{"cause":"few_vendors","subject":null,"reason":null},"text":"two vendors, session=swordfish","started_ms":5,"ended_ms":null}],"queue":[]}"#;
+const OPEN_PAGES: &str = r#"{"version":1,"queue":[],"alerts":[
+    {"topic":{"cause":"few_vendors","subject":null,"reason":null},"text":"two vendors","started_ms":5,"ended_ms":null},
+    {"topic":{"cause":"journal","subject":null,"reason":null},"text":"damaged, session=swordfish","started_ms":5,"ended_ms":null}
+]}"#;
 
 fn undelivered(node: &Node, count: u32) -> bool {
     let address = node.read("run/warden/metrics");
@@ -189,13 +192,16 @@ fn the_error_for_a_plain_self_signed_certificate_says_how_to_make_one_that_works
 }
 
 #[test]
-fn a_guard_post_page_is_resolved_once_posts_are_turned_off() {
+fn stored_pages_are_resolved_once_their_problem_or_its_feature_is_gone() {
     let mut node = start("command_resolved = true\n");
     node.process = None;
-    write(&node, SPOOL, OPEN_PAGE);
+    write(&node, SPOOL, OPEN_PAGES);
     node.start_up();
-    let is_notice = |line: &str| {
-        line.contains("a: resolved: ended after ") && line.contains(". Was: two vendors, session=[masked]")
-    };
-    wait_until("it is resolved", || node.read("pages").lines().any(is_notice));
+
+    let is_notice =
+        |line: &str| line.contains("a: resolved: ended after ") && line.contains(". Was: damaged, session=[masked]");
+    wait_until("the journal's page is resolved", || node.read("pages").lines().any(is_notice));
+    wait_until("the posts' page is resolved", || {
+        node.read("pages").contains("a: resolved: guard posts are no longer configured")
+    });
 }
