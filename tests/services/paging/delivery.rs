@@ -9,8 +9,8 @@ use testkit::local::{Node, http_get, wait_until};
 use testkit::webhook::Webhook;
 
 pub const SPOOL: &str = "state/warden/pages.json";
-/// The warden's saved pages (`pages.json`), with one unresolved page about guard posts. Such a page is left over when
-/// `[posts]` is removed from the configuration. An earlier release saved it, so its secret is not masked.
+/// The warden's saved pages (`pages.json`), constructed. The first is left over when `[posts]` is removed from the
+/// configuration. An earlier release saved the second, so its secret is not masked.
 const OPEN_PAGES: &str = r#"{"version":1,"queue":[],"alerts":[
     {"topic":{"cause":"few_vendors","subject":null,"reason":null},"text":"two vendors","started_ms":5,"ended_ms":null},
     {"topic":{"cause":"journal","subject":null,"reason":null},"text":"damaged, session=swordfish","started_ms":5,"ended_ms":null}
