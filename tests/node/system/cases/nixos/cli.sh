@@ -13,11 +13,14 @@ if [[ -e /tmp/logged-out-$cli ]]; then
     exit 1
 fi
 
+# record KIND TEXT: replaces the file in one step, because the scenarios read it at any time.
+record() { echo "$2" >"$HOME/$cli.$$" && mv "$HOME/$cli.$$" "$HOME/$cli.$1"; }
+
 item=$(<work-item)
 mkdir -p /tmp/zeta-bus
 ln -s "$cli" "/tmp/zeta-bus/$item" 2>/dev/null
-echo "$(id -un):$(id -gn) $PWD $HOME $BUN_INSTALL $PATH ${*: -1}" >"$HOME/$cli.run"
-echo "$item $(readlink "/tmp/zeta-bus/$item")" >"$HOME/$cli.claim"
+record run "$(id -un):$(id -gn) $PWD $HOME $BUN_INSTALL $PATH ${*: -1}" &&
+    record claim "$item $(readlink "/tmp/zeta-bus/$item")"
 
 case $cli in
 claude) echo '{"type":"result","subtype":"success","is_error":false,"result":"ok"}' ;;
