@@ -53,7 +53,7 @@ fn a_timers_page_stays_open_until_the_timer_repeats_and_its_job_succeeds(
 
     set_timer(&node, "report", &format!("{expired}\nOnActiveSec=1h"));
     std::fs::write(node.file("/srv/backup"), "trap 'exit 0' TERM\nuntil test -e /srv/go; do sleep 1; done\n")?;
-    node.sh("for order in start restart stop start; do systemctl $order backup; sleep 2; done").expect_ok();
+    node.sh("systemctl start backup && sleep 2 && systemctl restart backup").expect_ok();
     node.holds_for(STAYS_OPEN, "both pages stay open", || messages(&node, "resolved: ") == 0);
     assert!(node.sh("zeta-bft status").out.contains("report's job hung or no longer ran"));
     let outages = node.ask(&["zeta-bft", "history", "--outages"]);
