@@ -8,6 +8,7 @@ use testkit::system::stage::Stage;
 super::tests! {
     a_timers_page_stays_open_until_the_timer_repeats_and_its_job_succeeds,
     a_declared_daemon_is_restarted_although_a_repeating_timer_starts_it,
+    a_daemon_that_a_one_time_timer_starts_is_restarted_when_its_probe_fails,
 }
 
 const PAGES: &str = r#"[page]
@@ -81,5 +82,25 @@ fn a_declared_daemon_is_restarted_although_a_repeating_timer_starts_it(
     let running = node.unit("shop.service");
     node.signal("shop.service", "KILL");
     node.await_replaced("shop.service", &running);
+    Ok(())
+}
+
+fn a_daemon_that_a_one_time_timer_starts_is_restarted_when_its_probe_fails(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let machine = stage.with_committee()?;
+    let unit = "[Service]\nExecStartPre=touch /run/shop-works\nExecStart=sleep infinity\n";
+    machine.prepare("/etc/systemd/system/shop.service", unit)?;
+    let subject = "[subjects.shop]\nkind = 'unit'\nunit = 'shop.service'\n\
+        probe = { exec = ['/usr/bin/test', '-e', '/run/shop-works'], interval = '1s', failures = 3, grace = '0s' }\n";
+    let node = Node::set_up(machine, &Config::acting().with(subject))?;
+    set_timer(&node, "shop", "OnActiveSec=1");
+    node.await_until("the timer starts it", || node.unit("shop.service").runs());
+    node.await_healthy();
+
+    let running = node.unit("shop.service");
+    node.ask(&["rm", "/run/shop-works"]);
+    node.await_replaced("shop.service", &running);
+    node.await_healthy();
     Ok(())
 }
