@@ -96,6 +96,7 @@ fn a_daemon_that_a_one_time_timer_starts_is_restarted_when_its_probe_fails(
     let node = Node::set_up(machine, &Config::acting().with(subject))?;
     set_timer(&node, "shop", "OnActiveSec=1");
     node.await_until("the timer starts it", || node.unit("shop.service").runs());
+    node.exec_within(PATIENCE * 3, &["zeta-bft", "apply"]).expect_ok();
     node.await_healthy();
 
     let running = node.unit("shop.service");
