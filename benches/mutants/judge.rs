@@ -22,10 +22,10 @@ pub struct Judge {
     turns: &'static [&'static [&'static str]],
 }
 
-/// The unit tests are fast and often rebuilt, so build them without optimisation.
-const QUICK_BUILD: &[&str] = &["--config", "profile.sim.opt-level=0", "--config", "profile.sim.incremental=true"];
+/// The unit tests simulate hours, so they get the light optimisation that `cargo test` gives them.
+const QUICK_BUILD: &[&str] = &["--config", "profile.sim.opt-level=1", "--config", "profile.sim.incremental=true"];
 
-/// The unit tests that catch most mutants. Together they run in about a second.
+/// The quickest of the unit tests that catch most mutants.
 const FIRST_CLAIMS: &[&str] = &[
     "protocol::warden::tests::votes",
     "protocol::warden::tests::liars",
