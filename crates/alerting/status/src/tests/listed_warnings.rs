@@ -1,0 +1,44 @@
+//! Warnings in the list of problems.
+
+use super::*;
+
+fn workload_warning(key: &str) -> problems::Problem {
+    let warning = Warning { key: key.into(), text: key.into(), page: true, ..Warning::default() };
+    warnings::problem(&warning, PageCause::Workload, &subject("k3s"))
+}
+
+#[test]
+fn each_warning_has_its_own_start_time() {
+    let tracker = tracker();
+    let since = |keys: &[&str], unix_ms: u64| -> Vec<u64> {
+        tracker.set_warnings(keys.iter().copied().map(workload_warning).collect());
+        tracked(&tracker, &all_well(), now(), unix_ms).problems.iter().filter_map(|found| found.since_ms).collect()
+    };
+    assert_eq!(since(&["web"], 1000), [1000]);
+    assert_eq!(since(&["db", "web"], 5000), [5000, 1000]);
+    assert_eq!(since(&["db"], 9000), [5000]);
+}
+
+#[test]
+fn a_warning_degrades_the_node_but_no_subject() {
+    let tracker = tracker();
+    let before = tracked(&tracker, &all_well(), now(), 0);
+    tracker.set_warnings(vec![workload_warning("web")]);
+    let warned = tracked(&tracker, &all_well(), now(), 0);
+    assert_eq!((before.has_only_warnings(), warned.has_only_warnings(), warned.word()), (false, true, "degraded"));
+    assert_eq!(warned.without_warnings("k3s").view, before.view);
+
+    let failing = tracked(&tracker, &with_otto(Verdict::Down, Some(FaultClass::Broken), Reason::TickFailed), now(), 0);
+    assert!(!failing.has_only_warnings());
+    assert_eq!(failing.without_warnings("k3s").word(), "degraded");
+}
+
+#[test]
+fn only_the_agents_own_warnings_wait_for_their_check() {
+    for &cause in PageCause::ALL {
+        let is_warning = PageCause::WARNINGS.contains(&cause) || PageCause::NODE_WARNINGS.contains(&cause);
+
+        assert_eq!(Case::of(cause, true).end() == End::Checked, is_warning, "{cause}");
+        assert_eq!(warnings::kind(cause) != problems::Kind::Other, is_warning, "{cause}");
+    }
+}

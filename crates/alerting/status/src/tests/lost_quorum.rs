@@ -1,0 +1,83 @@
+//! What is listed and paged while agents are absent.
+
+use super::*;
+
+/// The agents of lior and vera are silent.
+fn without_quorum() -> WardenView {
+    let mut view = WardenView { vendors_live: 1, ..all_well() };
+    view.personas[0].live = false;
+    view.personas[2].live = false;
+    view
+}
+
+#[test]
+fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
+    let agent = |name: &str, health| SubjectFacts {
+        name: subject(&format!("{name}/agent")),
+        kind: SubjectKind::Agent(persona(name)),
+        health,
+        ..facts_with(Next::Nothing).subjects.remove(0)
+    };
+    let stopped = facts::Health::Stopped { is_own_stop: true };
+    let subjects = vec![agent("lior", stopped), agent("vera", facts::Health::Unseen)];
+
+    let tracker = tracker();
+    tracker.set_facts(Facts { subjects, ..Facts::default() });
+    tracker.set_starts(zeta_bft_alerter::Starts {
+        outages: [("lior/agent".to_owned(), 1000), ("vera/agent".to_owned(), 2000)].into(),
+        problems: [(Topic::of_node("no_quorum"), 2000)].into(),
+        ..Default::default()
+    });
+
+    let starts = after_start(&tracker, &without_quorum()).problems.into_iter().map(|it| (it.kind, it.since_ms));
+    let wanted = [(Kind::NoQuorum, Some(2000)), (Kind::Agent, Some(1000)), (Kind::Agent, Some(9000))];
+    assert_eq!(Vec::from_iter(starts), wanted);
+}
+
+#[test]
+fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_once() {
+    let mut view = without_quorum();
+    view.subjects[1] = SubjectStatus { state: StateName::Suspect, pid: None, margin: -2, ..healthy("otto") };
+    let facts = facts_with(Next::Votes { delay: Duration::ZERO, lacks_voters: true });
+    let tracker = tracker();
+    tracker.set_facts(facts.clone());
+    assert_eq!(tracked(&tracker, &view, now(), 0).of_subject("otto"), None, "the agents may be about to report");
+
+    let overview = after_start(&tracker, &view);
+    assert_eq!(kinds(&overview), [Kind::NoQuorum, Kind::Failing, Kind::Agent, Kind::Agent]);
+    assert!(overview.problems[0].text.ends_with("The health of lior, vera is unknown"), "{overview:?}");
+    let otto = overview.of_subject("otto").unwrap();
+    assert_eq!((otto.text.as_str(), otto.since_ms), ("otto: failing: it is down", Some(5000)));
+
+    let topic = Topic { subject: Some("otto".into()), ..Topic::of_node("no_quorum") };
+    let severity = zeta_bft_alerter::Severity::Critical;
+    let page = Page { topic, why: Why::First, severity, since_ms: 5000, earlier: None, needs_person: true };
+    let text = page_text::PageText::of_page(&page, &overview, &facts, 9000).to_string();
+    assert_eq!(text.matches("lior's agent does not report").count(), 1, "{text}");
+    assert!(text.contains("| Repair: no repair until more agents can vote |"), "{text}");
+}
+
+#[test]
+fn a_lost_quorum_has_the_next_steps_of_two_agents_and_points_to_the_rest() {
+    let has_parts = |view: &WardenView| {
+        let step = after_start(&tracker(), view).problems.remove(0).next_step.unwrap();
+        ["rotate-key lior", "rotate-key otto", "rotate-key vera", "zeta-bft status"].map(|part| step.contains(part))
+    };
+    let mut view = without_quorum();
+    assert_eq!(has_parts(&view), [true, false, true, false]);
+
+    view.personas[1].live = false;
+    assert_eq!(has_parts(&view), [true, true, false, true]);
+}
+
+#[test]
+fn an_agent_that_fails_to_start_is_not_called_stopped() {
+    for (reason, wanted) in [("stopped", "vera's agent is stopped"), ("exited", "vera's agent is not running")] {
+        let mut view = all_well();
+        view.personas[2].live = false;
+        view.subjects.push(SubjectStatus { pid: None, reason, ..healthy("vera/agent") });
+
+        let view = shown(&view);
+        assert_eq!(missing_votes::absent_agents(&view, &view.subjects[1]).unwrap(), wanted);
+    }
+}
