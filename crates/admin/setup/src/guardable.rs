@@ -8,6 +8,7 @@ use zeta_bft_cli::error::Failure;
 use zeta_bft_cli::tools::{block_on, show};
 use zeta_bft_config::full_unit_name;
 use zeta_bft_core::protocol::evidence::ActiveState;
+use zeta_bft_host::systemd::bus;
 use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_settings::platform::platform;
 
@@ -17,7 +18,7 @@ const PROPERTIES: &str = "Id,LoadState,ActiveState,UnitFileState,Type,RemainAfte
 pub struct Guardable {
     /// The unit's real name.
     pub unit: String,
-    /// Whether a timer or a path unit starts it, and it is no daemon that also starts at boot.
+    /// Whether a timer or a path unit starts it, and it is no daemon that starts at boot or from a one-time timer.
     pub is_job: bool,
     /// systemd knows no main process of this daemon, and so never learns how it exited.
     pub hides_its_exit: bool,
@@ -40,13 +41,23 @@ pub fn find(typed: &str) -> Result<Guardable, Failure> {
     }
 
     let final_exits = shown.get("RestartPreventExitStatus").filter(|exits| !exits.is_empty()).map(str::to_owned);
-    Ok(Guardable { unit: unit.to_owned(), is_job: is_job(&shown), hides_its_exit: hides_its_exit(&shown), final_exits })
+    let is_job = is_job(&shown, repeats);
+    Ok(Guardable { unit: unit.to_owned(), is_job, hides_its_exit: hides_its_exit(&shown), final_exits })
 }
 
-fn is_job(shown: &Properties) -> bool {
+fn is_job(shown: &Properties, repeats: impl Fn(&str) -> bool) -> bool {
     let get = |name| shown.get(name).unwrap_or_default();
-    let is_scheduled = get("TriggeredBy").split_whitespace().any(|trigger| !trigger.ends_with(".socket"));
-    is_scheduled && (get("Type") == "oneshot" || get("WantedBy").is_empty())
+    let mut schedules = get("TriggeredBy").split_whitespace().filter(|trigger| !trigger.ends_with(".socket"));
+    if get("Type") == "oneshot" {
+        return schedules.next().is_some();
+    }
+    get("WantedBy").is_empty() && schedules.any(|trigger| trigger.ends_with(".path") || repeats(trigger))
+}
+
+/// A timer that cannot be read counts as a one-time timer, so that `guard` promises no warning about a hang.
+fn repeats(timer: &str) -> bool {
+    let read = async { Ok(matches!(bus::timer_repeats(timer).await, Ok(true))) };
+    block_on("systemd", read).unwrap_or(false)
 }
 
 fn hides_its_exit(shown: &Properties) -> bool {
@@ -112,14 +123,17 @@ mod tests {
     }
 
     #[test]
-    fn a_daemon_that_starts_at_boot_is_no_job_although_it_has_a_trigger() {
+    fn a_daemon_that_starts_at_boot_or_from_a_one_time_timer_is_no_job() {
         for (properties, expected) in [
             ("Type=oneshot\nTriggeredBy=a.timer\nWantedBy=multi-user.target", true),
             ("Type=simple\nTriggeredBy=a.timer\nWantedBy=", true),
             ("Type=notify\nTriggeredBy=a.socket a.path\nWantedBy=multi-user.target", false),
             ("Type=simple\nTriggeredBy=a.socket\nWantedBy=", false),
+            ("Type=simple\nTriggeredBy=once.timer\nWantedBy=", false),
+            ("Type=simple\nTriggeredBy=once.timer a.path\nWantedBy=", true),
+            ("Type=oneshot\nTriggeredBy=once.timer\nWantedBy=", true),
         ] {
-            assert_eq!(is_job(&properties.into()), expected, "{properties}");
+            assert_eq!(is_job(&properties.into(), |timer| timer != "once.timer"), expected, "{properties}");
         }
     }
 

@@ -9,6 +9,7 @@ super::tests! {
     a_timers_page_stays_open_until_the_timer_repeats_and_its_job_succeeds,
     a_declared_daemon_is_restarted_although_a_repeating_timer_starts_it,
     a_daemon_that_a_one_time_timer_starts_is_restarted_when_its_probe_fails,
+    guard_says_that_a_hang_of_a_one_time_timers_daemon_goes_unnoticed,
 }
 
 const PAGES: &str = r#"[page]
@@ -103,5 +104,18 @@ fn a_daemon_that_a_one_time_timer_starts_is_restarted_when_its_probe_fails(
     node.ask(&["rm", "/run/shop-works"]);
     node.await_replaced("shop.service", &running);
     node.await_healthy();
+    Ok(())
+}
+
+fn guard_says_that_a_hang_of_a_one_time_timers_daemon_goes_unnoticed(stage: &'static Stage) -> Result<(), Unavailable> {
+    let machine = stage.with_committee()?;
+    machine.prepare("/etc/systemd/system/shop.service", "[Service]\nExecStart=sleep infinity\n")?;
+    let node = Node::set_up(machine, &Config::acting())?;
+    set_timer(&node, "shop", "OnActiveSec=1");
+    node.await_until("the timer starts it", || node.unit("shop.service").runs());
+
+    let guarded = node.exec_within(PATIENCE * 3, &["zeta-bft", "guard", "shop"]);
+    let said = guarded.expect_ok();
+    assert!(said.contains("a hang goes unnoticed"), "{said}");
     Ok(())
 }

@@ -156,6 +156,11 @@ pub async fn search_path(unit: &str) -> Result<Option<String>, Lost> {
     Ok(variables.iter().rev().find_map(|variable| variable.strip_prefix("PATH=")).map(str::to_owned))
 }
 
+/// Reads whether a timer is meant to fire more than once, over a connection of its own.
+pub async fn timer_repeats(timer: &str) -> Result<bool, Lost> {
+    Ok(properties(connect_for_reads().await?, object_of(timer)).await?.repeats())
+}
+
 /// Reads all of a unit's Unit properties, and those of its type if it is a service or a timer.
 pub(super) async fn properties(connection: Connection, path: String) -> Result<Facts, Lost> {
     let unit = of_unit(&connection, path.clone()).await?;
