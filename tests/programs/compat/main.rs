@@ -35,8 +35,9 @@ const V0_4: Release = Release("0.4.0");
 const V0_5: Release = Release("0.5.0");
 const V0_6: Release = Release("0.6.0");
 const V0_7: Release = Release("0.7.0");
+const V0_8: Release = Release("0.8.0");
 /// All releases, oldest first.
-const RELEASES: [Release; 8] = [V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7];
+const RELEASES: [Release; 9] = [V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8];
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {

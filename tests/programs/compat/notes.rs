@@ -1,7 +1,7 @@
 //! Tests that the notes of earlier releases' wrappers open without loss. A wrapper keeps running until its tick ends, so a
 //! newer warden reads them.
 
-use crate::{Release, V0_5, V0_6, V0_7};
+use crate::{Release, V0_5, V0_6, V0_7, V0_8};
 use std::fs;
 use testkit::whole::assert_whole;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -48,4 +48,10 @@ fn notes_on_rules_that_are_not_in_force_and_on_the_end_of_a_login_are_read_whole
 #[test]
 fn a_note_on_the_cost_limit_is_read_whole() {
     assert!(read(V0_7, "cost-limit").is_at_cost_limit);
+}
+
+#[test]
+fn notes_on_a_spent_limit_and_on_a_tick_that_filled_a_disk_are_read_whole() {
+    assert!(read(V0_8, "spent-limit").spent_limit.is_some());
+    assert_eq!(read(V0_8, "disk-block").disk_blocks["lior"].resumes_at_percent, 4);
 }

@@ -1,13 +1,17 @@
 //! Tests that state written by earlier releases opens without loss.
 
 use crate::node::{JOURNAL, Node, json_lines};
-use crate::{Release, V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7};
+use crate::{Release, V0_1_FIRST, V0_1_SECOND, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
 use testkit::whole::{contains, read_whole};
 use zeta_bft_core::protocol::record::RetriesToday;
 use zeta_bft_harness::budget::{Price, Spent};
+use zeta_bft_harness::session_totals::SessionTotals;
+use zeta_bft_published::outages::Record;
+use zeta_bft_published::persona_days::Days;
+use zeta_bft_published::runaway::Runaway;
 use zeta_bft_harness::{Classifier, Harness};
 
 const VERIFY: &str = "verify state/warden/warden.journal history.jsonl state/agent-vera/last.receipt";
@@ -33,6 +37,7 @@ fn released_configurations_keep_their_policy_digests() {
         (V0_5, Node::with_outage(V0_5)),
         (V0_6, Node::with_outage(V0_6)),
         (V0_7, Node::with_outage(V0_7)),
+        (V0_8, Node::with_outage(V0_8)),
     ];
     for (release, node) in nodes {
         let _ = fs::remove_file(node.path("etc/port-offsets.toml"));
@@ -113,4 +118,22 @@ fn the_released_price_of_a_token_still_prices_a_killed_tick() {
     let mut killed = Classifier::new(Some(Harness::Claude), &[], "", &[]).capture();
     killed.push_stdout(br#"{"type":"assistant","message":{"usage":{"input_tokens":500}}}"#);
     assert_eq!(Spent::of(&killed).charge(Some(prices["otto/claude"]), None), 1000);
+}
+
+#[test]
+fn a_released_day_keeps_its_counts_and_its_report() {
+    let days: Days = read_whole(&V0_8.read("files/day.json"));
+    assert_eq!(days.counts("otto", 0).tokens, 5000);
+    assert_eq!(days.report("otto").unwrap().text(), "The node is healthy.");
+}
+
+#[test]
+fn released_session_totals_disk_blocks_and_outages_are_read_whole() {
+    assert_ne!(read_whole::<SessionTotals>(&V0_8.read("files/sessions.json")), SessionTotals::default());
+
+    let blocks: BTreeMap<String, Runaway> = read_whole(&V0_8.read("files/disk.json"));
+    assert!(blocks["lior"].file.ends_with("/endless.log"));
+
+    let record: Record = read_whole(&V0_8.read("files/outages.json"));
+    assert!(record.subjects["lior"].outages[0].paged);
 }

@@ -110,3 +110,15 @@ fn a_webhook_and_a_command_get_the_digest_only_if_asked() {
     let page = PageSettings { webhook_digest: true, command_digest: true, ..page };
     assert_eq!(page.digest_destinations(), [Webhook, Ntfy, Slack, Discord, Telegram, Program]);
 }
+
+/// Release 0.8.0 wrote the file; see `tests/fixtures/released/README.md`.
+#[test]
+fn a_released_schedule_retries_its_undelivered_digest() {
+    let released = include_str!("../../../../../tests/fixtures/released/0.8.0/files/digest.json");
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("digest.json"), released).unwrap();
+
+    let state = Schedule::load(&Paths::below(dir.path())).state;
+    testkit::whole::assert_whole(&state, released);
+    assert_eq!(state.undelivered[&Program].made, 1);
+}
