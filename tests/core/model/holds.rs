@@ -290,7 +290,7 @@ fn a_forged_vote_is_not_counted() {
 
 /// The agents of otto and lior each report the other persona as failing. vera's agent is faulty.
 #[test]
-fn two_personas_that_accuse_each_other_are_not_repaired_for_a_while() {
+fn two_personas_that_fail_together_are_repaired_safely() {
     let mut scope = Scope::new("mutual", 3, &["vera"]).with_policy(|policy| {
         policy.subjects = [(subject("lior"), wrapper("lior")), (otto(), wrapper("otto"))].into();
     });
@@ -301,7 +301,7 @@ fn two_personas_that_accuse_each_other_are_not_repaired_for_a_while() {
     scope.starts = vec![[both, challenged].concat()];
     scope.left = MovesLeft { harms: 1, mends: 1, lies: 2, replays: 0, crashes: 1, orders: 0, ticks: 2, calms: 1 };
     scope.moves = 3;
-    scope.reaches = paths!["published dispute", "frozen"];
+    scope.reaches = paths!["act"];
     holds(scope);
 }
 

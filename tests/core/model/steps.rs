@@ -73,7 +73,6 @@ impl Node {
         let published = [
             (is_paused(HeldBy::Budget), "published spent budget"),
             (is_paused(HeldBy::Ladder), "published spent ladder"),
-            (!facts.disputes.is_empty(), "published dispute"),
             (facts.is_mass_accused, "published mass accusation"),
             (matches!(facts.journal, Some(JournalFault::Damaged(_))), "published damaged journal"),
         ];

@@ -19,7 +19,7 @@ macro_rules! claims {
 claims![
     a_flood_grows_neither_memory_nor_the_journal_and_stops_no_repair,
     false_accusations_cause_no_repair_and_leave_no_lasting_state,
-    votes_for_both_sides_of_a_dispute_cause_a_freeze_and_no_repair,
+    two_personas_that_fail_together_are_repaired_without_a_freeze,
     replayed_and_mismatched_votes_are_rejected_with_the_right_reason,
     an_agent_that_reuses_a_sequence_number_loses_its_vote_until_readmitted,
     equivocation_between_warden_and_peer_is_proven_to_every_daemon,
@@ -60,27 +60,19 @@ async fn false_accusations_cause_no_repair_and_leave_no_lasting_state() {
     assert_eq!(stage.intents(), 1);
 }
 
-async fn votes_for_both_sides_of_a_dispute_cause_a_freeze_and_no_repair() {
+async fn two_personas_that_fail_together_are_repaired_without_a_freeze() {
     let stage = Stage::set("200ms", false).await;
-    let runs = stage.runs().await;
+    let before = stage.runs().await;
     stage.ticks_fail(true);
-    until("otto and vera are in dispute", async || stage.state("otto").await == "frozen").await;
     stage.accuse(&["otto", "vera"], "BROKEN", false).await;
+
     for subject in ["otto", "vera"] {
-        until("lior's vote has arrived", async || {
-            let view = stage.view().await.unwrap();
-            let mut votes = view.subjects.iter().filter(|it| it.name == subject).flat_map(|it| &it.votes);
-            votes.any(|vote| vote.persona == "lior")
+        until("it is restarted", async || {
+            assert_ne!(stage.state(subject).await, "frozen");
+            before.iter().zip(&stage.runs().await).any(|(then, now)| then.0 == subject && then != now)
         })
         .await;
-        until("it is frozen", async || stage.state(subject).await == "frozen").await;
     }
-    all_along(6, "nothing moves", async || stage.runs().await == runs).await;
-    assert_eq!((stage.intents(), stage.pages("mutual_accusation")), (0, 0));
-    stage.ticks_fail(false);
-    stage.accuse_nobody().await;
-    stage.all_is_well().await;
-    assert_eq!(stage.intents(), 0);
 }
 
 async fn replayed_and_mismatched_votes_are_rejected_with_the_right_reason() {

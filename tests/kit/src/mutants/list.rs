@@ -161,7 +161,6 @@ pub const MUTANTS: &[Mutant] = &[
     m("warden/schedule.rs", "if ⟦self.kernel.all_voters().count(accusers.map(|(accuser, _)| *accuser)).is_quorum()⟧ {", Becomes("false")),
     m("warden/schedule.rs", "all > ⟦left_out.into_iter().take(self.kernel.roster().f()).sum()⟧", Becomes("0")),
     m("warden/schedule.rs", "⟦self.kernel.quorum_reports(subject, blames_host)⟧", Becomes("self.any_reports(subject, blames_host)")),
-    m("warden/schedule.rs", "if mutual && ⟦!self.disputes.contains_key(&pair)⟧ {", Becomes("true")),
     // These mutants break the repair budgets (safety rule S6 in docs/protocol.md).
     m("kernel/budgets.rs", "if ⟦spent >= per_day⟧ {", Becomes("false")),
     m("kernel/budgets.rs", "if ⟦spent >= share⟧ {", Becomes("false")),

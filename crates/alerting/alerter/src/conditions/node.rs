@@ -62,8 +62,7 @@ fn of_warden(context: Context<'_>) -> Vec<Condition> {
     });
 
     let mass = warden.is_mass_accused.then(|| plain(context, PageCause::MassAccusation));
-    let mutual = (!warden.disputes.is_empty()).then(|| plain(context, PageCause::MutualAccusation));
-    [journal, blindness, mass, mutual].into_iter().flatten().collect()
+    [journal, blindness, mass].into_iter().flatten().collect()
 }
 
 fn is_left_stopped(subject: &SubjectFacts) -> bool {

@@ -37,7 +37,6 @@ pub(crate) fn decide(page: &Page, cause: PageCause, overview: &Overview, facts: 
             error(text, "Look for disk errors in `journalctl -k`.")
         }
         MassAccusation => error("most subjects are reported down at once", advice::CHECK_HOST),
-        MutualAccusation => of_disputes(facts),
         NoQuorum if is_of_node => error("no quorum: nothing is repaired", "See `zeta-bft quorum`."),
         // Every other page of this cause is listed.
         Other => error(
@@ -65,9 +64,8 @@ pub(crate) fn decide(page: &Page, cause: PageCause, overview: &Overview, facts: 
         Journal | ConfigInvalid | JournalLost | WardenDown | ExecutorDown | CollectorDown | DiskFull | TooSlow
         | PagesUndelivered | Credential | CheckFails | TicksFail | Stalled | CostLimit | Settings | PostsUnstaffed
         | FewVendors | EvictionNear | NodeCondition | Workload | PodsUnreadable | K3sConfig | K3sConfigRolledBack
-        | K3sRolledBack | ClusterDns | K3sTunnel | K3sPeer | CrashesOften | UncleanBoot | DiskLow | UnitFailed => {
-            unlisted(cause)
-        }
+        | K3sRolledBack | ClusterDns | K3sTunnel | K3sPeer | CrashesOften | MutualAccusation | UncleanBoot
+        | DiskLow | UnitFailed => unlisted(cause),
     })
 }
 
@@ -129,12 +127,6 @@ fn of_dissent(agent: &str, facts: &Facts) -> Problem {
 
 fn persona_of(agent: &str) -> &str {
     agent.strip_suffix("/agent").unwrap_or(agent)
-}
-
-fn of_disputes(facts: &Facts) -> Problem {
-    let pairs: Vec<_> = facts.disputes.iter().map(|(one, other)| format!("{one} and {other}")).collect();
-    let text = format!("{} report each other as BROKEN; their repairs are delayed", pairs.join(", "));
-    error(text, "Run `zeta-bft explain` for a persona of each.")
 }
 
 /// The fleet process writes its advice into the text.

@@ -58,11 +58,10 @@ use super::evidence::FaultClass;
 use super::kernel::{self, Kernel, VOTABLE};
 use super::policy::Policy;
 use super::statement::StateName;
-use super::types::{SubjectName, Timestamp, VendorId};
+use super::types::{SubjectName, Timestamp};
 use super::why::Why;
 use plan::Plan;
 use schedule::MassAccusation;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 type Subject = kernel::Subject<Plan>;
@@ -78,8 +77,6 @@ pub struct Warden<C: StatementCodec> {
     /// HANG and BROKEN reports are ignored until this time, the end of the grace period after a start or resume.
     soft_from: Timestamp,
     mass_accusation: Option<MassAccusation>,
-    /// Pairs of vendors that reported each other as BROKEN, each with the time that this began.
-    disputes: BTreeMap<(VendorId, VendorId), Timestamp>,
     /// Since when no subject can be judged.
     blind_since: Option<Timestamp>,
     /// Makes k3s repairs wait for a slot from the fleet layer, which limits restarts across nodes. `None` if `[fleet]`
@@ -98,7 +95,7 @@ impl<C: StatementCodec> Warden<C> {
         self.track_incidents();
         self.track_runs();
         self.kernel.extend_approvals();
-        self.detect_disputes();
+        self.detect_mass_accusation();
         self.extend_wait_for_slot();
 
         let names = self.names();

@@ -35,7 +35,7 @@ fn a_persona_works_again_within_a_minute_of_its_first_failed_tick(stage: &'stati
     }
     mock::serve(&node, "script");
 
-    // One at a time, because repairs pause for `pair_freeze` when two vendors report each other as BROKEN.
+    // One at a time, so that neither repair waits for the other.
     let slowest = [0, 1].map(|index| slowest_recovery(&node, &CLIS[index], EDITS[index]));
     assert!(slowest.iter().all(|time| *time <= TARGET), "{slowest:?}");
     Ok(())

@@ -6,13 +6,12 @@ use crate::site::Site;
 use std::time::Duration;
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_core::protocol::roster::fixture::{persona, roster, subject};
+use zeta_bft_core::protocol::roster::fixture::{persona, subject};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{Blindness, Facts, Fleet, Health, JournalFault};
 use zeta_bft_core::protocol::warden::gate::FleetAlert;
 
 pub(super) fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageText))> {
-    let vendor = |name| roster().member(&persona(name)).unwrap().vendor.clone();
     let none = Facts::default;
     let stalled = Some(JournalFault::Stalled(Duration::from_secs(30)));
 
@@ -21,7 +20,6 @@ pub(super) fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageTex
         ("systemd does not answer", Facts { blindness: Some(Blindness::NoUnitStates), ..none() }),
         ("too few agents vote", Facts { blindness: Some(Blindness::TooFewVoters), ..none() }),
         ("most subjects seem down", Facts { is_mass_accused: true, ..none() }),
-        ("two vendors accuse each other", Facts { disputes: vec![(vendor("lior"), vendor("otto"))], ..none() }),
         ("one agent disagrees", Facts { dissents: vec![(persona("otto"), subject("shop"))], ..none() }),
         ("the fleet process is silent", of_fleet(Vec::new())),
         ("a node of the fleet is silent", of_fleet(vec![silent_node()])),

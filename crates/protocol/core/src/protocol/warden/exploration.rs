@@ -26,7 +26,6 @@ impl<C: StatementCodec + Clone> Warden<C> {
         Self {
             kernel: self.kernel.fork(),
             policy: self.policy.clone(),
-            disputes: self.disputes.clone(),
             gate: self.gate.clone(),
             runbooks: self.runbooks.clone(),
             ..*self
@@ -43,14 +42,13 @@ impl<C: StatementCodec + Clone> Warden<C> {
             places,
             soft_from,
             mass_accusation,
-            disputes,
             blind_since: _,
             gate,
             runbooks,
         } = self;
 
         kernel.hash_future(into);
-        (certified, places, soft_from, mass_accusation, disputes, gate, runbooks).hash(into);
+        (certified, places, soft_from, mass_accusation, gate, runbooks).hash(into);
         kernel.subjects().values().for_each(|subject| hash_plan(&subject.plan, into));
     }
 }

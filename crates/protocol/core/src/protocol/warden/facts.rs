@@ -29,7 +29,7 @@ use crate::protocol::cpu::Kept;
 use crate::protocol::evidence::{DownCause, FaultClass, LastExit, Reason};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::statement::{ActionKind, Outcome};
-use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp, VendorId, WardenInstance};
+use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp, WardenInstance};
 use crate::protocol::view::HeldBy;
 use std::time::Duration;
 
@@ -46,8 +46,6 @@ pub struct Facts {
     pub is_in_grace: bool,
     /// Whether a quorum reports most subjects down at once.
     pub is_mass_accused: bool,
-    /// The pairs of vendors whose repairs are delayed, because they have reported each other as BROKEN.
-    pub disputes: Vec<(VendorId, VendorId)>,
     /// Each agent that reports a fault in a subject which a quorum sees up.
     pub dissents: Vec<(PersonaId, SubjectName)>,
     /// Whether the operator holds every subject of this node.
@@ -116,6 +114,16 @@ pub struct SubjectFacts {
 }
 
 impl SubjectFacts {
+    /// systemd's restarts of an agent, if it still has no vote and one of them came long after its outage began.
+    pub fn failing_agent_restarts(&self) -> Option<Restarts> {
+        /// An agent that was killed, or has exited to load new settings, is restarted well within this time.
+        const FIRST_RESTART: Duration = Duration::from_secs(5);
+
+        let restarts = self.restarts?;
+        let has_failed_again = restarts.latest? >= self.outage?.since + FIRST_RESTART;
+        (has_failed_again && self.vote == Some(Vote::Missing) && !self.health.is_up()).then_some(restarts)
+    }
+
     /// Whether some agent reports a fault, although a quorum sees the subject up.
     pub const fn has_dissent(&self) -> bool {
         matches!(self.next, Next::Votes { .. }) && self.health.is_up() && self.fault.is_none()

@@ -12,7 +12,6 @@ use crate::protocol::episode::Phase;
 use crate::protocol::kernel::{Config, Kernel, Started, Trusted};
 use crate::protocol::statement::Outcome;
 use crate::protocol::types::Timestamp;
-use std::collections::BTreeMap;
 
 /// Keeps the token from the other modules.
 #[derive(Clone, Copy)]
@@ -48,7 +47,6 @@ impl<C: StatementCodec> Warden<C> {
             places: 0,
             soft_from,
             mass_accusation: None,
-            disputes: BTreeMap::new(),
             blind_since: None,
             gate: None,
             runbooks: Runbooks::default(),

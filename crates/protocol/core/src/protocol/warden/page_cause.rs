@@ -57,6 +57,7 @@ closed_set!(
         /// An agent keeps reporting a fault in a subject that a quorum sees up.
         Dissent = "dissent",
         MassAccusation = "mass_accusation",
+        /// Only releases up to 0.8.0 raise it.
         MutualAccusation = "mutual_accusation",
         CpuTimeUnknown = "cpu_time_unknown",
         KeptFromAnswering = "kept_from_answering",

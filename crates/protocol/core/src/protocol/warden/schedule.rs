@@ -4,12 +4,9 @@
 //!   its subjects cannot crowd out another vendor's (rule L4 in docs/protocol.md).
 //! * During a *freeze*, HANG and BROKEN reports are ignored, but CRASH reports still count. A freeze applies after a
 //!   resume from suspend, and while a quorum blames the host.
-//! * A freeze of at most `pair_freeze` applies to two vendors that report each other BROKEN. It also applies while q
-//!   vendors report most of the node's subjects down. "Most" leaves out the subjects of any f vendors, since f vendors
-//!   may fail on a healthy host.
-//!
-//! A pair is frozen only once within `ladder_reset`, so that a liar cannot block a repair. The node is frozen again
-//! only after such reports have been absent for `pair_freeze`.
+//! * A freeze of at most `pair_freeze` applies while q vendors report most of the node's subjects down. "Most" leaves out
+//!   the subjects of any f vendors, since f vendors may fail on a healthy host. The node is frozen again only after such
+//!   reports have been absent for `pair_freeze`.
 
 use super::{State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
@@ -107,15 +104,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether HANG and BROKEN reports on this subject are ignored now, because the host or the reporting agents may be
     /// at fault.
     pub(super) fn is_frozen(&self, subject: &Subject) -> bool {
-        let disputed = |vendor: &VendorId| {
-            self.disputes.iter().any(|((one, other), since)| {
-                (one == vendor || other == vendor) && self.now() < *since + self.policy.timing.pair_freeze
-            })
-        };
-        self.now() < self.soft_from
-            || self.mass_freeze().is_some()
-            || self.host_is_in_doubt(subject)
-            || subject.policy.vendor.as_ref().is_some_and(disputed)
+        self.now() < self.soft_from || self.mass_freeze().is_some() || self.host_is_in_doubt(subject)
     }
 
     /// Repairs pause for a limited time while most subjects are reported down. Returns when that limit expires, or
@@ -132,19 +121,13 @@ impl<C: StatementCodec> Warden<C> {
         self.kernel.quorum_reports(subject, blames_host)
     }
 
-    /// Detects patterns of DOWN reports that point to a faulty host or faulty reporters.
-    pub(super) fn detect_disputes(&mut self) {
+    /// Notes whether a quorum reports most subjects down, which points to a faulty host.
+    pub(super) fn detect_mass_accusation(&mut self) {
         let mut accused_by: BTreeMap<&VendorId, BTreeSet<&SubjectName>> = BTreeMap::new();
-        let mut broken: BTreeSet<(VendorId, VendorId)> = BTreeSet::new();
         for subject in self.subjects() {
             let soft = |class: Option<FaultClass>| class.is_some_and(|class| class.evidence() == Evidence::Soft);
             for vendor in self.others_reporting(subject, |verdict| soft(verdict.repairable_fault())) {
                 accused_by.entry(vendor).or_default().insert(&subject.name);
-            }
-            if let Some(own) = &subject.policy.vendor {
-                let accusers_of_broken =
-                    self.others_reporting(subject, |verdict| verdict.repairable_fault() == Some(FaultClass::Broken));
-                broken.extend(accusers_of_broken.map(|accuser| (accuser.clone(), own.clone())));
             }
         }
         let accusers = accused_by.iter().filter(|(accuser, accused)| self.accuses_majority(accuser, accused));
@@ -158,19 +141,6 @@ impl<C: StatementCodec> Warden<C> {
         // start a new pause each time.
         let freeze = self.policy.timing.pair_freeze;
         self.mass_accusation = self.mass_accusation.filter(|mass| now.saturating_since(mass.seen) < freeze);
-
-        // A dispute (two vendors that report each other BROKEN) pauses their repairs for `pair_freeze`. Remember it for
-        // much longer, so that the same pair does not start another pause. Otherwise one faulty vendor could pause
-        // repairs again and again.
-        let forget = self.policy.timing.ladder_reset.max(freeze * 2);
-        self.disputes.retain(|_, since| now.saturating_since(*since) < forget);
-        for (accuser, accused) in &broken {
-            let mutual = accuser < accused && broken.contains(&(accused.clone(), accuser.clone()));
-            let pair = (accuser.clone(), accused.clone());
-            if mutual && !self.disputes.contains_key(&pair) {
-                self.disputes.insert(pair, now);
-            }
-        }
     }
 
     /// Whether `accuser` reports a majority of the subjects down, not counting its own. The majority must remain even
@@ -225,8 +195,6 @@ impl<C: StatementCodec> Warden<C> {
             }
         }
 
-        let freeze = self.policy.timing.pair_freeze;
-        due.extend(self.disputes.values().map(|since| *since + freeze));
         due.extend(self.mass_freeze());
         due.extend(self.kernel.runbooks().needs_timer().then(|| self.now() + Duration::from_secs(1)));
         due.extend(self.kernel.holds().values().filter_map(|hold| hold.ends));

@@ -88,9 +88,7 @@ impl<C: StatementCodec> Warden<C> {
         } else if now < self.soft_from {
             Some((self.soft_from, "grace"))
         } else {
-            let freeze = self.policy.timing.pair_freeze;
-            let ends = self.disputes.values().map(|since| *since + freeze).filter(|until| now < *until).max();
-            ends.map(|until| (until, "mutual_accusation"))
+            None
         };
 
         WardenView {

@@ -8,7 +8,7 @@ use crate::protocol::forecast::Forecast;
 use crate::protocol::kernel::Cost;
 use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::policy::{Consent, SubjectKind};
-use crate::protocol::types::{PersonaId, SubjectName, VendorId};
+use crate::protocol::types::{PersonaId, SubjectName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -30,7 +30,6 @@ impl<C: StatementCodec> Warden<C> {
             is_mass_accused: self
                 .mass_accusation
                 .is_some_and(|mass| self.now() <= mass.seen + self.kernel.verdict_ttl()),
-            disputes: self.open_disputes(),
             is_all_held: self.kernel.hold_of(None).is_some(),
             fleet: self.fleet_facts(),
             dissents: subjects.iter().filter(|it| it.has_dissent()).flat_map(|it| self.accusers(&it.name)).collect(),
@@ -102,12 +101,6 @@ impl<C: StatementCodec> Warden<C> {
             true => Vote::Counts,
             false => Vote::Missing,
         })
-    }
-
-    /// `disputes` also keeps ended ones, so that the same vendors cannot cause another pause at once.
-    fn open_disputes(&self) -> Vec<(VendorId, VendorId)> {
-        let open = self.disputes.iter().filter(|(_, since)| self.now() < **since + self.policy.timing.pair_freeze);
-        open.map(|(pair, _)| pair.clone()).collect()
     }
 
     fn accusers(&self, name: &SubjectName) -> Vec<(PersonaId, SubjectName)> {

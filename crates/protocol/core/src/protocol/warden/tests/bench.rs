@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::protocol::forecast::Forecast;
+use std::collections::BTreeMap;
 
 pub(super) const MS: Duration = Duration::from_millis(1);
 pub(super) const S: Duration = Duration::from_secs(1);

@@ -3,6 +3,7 @@
 use super::bench::*;
 use super::*;
 use crate::protocol::kernel::{Denial, StepKind};
+use std::collections::BTreeMap;
 
 /// Gives each subject a budget of two repairs and no cool-down. A minute of healthy running earns one repair back.
 fn earning() -> Bench {

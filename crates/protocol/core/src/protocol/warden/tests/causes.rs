@@ -114,12 +114,6 @@ fn observe_mode_does_not_page_on_one_vote_or_an_answered_challenge() {
 
 #[test]
 fn pages_about_disputed_down_reports_resolve_after_recovery() {
-    let quarrel = |bench: &mut Bench| {
-        bench.heartbeat("vera", &[("otto", FaultClass::Broken)]);
-        bench.heartbeat("otto", &[("vera", FaultClass::Broken)]);
-    };
-    let long_freeze = Bench::with(|policy| policy.timing.pair_freeze = 120 * S);
-    resolves(long_freeze, "mutual_accusation", None, quarrel, no_fix);
     let hang = FaultClass::Hang;
     let accuse_all = |bench: &mut Bench| {
         bench.heartbeat("lior", &[("otto", hang), ("otto/agent", hang), ("vera", hang), ("vera/agent", hang)]);

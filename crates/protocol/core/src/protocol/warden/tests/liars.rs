@@ -55,33 +55,34 @@ fn requesting_a_session_with_another_agents_key_does_not_silence_that_agent() {
 }
 
 #[test]
-fn repairs_pause_for_a_minute_when_two_vendors_report_each_other_broken() {
-    for ladder_reset in [Timing::default().ladder_reset, S] {
-        quarrel_for_longer_than_a_minute(Bench::with(|policy| policy.timing.ladder_reset = ladder_reset));
+fn two_personas_that_fail_together_are_both_repaired_without_a_pause() {
+    let mut bench = Bench::new();
+    let broken = FaultClass::Broken;
+    bench.heartbeat("lior", &[("otto", broken), ("vera", broken)]);
+    bench.heartbeat("vera", &[("otto", broken)]);
+    bench.heartbeat("otto", &[("vera", broken)]);
+
+    for (voter, about) in [("lior", "otto"), ("vera", "otto"), ("lior", "vera"), ("otto", "vera")] {
+        bench.vote(voter, about, broken);
+    }
+    bench.tick(200 * MS);
+
+    for name in ["otto", "vera"] {
+        assert!(bench.facts(name).next.is_repair(), "{name} is {:?}", bench.state(name));
     }
 }
 
-fn quarrel_for_longer_than_a_minute(mut bench: Bench) {
-    let quarrel = |bench: &mut Bench| {
-        bench.heartbeat("vera", &[("otto", FaultClass::Broken)]);
-        bench.heartbeat("otto", &[("vera", FaultClass::Broken)]);
-        // Otto and vera vote against each other. Lior lies and votes against both.
-        for (voter, about) in [("lior", "otto"), ("vera", "otto"), ("lior", "vera"), ("otto", "vera")] {
+#[test]
+fn two_vendors_that_report_each_other_broken_repair_nothing_without_a_third() {
+    let mut bench = Bench::new();
+    for _ in 0..70 {
+        for (voter, about) in [("vera", "otto"), ("otto", "vera")] {
+            bench.heartbeat(voter, &[(about, FaultClass::Broken)]);
             bench.vote(voter, about, FaultClass::Broken);
         }
-    };
-    for _ in 0..50 {
-        quarrel(&mut bench);
         bench.tick(S);
     }
-    assert!(bench.acts.is_empty());
-    assert_eq!(bench.state("otto"), StateName::Frozen);
-    for _ in 0..20 {
-        quarrel(&mut bench);
-        bench.tick(S);
-    }
-    assert!(!bench.acts.is_empty(), "the freeze ends by itself");
-    assert!(!bench.pages.contains(&"mutual_accusation"));
+    assert!(bench.acts.is_empty() && bench.challenges.is_empty());
 }
 
 /// Two agents report HANG for every subject but their own.
