@@ -171,8 +171,7 @@ fn the_warden_and_agents_are_unprivileged_offline_and_get_only_their_own_key() {
             ("NoNewPrivileges", "yes"),
             ("ProtectSystem", "strict"),
             ("ProtectHome", "yes"),
-            ("PrivateTmp", "yes"),
-            ("PrivateDevices", "yes"),
+            ("DevicePolicy", "closed"),
             ("ProtectKernelTunables", "yes"),
             ("ProtectKernelModules", "yes"),
             ("ProtectKernelLogs", "yes"),
@@ -213,6 +212,22 @@ fn the_warden_and_agents_are_unprivileged_offline_and_get_only_their_own_key() {
     // The socket must stop with the warden. Otherwise a metrics scrape would start a warden that the operator has
     // stopped.
     socket.is("PartOf", "zeta-bft-warden.service");
+}
+
+/// On systemd 252, both settings create directories in the node's `/tmp`, which a persona can fill.
+#[test]
+fn only_personas_need_room_in_tmp_and_commands_get_a_tmp_of_their_own() {
+    for unit in Unit::services().iter().filter(|unit| personas().all(|(_, persona)| persona.name != unit.name)) {
+        assert_eq!([unit.value("PrivateTmp"), unit.value("PrivateDevices")], [None, None], "{}", unit.name);
+    }
+    assert!(!read("fleet/zeta-bft-etcd.service").contains("PrivateDevices"));
+
+    for name in ["agent", "page", "rung", "user-rung"] {
+        let unit = Unit::read(&format!("zeta-bft-{name}@.service"));
+        unit.is("TemporaryFileSystem", "/tmp:mode=1777 /var/tmp:mode=1777");
+        unit.is("DevicePolicy", "closed");
+    }
+    assert_eq!(Unit::read("zeta-bft-warden.service").value("TemporaryFileSystem"), None, "it measures /tmp");
 }
 
 #[test]
@@ -289,7 +304,7 @@ fn the_collector_has_no_capabilities_network_or_socket_and_writes_one_directory(
         ("PartOf", "zeta-bft.target zeta-bft-warden.service"),
         ("Wants", "zeta-bft-backoff@%N.service"),
         ("After", "zeta-bft-backoff@%N.service"),
-        ("ReadOnlyPaths", "/run -/run/lock -/dev/mqueue -/dev/hugepages"),
+        ("ReadOnlyPaths", "/run -/run/lock -/dev/mqueue -/dev/hugepages /dev"),
     ] {
         lookout.is(key, value);
     }

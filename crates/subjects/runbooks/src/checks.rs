@@ -31,7 +31,7 @@ const ROUNDS_PER_INTERVAL: u32 = 4;
 const PREVENTIVE_INTERVAL: Duration = Duration::from_secs(45);
 /// Check results older than this are ignored.
 const MAX_AGE: Duration = Duration::from_secs(90);
-/// Directories whose files an agent's check cannot see, because `PrivateTmp=` gives each agent its own copies.
+/// Directories whose files an agent's check cannot see, because each agent has its own.
 const PRIVATE_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
 
 /// Limits the checks that run at once, so that they stay within the unit's `TasksMax=`.

@@ -113,6 +113,7 @@ fn start(argv: &[String], trusted: Option<&[String]>, path: &str) -> Result<(Kil
 
     let mut command = Command::new(&argv[0]);
     command.args(&argv[1..]).env_clear().env("PATH", path);
+    command.envs(std::env::var_os("TMPDIR").map(|directory| ("TMPDIR", directory)));
     let (child, output) = process_group::spawn(command).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => Error::NotExecuted(error.to_string()),
         _ => other(error),

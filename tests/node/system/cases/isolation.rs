@@ -174,11 +174,11 @@ fn the_warden_has_no_network_and_its_scrape_port_comes_from_systemd(stage: &'sta
 /// The highest allowed `systemd-analyze security` scores, in tenths, as threats.md states them. The agent's limit is
 /// higher because the agent needs loopback and other users' /proc entries.
 const EXPOSURE: [(&str, u32); 5] = [
-    ("zeta-bft-warden.service", 5),
-    ("zeta-bft-hand.service", 9),
-    ("zeta-bft-agent@otto.service", 13),
-    ("zeta-bft-page@1.service", 11),
-    ("zeta-bft-rung@otto-0.service", 27),
+    ("zeta-bft-warden.service", 9),
+    ("zeta-bft-hand.service", 13),
+    ("zeta-bft-agent@otto.service", 17),
+    ("zeta-bft-page@1.service", 15),
+    ("zeta-bft-rung@otto-0.service", 31),
 ];
 
 fn the_units_meet_their_documented_exposure_scores(stage: &'static Stage) -> Result<(), Unavailable> {
