@@ -2,12 +2,13 @@
 
 use testkit::system::kube::{CREDENTIAL, Kube, subject};
 use testkit::system::lab::Unavailable;
-use testkit::system::node::Config;
+use testkit::system::node::{Config, PATIENCE};
 use testkit::system::stage::Stage;
 
 super::tests! {
     a_k3s_on_another_port_is_found_and_guarded_with_one_command,
     a_k3s_that_retries_forever_pages_with_its_error_line,
+    a_purge_leaves_nothing_that_zeta_bft_wrote_in_etc_systemd,
 }
 
 const K3S: &str = "k3s.service";
@@ -82,5 +83,38 @@ fn a_k3s_that_retries_forever_pages_with_its_error_line(stage: &'static Stage) -
     let explained = kube.exec(&["zeta-bft", "explain", "k3s"]);
     assert!(page.contains(error) && explained.out.contains(error), "{page}\n{explained}");
     assert_eq!((kube.starts(K3S), kube.k3s_repairs()), (2, vec![]));
+    Ok(())
+}
+
+/// Constructed: another data directory, and the files in which `guard k3s` finds the pod network and its DNS address.
+const MOVED_DATA_AND_POD_NETWORK: &str = r#"set -e
+mkdir -p /etc/rancher/k3s/config.yaml.d /srv/k3s && mount --bind /var/lib/rancher/k3s /srv/k3s
+echo 'data-dir: /srv/k3s' >/etc/rancher/k3s/config.yaml.d/data.yaml
+mkdir -p /srv/k3s/agent/etc/flannel /srv/k3s/agent/etc/kubelet.conf.d && cd /srv/k3s/agent/etc
+echo '{"Network": "10.42.0.0/16"}' >flannel/net-conf.json
+printf 'clusterDNS: [10.43.0.10]\nclusterDomain: cluster.local\n' >kubelet.conf.d/00-k3s-defaults.conf
+"#;
+
+fn a_purge_leaves_nothing_that_zeta_bft_wrote_in_etc_systemd(stage: &'static Stage) -> Result<(), Unavailable> {
+    let kube = Kube::with(stage, &Config::acting())?;
+    let listing = || kube.sh("find /etc/systemd -path '*zeta*' | grep -vE '(otto|lior|vera).service.d' | sort").out;
+    let own = "/etc/systemd/system/zeta-bft-agent@.service.d/own.conf";
+    kube.sh(&format!("mkdir -p $(dirname {own}) && echo '[Service]' >{own}")).expect_ok();
+
+    kube.sh(MOVED_DATA_AND_POD_NETWORK).expect_ok();
+    for command in [
+        "zeta-bft guard k3s",
+        "zeta-bft guard etcd -- /bin/true",
+        "zeta-bft member add nova --vendor mistral -- /bin/date",
+    ] {
+        kube.exec_within(PATIENCE * 3, &["sh", "-c", command]).expect_ok();
+    }
+    let written = listing();
+    for name in ["k3s-dns.conf", "k3s-service.conf", "/k3s.conf", "zeta-bft-runbooks.conf", "zeta-nova.service"] {
+        assert!(written.contains(name), "{name}: {written}");
+    }
+
+    kube.exec_within(PATIENCE, &["dpkg", "--purge", "zeta-bft"]).expect_ok();
+    assert_eq!(Vec::from_iter(listing().lines()), ["/etc/systemd/system/zeta-bft-agent@.service.d", own]);
     Ok(())
 }
