@@ -3,10 +3,13 @@
 //! * The warden works only if it answers. After a crash, it must also have run for one [`Watch::interval`], so that a
 //!   crash loop does not count as working.
 //! * Anything else pages after the grace, and is repeated like any critical page, unless the operator has stopped the warden.
-//! * The page stays open until the warden works, also across a stop and a reboot.
+//! * The page stays open until the warden works, also across a stop and a reboot. Alertmanager hears it again like any
+//!   other alert.
 
 use super::queue::{Delivery, Queue};
+use super::sent::{REFRESH, RESOLVED_REPEATS};
 use crate::courier::{Courier, Routes};
+use crate::destination::Destination;
 use crate::notice::{Message, Topic};
 use crate::saved_state::SavedState;
 use serde::{Deserialize, Serialize};
@@ -51,6 +54,10 @@ struct State {
     /// How often it has been repeated.
     reminders: u32,
     queue: Vec<Delivery>,
+    /// When Alertmanager was last sent the open page, in nanoseconds of `CLOCK_BOOTTIME`.
+    refreshed_at: Option<u64>,
+    /// The last resolved notice, for as long as it is repeated to Alertmanager.
+    resolved: Option<Message>,
 }
 
 /// The state of the checks on one node's warden.
@@ -69,7 +76,8 @@ impl Watch {
     /// Continues from the saved state, if there is any.
     pub fn load(paths: &Paths, policy: Arc<Policy>, has_fixed_repeats: bool, routes: Routes) -> Self {
         let files = SavedState::new(paths, "warden-down.json");
-        let of_earlier_boot = || Some(State { down_since: None, paged_at: None, ..files.of_any_boot()? });
+        let of_earlier_boot =
+            || Some(State { down_since: None, paged_at: None, refreshed_at: None, ..files.of_any_boot()? });
         let state = files.of_this_boot().or_else(of_earlier_boot).unwrap_or_default();
 
         let mut queue = Queue::default();
@@ -102,6 +110,7 @@ impl Watch {
     pub async fn update(&mut self, seen: &Seen, courier: &Courier) {
         let now = clock::now();
         self.observe(now, clock::unix_ms(), seen);
+        self.refresh_alertmanagers(now, clock::unix_ms());
         self.queue.keep_only(&self.routes.all);
 
         let mut attempts = JoinSet::new();
@@ -150,17 +159,43 @@ impl Watch {
         self.state.reminders = self.state.reminders.saturating_add(is_reminder.into());
         self.state.page = Some(page);
         self.state.paged_at = Some(now.as_nanos());
+        self.state.refreshed_at = Some(now.as_nanos());
+        self.state.resolved = None;
+    }
+
+    fn refresh_alertmanagers(&mut self, now: Timestamp, wall_ms: u64) {
+        let alertmanagers: Vec<_> =
+            self.routes.all.iter().copied().filter(|to| matches!(to, Destination::Alertmanager(_))).collect();
+
+        let is_old = |ended_ms: u64| Duration::from_millis(wall_ms.abs_diff(ended_ms)) > RESOLVED_REPEATS;
+        self.state.resolved.take_if(|notice| alertmanagers.is_empty() || notice.ended_ms.is_none_or(is_old));
+
+        let is_fresh = |nanos| now.saturating_since(Timestamp::from_nanos(nanos)) < REFRESH;
+        let message = match (&self.state.page, &self.state.resolved) {
+            (Some(page), _) if !self.state.refreshed_at.is_some_and(is_fresh) => {
+                self.state.refreshed_at = Some(now.as_nanos());
+                page
+            }
+            (None, Some(notice)) => notice,
+            _ => return,
+        };
+        for destination in alertmanagers {
+            self.queue.push_refresh(wall_ms, message, destination);
+        }
     }
 
     fn resolve(&mut self, wall_ms: u64) {
         self.state.down_since = None;
         self.state.paged_at = None;
+        self.state.refreshed_at = None;
         self.state.reminders = 0;
 
         if let Some(page) = self.state.page.take() {
             tracing::info!(cause = page.topic.cause, subject = page.topic.subject_or_node(), "page resolved");
             let ended_ms = Some(wall_ms.max(page.started_ms));
-            self.queue.push(wall_ms, &Message { ended_ms, ..page }, &self.routes.resolving);
+            let notice = Message { ended_ms, ..page };
+            self.queue.push(wall_ms, &notice, &self.routes.resolving);
+            self.state.resolved = Some(notice);
         }
     }
 

@@ -7,9 +7,9 @@ use zeta_bft_alerter::{OpenAlert, Spells};
 use zeta_bft_core::protocol::types::Timestamp;
 
 /// Alertmanager keeps alerts in memory only, so open ones are sent again this often.
-const REFRESH: Duration = Duration::from_secs(300);
+pub(super) const REFRESH: Duration = Duration::from_secs(300);
 /// A resolved notice is repeated to Alertmanager for this long, so that it reaches each instance behind a load balancer.
-const RESOLVED_REPEATS: Duration = Duration::from_secs(15 * 60);
+pub(super) const RESOLVED_REPEATS: Duration = Duration::from_secs(15 * 60);
 /// The most alerts that are read from a saved file.
 const MAX_RESTORED: usize = 4096;
 

@@ -40,6 +40,7 @@ impl Bench {
         for minute in self.minute..self.minute + minutes {
             let now = Timestamp::ZERO + Duration::from_mins(minute);
             self.watch.observe(now, minute * 60_000, seen);
+            self.watch.refresh_alertmanagers(now, minute * 60_000);
 
             while let Some(notice) = self.watch.queue.take_due(now) {
                 let result = if self.is_reachable { Ok(()) } else { Err("refused".into()) };
@@ -126,4 +127,21 @@ fn a_released_open_page_keeps_its_labels_and_the_next_gets_todays() {
     let state = &bench.see(5, &silent()).watch.state;
     assert!(state.paged_at.is_some() && !state.page.as_ref().unwrap().has_service_labels);
     assert!(bench.see(1, &WORKS).see(5, &silent()).watch.state.page.as_ref().unwrap().has_service_labels);
+}
+
+#[test]
+fn alertmanager_hears_an_open_page_every_five_minutes_and_its_end_for_fifteen() {
+    let all = vec![Destination::Alertmanager(0)];
+    let routes = Routes { resolving: all.clone(), all, ..Routes::default() };
+    let mut bench = Bench::new();
+
+    bench.watch.set_routes(routes);
+
+    // A stop of the warden leaves the page open.
+    bench.see(10, &silent()).see(5, &Seen::Stopped).see(20, &WORKS);
+
+    let resolved = (15..=30).map(|minute| format!("{minute} resolved"));
+    let firing = [2, 7, 12].map(|minute| format!("{minute} firing"));
+    assert_eq!(bench.sent, Vec::from_iter(firing.into_iter().chain(resolved)));
+    assert!(bench.watch.is_at_rest());
 }
