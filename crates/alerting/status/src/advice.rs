@@ -29,6 +29,11 @@ pub(crate) fn for_stopped_agent(persona: &str, site: &Site) -> String {
     format!("To start the agent of {persona}, {}.", systemctl("start", &format!("{persona}/agent"), site))
 }
 
+/// The log of an agent that lacks its key says how to replace that.
+pub(crate) fn for_restarting_agent(agent: &str, site: &Site) -> String {
+    format!("Fix the cause in {}. The agent then starts by itself.", log(agent, site))
+}
+
 pub(crate) fn for_silent_agent(persona: &str, site: &Site) -> String {
     let subject = format!("{persona}/agent");
     format!(

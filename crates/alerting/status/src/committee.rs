@@ -98,7 +98,6 @@ pub(crate) fn problems(
 fn freeze(left: Duration, cause: &str) -> Problem {
     let (why, next_step) = match cause {
         "mass_accusation" => ("most subjects are reported down at once", Some(CHECK_HOST)),
-        "mutual_accusation" => ("two vendors report each other as broken", Some(CHECK_HOST)),
         _ => ("the warden has just started or resumed", None),
     };
     let text = format!("only crashes are repaired for the next {}: {why}", span(left));
@@ -208,8 +207,12 @@ fn of_agent(persona: &PersonaView, facts: &Facts, site: &Site) -> Vec<Problem> {
         }
     };
     let was_never_heard = persona.heartbeat_age_ms.is_none();
-    let next_step = match facts.subject(&format!("{name}/agent")).map(|unit| unit.health) {
-        Some(facts::Health::Stopped { is_own_stop: true }) => advice::for_stopped_agent(name, site),
+    let agent = format!("{name}/agent");
+    let next_step = match facts.subject(&agent) {
+        Some(unit) if unit.health == (facts::Health::Stopped { is_own_stop: true }) => {
+            advice::for_stopped_agent(name, site)
+        }
+        Some(unit) if unit.failing_agent_restarts().is_some() => advice::for_restarting_agent(&agent, site),
         _ => advice::for_silent_agent(name, site),
     };
     problems.push(problem(silence, next_step).normal_at_start(was_never_heard));

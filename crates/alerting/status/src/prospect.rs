@@ -96,7 +96,8 @@ impl Prospect {
             Some(plan) if !matches!(facts.next, Next::Step | Next::Slot { .. } | Next::Votes { .. }) => {
                 plan::course(scene, facts, plan)
             }
-            _ => unit_note::slow_stop(scene, facts)
+            _ => unit_note::restarting_agent(scene, facts)
+                .or_else(|| unit_note::slow_stop(scene, facts))
                 .or_else(|| unit_note::pending_job(scene, facts))
                 .unwrap_or_else(|| course(scene, facts)),
         };

@@ -49,7 +49,8 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
     // A unit in a crash loop runs between its crashes.
     let is_looping = found.reason == Some(Reason::AutoRestart);
     let may_be_looping = is_paged && (subject.kind == KindName::K3s || found.health == Health::Unknown);
-    let has_failed_run = has_exited || is_looping || may_be_looping;
+    let is_absent_agent = subject.kind == KindName::Agent && found.health == Health::Unknown;
+    let has_failed_run = has_exited || is_looping || may_be_looping || is_absent_agent;
     let crash = async { sources::crash(reader, settings.as_ref().filter(|_| has_failed_run)?, subject, limit).await };
 
     // The warden may not know of a freeze, because it does not reread the unit's state in observe mode or during a hold.

@@ -9,6 +9,7 @@ use zeta_bft_core::protocol::evidence::{DownCause, FaultClass, Reason};
 use zeta_bft_core::protocol::meaning::Meaning;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::statement::ActionKind;
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{
@@ -115,7 +116,20 @@ impl Reader<'_> {
             Vote::Missing if !matches!(self.subject.health, Health::Stopped { .. }) => (PageCause::NoVote, None),
             Vote::Missing | Vote::Counts => return None,
         };
-        Some(Condition { request, needs_person: true, ..self.plain(cause) })
+        let readiness = if self.keeps_failing_to_start() { Readiness::Due } else { Readiness::AfterWait };
+        Some(Condition { request, readiness, needs_person: true, ..self.plain(cause) })
+    }
+
+    /// Whether an agent has failed for as long as any unit's crash loop waits. A lost quorum has one page for all agents.
+    fn keeps_failing_to_start(&self) -> bool {
+        let latest = self.subject.failing_agent_restarts().and_then(|restarts| restarts.latest);
+        self.context.facts.warden.blindness.is_none()
+            && latest.is_some_and(|latest| self.has_outlasted_restarts(latest))
+    }
+
+    /// Whether systemd's `latest` restart came after its restarts had had their time.
+    fn has_outlasted_restarts(&self, latest: Timestamp) -> bool {
+        self.outage_age >= self.context.now.since_boot_time(latest) + AUTO_RESTART_WAIT
     }
 
     fn of_next(&self) -> Option<Condition> {
@@ -230,7 +244,7 @@ impl Reader<'_> {
         }
 
         let latest = subject.restarts.filter(|restarts| restarts.is_crash_loop)?.latest?;
-        let has_lasted = self.outage_age >= self.context.now.since_boot_time(latest) + AUTO_RESTART_WAIT;
+        let has_lasted = self.has_outlasted_restarts(latest);
 
         // The result of a running step is seconds away, and would need a second page.
         Some(Condition {

@@ -263,3 +263,19 @@ fn a_k3s_that_exits_with_zero_pages_once_although_an_earlier_page_is_open() {
     bench.fails("k3s", fault, Next::NoRepair(left_down)).with("k3s", |k3s| k3s.fault = None).run(900);
     assert_eq!(bench.sent.len(), 2, "{:?}", bench.sent);
 }
+
+#[test]
+fn an_agent_that_keeps_failing_to_start_pages_as_soon_as_a_crash_loop_does() {
+    for (last_restart, expected) in [(60, "60 no_vote"), (1, "300 no_vote")] {
+        let restarts = Some(Restarts { count: 20, latest: Some(at(last_restart).boot), is_crash_loop: false });
+        let mut bench = Bench::new();
+        bench.fails("otto/agent", EXIT_1, Next::Nothing).with("otto/agent", |agent| {
+            agent.health = Health::Unproven;
+            agent.fault = None;
+            agent.vote = Some(Vote::Missing);
+        });
+
+        bench.run(60).with("otto/agent", |agent| agent.restarts = restarts).run(600);
+        assert_eq!(bench.sent, [expected]);
+    }
+}

@@ -2,6 +2,7 @@
 
 use super::obstacles::explained;
 use super::{Prospect, Scene, pending};
+use crate::advice;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{RunResult, StopStage, UnitNote};
 use zeta_bft_core::protocol::warden::facts::{Health, Next, Obstacle, SubjectFacts};
@@ -10,6 +11,16 @@ use zeta_bft_untrusted as untrusted;
 
 /// A reload or a queued job that has taken less than this explains nothing.
 const SLOW_JOB: Duration = Duration::from_secs(10);
+
+/// Explains an agent that systemd restarts in vain. Its peers see only the start job, which waits for our own delay.
+pub(super) fn restarting_agent(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Prospect> {
+    let restarts = facts.failing_agent_restarts()?;
+    let prospect = explained(
+        "it keeps failing to start".to_owned(),
+        advice::for_restarting_agent(&scene.subject.name, scene.site),
+    );
+    Some(Prospect { repair: Some(format!("systemd has restarted it {} times", restarts.count)), ..prospect })
+}
 
 /// Explains a subject that does not work, and that gets no repair because systemd has a job for it.
 pub(super) fn pending_job(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Prospect> {

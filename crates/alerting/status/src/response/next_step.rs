@@ -1,9 +1,10 @@
 //! Decides whether a person must act, and the next step. The first case that applies gives both.
 
-use super::{Case, remedy};
+use super::{Case, remedy, tried};
 use crate::attention::Attention;
 use crate::health::Health;
 use crate::problems::{Kind, Problem, Severity, slowness};
+use crate::span::Span;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::warden::PageCause;
@@ -103,7 +104,14 @@ impl<'a> Case<'a> {
         let ticks_fail = self.found.health == Health::Failing
             && subject.pid.is_some()
             && self.found.reason != Some(Reason::PingSilent);
-        self.listed(Kind::BadUpdate).filter(|_| ticks_fail && self.is_unattended())?.next_step.clone()
+        let step = self.listed(Kind::BadUpdate).filter(|_| ticks_fail && self.is_unattended())?.next_step.clone()?;
+
+        let since_ms = self.span().map_or(u64::MAX, Span::start_ms);
+        let receipts = self.details.receipts.as_deref().unwrap_or_default();
+        if tried::has_failed_rollback(receipts, since_ms..u64::MAX, self.facts.site) {
+            return Some(format!("First fix what the failed rollback reports, or install the CLI again. {step}"));
+        }
+        Some(step)
     }
 
     fn is_unattended(self) -> bool {

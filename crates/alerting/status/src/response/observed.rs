@@ -99,7 +99,11 @@ pub(super) fn listing(facts: Situation<'_>, found: Assessment) -> Option<(Kind, 
         (Health::Blocked, _) => (Kind::Blocked, Severity::Warning),
         // The agents take it for stopped or cannot vote, and the warden knows that it is down.
         (Health::Stopped, _) if is_explained => (Kind::Failing, Severity::Error),
-        (Health::Unknown, _) if is_explained && view.vendors_live < view.threshold => (Kind::Failing, Severity::Error),
+        (Health::Unknown, _)
+            if is_explained && (view.vendors_live < view.threshold || subject.kind == KindName::Agent) =>
+        {
+            (Kind::Failing, Severity::Error)
+        }
         _ if found.is_declared_stopped(subject) => (Kind::Stopped, Severity::Notice),
         (Health::Stopped, _) => (Kind::Stopped, Severity::Warning),
         (Health::Unknown, _) => (Kind::Unknown, Severity::Warning),

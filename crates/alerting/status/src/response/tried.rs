@@ -4,28 +4,56 @@ use crate::receipts;
 use crate::runbooks::record::{Kind, RunbookRecord};
 use crate::site::Site;
 use std::ops::Range;
-use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::protocol::statement::{ActionKind, Outcome};
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::HistoryEntry;
+use zeta_bft_untrusted as untrusted;
 
-/// A list such as `restart (3 times), runbook clear-lock`. `receipts` are the subject's recent ones, oldest first, and
+/// A list such as `restart (3 times), run (failed: "no such file")`. `receipts` are the subject's recent ones, oldest first, and
 /// `incident_ms` is when its incident began and ended. A step that is still `running` has no receipt yet.
 pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Option<&str>, site: &Site) -> String {
-    let steps: Vec<_> = receipts.iter().filter(|entry| step_name(entry, site).is_some()).cloned().collect();
-    let of_fault = receipts::of_incident(&steps, incident_ms).iter();
+    let steps = steps_of_incident(receipts, incident_ms, site);
 
     let mut counts: Vec<(String, usize)> = Vec::new();
-    for name in of_fault.filter_map(|entry| step_name(entry, site)) {
+    for name in steps.iter().filter_map(|entry| step_name(entry, site)) {
         match counts.iter_mut().find(|(known, _)| *known == name) {
             Some((_, count)) => *count += 1,
             None => counts.push((name, 1)),
         }
     }
 
-    let steps =
-        counts.into_iter().map(|(name, count)| if count == 1 { name } else { format!("{name} ({count} times)") });
-    let steps = steps.chain(running.map(|name| format!("{name} (still running)")));
+    let failed = last_failure(&steps);
+    let describe = |(name, count): (String, usize)| {
+        let times = (count > 1).then(|| format!("{count} times"));
+        let own_failure = failed.filter(|entry| site.steps.name(entry) == name);
+        let error = own_failure.map(|entry| format!("failed: {}", untrusted::quoted(&entry.detail)));
+
+        let remarks: Vec<_> = times.into_iter().chain(error).collect();
+        if remarks.is_empty() { name } else { format!("{name} ({})", remarks.join("; ")) }
+    };
+    let steps = counts.into_iter().map(describe).chain(running.map(|name| format!("{name} (still running)")));
     steps.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| "nothing".to_owned())
+}
+
+/// Whether the last rollback of the incident has failed.
+pub(super) fn has_failed_rollback(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &Site) -> bool {
+    let steps = steps_of_incident(receipts, incident_ms, site);
+    let last = steps.iter().rfind(|entry| site.steps.name(entry) == "rollback");
+    last.is_some_and(|entry| entry.outcome == Some(Known(Outcome::Failed)))
+}
+
+fn steps_of_incident(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &Site) -> Vec<HistoryEntry> {
+    let steps: Vec<_> = receipts.iter().filter(|entry| step_name(entry, site).is_some()).cloned().collect();
+    receipts::of_incident(&steps, incident_ms).to_vec()
+}
+
+/// The last step with an error of its own. That of a restart is the unit's, and a runbook that fails has its own page.
+fn last_failure(steps: &[HistoryEntry]) -> Option<&HistoryEntry> {
+    let is_restart = |entry: &HistoryEntry| {
+        [ActionKind::Restart, ActionKind::ResetFailed].iter().any(|action| entry.action == action.as_str())
+    };
+    let mut failed = steps.iter().filter(|it| it.outcome == Some(Known(Outcome::Failed)) && !it.detail.is_empty());
+    failed.rfind(|entry| !is_restart(entry) && RunbookRecord::of(entry).is_none())
 }
 
 /// `None` if the receipt is not of a step that ran.
@@ -67,5 +95,20 @@ mod tests {
         assert_eq!(since(8000), "nothing");
         assert_eq!(summary(&receipts, 4000..6000, None, &Site::default()), "restart, reset-failed");
         assert_eq!(summary(&receipts, 8000..9000, Some("restart"), &Site::default()), "restart (still running)");
+    }
+
+    #[test]
+    fn a_step_that_failed_says_why() {
+        let entry = |action: &str, detail: &str| HistoryEntry {
+            at: zeta_bft_host::dates::rfc3339_s(1),
+            action: action.into(),
+            outcome: Some("failed".into()),
+            detail: detail.into(),
+            ..HistoryEntry::default()
+        };
+        let receipts = [entry("run", "old"), entry("run", "Permission denied | x"), entry("restart", "the job failed")];
+
+        let tried = summary(&receipts, 0..u64::MAX, None, &Site::default());
+        assert_eq!(tried, "run (2 times; failed: \"Permission denied ¦ x\"), restart");
     }
 }
