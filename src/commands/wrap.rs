@@ -5,6 +5,7 @@ use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_config::loaded;
+use zeta_bft_config::problems::k3s_directories;
 use zeta_bft_config::wrapper::{WrapperSettings, footprints};
 use zeta_bft_config::{Settings, fallback};
 use zeta_bft_core::protocol::policy::Mode;
@@ -89,7 +90,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         ping,
         broken_ticks,
         read_mode,
-        guards_k3s: |paths| zeta_bft_config::load(paths).is_ok_and(|node| !node.k3s.is_empty()),
+        kubelet_directories: |paths| {
+            zeta_bft_config::load(paths).map(|node| k3s_directories(&node).kubelet).unwrap_or_default()
+        },
         has_custom_repair,
         brief_evidence: Some(BRIEF_EVIDENCE),
     };

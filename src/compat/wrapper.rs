@@ -68,7 +68,7 @@ pub async fn run(
         ping,
         broken_ticks: Timing::default().broken_ticks,
         read_mode: |_| Some(zeta_bft_core::protocol::policy::Mode::Observe),
-        guards_k3s: |_| false,
+        kubelet_directories: |_| Vec::new(),
         has_custom_repair: false,
         brief_evidence: None,
     };

@@ -10,6 +10,7 @@ pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Setti
     let mut problems = config::problems::sources(&node);
     problems.push(zeta_bft_report::login::problems);
 
+    let k3s_directories = config::problems::k3s_directories(&node);
     let runbooks = node.runbooks.into_iter().map(|settings| settings.runbook).collect();
     let files = FleetPaths(node.paths.clone());
     let fleet = node.fleet.map(|fleet| FleetGate {
@@ -33,6 +34,7 @@ pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Setti
         isolation: node.isolation,
         metrics: node.warden_metrics,
         fleet,
+        k3s_directories,
         runbooks,
         diagnosis: node.diagnosis,
         routes: node.page.routes(),

@@ -4,10 +4,9 @@
 //! Only then does it show whether it has deleted an image that it needs.
 
 use super::conditions::Context;
+use super::full_disks::is_kubelets_disk;
 use super::notice::Topic;
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::warden::PageCause;
 
 /// How long such a page stays open after `DiskPressure` has ended.
@@ -19,10 +18,7 @@ fn is_pressure(topic: &Topic) -> bool {
 
 /// Whether the Node has `DiskPressure`, and the alert `topic` stands for it.
 pub(super) fn holds_open(context: Context<'_>, topic: &Topic) -> bool {
-    let subject = topic.subject.as_deref().and_then(|name| context.facts.warden.subject(name));
-    let blocks_k3s = subject.is_some_and(|subject| subject.kind == SubjectKind::K3s)
-        && topic.reason.as_deref() == Some(Reason::DiskFull.as_str());
-    let is_about_disk = blocks_k3s || topic.known_cause() == Some(PageCause::DiskFull) || is_pressure(topic);
+    let is_about_disk = is_kubelets_disk(context, topic) || is_pressure(topic);
 
     is_about_disk && context.facts.node.listed.iter().any(|listed| is_pressure(&listed.topic))
 }

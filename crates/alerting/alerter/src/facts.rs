@@ -43,6 +43,19 @@ pub struct NodeFacts {
     pub error_lines: BTreeMap<String, ErrorDigest>,
     /// A digest of the models' answers, for each open alert that has any.
     pub diagnoses: BTreeMap<Topic, u64>,
+    /// `None` until a new warden has looked.
+    pub disks: Option<DiskUse>,
+}
+
+/// What depends on which file system. Each is named by its mount point, like the key of `disk_full`.
+#[derive(Clone, Debug, Default)]
+pub struct DiskUse {
+    pub journal: Option<String>,
+    /// Those on which the kubelet evicts pods.
+    pub kubelet: BTreeSet<String>,
+    /// By subject, those that can explain its block or stall: all of k3s's, and those that were full when a persona's last
+    /// tick ended. It is empty if one of them is full and has no page of its own.
+    pub subjects: BTreeMap<String, BTreeSet<String>>,
 }
 
 #[derive(Clone, Debug)]

@@ -4,6 +4,7 @@
 //! noticed after its effect takes over the effect's wait, so that its page still comes first.
 
 use super::conditions::{Condition, Context};
+use super::full_disks::{self, PRESSURE_AFTERMATH};
 use super::group::{Group, Key};
 use super::notice::Topic;
 use super::observation::Observation;
@@ -15,8 +16,6 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::Runs;
 
-/// The kubelet keeps `DiskPressure` for 5 minutes after space is freed, and a persona stays blocked until its next tick.
-const DISK_AFTERMATH: Duration = Duration::from_mins(10);
 /// An eviction is listed for 30 minutes.
 const EVICTIONS_AFTERMATH: Duration = Duration::from_mins(30);
 /// Failed sandboxes are listed for 10 minutes after the last one.
@@ -63,7 +62,7 @@ pub(super) fn is_inhibited<'a>(
     began: Moment,
     mut others: impl Iterator<Item = &'a Group>,
 ) -> bool {
-    let is_block = matches!(disk_report(&condition.topic, false), Some(DiskReport::Blocked));
+    let is_block = full_disks::is_block(&condition.topic);
 
     others.any(|group| {
         let aftermath = |source| aftermath(context, group, source, condition);
@@ -82,14 +81,14 @@ pub(super) fn is_inhibited<'a>(
 
 /// For how long after its resolution the alert `source` of `group` inhibits `target`. `None` if it never does.
 fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condition) -> Option<Duration> {
-    if is_same_full_disk(context, source, &target.topic) {
+    if let Some(usual) = full_disks::aftermath(context, source, &target.topic) {
         let resolved_at = group.resolved.as_ref().map(|(at, _)| *at);
         // After a reboot, old evictions are dated from when k3s lists them again.
-        let may_be_older = |since: Moment| since.since(context.started) < DISK_AFTERMATH;
+        let may_be_older = |since: Moment| since.since(context.started) < PRESSURE_AFTERMATH;
         let was_covered =
             target.since.zip(resolved_at).is_some_and(|(since, at)| !at.is_before(since) || may_be_older(since));
         let is_eviction = target.topic.known_cause() == Some(PageCause::Workload);
-        return Some(if is_eviction && was_covered { EVICTIONS_AFTERMATH } else { DISK_AFTERMATH });
+        return Some(if is_eviction && was_covered { EVICTIONS_AFTERMATH } else { usual });
     }
 
     let cause = source.known_cause()?;
@@ -99,12 +98,10 @@ fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condi
     let is_node_warning = target.rule.end == End::Checked && target.topic.subject.is_none();
     let is_about_damage =
         source.reason.as_deref() == Some(Reason::Setup.as_str()) && target.topic.reason.as_deref() == Some(DAMAGED);
-    let stops_pods = is_outage || matches!(cause, PageCause::NodeCondition | PageCause::DiskFull);
+    let stops_pods = is_outage || cause == PageCause::NodeCondition || full_disks::is_kubelets_disk(context, source);
 
     match (cause, effect) {
         _ if target.topic.is_about_sandboxes() && stops_pods => return Some(SANDBOXES_AFTERMATH),
-        (PageCause::Environment, PageCause::DiskLow) if is_full_disk(source) => {}
-        (PageCause::DiskFull, PageCause::Stalled) => return Some(DISK_AFTERMATH),
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoQuorum) if target.topic.subject.is_none() => {}
         (PageCause::Journal | PageCause::JournalWaits, PageCause::NoVote) => {}
         (PageCause::NoQuorum, PageCause::NoVote) if source.subject.is_none() => {}
@@ -140,46 +137,4 @@ fn may_be_missing_node(context: Context<'_>, peer: &Condition) -> bool {
 fn is_about_coredns(topic: &Topic) -> bool {
     let is_coredns = |key: &str| key.starts_with("kube-system/") && key.ends_with("/coredns");
     topic.known_cause() == Some(PageCause::Workload) && topic.reason.as_deref().is_some_and(is_coredns)
-}
-
-/// How a page reports a full disk.
-#[derive(Clone, Copy)]
-enum DiskReport {
-    /// The warden finds a file system full.
-    Full,
-    /// A subject is blocked by a full disk, or the journal cannot be written.
-    Blocked,
-    /// The kubelet evicts pods, or is about to.
-    Pressure,
-}
-
-fn disk_report(topic: &Topic, may_be_journal: bool) -> Option<DiskReport> {
-    match (topic.known_cause()?, topic.reason.as_deref()) {
-        (PageCause::DiskFull, _) => Some(DiskReport::Full),
-        (PageCause::Environment, Some(reason)) if reason == Reason::DiskFull.as_str() => Some(DiskReport::Blocked),
-        (PageCause::Journal, _) if may_be_journal => Some(DiskReport::Blocked),
-        (PageCause::NodeCondition, Some("DiskPressure")) | (PageCause::Workload, Some("evictions")) => {
-            Some(DiskReport::Pressure)
-        }
-        // The key of a warning about a file system begins with its path.
-        (PageCause::EvictionNear, Some(key)) if key.starts_with('/') => Some(DiskReport::Pressure),
-        _ => None,
-    }
-}
-
-pub(super) fn is_full_disk(topic: &Topic) -> bool {
-    matches!(disk_report(topic, false), Some(DiskReport::Full | DiskReport::Blocked))
-}
-
-fn is_same_full_disk(context: Context<'_>, source: &Topic, target: &Topic) -> bool {
-    let is_listed = context.facts.node.listed.iter().any(|it| it.topic.known_cause() == Some(PageCause::DiskFull));
-
-    match (disk_report(source, is_listed), disk_report(target, is_listed)) {
-        // Each file system has its own page.
-        (Some(DiskReport::Full), Some(DiskReport::Full)) => false,
-        // Two personas may each have filled their own directory.
-        (Some(DiskReport::Blocked), Some(DiskReport::Blocked)) => is_listed,
-        (Some(DiskReport::Full | DiskReport::Blocked), Some(_)) => true,
-        _ => false,
-    }
 }

@@ -21,6 +21,7 @@ mod disk_pressure;
 mod downtime;
 mod facts;
 mod flapping;
+mod full_disks;
 mod good_runs;
 mod group;
 mod inhibition;
@@ -33,7 +34,7 @@ mod time;
 mod told;
 mod waits;
 
-pub use facts::{ErrorDigest, Facts, Listed, NodeFacts, Settings};
+pub use facts::{DiskUse, ErrorDigest, Facts, Listed, NodeFacts, Settings};
 pub use memory::{Memory, OpenAlert};
 pub use notice::{Notice, Page, Severity, Topic, Why};
 pub use spells::Spells;

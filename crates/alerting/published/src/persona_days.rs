@@ -1,6 +1,6 @@
 //! What each persona did on one wrapper, by the hour, for the daily digest. It is in `day.json` beside the wrapper's socket.
 //!
-//! Every user can read the file, and the wrapper's user can write it. So both ends mask its text.
+//! Only the page unit's user and root can read another user's file. The wrapper's user can write it, so both ends mask its text.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use crate::recent_ticks::FailingTicks;
 use crate::runaway::Runaway;
 use crate::settings_note::SettingsNote;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::time::Duration;
@@ -46,6 +46,9 @@ pub struct Notes {
     /// Whether the persona's home, working directory or `/tmp` is on a full file system.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_disk_full: bool,
+    /// The mount points of those file systems that were full when the last tick ended. Empty up to 0.8.0.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub full_disks: BTreeSet<String>,
     /// The personas, including guests, that this wrapper does not run until a file system has room again.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub disk_blocks: BTreeMap<String, Runaway>,
@@ -158,6 +161,8 @@ pub enum Obstacle {
     WorkingDir,
     /// The prompt and the CLI's instruction files do not fit into the model's context.
     RequestTooLarge,
+    /// The tick has started as many processes as its unit may have.
+    TaskLimit,
 }
 
 /// Why the last tick's login was refused, if logging in again may not help.

@@ -12,7 +12,7 @@ use super::span::Span;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_alerter::{Starts, Topic};
+use zeta_bft_alerter::{DiskUse, Starts, Topic};
 use zeta_bft_core::protocol::evidence::{DownCause, Part};
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::Status;
@@ -38,6 +38,7 @@ struct State {
     starting_until: Option<Timestamp>,
     /// The problems found outside the protocol core; `None` until they are first collected.
     surveyed: Option<Vec<Problem>>,
+    disks: Option<DiskUse>,
     daily_limits: BTreeMap<String, BudgetSpent>,
     facts: Facts,
     warnings: Vec<Problem>,
@@ -63,6 +64,14 @@ impl Tracker {
     /// Stores the problems found outside the protocol core.
     pub fn set_surveyed(&self, problems: Vec<Problem>) {
         self.state().surveyed = Some(problems);
+    }
+
+    pub fn set_disks(&self, disks: DiskUse) {
+        self.state().disks = Some(disks);
+    }
+
+    pub fn disks(&self) -> Option<DiskUse> {
+        self.state().disks.clone()
     }
 
     pub fn has_surveyed(&self) -> bool {

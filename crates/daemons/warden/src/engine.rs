@@ -556,7 +556,13 @@ impl<B: Backend> Engine<B> {
             self.step(WardenInput::ExecutorReturned);
         }
 
-        self.parts.pager.set_survey(Survey { facts, overview, is_complete: self.parts.tracker.has_surveyed() });
+        let tracker = &self.parts.tracker;
+        self.parts.pager.set_survey(Survey {
+            facts,
+            overview,
+            is_complete: tracker.has_surveyed(),
+            disks: tracker.disks(),
+        });
     }
 }
 

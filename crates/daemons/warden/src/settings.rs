@@ -11,6 +11,7 @@ use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_paging::courier::{Courier, Routes};
 use zeta_bft_published::staffing::Summary;
+use zeta_bft_status::problems::disk::users::K3sDirectories;
 use zeta_bft_status::problems::{Node, Problem};
 
 pub struct Settings {
@@ -24,6 +25,7 @@ pub struct Settings {
     /// The metrics address, unless systemd passes in a socket.
     pub metrics: SocketAddr,
     pub fleet: Option<FleetGate>,
+    pub k3s_directories: K3sDirectories,
     pub runbooks: Vec<Runbook>,
     pub diagnosis: Option<DiagnosisSettings>,
     /// The page destinations at startup.

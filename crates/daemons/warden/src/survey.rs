@@ -10,7 +10,7 @@ use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_host::clock;
 use zeta_bft_paging::pager::Pager;
 use zeta_bft_published::staffing;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity, executor, journal, survey};
+use zeta_bft_status::problems::{Kind, Node, Problem, Severity, disk, executor, journal, survey};
 use zeta_bft_status::tracker::{START_LIMIT, Tracker};
 
 const POLL: Duration = Duration::from_secs(2);
@@ -45,7 +45,12 @@ pub(super) async fn run(
         let own_parts = Arc::clone(&own_parts);
         let policy = Arc::clone(&settings.policy);
         let node = Node { paths: settings.paths.clone(), policy, undelivered: pager.undelivered() };
-        let surveyed = tokio::task::spawn_blocking(move || collect(&settings, &node, &metrics, &own_parts)).await;
+        let disks_tracker = tracker.clone();
+        let surveyed = tokio::task::spawn_blocking(move || {
+            disks_tracker.set_disks(disk::users::find(&node, &settings.k3s_directories));
+            collect(&settings, &node, &metrics, &own_parts)
+        });
+        let surveyed = surveyed.await;
         let problems = surveyed.unwrap_or_else(|error| {
             let text = format!("the warden could not check the node: {error}");
             vec![Problem::new(Kind::Other, Severity::Error, text, "Read the warden's log, and report this as a bug.")]

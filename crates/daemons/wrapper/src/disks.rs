@@ -1,9 +1,8 @@
 //! Follows the free space of the file systems that a persona writes to.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
@@ -48,7 +47,7 @@ pub(crate) struct Disks {
     pub roots: Vec<PathBuf>,
     /// Oldest first.
     samples: Mutex<VecDeque<Space>>,
-    is_full: AtomicBool,
+    full: Mutex<BTreeSet<String>>,
 }
 
 impl Disks {
@@ -64,12 +63,18 @@ impl Disks {
     /// Samples the file systems of `roots`. It blocks on a hung mount.
     pub fn sample(&self) {
         self.roots.iter().filter_map(|root| Space::of(root)).for_each(|space| self.record(space));
-        self.is_full.store(self.roots.iter().any(|root| FullDisk::at(root).is_some()), Ordering::Relaxed);
+
+        let full = self.roots.iter().filter_map(|root| FullDisk::at(root)).map(|disk| disk.key()).collect();
+        *self.full.lock().unwrap_or_else(PoisonError::into_inner) = full;
     }
 
-    /// Whether one of `roots` was out of space or inodes at the last sample.
-    pub fn is_full(&self) -> bool {
-        self.is_full.load(Ordering::Relaxed)
+    /// The mount points of those `roots` that were out of space or inodes at the last sample.
+    pub fn full(&self) -> BTreeSet<String> {
+        self.full.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn is_any_full(&self) -> bool {
+        !self.full().is_empty()
     }
 
     pub fn record(&self, space: Space) {

@@ -6,7 +6,7 @@ mod shell_test;
 mod stale_lock;
 
 use crate::job::{Job, Role};
-use crate::process::Runner;
+use crate::process::{Runner, cgroup};
 use crate::repair_query;
 use crate::run::Finished;
 use zeta_bft_core::protocol::policy::Mode;
@@ -26,6 +26,8 @@ pub(crate) struct Inspector {
     pub rules: rules_check::RulesCheck,
     shell_test: shell_test::ShellTest,
     stale_lock: Option<stale_lock::StaleLock>,
+    /// [`cgroup::refused_tasks`] at the end of the last run.
+    refused_tasks: u64,
 }
 
 impl Inspector {
@@ -53,9 +55,13 @@ impl Inspector {
         let tools = finished.run.capture.tool_use();
         self.rules.record(&finished.run.capture.rule_errors(), is_good, &job.runner());
 
+        let refused_before = self.refused_tasks;
+        self.refused_tasks = cgroup::refused_tasks().unwrap_or(0);
+        let lacked_tasks = self.refused_tasks > refused_before;
+
         let mut findings = Findings::default();
         if job.role != Role::Guest {
-            findings.obstacle = obstacle::find(job, finished, cli, &mut self.stale_lock).await;
+            findings.obstacle = obstacle::find(job, finished, cli, &mut self.stale_lock, lacked_tasks).await;
         }
         if is_good && (tools.shell.total > 0 || history.shell_has_worked()) {
             let harness = job.harness.or(job.wrapper.settings.cli());

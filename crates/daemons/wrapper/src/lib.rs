@@ -12,13 +12,14 @@
 //! answers the warden's challenges and the agent's questions. [`process`] runs every command, and leaves no process behind.
 //!
 //! The wrapper exits 0 only after SIGTERM, SIGINT or its parent's exit. If a tick removes the wrapper's socket, the wrapper
-//! exits before the next tick so that it is restarted.
+//! exits before the next tick so that it is restarted. So does one that lacks its [`private_tmp`], once there is room.
 
 mod counts_file;
 mod disks;
 mod inspect;
 mod job;
 mod judge;
+mod private_tmp;
 mod process;
 mod publish;
 mod repair_query;
@@ -82,8 +83,8 @@ pub struct WrapperConfig {
     pub broken_ticks: u32,
     /// Reads the configured mode, which applies while the warden does not answer. A change of mode restarts no wrapper.
     pub read_mode: fn(&Paths) -> Option<Mode>,
-    /// Reads whether k3s is guarded, which needs more free space. Guarding it restarts no wrapper.
-    pub guards_k3s: fn(&Paths) -> bool,
+    /// Reads the directories in which a guarded k3s needs more free space. Guarding it restarts no wrapper.
+    pub kubelet_directories: fn(&Paths) -> Vec<PathBuf>,
     /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
     pub has_custom_repair: bool,
     /// Without this, a brief has only the node's status and its list of problems.
@@ -114,6 +115,8 @@ pub enum WrapperError {
     Subreaper(#[source] std::io::Error),
     #[error("{} was removed, so agents cannot reach this wrapper; exiting to be restarted", .0.display())]
     SocketGone(PathBuf),
+    #[error("systemd could not create a private {0} when this wrapper started; exiting to be restarted")]
+    NoPrivateTmp(&'static str),
     #[error("{0} ended unexpectedly")]
     Ended(&'static str),
 }
@@ -203,6 +206,7 @@ pub async fn run(
         } else {
             WrapperError::SocketGone(socket.clone())
         }),
+        directory = private_tmp::await_room(&config.paths, &progress) => Err(WrapperError::NoPrivateTmp(directory)),
         never = feed_watchdog() => match never {},
         never = disk_growth::keep_publishing(&config, disks) => match never {},
     };

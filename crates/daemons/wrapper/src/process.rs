@@ -1,6 +1,8 @@
 //! Runs one command with a time limit and leaves none of its processes behind.
+//!
+//! The [persona's own secrets](own_secrets) are masked here, in the command's log and in its model's answer.
 
-mod cgroup;
+pub mod cgroup;
 mod output;
 pub mod own_secrets;
 pub mod probe;
@@ -12,7 +14,7 @@ pub mod whole_output;
 mod writes;
 
 use crate::until;
-use output::read_all;
+use output::{Log, read_all};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::Stdio;
@@ -133,12 +135,14 @@ impl Runner<'_> {
         let spared = is_beside_tick.then(|| tree::Spared::new(&child));
 
         let capture = Arc::new(Mutex::new(capture));
+        let secrets = Arc::new(own_secrets::collect(self.env));
+        let log = relay.map(|relay| Log { relay: relay.clone(), secrets: Arc::clone(&secrets) });
         let mut readers = tokio::task::JoinSet::new();
         if let Some(pipe) = child.stdout.take() {
-            readers.spawn(read_all(pipe, Sink::Stdout, Arc::clone(&capture), relay.cloned()));
+            readers.spawn(read_all(pipe, Sink::Stdout, Arc::clone(&capture), log.clone()));
         }
         if let Some(pipe) = child.stderr.take() {
-            readers.spawn(read_all(pipe, Sink::Stderr, Arc::clone(&capture), relay.cloned()));
+            readers.spawn(read_all(pipe, Sink::Stderr, Arc::clone(&capture), log.clone()));
         }
 
         let pid = child.id();
@@ -180,7 +184,8 @@ impl Runner<'_> {
         // Unfinished readers are aborted when `readers` is dropped.
         let _ = tokio::time::timeout(OUTPUT_DRAIN, async { while readers.join_next().await.is_some() {} }).await;
 
-        let capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));
+        capture.mask_answer(|answer| secrets.mask_values(answer));
         if let Some(watches) = watches {
             watches.spent.send_replace(Spent::of(&capture));
         }

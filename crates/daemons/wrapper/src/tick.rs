@@ -14,9 +14,10 @@ use crate::publish::tick_log::TickLogger;
 use crate::run::spending::Spending;
 use crate::run::{self, Finished, Outcome, brief};
 use crate::schedule::{Due, Schedule, login};
-use crate::{WrapperConfig, repair_query};
+use crate::{WrapperConfig, private_tmp, repair_query};
 use std::sync::Arc;
 use tokio::sync::watch;
+use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::budget::Spent;
 use zeta_bft_harness::daily::Used;
 use zeta_bft_harness::{Ended, Report, RetryWatch};
@@ -64,6 +65,11 @@ impl Parts {
     pub async fn tick(&mut self, job: &mut Job) -> Option<Tick> {
         self.prepare(job).await?;
         job.unless_stopped(self.review_blocks(&job.wrapper)).await?;
+        if private_tmp::is_missing(private_tmp::TMP) {
+            let report =
+                run::full_disk("its /tmp is not writable, because the node's was full at its start".to_owned());
+            return Some(self.fail(job, report).await);
+        }
         if let Some(runaway) = self.schedule.blocks.of(&job.persona) {
             let report = run::full_disk(format!("its {runaway}"));
             return Some(self.fail(job, report).await);
@@ -112,6 +118,8 @@ impl Parts {
         let verdict = Verdict { error_line: report.error_line.clone(), ..Verdict::of(report.reading) };
         let finished = Finished::without_run(report);
         self.log.append(job, &finished, &verdict).await;
+        self.note_full_disks(job, &verdict).await;
+        self.write_notes(&job.wrapper).await;
         self.progress.publish(job, &finished, &verdict);
         Tick::Judged(finished.into(), verdict)
     }
@@ -264,6 +272,7 @@ impl Parts {
                 Start::Done { .. } => false,
                 Start::Pending | Start::Late | Start::Failed => continue,
             };
+            self.notes.full_disks.extend(self.disks.full());
             self.write_notes(&job.wrapper).await;
         }
     }
@@ -273,8 +282,23 @@ impl Parts {
         if job.role == Role::Own {
             self.notes.verdict = Some(verdict.clone());
         }
+        self.note_full_disks(job, verdict).await;
         self.write_notes(&job.wrapper).await;
         self.progress.publish(job, finished, verdict);
+    }
+
+    /// Records the file systems that are full as a tick ends, so that their pages can stand for the persona's.
+    async fn note_full_disks(&mut self, job: &Job, verdict: &Verdict) {
+        if verdict.reading.reason == Reason::DiskFull {
+            let disks = Arc::clone(&self.disks);
+            job.unless_stopped(tokio::task::spawn_blocking(move || disks.sample())).await;
+        }
+
+        self.notes.full_disks = self.disks.full();
+        if private_tmp::is_missing(private_tmp::TMP) {
+            let of_node = private_tmp::full_disks(&job.wrapper.paths, private_tmp::TMP).await;
+            self.notes.full_disks.extend(of_node.unwrap_or_default());
+        }
     }
 
     /// Tells the schedule how a tick went.
@@ -306,7 +330,7 @@ impl Parts {
             stalled_calls: self.schedule.work.stall().and_then(|stall| history.cause_of_stall(stall.ticks)),
             unloaded_rules: self.inspector.rules.errors().find(|error| !self.keeper.settings.explains(error)).cloned(),
             has_only_own_rules: self.inspector.rules.are_only_own(),
-            is_disk_full: self.disks.is_full(),
+            is_disk_full: self.disks.is_any_full(),
             disk_blocks: self.schedule.blocks.by_persona.clone(),
             ..self.schedule.work.notes()
         };

@@ -9,6 +9,7 @@ use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::reading;
 use zeta_bft_judge::Standing;
 use zeta_bft_net::grpc::server::SocketFile;
+use zeta_bft_published::wrapper_notes::Obstacle;
 
 /// Returns when the job is stopped or `socket` is removed.
 pub(crate) async fn run(mut parts: Parts, job: Job, socket: SocketFile) {
@@ -29,6 +30,8 @@ pub(crate) async fn run(mut parts: Parts, job: Job, socket: SocketFile) {
         let reading = match &verdict {
             // Do not back off, so that the operator's fix of the settings takes effect soon.
             _ if parts.keeper.settings.needs_operator() => reading::GOOD,
+            // The processes have ended with their tick.
+            Some(verdict) if verdict.obstacle == Some(Obstacle::TaskLimit) => reading::GOOD,
             Some(verdict) if verdict.standing != Standing::Unconfirmed => verdict.reading,
             _ => reading::GOOD,
         };

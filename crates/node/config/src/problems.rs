@@ -10,7 +10,10 @@ use zeta_bft_host::config_watch::Stamp;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::collector::report::CollectedFile;
 use zeta_bft_status::problems::AWAITS_APPLY;
+use zeta_bft_status::problems::disk::users::K3sDirectories;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity, collectors};
+
+const KUBELET_DIRECTORY: &str = "/var/lib/kubelet";
 
 /// The sources that the warden polls on a node with these settings.
 pub fn sources(settings: &Settings) -> Vec<fn(&Node) -> Vec<Problem>> {
@@ -24,6 +27,17 @@ pub fn sources(settings: &Settings) -> Vec<fn(&Node) -> Vec<Problem>> {
         sources.push(collectors::of_checks);
     }
     sources
+}
+
+/// Where each guarded k3s keeps its data.
+pub fn k3s_directories(settings: &Settings) -> K3sDirectories {
+    let mut directories = K3sDirectories::default();
+    for (name, k3s) in &settings.k3s {
+        let k3s = k3s.observer();
+        directories.kubelet.extend([k3s.agent_folder, KUBELET_DIRECTORY.into()]);
+        directories.checked.insert(name.to_string(), k3s.mounts);
+    }
+    directories
 }
 
 /// Reports each k3s for which the agents would reject the collector's report. Under `up` there is no collector.

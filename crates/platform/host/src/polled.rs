@@ -9,6 +9,7 @@
 //! * **Age.** [`Dated`] content is rejected once it is too old, and while it is dated in the future.
 
 use crate::{clock, files};
+use rustix::fs::XattrFlags;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::Permissions;
@@ -69,12 +70,14 @@ pub struct PolledFile<T> {
     max_bytes: u64,
     owner: Option<u32>,
     mode: u32,
+    /// A user who may read the file although its mode forbids that.
+    reader: Option<u32>,
     content: PhantomData<T>,
 }
 
 impl<T: Serialize + DeserializeOwned> PolledFile<T> {
     pub fn new(path: impl Into<PathBuf>, max_bytes: u64) -> Self {
-        Self { path: path.into(), max_bytes, owner: None, mode: PUBLIC, content: PhantomData }
+        Self { path: path.into(), max_bytes, owner: None, mode: PUBLIC, reader: None, content: PhantomData }
     }
 
     /// Accepts the file only if `uid` owns it and no other user can write it.
@@ -89,12 +92,18 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
         Self { mode: PRIVATE, ..self }
     }
 
+    /// Like [`Self::private`], but the user `reader` may read it too. This needs a file system with ACLs, such as tmpfs.
+    #[must_use]
+    pub fn shared_with(self, reader: Option<u32>) -> Self {
+        Self { reader, ..self.private() }
+    }
+
     /// Replaces the file atomically. It is not synced to disk, because it is useless after a reboot.
     pub fn write(&self, content: &T) -> io::Result<()> {
         let bytes = serde_json::to_vec(content)?;
         let temporary = self.path.with_added_extension("new");
 
-        let written = create(&temporary, &bytes, self.mode).and_then(|()| std::fs::rename(&temporary, &self.path));
+        let written = self.create(&temporary, &bytes).and_then(|()| std::fs::rename(&temporary, &self.path));
         if written.is_err() {
             // Do not leave a partial file on a full disk.
             let _ = files::remove(&temporary);
@@ -138,13 +147,33 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
 
         Ok(files::read_limited(file, self.max_bytes)?)
     }
+
+    fn create(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        let mut file = files::make_anew(path, self.mode)?;
+        // A unit that the operator wrote may have a strict umask, and the readers are other users.
+        file.set_permissions(Permissions::from_mode(self.mode))?;
+        if let Some(uid) = self.reader {
+            rustix::fs::fsetxattr(&file, "system.posix_acl_access", &acl_for_reader(uid), XattrFlags::empty())?;
+        }
+        file.write_all(bytes)
+    }
 }
 
-fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let mut file = files::make_anew(path, mode)?;
-    // A unit that the operator wrote may have a strict umask, and the readers are other users.
-    file.set_permissions(Permissions::from_mode(mode))?;
-    file.write_all(bytes)
+/// `u::rw,u:UID:r,g::-,m::r,o::-` in the format of Linux's `posix_acl_xattr.h`. A writer without privileges cannot give
+/// its file to another user's group.
+fn acl_for_reader(uid: u32) -> Vec<u8> {
+    const VERSION: u32 = 2;
+    const NO_ID: u32 = u32::MAX;
+    // Each has a tag, permissions and an id: the owner, the reader, the group, the mask and the others.
+    let entries: [(u16, u16, u32); 5] = [(1, 6, NO_ID), (2, 4, uid), (4, 0, NO_ID), (16, 4, NO_ID), (32, 0, NO_ID)];
+
+    let mut acl = VERSION.to_le_bytes().to_vec();
+    for (tag, permissions, id) in entries {
+        acl.extend(tag.to_le_bytes());
+        acl.extend(permissions.to_le_bytes());
+        acl.extend(id.to_le_bytes());
+    }
+    acl
 }
 
 #[cfg(test)]

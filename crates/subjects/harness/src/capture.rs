@@ -73,7 +73,7 @@ impl Capture {
 
     /// Adds bytes of standard output. How the stream is split into calls makes no difference.
     pub fn push_stdout(&mut self, bytes: &[u8]) {
-        self.stdout_head.extend(bytes.iter().take(HEAD - self.stdout_head.len()));
+        self.stdout_head.extend(bytes.iter().take(HEAD.saturating_sub(self.stdout_head.len())));
         self.stdout.push(bytes);
         let Some(adapter) = self.adapter else { return };
         for byte in bytes {
@@ -152,6 +152,13 @@ impl Capture {
             Some(_) => self.answer().to_owned(),
             None => String::from_utf8_lossy(&self.stdout_head).into_owned(),
         }
+    }
+
+    /// Passes the model's answer through `mask`, in each form in which it is kept.
+    pub fn mask_answer(&mut self, mask: impl Fn(&str) -> String) {
+        self.work.answer = mask(&self.work.answer);
+        self.structured_answer = self.structured_answer.as_deref().map(&mask);
+        self.stdout_head = mask(&String::from_utf8_lossy(&self.stdout_head)).into_bytes();
     }
 
     /// The id of the session that the CLI ran. It is always a UUID.

@@ -50,14 +50,68 @@ fn a_full_disk_is_one_page_whichever_report_comes_first() {
     }
 }
 
+impl Bench {
+    /// Sets the file systems that were full when the persona's last tick ended.
+    fn found_full(&mut self, persona: &str, mount_points: &[&str]) -> &mut Self {
+        let subjects = &mut self.node.disks.as_mut().unwrap().subjects;
+        subjects.insert(persona.to_owned(), mount_points.iter().map(|&it| it.to_owned()).collect());
+        self
+    }
+}
+
 #[test]
-fn a_full_disks_page_stands_for_stalls_until_ten_minutes_after_it() {
+fn a_full_disks_page_stands_for_a_stall_until_the_personas_next_tick_has_ended() {
     let stalls = [listed("stalled", Some("otto"), None), listed("stalled", Some("vera"), Some("silent"))];
     let mut bench = Bench::new();
     bench.list([listed("disk_full", None, Some("/"))]).run(20).node.listed.extend(stalls.clone());
 
-    bench.run(80).list([stalls[0].clone()]).run(700);
-    assert_eq!(bench.sent, ["10 disk_full", "110 end of disk_full", "710 stalled"]);
+    bench.run(80).list([stalls[0].clone()]).run(60).found_full("otto", &[]).run(700);
+    assert_eq!(bench.sent, ["10 disk_full", "110 end of disk_full", "160 stalled"]);
+}
+
+#[test]
+fn a_full_disks_page_stands_for_nothing_on_another_file_system() {
+    let var_tmp = || listed("disk_full", None, Some("/var/tmp"));
+    let others = [
+        listed("stalled", Some("otto"), None),
+        listed("node_condition", Some("k3s"), Some("DiskPressure")),
+        listed("eviction_near", Some("k3s"), Some("/ bytes low")),
+        listed("workload", Some("k3s"), Some("sandboxes")),
+    ];
+    for other in others {
+        let mut bench = Bench::new();
+        bench.list([var_tmp()]).run(20).list([var_tmp(), other.clone()]).run(20).list([other.clone()]).run(20);
+        assert_eq!(bench.sent, ["10 disk_full", &format!("20 {}", other.topic.cause), "50 end of disk_full"]);
+    }
+
+    for (subject, second) in [("otto", 35), ("k3s", 20)] {
+        let mut bench = Bench::new();
+        bench.list([var_tmp()]).run(20).is_blocked(subject, Reason::DiskFull).run(20);
+        assert_eq!(bench.sent, ["10 disk_full", &format!("{second} environment")]);
+    }
+}
+
+#[test]
+fn a_full_home_is_not_paged_late_because_another_disk_was_full() {
+    let mut bench = Bench::new();
+    bench.found_full("otto", &["/tmp"]).list([listed("disk_full", None, Some("/tmp"))]);
+    bench.is_blocked("otto", Reason::DiskFull).run(100).list([]).run(40);
+
+    bench.found_full("otto", &["/home"]).run(5);
+    assert_eq!(bench.sent, ["10 disk_full", "110 end of disk_full", "140 environment"]);
+}
+
+#[test]
+fn the_page_of_a_blocked_subject_hides_no_full_disk_elsewhere() {
+    for subject in ["otto", "k3s"] {
+        let mut bench = Bench::new();
+        bench
+            .is_blocked(subject, Reason::DiskFull)
+            .run(100)
+            .list([listed("disk_full", None, Some("/var/tmp"))])
+            .run(20);
+        assert_eq!(bench.pages("disk_full"), [110], "{subject}");
+    }
 }
 
 #[test]
@@ -138,7 +192,7 @@ fn a_full_disk_hides_no_other_fault_and_a_subject_that_stays_blocked_gets_its_ow
     let expected = ["10 disk_full", "10 disk_full", "20 environment", "110 end of disk_full", "110 end of disk_full"];
     assert_eq!(
         (&bench.sent[..5], &bench.sent[5..]),
-        (&expected.map(String::from)[..], &["710 environment".to_owned()][..])
+        (&expected.map(String::from)[..], &["230 environment".to_owned()][..])
     );
 }
 
@@ -276,11 +330,10 @@ fn the_fleets_page_stands_for_a_server_that_went_missing_at_the_same_time() {
 }
 
 #[test]
-fn a_low_disk_waits_while_a_persona_is_paged_for_a_full_one() {
+fn a_personas_page_stands_for_no_disks() {
     let mut bench = Bench::new();
-    bench.is_blocked("otto", Reason::DiskFull).list([listed("disk_low", None, Some("/home"))]).run(300);
-    assert_eq!(bench.pages("disk_low").len(), 0);
+    bench.is_blocked("otto", Reason::DiskFull).run(100);
+    bench.list([listed("disk_low", None, Some("/home")), listed("disk_full", None, Some("/"))]).run(100);
 
-    bench.recovers("otto").run(300);
-    assert_eq!(bench.pages("disk_low").len(), 1);
+    assert_eq!([bench.pages("disk_full"), bench.pages("disk_low")], [[110], [160]]);
 }

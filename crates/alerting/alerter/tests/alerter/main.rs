@@ -11,7 +11,8 @@ mod timing;
 use std::time::Duration;
 use zeta_bft_alerter::rules::AWAITS_APPLY;
 use zeta_bft_alerter::{
-    Alerter, ErrorDigest, Facts, Listed, Memory, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Spells, Topic,
+    Alerter, DiskUse, ErrorDigest, Facts, Listed, Memory, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Spells,
+    Topic,
 };
 use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitContext, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -105,6 +106,13 @@ fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> Listed {
     }
 }
 
+/// Everything is on `/`.
+fn one_disk() -> DiskUse {
+    let root = || ["/".to_owned()].into();
+    let subjects = ["k3s", "otto", "vera"].map(|name| (name.to_owned(), root())).into();
+    DiskUse { journal: Some("/".to_owned()), kubelet: root(), subjects }
+}
+
 impl Bench {
     fn new() -> Self {
         let subjects = vec![
@@ -118,7 +126,7 @@ impl Bench {
             settings: settings(),
             alerter: Alerter::new(settings(), at(0)),
             warden: core::Facts { subjects, ..core::Facts::default() },
-            node: NodeFacts { has_severities: true, ..NodeFacts::default() },
+            node: NodeFacts { has_severities: true, disks: Some(one_disk()), ..NodeFacts::default() },
             second: 0,
             sent: Vec::new(),
             open: Vec::new(),

@@ -5,7 +5,7 @@ use crate::courier::Routes;
 use crate::error_digests;
 use crate::notice::Topic;
 use std::collections::BTreeMap;
-use zeta_bft_alerter::NodeFacts;
+use zeta_bft_alerter::{DiskUse, NodeFacts};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::Facts;
@@ -21,6 +21,7 @@ pub struct Survey {
     pub overview: Overview,
     /// Whether the problems outside the core have been collected at least once.
     pub is_complete: bool,
+    pub disks: Option<DiskUse>,
 }
 
 impl Survey {
@@ -45,6 +46,7 @@ impl Survey {
             unchecked: unchecked.cloned().collect(),
             error_lines: if has_outage { error_digests::load(paths) } else { BTreeMap::new() },
             diagnoses: sent.diagnoses(),
+            disks: self.disks.clone(),
         }
     }
 

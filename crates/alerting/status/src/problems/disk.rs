@@ -3,6 +3,7 @@
 pub mod growth;
 pub(super) mod runaway;
 pub mod space;
+pub mod users;
 
 use super::{Kind, Node, Problem, Severity};
 use std::collections::BTreeMap;
@@ -37,11 +38,15 @@ enum Shortage {
 
 /// The full file systems that get a critical page. One may appear several times.
 pub fn full(paths: &Paths) -> impl Iterator<Item = FullDisk> {
+    paged_directories(paths).into_iter().filter_map(FullDisk::at)
+}
+
+fn paged_directories(paths: &Paths) -> Vec<&Path> {
     let mut directories = vec![paths.state()];
     if Manager::of(paths) == Manager::Systemd {
         directories.extend(SYSTEM_DIRECTORIES.map(Path::new));
     }
-    directories.into_iter().filter_map(FullDisk::at)
+    directories
 }
 
 pub(super) fn problems(node: &Node) -> Vec<Problem> {
@@ -74,9 +79,16 @@ impl FullDisk {
         }
     }
 
+    /// The mount point, as the key of its problem and its page.
+    pub fn key(&self) -> String {
+        self.mount_point.display().to_string()
+    }
+
     fn problem(&self) -> Problem {
-        let key = Some(self.mount_point.display().to_string());
-        Problem { key, ..Problem::new(Kind::Disk, Severity::Error, self.to_string(), self.next_step()) }
+        Problem {
+            key: Some(self.key()),
+            ..Problem::new(Kind::Disk, Severity::Error, self.to_string(), self.next_step())
+        }
     }
 }
 

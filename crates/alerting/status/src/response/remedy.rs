@@ -113,6 +113,9 @@ fn for_obstacle(obstacle: Obstacle, persona: &str, site: &Site) -> String {
         Obstacle::WorkingDir => {
             format!("Bring that directory back{as_user}, or correct `working_dir` in {}.", platform().persona(persona))
         }
+        Obstacle::TaskLimit => {
+            format!("Find what starts so many processes in {}, or raise the unit's TasksMax.", log(persona, site))
+        }
         Obstacle::RequestTooLarge => {
             "Shorten the CLI's instruction files, such as CLAUDE.md, AGENTS.md or GEMINI.md, or the prompt.".to_owned()
         }

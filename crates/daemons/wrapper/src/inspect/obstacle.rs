@@ -1,5 +1,5 @@
-//! Looks, after a tick, for a cause on this node that no restart removes: a missing working directory, a broken
-//! interpreter or a stale lock.
+//! Looks, after a tick, for a cause on this node that no restart removes: a missing working directory, the limit of
+//! processes, a broken interpreter or a stale lock.
 //!
 //! Such a tick is blocked, and its error line names the file. The file is never touched. A BROKEN tick stays BROKEN if
 //! some repair may help.
@@ -9,8 +9,10 @@ mod lock;
 
 use super::stale_lock::StaleLock;
 use crate::job::Job;
+use crate::process::own_secrets;
 use crate::run::Finished;
 use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_harness::Ended;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_published::wrapper_notes::Obstacle;
@@ -19,12 +21,13 @@ use zeta_bft_rollback::CliKeeper;
 /// Directories that systemd can empty when it restarts a wrapper (`PrivateTmp=`, `RuntimeDirectory=`).
 const EMPTIED_BY_RESTART: [&str; 3] = ["/tmp", "/var/tmp", "/run"];
 
-/// Returns what blocks the tick, and makes its error line name the file.
+/// Returns what blocks the tick, and makes its error line name it. `lacked_tasks` says that its unit was refused a process.
 pub(super) async fn find(
     job: &Job,
     finished: &mut Finished,
     cli: &CliKeeper,
     known_lock: &mut Option<StaleLock>,
+    lacked_tasks: bool,
 ) -> Option<Obstacle> {
     let is_broken = finished.report.reading.fault == Some(FaultClass::Broken);
     let repair_may_help = is_broken && job.wrapper.has_custom_repair;
@@ -34,6 +37,13 @@ pub(super) async fn find(
         finished.report.error_line = Some(format!("its working_dir {} is missing", dir.display()));
         return (!repair_may_help).then_some(Obstacle::WorkingDir);
     }
+    let has_hung = finished.run.ended == Ended::TimedOut && finished.report.reading.fault.is_some();
+    // Under `up`, the control group is not the persona's own.
+    if lacked_tasks && (is_broken || has_hung) && Manager::of(&job.wrapper.paths) == Manager::Systemd {
+        let error = finished.report.error_line.take().map(|line| format!(": {line}")).unwrap_or_default();
+        finished.report.error_line = Some(format!("its tick reached the unit's limit of processes (TasksMax){error}"));
+        return (!repair_may_help && !cli.is_on_trial()).then_some(Obstacle::TaskLimit);
+    }
     if is_broken && let Some(line) = interpreter::find_broken(job, &job.runner()).await {
         finished.report.error_line = Some(line);
         // An update may have brought its own interpreter, or may ask for another one.
@@ -42,7 +52,7 @@ pub(super) async fn find(
 
     let lock = lock::find_stale(settings, finished, known_lock).await?;
     let error = finished.report.error_line.take().map(|line| format!(": {line}")).unwrap_or_default();
-    finished.report.error_line = Some(format!("{lock}{error}"));
+    finished.report.error_line = Some(own_secrets::collect(&job.env).mask_values(&format!("{lock}{error}")));
 
     let restart_helps = is_broken
         && Manager::of(&job.wrapper.paths) == Manager::Systemd

@@ -1,4 +1,4 @@
-//! Reads the memory statistics of the wrapper's control group, which includes its ticks. Needs cgroup v2.
+//! Reads the statistics of the wrapper's control group, which includes its ticks. Needs cgroup v2.
 
 use procfs_core::{FromBufRead as _, ProcessCGroups};
 use std::path::{Path, PathBuf};
@@ -12,6 +12,11 @@ pub(crate) fn killed() -> Option<u64> {
 /// a tmpfs `/tmp`, which count against the limit until a restart removes them.
 pub(crate) fn is_taken() -> bool {
     own_group().and_then(|group| is_taken_in(&group)).unwrap_or(false)
+}
+
+/// How often a new process or thread has been refused in this control group, because of `TasksMax=`.
+pub(crate) fn refused_tasks() -> Option<u64> {
+    number(&own_group()?.join("pids.events"), "max")
 }
 
 fn own_group() -> Option<PathBuf> {

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use zeta_bft_harness::relay::{Relay, Sink};
 use zeta_bft_harness::{Capture, plain};
+use zeta_bft_untrusted::mask::Secrets;
 
 /// The longest line that is logged in one piece, in bytes. Longer lines are split.
 const LINE: usize = 8 * 1024;
@@ -11,16 +12,23 @@ const LINE: usize = 8 * 1024;
 /// bytes, so a flood could evict other units' logs.
 const FORWARDED: u64 = 512 * 1024;
 
-/// Reads a stream into `capture`. With a `relay`, also forwards the stream's first [`FORWARDED`] bytes and its last
+/// Where a tick's output is forwarded, and the values that must not get there.
+#[derive(Clone)]
+pub(crate) struct Log {
+    pub relay: Relay,
+    pub secrets: Arc<Secrets>,
+}
+
+/// Reads a stream into `capture`. With a `log`, also forwards the stream's first [`FORWARDED`] bytes and its last
 /// bytes.
 pub(crate) async fn read_all(
     mut pipe: impl AsyncRead + Unpin,
     sink: Sink,
     capture: Arc<Mutex<Capture>>,
-    relay: Option<Relay>,
+    log: Option<Log>,
 ) {
     let capture = || capture.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut lines = relay.map(|relay| Lines { relay, sink, line: Vec::new(), after_return: false });
+    let mut lines = log.map(|log| Lines { log, sink, line: Vec::new(), after_return: false });
     let mut chunk = vec![0; LINE];
     let mut total = 0;
     let mut passed = 0;
@@ -54,9 +62,9 @@ pub(crate) async fn read_all(
     lines.end().await;
 }
 
-/// Forwards an output stream line by line, with terminal escape sequences removed.
+/// Forwards an output stream line by line, without terminal escape sequences and the persona's secrets.
 struct Lines {
-    relay: Relay,
+    log: Log,
     sink: Sink,
     line: Vec<u8>,
     after_return: bool,
@@ -73,7 +81,11 @@ impl Lines {
             }
             self.after_return = *byte == b'\r';
             if self.line.len() >= LINE {
+                // A secret that is split would not be recognised.
+                let kept = self.log.secrets.unfinished_length(&self.line).min(LINE / 2);
+                let rest = self.line.split_off(self.line.len() - kept);
                 self.end_line().await;
+                self.line = rest;
             }
         }
     }
@@ -86,9 +98,9 @@ impl Lines {
     }
 
     async fn end_line(&mut self) {
-        let mut text = plain(&String::from_utf8_lossy(&self.line));
+        let mut text = self.log.secrets.mask_values(&plain(&String::from_utf8_lossy(&self.line)));
         text.push('\n');
         self.line.clear();
-        self.relay.pass(self.sink, text.into_bytes()).await;
+        self.log.relay.pass(self.sink, text.into_bytes()).await;
     }
 }

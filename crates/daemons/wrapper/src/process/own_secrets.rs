@@ -1,18 +1,23 @@
-//! The persona's own secrets. Its error lines and diagnoses reach pages and other vendors' models, and only the wrapper
+//! The persona's own secrets. What it prints reaches pages, the digest and other vendors' models, and only the wrapper
 //! knows these values.
 
 use std::ffi::OsString;
 use zeta_bft_untrusted::mask::Secrets;
 
-/// Masks `text`, including the values of the secret variables of this process and of those among `extra`.
-pub(crate) fn mask(text: &str, extra: &[(String, OsString)]) -> String {
+/// The values of the secret variables of this process, and of those among `extra`.
+pub(crate) fn collect(extra: &[(String, OsString)]) -> Secrets {
     let own = std::env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
 
     let mut secrets = Secrets::default();
     for (name, value) in own.chain(extra.iter().cloned()) {
         secrets.learn(&name, &value.to_string_lossy());
     }
-    secrets.mask_lines(text)
+    secrets
+}
+
+/// Masks those values in `text`, and everything else that looks like a secret.
+pub(crate) fn mask(text: &str, extra: &[(String, OsString)]) -> String {
+    collect(extra).mask_lines(text)
 }
 
 #[cfg(test)]
@@ -26,5 +31,14 @@ mod tests {
 
         let masked = mask("model-number-5 refuses planted-value of /etc/a/key", &variables);
         assert_eq!(masked, "model-number-5 refuses [masked] of /etc/a/key");
+    }
+
+    #[test]
+    fn a_value_is_also_masked_in_json_and_where_the_text_was_cut() {
+        let secrets = collect(&[("GATEWAY_TOKEN".to_owned(), r#"plum"and\pear"#.into())]);
+
+        assert_eq!(secrets.mask_values(r#"{"text":"plum\"and\\pear"}"#), r#"{"text":"[masked]"}"#);
+        assert_eq!(secrets.mask_values("it is\n plum\"and"), "it is\n [masked]");
+        assert_eq!(secrets.mask_values("a plum"), "a plum");
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the version probe, which checks that the CLI still starts. When a tick fails for no known reason and the probe
 //! runs after it, the tick is reported as still running until the probe ends.
 
-use super::Runner;
+use super::{Runner, own_secrets};
 use std::time::Duration;
 use zeta_bft_harness::Probe;
 
@@ -30,5 +30,6 @@ pub(crate) async fn run_unlogged(runner: &Runner<'_>, argv: &[String], limit: Du
     let run = runner.run(argv, limit.min(LIMIT)).await?;
     let result = Probe::read(run.outcome());
     let error_line = run.error_line().filter(|_| result == Probe::Fails);
-    Some(Probed { result, output: run.capture.stdout().lines().join("\n"), duration: run.duration, error_line })
+    let output = own_secrets::collect(runner.env).mask_values(&run.capture.stdout().lines().join("\n"));
+    Some(Probed { result, output, duration: run.duration, error_line })
 }

@@ -3,7 +3,8 @@
 //! 1. The file system is below its floor.
 //! 2. The files that the tick holds open for writing made most of its growth in the last minute. Their growth counts only
 //!    as far as the tick's processes wrote that much, because another process may write to the same file.
-//! 3. That growth is large enough to matter. On a disk that is low but quiet, any tick's own log makes most of the growth.
+//! 3. At that rate, the tick alone would use up what is left within ten minutes. On a disk that is low but quiet, any
+//!    tick's own log makes most of the growth.
 
 #[cfg(test)]
 mod tests;
@@ -14,7 +15,7 @@ use crate::disks::{Disks, Space, WINDOW};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -32,7 +33,7 @@ const TIMES_LEFT: u64 = 10;
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
 /// Shares of a file system that are free, in percent.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Levels {
     /// Below this, a tick may be ended.
     floor: u8,
@@ -40,21 +41,34 @@ struct Levels {
     harm: u8,
 }
 
+impl Levels {
+    /// The bytes that a tick must be about to use up.
+    fn left(self, space: Space) -> u64 {
+        // The whole way from the floor counts. Just above the kubelet's threshold, any write would otherwise end a tick.
+        if self.harm > 0 && !space.is_below(self.harm) { space.percent(self.floor - self.harm) } else { space.free }
+    }
+}
+
 const PLAIN: Levels = Levels { floor: 2, harm: 0 };
-/// k3s's kubelet evicts pods at 5 %.
+/// For the file systems of k3s and its kubelet, which evicts pods at 5 %.
 const WITH_K3S: Levels = Levels { floor: 6, harm: 5 };
 
 pub(crate) struct RunawayWatch {
     disks: Arc<Disks>,
     paths: Paths,
-    guards_k3s: fn(&Paths) -> bool,
+    kubelet_directories: fn(&Paths) -> Vec<PathBuf>,
     /// Set if the tick was ended.
     pub found: OnceLock<Runaway>,
 }
 
 impl RunawayWatch {
     pub fn new(wrapper: &WrapperConfig, disks: Arc<Disks>) -> Self {
-        Self { disks, paths: wrapper.paths.clone(), guards_k3s: wrapper.guards_k3s, found: OnceLock::new() }
+        Self {
+            disks,
+            paths: wrapper.paths.clone(),
+            kubelet_directories: wrapper.kubelet_directories,
+            found: OnceLock::new(),
+        }
     }
 
     /// Completes if the running tick must be ended. It works on a detached thread, so that a hung mount blocks nothing else.
@@ -63,15 +77,15 @@ impl RunawayWatch {
         let (report, reported) = tokio::sync::oneshot::channel();
         let disks = Arc::clone(&self.disks);
         let paths = self.paths.clone();
-        let guards_k3s = self.guards_k3s;
+        let kubelet_directories = self.kubelet_directories;
 
         let started = std::thread::Builder::new().name("writes".into()).spawn(move || {
-            let levels = LazyCell::new(|| if guards_k3s(&paths) { WITH_K3S } else { PLAIN });
+            let directories = LazyCell::new(|| kubelet_directories(&paths));
             let mut samples = Samples::new(clock::now());
             while dropped.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
                 disks.sample();
                 samples.push(Writes::read());
-                if let Some(runaway) = find(&samples, &disks, || *levels) {
+                if let Some(runaway) = find(&samples, &disks, |device| levels_for(device, &directories)) {
                     return drop(report.send(runaway));
                 }
             }
@@ -86,19 +100,28 @@ impl RunawayWatch {
 }
 
 /// Checks each file system on which the tick has a file open. `levels` is costly, and called only for one that is low.
-fn find(samples: &Samples, disks: &Disks, levels: impl Fn() -> Levels) -> Option<Runaway> {
+fn find(samples: &Samples, disks: &Disks, levels: impl Fn(u64) -> Levels) -> Option<Runaway> {
     let links: BTreeMap<_, _> = samples.latest.files.iter().map(|(id, file)| (id.device, &file.link)).collect();
 
     links.into_iter().find_map(|(device, link)| {
         // The descriptor may have been reused since the sample.
         let now = Space::of(link).filter(|space| space.device == device)?;
         disks.record(now);
-        let levels = now.is_below(WITH_K3S.floor).then(&levels)?;
+        if !now.is_below(WITH_K3S.floor) {
+            return None;
+        }
+        let levels = levels(device);
 
         let is_tmpfs = rustix::fs::statfs(link).is_ok_and(|stats| stats.f_type == TMPFS_MAGIC);
         let file = samples.culprit(&Disk { before: disks.emptiest(device)?, now, is_tmpfs }, levels)?;
         describe(file, device, levels)
     })
+}
+
+/// A directory that the persona cannot reach counts for the nearest one above it.
+fn levels_for(device: u64, kubelet_directories: &[PathBuf]) -> Levels {
+    let device_of = |directory: &PathBuf| Some(directory.ancestors().find_map(|path| path.metadata().ok())?.dev());
+    if kubelet_directories.iter().any(|directory| device_of(directory) == Some(device)) { WITH_K3S } else { PLAIN }
 }
 
 /// `None` if the file system is mounted only inside the tick's own sandbox, where it harms no other program.
@@ -153,7 +176,7 @@ impl Samples {
         let growth = before.free.saturating_sub(now.free);
         let own = grown.iter().map(|(bytes, _)| bytes).sum::<u64>().min(written).min(growth);
 
-        let left = now.free.saturating_sub(now.percent(levels.harm));
+        let left = levels.left(now);
         let is_filling = now.is_below(levels.floor) && own > growth / 2 && own >= MIN_GROWTH.max(left / TIMES_LEFT);
         grown.into_iter().filter(|_| is_filling).max_by_key(|(bytes, _)| *bytes).map(|(_, file)| file)
     }

@@ -88,7 +88,7 @@ impl SilenceWatch {
 
         while *self.start.borrow() != Start::Failed {
             tokio::time::sleep(POLL).await;
-            self.room.send_modify(|room| *room = room.next(self.disks.is_full()));
+            self.room.send_modify(|room| *room = room.next(self.disks.is_any_full()));
             // Counting polls leaves out any time for which the wrapper itself did not run.
             if !self.is_excused(&mut starvation, pid).await {
                 unexcused += POLL;

@@ -7,14 +7,16 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use zeta_bft_harness::daily::micros;
 use zeta_bft_harness::preset::Permissions;
+use zeta_bft_host::paths::Manager;
 use zeta_bft_host::polled::PolledFile;
+use zeta_bft_host::users::{self, Users};
 use zeta_bft_published::persona_days::{self, Counts, Days, Report};
 use zeta_bft_published::tick_log::LoggedTick;
 
 /// Publishes what an earlier run of this wrapper has stored.
 pub(crate) fn restore(wrapper: &WrapperConfig) {
     let days = stored_file(wrapper).read().unwrap_or_default();
-    if let Err(error) = persona_days::file(&wrapper.paths, &wrapper.persona).write(&days) {
+    if let Err(error) = published_file(wrapper).write(&days) {
         tracing::warn!(%error, "cannot write day.json; the daily digest will lack this wrapper's ticks");
     }
 }
@@ -31,7 +33,7 @@ pub(super) fn add(job: &Job, tick: &LoggedTick, is_good: bool) -> io::Result<()>
 
     // The published copy is the newer one while the persona's home is full.
     let wrapper = &job.wrapper;
-    let published = persona_days::file(&wrapper.paths, &wrapper.persona);
+    let published = published_file(wrapper);
     let mut days = published.read().or_else(|_| stored_file(wrapper).read()).unwrap_or_default();
     days.add(job.persona.as_str(), tick.ended_ms, counts, report);
     published.write(&days)?;
@@ -47,6 +49,15 @@ fn is_report(job: &Job) -> bool {
     let has_permissions = profile.is_some_and(|profile| profile.permissions != Permissions::Default);
 
     job.reporting.brief && !has_permissions && job.harness.is_some_and(|cli| cli.is_read_only(&job.argv))
+}
+
+/// Under `up`, the digest is sent by the wrapper's own user.
+fn published_file(wrapper: &WrapperConfig) -> PolledFile<Days> {
+    let reader = match Manager::of(&wrapper.paths) {
+        Manager::Systemd => Users::OfThisMachine.find(users::PAGE).map(|account| account.uid),
+        Manager::Up => None,
+    };
+    persona_days::file(&wrapper.paths, &wrapper.persona).shared_with(reader)
 }
 
 fn stored_path(wrapper: &WrapperConfig) -> PathBuf {

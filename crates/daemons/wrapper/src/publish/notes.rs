@@ -1,6 +1,7 @@
 //! Writes `notes.json`, and logs its news.
 
 use crate::WrapperConfig;
+use std::collections::BTreeSet;
 use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
 use zeta_bft_judge::Verdict;
 use zeta_bft_published::recent_ticks::RecentTicks;
@@ -14,6 +15,7 @@ pub(crate) struct NotesFile {
     recent: RecentTicks,
     /// Outlasts a tick that reaches its time limit, so that a CLI that keeps hanging gets one warning.
     pub is_silent: bool,
+    pub full_disks: BTreeSet<String>,
     written: Option<Notes>,
 }
 
@@ -37,6 +39,7 @@ impl NotesFile {
         notes.login_fault = self.verdict.as_ref().and_then(|verdict| verdict.login_fault);
         notes.names_changes = self.verdict.as_ref().is_some_and(|verdict| verdict.names_changes);
         notes.is_silent = self.is_silent;
+        notes.full_disks.clone_from(&self.full_disks);
         notes.failing_ticks = self.recent.report();
         let old = self.written.as_ref();
         // A stall that names the failing call needs no second warning. One that came first stays open.

@@ -124,6 +124,10 @@ impl Progress {
         self.end(end, verdict.error_line.as_deref());
     }
 
+    pub(crate) fn is_running(&self) -> bool {
+        self.reported().state.running_since.is_some()
+    }
+
     pub(crate) fn has_result(&self) -> bool {
         self.reported().state.last.is_some()
     }

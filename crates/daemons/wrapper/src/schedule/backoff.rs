@@ -26,8 +26,9 @@ impl TickWait {
     /// How long to wait before the next tick, given the last tick's result `reading`. `now` is Unix time. `random`
     /// supplies the jitter, and must be uniformly distributed.
     pub fn after(&mut self, reading: Reading, now: Duration, random: u32) -> Duration {
-        // Waiting spares the vendor and the bill. It does nothing for a full disk, which a tick may even mend.
-        if reading.fault != Some(FaultClass::Environment) || reading.reason == Reason::DiskFull {
+        // Waiting spares the vendor and the bill. It does nothing for the node's disk or memory, which a tick may even free.
+        let lacks_resource = matches!(reading.reason, Reason::DiskFull | Reason::OutOfMemory);
+        if reading.fault != Some(FaultClass::Environment) || lacks_resource {
             self.doubling.reset();
             return self.interval;
         }
@@ -73,8 +74,9 @@ mod tests {
     }
 
     #[test]
-    fn a_good_tick_a_broken_one_or_a_full_disk_end_the_back_off() {
-        for other in [reading::GOOD, reading::broken(Reason::TickFailed), reading::environment(Reason::DiskFull)] {
+    fn a_good_tick_a_broken_one_or_a_lack_of_disk_or_memory_end_the_back_off() {
+        let lacks = [Reason::DiskFull, Reason::OutOfMemory].map(reading::environment);
+        for other in [reading::GOOD, reading::broken(Reason::TickFailed)].into_iter().chain(lacks) {
             assert_eq!(waits(60, &[BLOCKED, BLOCKED, other, BLOCKED], 0), [60, 120, 60, 60]);
         }
     }

@@ -58,7 +58,8 @@ fn is_related(overview: &Overview, problem: &Problem, topic: &Topic) -> bool {
         Kind::Disk if problem.subject.is_some() && is_own => false,
         // These notices say whose files have grown, and whose tick was ended.
         Kind::Disk if problem.severity == Severity::Notice => {
-            is_about_disk || matches!(cause, Some(PageCause::EvictionNear | PageCause::NodeCondition))
+            is_about_disk
+                || matches!(cause, Some(PageCause::EvictionNear | PageCause::NodeCondition | PageCause::DiskLow))
         }
         _ if problem.severity == Severity::Notice => false,
         Kind::Disk => !matches!(cause, Some(PageCause::DiskFull | PageCause::EvictionNear)),

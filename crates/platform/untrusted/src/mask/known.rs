@@ -1,6 +1,6 @@
 //! Masks secrets whose values are known. A log can quote them in a form that nothing else would recognise.
 
-use super::{Continuations, find, mask, replace, shapes};
+use super::{Continuations, MASK, find, mask, replace, shapes};
 use crate::{is_secret_name, printable};
 use std::collections::BTreeSet;
 
@@ -49,6 +49,30 @@ impl Secrets {
             found.extend(shortened(&line, secret));
         }
         if found.is_empty() { line } else { mask(&replace(&line, found)).into_owned() }
+    }
+
+    /// Masks only the known values, also as JSON writes them, and changes nothing else. `text` may end in the middle of one.
+    pub fn mask_values(&self, text: &str) -> String {
+        let forms = self.forms();
+        let found = forms.iter().flat_map(|form| text.matches(form.as_str())).collect();
+        let mut masked = replace(text, found).into_owned();
+
+        let unfinished = self.unfinished_length(masked.as_bytes());
+        if unfinished >= MIN_LENGTH && masked.is_char_boundary(masked.len() - unfinished) {
+            masked.replace_range(masked.len() - unfinished.., MASK);
+        }
+        masked
+    }
+
+    /// How many bytes at the end of `text` are the start of a known value, but not all of it.
+    pub fn unfinished_length(&self, text: &[u8]) -> usize {
+        let longest = |form: &String| (1..form.len()).rfind(|length| text.ends_with(&form.as_bytes()[..*length]));
+        self.forms().iter().filter_map(longest).max().unwrap_or(0)
+    }
+
+    fn forms(&self) -> BTreeSet<String> {
+        let escaped = self.0.iter().map(|secret| secret.replace('\\', r"\\").replace('"', "\\\""));
+        self.0.iter().cloned().chain(escaped).collect()
     }
 
     /// Like [`Self::mask`] for each line of `text`. A line without a secret stays exactly as it is.

@@ -55,6 +55,7 @@ fn a_tick_that_fills_the_disk_is_ended_at_the_floor() {
             Case { free: |t| if t < 50 { 9000 - 100 * t } else { 10_000 - 100 * t }, ..RUNAWAY },
             81,
         ),
+        ("below the kubelet's threshold", Case { free: |t| 4500 - 100 * t.min(45), levels: WITH_K3S, ..RUNAWAY }, 5),
         ("slowly, once ten minutes are left", slow, 400),
     ];
     for (name, case, second) in cases {
@@ -64,7 +65,10 @@ fn a_tick_that_fills_the_disk_is_ended_at_the_floor() {
 
 #[test]
 fn any_other_tick_goes_on() {
+    let small = Case { file: |t| t.min(12), written: |t| t.min(12), levels: WITH_K3S, ..RUNAWAY };
     let cases = [
+        ("it writes 12 MiB below the kubelet's threshold", Case { free: |t| 4500 - t.min(12), ..small }),
+        ("it writes 12 MiB just above that", Case { free: |t| 5020 - t.min(12), ..small }),
         ("it holds a large old file", Case { file: |_| 50_000, ..RUNAWAY }),
         ("the same, without creation times", Case { file: |_| 50_000, age: None, ..RUNAWAY }),
         ("another process writes its file", Case { written: |t| t / 10, ..RUNAWAY }),
@@ -78,4 +82,15 @@ fn any_other_tick_goes_on() {
     for (name, case) in cases {
         assert_eq!(ended_at(case), None, "{name}");
     }
+}
+
+#[test]
+fn the_kubelets_thresholds_apply_only_to_its_own_devices() {
+    let dir = tempfile::tempdir().unwrap();
+    let device = dir.path().metadata().unwrap().dev();
+    let directories = [dir.path().join("rancher/k3s")];
+
+    assert_eq!(levels_for(device, &directories), WITH_K3S);
+    assert_eq!(levels_for(device + 1, &directories), PLAIN);
+    assert_eq!(levels_for(device, &[]), PLAIN);
 }

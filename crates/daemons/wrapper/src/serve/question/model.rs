@@ -101,6 +101,8 @@ impl Model {
             self.classifier(&prepared).classify(&run.capture, run.ended, run.duration, &jiff::Zoned::default());
         let has_succeeded = run.ended == Ended::Exited(0) || (self.launch.cli.is_some() && run.capture.is_finished());
         let answer = has_succeeded.then(|| written_answer(&prepared).or_else(|| question::final_output(&run.capture)));
+        // An answer may also come from a file, or from the end of plain output.
+        let answer = answer.flatten().map(|answer| own_secrets::collect(&[]).mask_values(&answer));
 
         // Users who may not read the evidence see why a model gave no answer.
         let is_public = |line: &String| question.evidence().is_none_or(|evidence| !quotes(line, evidence));
@@ -108,10 +110,7 @@ impl Model {
             || format!("{}; its error is withheld, because it quotes the evidence", describe_end(run.ended, limit));
         let error = run.spawn_error.or(report.error_line.map(|line| if is_public(&line) { line } else { withheld() }));
         let error = error.map(|line| own_secrets::mask(&line, &[]));
-        Attempt {
-            answer: answer.flatten().ok_or_else(|| describe_failure(run.ended, error, limit)),
-            usage: report.usage,
-        }
+        Attempt { answer: answer.ok_or_else(|| describe_failure(run.ended, error, limit)), usage: report.usage }
     }
 
     async fn run(

@@ -1,0 +1,47 @@
+//! Finds what depends on which file system, so that a full disk's page stands only for its own effects.
+
+use super::{FullDisk, mount_point, paged_directories};
+use crate::problems::Node;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use zeta_bft_alerter::DiskUse;
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_published::wrapper_notes::Notes;
+
+#[derive(Clone, Debug, Default)]
+pub struct K3sDirectories {
+    /// The `mounts` of each k3s subject.
+    pub checked: BTreeMap<String, Vec<PathBuf>>,
+    /// Those whose file systems have the kubelet's eviction thresholds.
+    pub kubelet: Vec<PathBuf>,
+}
+
+/// It blocks on a hung mount.
+pub fn find(node: &Node, k3s: &K3sDirectories) -> DiskUse {
+    let has_page = |key: &String| paged_directories(&node.paths).into_iter().filter_map(disk_key).any(|it| it == *key);
+    let mut subjects = BTreeMap::new();
+
+    for (name, directories) in &k3s.checked {
+        if directories.iter().filter_map(|directory| FullDisk::at(directory)).all(|disk| has_page(&disk.key())) {
+            subjects.insert(name.clone(), disk_keys(directories));
+        }
+    }
+    for (name, subject) in &node.policy.subjects {
+        if let SubjectKind::Wrapper(persona) = &subject.kind
+            && let Some(notes) = Notes::read(&node.paths, persona)
+            && notes.full_disks.iter().all(has_page)
+        {
+            subjects.insert(name.to_string(), notes.full_disks);
+        }
+    }
+
+    DiskUse { journal: disk_key(node.paths.state()), kubelet: disk_keys(&k3s.kubelet), subjects }
+}
+
+fn disk_keys(directories: &[PathBuf]) -> BTreeSet<String> {
+    directories.iter().filter_map(|directory| disk_key(directory)).collect()
+}
+
+fn disk_key(directory: &Path) -> Option<String> {
+    Some(mount_point(directory)?.display().to_string())
+}

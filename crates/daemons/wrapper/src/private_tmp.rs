@@ -1,0 +1,53 @@
+//! Handles a wrapper that has started while the node's `/tmp` or `/var/tmp` was full.
+//!
+//! systemd then mounts an empty, read-only directory in place of the private one, until the unit starts again. The wrapper
+//! cannot see the real directory, so it asks the warden whether there is room.
+
+use crate::publish::progress::Progress;
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::Duration;
+use zeta_bft_harness::node_brief;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_status::problems::{Kind, Severity};
+
+/// systemd's `RUN_SYSTEMD_EMPTY`.
+const STAND_IN: &str = "/run/systemd/empty";
+/// No CLI works without this one.
+pub(crate) const TMP: &str = "/tmp";
+const VAR_TMP: &str = "/var/tmp";
+const POLL: Duration = Duration::from_secs(5);
+
+/// Whether `directory` is systemd's stand-in. A directory that the operator's own sandbox makes read-only is not.
+pub(crate) fn is_missing(directory: &str) -> bool {
+    let identity = |path: &str| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    identity(STAND_IN).is_some_and(|stand_in| identity(directory) == Some(stand_in))
+}
+
+/// The mount points of the full file systems that may hold the node's `directory`. `None` if the warden cannot tell yet.
+pub(crate) async fn full_disks(paths: &Paths, directory: &str) -> Option<BTreeSet<String>> {
+    let problems = node_brief::overview(paths, POLL).await?.problems;
+    if problems.iter().any(|problem| problem.kind == Kind::Starting && problem.subject.is_none()) {
+        return None;
+    }
+
+    let full = problems.into_iter().filter(|it| it.kind == Kind::Disk && it.severity == Severity::Error);
+    Some(full.filter_map(|problem| problem.key).filter(|mount| Path::new(directory).starts_with(mount)).collect())
+}
+
+/// Returns a missing directory once a restart would bring it back, and no tick runs. It never returns if none is missing.
+pub(crate) async fn await_room(paths: &Paths, progress: &Progress) -> &'static str {
+    let Some(directory) = [TMP, VAR_TMP].into_iter().find(|directory| is_missing(directory)) else {
+        return std::future::pending().await;
+    };
+    tracing::warn!("systemd could not create a private {directory}; this wrapper restarts once there is room");
+
+    loop {
+        tokio::time::sleep(POLL).await;
+        let has_room = full_disks(paths, directory).await.is_some_and(|full| full.is_empty());
+        if has_room && !progress.is_running() {
+            return directory;
+        }
+    }
+}
