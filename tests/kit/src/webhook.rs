@@ -14,6 +14,7 @@ pub struct Request {
     pub head: String,
     /// The JSON body; null if it is not JSON.
     pub body: Value,
+    pub text: String,
     pub at: Timestamp,
     /// The HTTP status of the response.
     pub status: u16,
@@ -109,8 +110,9 @@ fn serve(stream: impl Read + Write, state: &Mutex<State>) -> io::Result<()> {
     let mut state = state.lock().unwrap();
     let once = state.once.take();
     let (status, headers, answer) = once.unwrap_or((state.status, "", head.as_str()));
+    let text = String::from_utf8_lossy(&body).into_owned();
     let body = serde_json::from_slice(&body).unwrap_or_default();
-    state.requests.push(Request { head: head.clone(), body, at: clock::now(), status });
+    state.requests.push(Request { head: head.clone(), body, text, at: clock::now(), status });
     write!(
         stream.get_mut(),
         "HTTP/1.1 {status} X\r\n{headers}Content-Length: {}\r\nConnection: close\r\n\r\n{answer}",

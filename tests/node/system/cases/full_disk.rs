@@ -61,7 +61,7 @@ fn start(
     machine.prepare("/etc/systemd/system/shop.service", SHOP)?;
     machine.boot()?;
     let node = Node::on(machine);
-    move_to_ext4(&node, volume)?;
+    move_to_ext4(&node, volume, DISK_BYTES, &[])?;
     node.ask(&["sh", "-c", r#"rm -f /usr/bin/gemini; echo "$0" >/usr/bin/gemini; chmod 755 /usr/bin/gemini"#, GEMINI]);
 
     let webhook = setup::listen_in(&node)?;
@@ -80,18 +80,18 @@ fn start(
     Ok((node, webhook))
 }
 
-/// The loop device is freed when the node ends.
-fn move_to_ext4(node: &Node, directory: &str) -> Result<(), Unavailable> {
+/// `options` are for `mkfs.ext4`. The loop device is freed when the node ends.
+pub(super) fn move_to_ext4(node: &Node, directory: &str, bytes: u64, options: &[&str]) -> Result<(), Unavailable> {
     let image = tempfile::NamedTempFile::new()?;
-    File::create(&image)?.set_len(DISK_BYTES)?;
+    File::create(&image)?.set_len(bytes)?;
     let path = image.path().to_str().expect("the path is UTF-8");
-    lab::run(HOST_LIMIT, &["mkfs.ext4", "-q", path]).expect_ok();
+    lab::run(HOST_LIMIT, &[&["mkfs.ext4", "-q"], options, &[path]].concat()).expect_ok();
 
     let attached = lab::run(HOST_LIMIT, &["losetup", "--find", "--show", path]);
     let device = attached.expect_ok();
     let numbers = lab::run(HOST_LIMIT, &["stat", "--format", "%Hr %Lr", device]);
     let moved = node.sh(&format!(
-        "mknod /dev/ext4 b {} && mount /dev/ext4 /mnt && cp -a {directory}/. /mnt && mount /dev/ext4 {directory} && umount /mnt",
+        "rm -f /dev/ext4 && mknod /dev/ext4 b {} && mount /dev/ext4 /mnt && cp -a {directory}/. /mnt && mount /dev/ext4 {directory} && umount /mnt",
         numbers.expect_ok()
     ));
     lab::run(HOST_LIMIT, &["losetup", "--detach", device]).expect_ok();
@@ -122,7 +122,7 @@ fn make_room(node: &Node) {
 }
 
 /// The pages as `CAUSE SUBJECT TEXT`. `too_slow` is true whenever other tests overload the host.
-fn pages(webhook: &Webhook) -> Vec<String> {
+pub(super) fn pages(webhook: &Webhook) -> Vec<String> {
     let is_page = |body: &Value| body["status"] == "firing" && body["cause"] != "too_slow";
     let line = |body: Value| ["cause", "subject", "text"].map(|key| body[key].as_str().unwrap_or("-")).join(" ");
     webhook.accepted().into_iter().filter(is_page).map(line).collect()

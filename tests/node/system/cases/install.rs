@@ -2,7 +2,10 @@
 
 mod first_node;
 
-use first_node::the_readme_leads_to_a_healthy_node_whose_status_page_can_be_shared;
+use first_node::{
+    the_readme_leads_to_a_healthy_node_whose_status_page_can_be_shared,
+    the_readmes_node_repairs_and_pages_although_tmp_has_no_inodes,
+};
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node, PATIENCE, PERSONAS, WATCH};
 use testkit::system::stage::{self, Stage};
@@ -11,6 +14,7 @@ use zeta_bft::protocol::statement::ReceiptKind;
 super::tests! {
     installing_the_package_and_running_init_starts_a_committee,
     the_readme_leads_to_a_healthy_node_whose_status_page_can_be_shared,
+    the_readmes_node_repairs_and_pages_although_tmp_has_no_inodes,
     the_command_that_init_and_doctor_print_turns_the_personas_off,
     turning_a_persona_off_resolves_its_page,
     an_upgrade_stops_at_the_first_broken_agent_and_a_downgrade_restores_it,

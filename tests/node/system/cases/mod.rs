@@ -9,6 +9,7 @@ mod diagnosis;
 mod doctor;
 mod evidence_recorder;
 mod executor;
+mod exhaustion;
 mod faults;
 mod fleet;
 mod full_disk;
@@ -43,6 +44,7 @@ mod restart_modes;
 mod root_rules;
 mod runbook_models;
 mod runbooks;
+mod secrets;
 mod self_damage;
 mod shapes;
 mod steps;
@@ -91,6 +93,8 @@ pub fn others() -> impl Iterator<Item = Test> {
         faults::TESTS,
         probes::TESTS,
         messages::TESTS,
+        exhaustion::TESTS,
+        secrets::TESTS,
         full_disk::TESTS,
         full_run::TESTS,
         changes::TESTS,
@@ -190,6 +194,7 @@ pub fn systemd_facing() -> impl Iterator<Item = Test> {
         "a_persona_cannot_restart_units_or_kill_other_wrappers",
         "the_wardens_user_can_start_page_units_and_nothing_else",
         "pages_arrive_while_run_is_full",
+        "a_persona_uses_up_the_inodes_of_tmp",
         "low_disks_get_a_warning_each_although_a_mount_hangs",
         "the_warden_has_no_network_and_its_scrape_port_comes_from_systemd",
         "the_units_meet_their_documented_exposure_scores",

@@ -4,8 +4,9 @@
 
 use crate::packages;
 use serde_json::Value;
-use testkit::system::lab::Unavailable;
+use testkit::system::lab::{Unavailable, await_lasting};
 use testkit::system::node::{Node, PATIENCE};
+use testkit::system::outcomes::setup;
 use testkit::system::stage::{self, Stage};
 
 const README: &str = include_str!("../../../../../README.md");
@@ -13,18 +14,50 @@ const MONITORING: &str = include_str!("../../../../../docs/monitoring.md");
 const PACKAGES: &str = "nginx ssl-cert apache2-utils curl sudo";
 const NTFY: &str = "echo 'server { listen 127.0.0.1:8998; return 200; }' >/etc/nginx/conf.d/ntfy.conf";
 
-pub(super) fn the_readme_leads_to_a_healthy_node_whose_status_page_can_be_shared(
-    stage: &'static Stage,
-) -> Result<(), Unavailable> {
+/// A node with the package and nginx, on which `init` has not run.
+fn fresh_node(stage: &'static Stage) -> Result<Node, Unavailable> {
     let machine = stage.with_package_under(&[&packages::layer(stage, "first-node", PACKAGES)?])?;
     stage::install(&machine)?;
     let node = Node::on(machine);
     node.sh(&format!("mkdir -p /media/safe && {NTFY} && systemctl restart nginx")).expect_ok();
+    Ok(node)
+}
 
-    let steps = block(README, "init --no-personas").replace("https://ntfy.example.org", "http://127.0.0.1:8998");
+fn paste_readme(node: &Node, ntfy: &str) {
+    let steps = block(README, "init --no-personas").replace("https://ntfy.example.org", ntfy);
     // The exit code of `doctor`, which comes last, depends on the host's clock and disk.
     let pasted = node.exec_within(PATIENCE * 3, &["bash", "-ec", &steps.replace("doctor", "doctor || true")]);
     assert!(pasted.ok() && pasted.out.contains("ntfy: delivered"), "{pasted}");
+}
+
+pub(super) fn the_readmes_node_repairs_and_pages_although_tmp_has_no_inodes(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let node = fresh_node(stage)?;
+    node.sh("mount -t tmpfs -o nr_inodes=64,mode=1777 tmpfs /tmp && while mktemp; do :; done").expect_ok();
+    let ntfy = setup::listen_in(&node)?;
+    paste_readme(&node, &ntfy.url(""));
+    node.ask(&["zeta-bft", "mode", "act"]);
+    node.await_lasting("nginx works", || node.quorum().subject("nginx")["health"] == "ok");
+
+    let old = node.unit("nginx.service");
+    node.signal("nginx.service", "KILL");
+    node.await_replaced("nginx.service", &old);
+    assert_eq!(node.intents("nginx"), 1);
+
+    node.sh("echo 'bad directive;' >>/etc/nginx/nginx.conf").expect_ok();
+    node.signal("nginx.service", "KILL");
+    let has_paged = |text: &str| ntfy.requests().iter().any(|request| request.text.contains(text));
+    assert!(await_lasting(PATIENCE * 5, || has_paged("unknown directive")), "{:?}", ntfy.requests());
+    assert!(has_paged("the disk at /tmp is full (0 inodes free)") && !has_paged("resolved"), "{:?}", ntfy.requests());
+    Ok(())
+}
+
+pub(super) fn the_readme_leads_to_a_healthy_node_whose_status_page_can_be_shared(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let node = fresh_node(stage)?;
+    paste_readme(&node, "http://127.0.0.1:8998");
     node.await_until("the node is healthy", || node.exec(&["zeta-bft", "status"]).ok());
     node.await_state("nginx", "healthy");
     assert_eq!(complaints(&node), ["no-heartbeat"]);
