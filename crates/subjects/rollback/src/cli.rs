@@ -6,6 +6,7 @@
 //! * An installation that is still [`settling`] is neither judged, saved nor replaced.
 //! * A restore writes only paths that belong to this CLI alone. Dependencies that are installed beside its package
 //!   (hoisted) are restored inside the package.
+//! * The CLI's interpreter belongs to the installation, if it is this persona's alone.
 //! * A copy is valid once the manifest file lists it. A restore verifies the copy's checksum before it replaces
 //!   anything.
 //! * The persona can change the copy, so it protects only against accidents.
@@ -21,6 +22,7 @@
 //!   one that hangs in any other way after three times `tick_limit`.
 
 mod installation;
+mod interpreter;
 mod keeper;
 mod packages;
 mod program;

@@ -27,7 +27,10 @@ impl Keeper {
         let needs_approval = consent == Consent::QuorumAndOperator;
         let switch = members.personas[persona].likely_cli.and_then(preset::update_switch);
         match Target::new(members.clone(), persona, &std::env::var_os("PATH").unwrap_or_default()) {
-            Ok(target) if target.uid == rustix::process::geteuid().as_raw() => {
+            Ok(mut target) if target.uid == rustix::process::geteuid().as_raw() => {
+                if let Err(error) = target.move_old_store(persona) {
+                    tracing::warn!(%persona, %error, "cannot move the copies for rollback; they stay in ~/.local/state");
+                }
                 let settings = SettingsKeeper::new(&target, members, persona, needs_approval);
                 let mut cli = CliKeeper::of(target, switch);
                 cli.needs_approval = needs_approval;

@@ -4,6 +4,7 @@
 //! both. After it, the keeper stores what the judge has found. A `rollback` step calls [`restore_settings`] first, and
 //! then [`restore`].
 
+mod access;
 mod cli;
 mod error;
 pub mod home;

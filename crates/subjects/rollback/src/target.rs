@@ -1,14 +1,22 @@
 //! The configuration of one persona's CLI, as rollback needs it.
 
-use super::error::RollbackError;
+use super::error::{AtPath as _, RollbackError};
+use super::tree;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::path::PathBuf;
+use std::fs;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::Footprint;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Login;
+
+/// The personas' stores, in the home. They are apart from `~/.local`, so that one `rm -rf` does not take a CLI and its copy.
+const STORES: &str = ".zeta-bft-rollback";
+/// Their place up to 0.8.0.
+const OLD_STORES: &str = ".local/state/zeta-bft-rollback";
 
 /// All personas of the node. A rollback must know the other personas, so that it does not touch their files.
 #[derive(Clone, Debug)]
@@ -61,7 +69,7 @@ impl Target {
         };
         let stores = match (members.paths.dir(), &home) {
             (Some(_), _) => members.paths.state().join("rollback"),
-            (None, Some(home)) => home.join(".local/state/zeta-bft-rollback"),
+            (None, Some(home)) => stores_in(home, persona),
             (None, None) => return Err(RollbackError::NoHome(uid)),
         };
 
@@ -81,11 +89,40 @@ impl Target {
         })
     }
 
+    /// Moves a store of 0.8.0 or earlier to today's place. Only a wrapper may do that, because an older wrapper that
+    /// still runs would lose its store.
+    pub(super) fn move_old_store(&mut self, persona: &PersonaId) -> Result<(), RollbackError> {
+        let Some(home) = &self.home else { return Ok(()) };
+        let old_stores = home.join(OLD_STORES);
+        if self.store != old_stores.join(persona.as_str()) {
+            return Ok(());
+        }
+
+        let stores = home.join(STORES);
+        let store = stores.join(persona.as_str());
+        // A restore that holds the lock is using the old place.
+        let _lock = tree::try_lock(&self.store)?;
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&stores).at(&stores)?;
+        fs::rename(&self.store, &store).at(&store)?;
+        // Another persona of this user may still have its store there.
+        let _ = fs::remove_dir(old_stores);
+
+        self.store = store;
+        self.protected.push(stores);
+        Ok(())
+    }
+
     /// A copy of this target whose `store` is the `replaced` subdirectory. That subdirectory keeps the update that the
     /// last rollback removed.
     pub(super) fn for_replaced(&self) -> Self {
         Self { store: self.store.join("replaced"), ..self.clone() }
     }
+}
+
+/// The directory that has, or will get, the persona's store.
+pub(super) fn stores_in(home: &Path, persona: &PersonaId) -> PathBuf {
+    let has_store = |stores| home.join(stores).join(persona.as_str()).exists();
+    home.join(if has_store(OLD_STORES) && !has_store(STORES) { OLD_STORES } else { STORES })
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

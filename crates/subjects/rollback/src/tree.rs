@@ -347,14 +347,29 @@ pub(super) fn is_credential(path: &Path) -> bool {
 
 pub(super) fn remove(path: &Path) -> Result<(), RollbackError> {
     let is_dir = path.symlink_metadata().is_ok_and(|meta| meta.is_dir());
-    if is_dir { fs::remove_dir_all(path) } else { files::remove(path) }.at(path)
+    if !is_dir {
+        return files::remove(path).at(path);
+    }
+    crate::access::open_tree(path);
+    fs::remove_dir_all(path).at(path)
 }
 
 /// Creates the private directory `dir` if needed, and waits for its lock.
 pub(super) fn lock(dir: &Path) -> Result<File, RollbackError> {
+    let lock = open_lock(dir)?;
+    lock.lock().at(dir)?;
+    Ok(lock)
+}
+
+/// Like [`lock`], but fails if another process has the lock.
+pub(super) fn try_lock(dir: &Path) -> Result<File, RollbackError> {
+    let lock = open_lock(dir)?;
+    lock.try_lock().at(dir)?;
+    Ok(lock)
+}
+
+fn open_lock(dir: &Path) -> Result<File, RollbackError> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)?;
     let path = dir.join("lock");
-    let lock = files::open_plain_for(File::options().create(true).append(true), &path).at(&path)?;
-    lock.lock().at(&path)?;
-    Ok(lock)
+    files::open_plain_for(File::options().create(true).append(true), &path).at(&path)
 }

@@ -127,8 +127,7 @@ fn start_under(stage: &'static Stage, layers: &[&Layer], personas: &str) -> Resu
 
     node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);
     for Cli { persona, .. } in &CLIS {
-        let manifest =
-            node.file(&format!("/var/lib/zeta/{persona}/.local/state/zeta-bft-rollback/{persona}/manifest.json"));
+        let manifest = node.file(&format!("/var/lib/zeta/{persona}/.zeta-bft-rollback/{persona}/manifest.json"));
         poll("a last-known-good copy", || manifest.exists());
     }
     Ok(node)

@@ -50,6 +50,7 @@ mod timers;
 mod unit_states;
 mod vendor_clis;
 mod vendor_presets;
+mod way_back;
 
 use super::TestFn;
 use super::admission::Demand;
@@ -104,6 +105,7 @@ pub fn others() -> impl Iterator<Item = Test> {
         vendor_clis::TESTS,
         self_damage::TESTS,
         root_rules::TESTS,
+        way_back::TESTS,
         persona_guide::TESTS,
         k3s_worker::TESTS,
         k3s_pods::TESTS,

@@ -137,8 +137,9 @@ fn kept_settings_k3s_files_and_a_stop_of_the_previous_release_are_used(
     let settings = "/var/lib/zeta/otto/.claude/settings.json";
     node.ask(&["zeta-bft", "release", "otto", "--reason", "upgraded"]);
     node.await_until("the settings are restored", || read(settings) == r#"{"model": "opus"}"#);
-    let rejected = node.sh("cat /var/lib/zeta/otto/.local/state/zeta-bft-rollback/otto/settings/rejected-[12]/*");
+    let rejected = node.sh("cat /var/lib/zeta/otto/.zeta-bft-rollback/otto/settings/rejected-[12]/*");
     assert_eq!(rejected.expect_ok().lines().collect::<Vec<_>>(), [r#"{"model": "op"#; 2]);
+    assert!(!node.file("/var/lib/zeta/otto/.local/state/zeta-bft-rollback").exists(), "the store was moved");
 
     kept_k3s_files_are_used(&node);
     node.holds_for(WATCH, "the stopped unit stays down", || !node.unit("worker.service").runs());
@@ -229,8 +230,7 @@ fn an_update_that_ended_its_wrapper_is_rolled_back_without_another_run(node: &No
 }
 
 fn only_a_new_failure_counts_against_an_update(node: &Node) {
-    let is_blamed =
-        || json(node, "/var/lib/zeta/lior/.local/state/zeta-bft-rollback/lior/trial.json")["failing"].is_string();
+    let is_blamed = || json(node, "/var/lib/zeta/lior/.zeta-bft-rollback/lior/trial.json")["failing"].is_string();
 
     node.ask(&["systemctl", "enable", "--now", "zeta-lior"]);
     node.await_until("lior's third tick", || node.sh("cat /var/lib/zeta/lior/runs").out.lines().count() >= 3);

@@ -211,7 +211,7 @@ impl Persona<'_> {
     /// Runs `damage` in a tick, and checks that one repair restores `file`, keeps the rejected one, and pages.
     fn is_restored_after(self, file: &str, damage: &str) {
         let number = self.node.intents(self.name) + 1;
-        let kept_in = format!(".local/state/zeta-bft-rollback/{}/settings/rejected-{number}", self.name);
+        let kept_in = format!(".zeta-bft-rollback/{}/settings/rejected-{number}", self.name);
         self.is_paged_after(&[file, "was restored", &kept_in], || {
             self.run_in_tick(&format!("{damage}; cp {file} damaged"))
         });

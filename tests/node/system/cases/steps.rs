@@ -388,7 +388,7 @@ fn a_damaged_cli_in_a_home_is_rolled_back_as_the_personas_user(stage: &'static S
     )
     .expect_ok();
     node.ask(&["systemctl", "restart", "zeta-lior"]);
-    node.await_until("a copy", || as_lior("test -e .local/state/zeta-bft-rollback/lior/manifest.json").ok());
+    node.await_until("a copy", || as_lior("test -e .zeta-bft-rollback/lior/manifest.json").ok());
     let checked = node.sh("zeta-bft check-config 2>&1");
     assert!(
         checked.ok() && checked.out.contains("rung 2 of otto") && !checked.out.contains("rung 2 of lior"),

@@ -96,7 +96,7 @@ fn only_root_and_the_personas_user_see_its_ticks(node: &Node) {
 }
 
 fn a_damaged_cli_is_rolled_back(node: &Node) {
-    let manifest = node.file(&format!("{PREFIX}/state/zeta-bft-rollback/lior/manifest.json"));
+    let manifest = node.file("/var/lib/zeta/lior/.zeta-bft-rollback/lior/manifest.json");
     poll("lior has a last-known-good copy", || manifest.exists());
     let package = format!("{PREFIX}/lib/node_modules/@google/gemini-cli");
     node.exec_as("zeta-lior", &["sh", "-c", &format!("rm {package}/bundle/gemini-*.js")]).expect_ok();

@@ -1,5 +1,6 @@
 //! Decides which paths make up a CLI's installation, and whether this persona may replace them.
 
+use super::interpreter;
 use super::packages::Package;
 use super::program::{self, Resolved};
 use super::release::{UNREADABLE, id_of, version_at};
@@ -51,6 +52,8 @@ pub(super) struct Installation {
     pub executable: PathBuf,
     /// Each path that a restore replaces, in order, with its content.
     pub parts: Vec<(PathBuf, Tree)>,
+    /// The paths among them that are there only for the CLI's interpreter.
+    pub interpreter: Vec<PathBuf>,
     pub rewrites: Rewrites,
 }
 
@@ -61,8 +64,10 @@ impl Installation {
 
     pub fn scan_with(target: &Target, rewrites: Rewrites) -> Result<Self, RollbackError> {
         let Layout { executable, roots, package } = layout(target)?;
+        let interpreter = interpreter_roots(target, &executable, &roots);
+
         let mut parts = Vec::new();
-        for root in roots {
+        for root in roots.into_iter().chain(interpreter.iter().cloned()) {
             let mut tree = Tree::of_installed(&root)?;
             if let Some(package) = package.as_ref().filter(|package| package.dir == root) {
                 package.add_hoisted(&mut tree)?;
@@ -70,7 +75,7 @@ impl Installation {
             tree.disregard(|name| rewrites.contains(&root.join(name)));
             parts.push((root, tree));
         }
-        Ok(Self { executable, parts, rewrites })
+        Ok(Self { executable, parts, interpreter, rewrites })
     }
 
     /// A number for each file, which changes whenever that is written.
@@ -162,6 +167,19 @@ fn layout(target: &Target) -> Result<Layout, RollbackError> {
         }
     }
     Ok(Layout { executable, roots, package })
+}
+
+/// The paths of the CLI's interpreter that the persona may replace, and that `roots` lack. With `install_paths`, the
+/// operator decides what is copied.
+fn interpreter_roots(target: &Target, executable: &Path, roots: &[PathBuf]) -> Vec<PathBuf> {
+    let mut paths = interpreter::own_paths(target, executable);
+    let may_replace = |path: &PathBuf| check_owner(target, path).is_ok() && check_scope(target, path).is_ok();
+    if !target.cli.install_paths.is_empty() || !paths.first().is_some_and(may_replace) {
+        return Vec::new();
+    }
+
+    paths.retain(|path| may_replace(path) && !roots.iter().any(|root| path.starts_with(root)));
+    paths
 }
 
 fn home_binary(target: &Target, executable: &Path) -> Option<Resolved> {

@@ -8,6 +8,7 @@ use super::release::{Release, UNREADABLE};
 use super::rewrites::Rewrites;
 use super::settling::{Sample, moved_aside};
 use super::store::{self, Manifest, Store, check_space};
+use crate::access;
 use crate::error::{AtPath as _, RollbackError};
 use crate::target::{Requester, Target};
 use crate::tree::{self, Tree};
@@ -35,7 +36,7 @@ fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackEr
     let (ref target, mut manifest) = open(target)?;
     let saved = manifest.release(store.dir);
     let installation = Installation::scan(target).ok();
-    let sample = Sample::of(target, installation.as_ref());
+    let mut sample = Sample::of(target, installation.as_ref());
     let record = Record::read(store.dir, clock::unix_ms());
     let is_unjudged = requester == Requester::Step && record.failing.is_none();
     // What the CLI has written into its own files may be why it fails, so they count here.
@@ -57,6 +58,10 @@ fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackEr
     }
     if sample.has_installer || (sample.is_unfinished && is_unjudged) {
         return Err(RollbackError::Installing);
+    }
+
+    if restore_access(&manifest) {
+        sample = Sample::take(target);
     }
 
     let mut releases = vec![saved.clone()];
@@ -96,6 +101,16 @@ fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackEr
     let (new, old) = names.unwrap_or_default();
     let root = manifest.parts.first().map(|(root, _)| root);
     Ok(format!("{ROLLBACK_OUTPUT} of {:?}: {old} replaces {new}{warning}", root.unwrap_or(&manifest.executable)))
+}
+
+/// Opens the persona's own directories in and above the installation. Returns whether one was closed.
+fn restore_access(manifest: &Manifest) -> bool {
+    let mut was_closed = false;
+    for (root, _) in &manifest.parts {
+        was_closed |= access::open_parents(root);
+        was_closed |= access::open_tree(root);
+    }
+    was_closed
 }
 
 /// Reinstalls the CLI version that the last `rollback` step replaced. Its saved copy is then deleted, even if

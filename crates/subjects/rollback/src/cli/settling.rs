@@ -29,7 +29,7 @@ pub(super) struct Sample {
     stamps: BTreeMap<PathBuf, String>,
     /// Whether the program is missing or unreadable, or npm has not yet removed the previous version.
     pub is_unfinished: bool,
-    /// Whether it is unfinished, and npm is still running.
+    /// Whether it is unfinished or lacks a saved part, such as its interpreter, and npm is still running.
     pub has_installer: bool,
 }
 
@@ -40,19 +40,19 @@ impl Sample {
 
     /// `found` is `None` if the installation cannot be scanned. The paths of its saved copy are then read.
     pub fn of(target: &Target, found: Option<&Installation>) -> Self {
+        let saved = Manifest::read(&target.store).map(|manifest| manifest.parts).unwrap_or_default();
+        let saved = || saved.iter().map(|(root, _)| root);
         let stamps: BTreeMap<_, _> = match found {
             Some(found) => found.parts.iter().map(|(root, tree)| (root.clone(), tree.stamp())).collect(),
-            None => {
-                let saved = Manifest::read(&target.store).into_iter().flat_map(|manifest| manifest.parts);
-                saved.filter_map(|(root, _)| Tree::of_installed(&root).ok().map(|tree| (root, tree.stamp()))).collect()
-            }
+            None => saved().filter_map(|root| Some((root.clone(), Tree::of_installed(root).ok()?.stamp()))).collect(),
         };
 
         // What a killed npm has left behind says nothing once the CLI has been restored or saved since.
         let settled_at = Manifest::path(&target.store).metadata().ok().as_ref().map(changed_at);
         let is_fresh = |old: PathBuf| old.symlink_metadata().is_ok_and(|meta| Some(changed_at(&meta)) >= settled_at);
         let is_unfinished = found.is_none() || stamps.keys().flat_map(|root| moved_aside(root)).any(is_fresh);
-        Self { stamps, is_unfinished, has_installer: is_unfinished && is_npm_running(target.uid) }
+        let lacks_part = saved().any(|root| !stamps.contains_key(root));
+        Self { stamps, is_unfinished, has_installer: (is_unfinished || lacks_part) && is_npm_running(target.uid) }
     }
 
     pub fn has_same_files(&self, other: &Self) -> bool {

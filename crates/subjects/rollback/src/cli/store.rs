@@ -90,15 +90,22 @@ impl Manifest {
     }
 
     /// Whether `installation` has the copy's files. Their metadata nearly always decides.
+    ///
+    /// An interpreter that the copy lacks is no difference, because a restore would not touch it.
     pub fn equals(&self, store: &Path, installation: &Installation) -> bool {
+        let is_saved = |root: &PathBuf| self.parts.iter().any(|(saved, _)| saved == root);
+        let is_compared = |root: &PathBuf| is_saved(root) || !installation.interpreter.contains(root);
+        let parts: Vec<_> = installation.parts.iter().filter(|(root, _)| is_compared(root)).collect();
+        let mut fingerprint = installation.fingerprint();
+        fingerprint.retain(|(root, _)| is_compared(root));
+
         let is_same = |index: usize| {
-            let (root, tree) = &installation.parts[index];
+            let (root, tree) = parts[index];
             let Ok(mut copy) = self.part(store, index) else { return false };
             copy.disregard(|name| installation.rewrites.contains(&root.join(name)));
             *root == self.parts[index].0 && copy.equals(tree)
         };
-        installation.fingerprint() == self.fingerprint
-            || (installation.parts.len() == self.parts.len() && (0..self.parts.len()).all(is_same))
+        fingerprint == self.fingerprint || (parts.len() == self.parts.len() && (0..self.parts.len()).all(is_same))
     }
 
     fn part(&self, store: &Path, index: usize) -> Result<Tree, RollbackError> {

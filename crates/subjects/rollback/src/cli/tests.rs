@@ -1,6 +1,9 @@
 //! Tests saving and restoring with fake CLI installations.
 
+mod access;
 mod installing;
+mod interpreter;
+mod moved_store;
 pub(crate) mod released;
 mod rewrites;
 

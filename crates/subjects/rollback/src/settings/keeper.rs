@@ -173,7 +173,7 @@ impl SettingsKeeper {
     }
 
     pub async fn put_rejected_back(&mut self) {
-        self.update(|_, state| restore::put_back(state)).await;
+        self.update(|trial, state| restore::put_back(&trial.dir, state)).await;
     }
 
     /// Whether ticks fail until the operator corrects a file or approves its restore.

@@ -105,15 +105,17 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
 }
 
 /// Undoes the latest restore. A file that has changed since then stays, because it may have a new key or rule.
-pub(super) fn put_back(state: &mut State) -> Result<(), RollbackError> {
-    let files = state.restore.iter_mut().flat_map(|last| &mut last.files);
-    for Restored { path, rejected, replaceable, was_undone, .. } in files {
+pub(super) fn put_back(dir: &Path, state: &mut State) -> Result<(), RollbackError> {
+    let Some(last) = &mut state.restore else { return Ok(()) };
+    // The store may have moved since the restore.
+    let kept_in = state::rejected_dir(dir, last.slot);
+    for Restored { path, replaceable, was_undone, .. } in &mut last.files {
         let Some(restored) = replaceable.take() else { continue };
         if read_settings(path).is_none_or(|content| checksum(&content) != restored) {
             continue;
         }
 
-        let content = read_stored(rejected)?;
+        let content = read_stored(&kept_in.join(state::stored_name(path)))?;
         overwrite(path, &content)?;
         *was_undone = true;
         tracing::warn!(?path, "restoring the settings did not help; put the rejected file back");

@@ -221,7 +221,7 @@ fn start_committee(node: &Node, config: &str, webhook: &Webhook) -> Result<(), U
     node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);
 
     for Subject { name, .. } in SUBJECTS.iter().filter(|subject| subject.is_persona()) {
-        let copy = node.file(&format!("/var/lib/zeta/{name}/.local/state/zeta-bft-rollback/{name}/manifest.json"));
+        let copy = node.file(&format!("/var/lib/zeta/{name}/.zeta-bft-rollback/{name}/manifest.json"));
         node.await_until("a last-known-good copy of the CLI", || copy.exists());
     }
     node.await_healthy();

@@ -79,6 +79,23 @@ async fn a_copy_that_does_not_help_is_tried_only_once() {
 }
 
 #[tokio::test]
+async fn a_rejected_file_is_put_back_although_its_store_has_moved_since_the_restore() {
+    let home = Home::with(JSON, &with_url("good")).await;
+    home.work(|| home.write(&with_url("innocent"))).await;
+    home.lose_network().await;
+    home.restore(Step);
+
+    let state = home.dir.path().join("settings/state.json");
+    let stored = fs::read_to_string(&state).unwrap();
+    assert!(stored.contains("/settings/rejected-"));
+    fs::write(&state, stored.replace("/settings/rejected-", "/old-place/rejected-")).unwrap();
+    for _ in 0..5 {
+        home.lose_network().await;
+    }
+    assert_eq!(fs::read_to_string(&home.file).unwrap(), with_url("innocent"));
+}
+
+#[tokio::test]
 async fn a_file_that_does_not_parse_is_not_put_back_when_ticks_fail_for_another_reason() {
     let home = Home::with(STATE, "{}").await;
     home.work(|| home.write("{")).await;

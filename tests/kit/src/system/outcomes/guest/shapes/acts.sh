@@ -51,7 +51,7 @@ set_up() {
     systemctl enable --now zeta-bft.target
 
     await_committee
-    within 60 test -e /var/lib/zeta/otto/.local/state/zeta-bft-rollback/otto/manifest.json
+    within 60 test -e /var/lib/zeta/otto/.zeta-bft-rollback/otto/manifest.json
     expect_health "after its set-up"
 }
 

@@ -1,0 +1,31 @@
+//! Finds the interpreter that a CLI's `#!` line names, if it is the persona's own.
+
+use super::program::{self, Resolved};
+use crate::target::Target;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use zeta_bft_harness::script_interpreter;
+use zeta_bft_host::files;
+
+/// The kernel reads no more of a `#!` line (execve(2)).
+const LINE_MAX: u64 = 256;
+
+/// The interpreter's file, and then the links to it. Empty unless it is in the persona's home, and no other persona's CLI
+/// runs on it.
+pub(super) fn own_paths(target: &Target, executable: &Path) -> Vec<PathBuf> {
+    let home = target.home.as_ref().and_then(|home| home.canonicalize().ok()).filter(|home| home.parent().is_some());
+    let is_in_home = |path: &PathBuf| home.as_ref().is_some_and(|home| path.starts_with(home));
+    let Some(own) = find(target, executable).filter(|it| is_in_home(&it.real)) else { return Vec::new() };
+
+    let peers = target.peers.iter().filter_map(|(_, cli)| program::find(&cli.program, &target.search_path).ok());
+    if peers.filter_map(|cli| find(target, &cli.real)).any(|theirs| theirs.real == own.real) {
+        return Vec::new();
+    }
+    [own.real].into_iter().chain(own.links.into_iter().rev().filter(is_in_home)).collect()
+}
+
+fn find(target: &Target, script: &Path) -> Option<Resolved> {
+    let mut start = Vec::new();
+    files::open_plain(script).ok()?.take(LINE_MAX).read_to_end(&mut start).ok()?;
+    program::find(Path::new(script_interpreter(&String::from_utf8_lossy(&start))?), &target.search_path).ok()
+}
