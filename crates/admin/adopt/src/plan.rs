@@ -11,6 +11,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_config::{self as config, ConfigError, Settings};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_harness::brief::{REPORT_PROMPT, REPORT_TICK_LIMIT};
+use zeta_bft_harness::checks::TICK_LIMIT;
+use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Users;
@@ -141,6 +144,11 @@ pub fn make(paths: &Paths, default_node_toml: String, request: &Request) -> Resu
     Ok(Plan { personas, new_node_toml, shared_users, kept_users })
 }
 
+/// Whether the persona has the `tick_limit` that `init` writes for a report, which would cut a loop's real work short.
+fn has_limit_for_reports(persona: &PersonaSettings) -> bool {
+    persona.tick_limit == REPORT_TICK_LIMIT && persona.command.last().is_some_and(|last| last.ends_with(REPORT_PROMPT))
+}
+
 /// A persona's unit that may be adopted, because it does not run the wrapper yet.
 struct Candidate<'a> {
     persona: &'a PersonaId,
@@ -164,11 +172,14 @@ impl Candidate<'_> {
         }
         service.check()?;
         let login = service.login()?;
-        let tick = if request.command.is_empty() {
+        let mut tick = if request.command.is_empty() {
             Tick::of(&Script::find(&service.argv(), login.uid)?, &service.environment(&login), request.interval)?
         } else {
             Tick::given(&request.command, request.interval)?
         };
+        if config.settings(None).is_ok_and(|before| has_limit_for_reports(&before.personas[self.persona])) {
+            tick.limit.get_or_insert(TICK_LIMIT);
+        }
         let files = generated::files(paths, name, self.unit, &login, shared.contains(&login.uid), &tick);
         let fragment = generated::fragment_path(paths, name);
         let settings = config.settings(files.iter().find(|file| file.path == fragment));

@@ -299,6 +299,7 @@ fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<
         keys.push(("prompt", brief::REPORT_PROMPT.into()));
         keys.push(("brief", true.into()));
         keys.push(("quiet_interval", brief::QUIET_INTERVAL.into()));
+        keys.push(("tick_limit", humantime::format_duration(brief::REPORT_TICK_LIMIT).to_string().into()));
 
         let step = |action: &str| Value::Table([("action".to_owned(), action.into())].into_iter().collect());
         keys.push(("ladder", Vec::from(["restart", "reset-failed", "rollback", "page"].map(step)).into()));

@@ -155,6 +155,7 @@ fn shell_loops_are_left_alone_until_adopted_and_come_back_exactly_on_undo(
     for shown in ["group        users", "/home/zeta/Zeta", "API_KEY", "/etc/vera.env", "Shared user: zeta runs"] {
         assert!(plan.expect_ok().contains(shown), "{plan}");
     }
+    assert!(plan.out.contains("killed after 30m"), "a loop does not get init's limit for a report: {plan}");
     assert_eq!(files(&node, "/etc/systemd/system /etc/zeta-bft"), before);
     adopt(&node, &["--apply"]).expect_ok();
     node.await_healthy();

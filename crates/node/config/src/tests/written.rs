@@ -5,7 +5,7 @@ use crate::{Settings, default_node_toml, default_up_toml, parse, parse_files};
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::{Mode, Policy, Timing};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName};
-use zeta_bft_harness::brief::{QUIET_INTERVAL, REPORT_PROMPT};
+use zeta_bft_harness::brief::{QUIET_INTERVAL, REPORT_PROMPT, REPORT_TICK_LIMIT};
 use zeta_bft_harness::settings::Reporting;
 use zeta_bft_host::paths::Paths;
 
@@ -28,7 +28,7 @@ fn the_configurations_written_by_up_and_init_are_valid() {
     let text = default_node_toml(&cluster, &node);
     let settings = parse_files(&[("node.toml", &text)], &Paths::system(), &users(NODE_USERS)).unwrap();
     assert_eq!((settings.policy.mode, settings.isolation), (Mode::Observe, true));
-    assert_eq!(settings.policy.timing, Timing::default());
+    assert_eq!(settings.policy.timing, Timing { tick_limit: Duration::from_mins(10), ..Timing::default() });
     assert_eq!((&settings.cluster, &settings.node), (&cluster, &node));
     let ports: Vec<_> =
         settings.personas.values().map(|p| (p.agent_metrics.port(), p.wrapper_metrics.port())).collect();
@@ -39,6 +39,7 @@ fn the_configurations_written_by_up_and_init_are_valid() {
     for persona in settings.personas.values() {
         assert!(persona.command.last().unwrap().ends_with(REPORT_PROMPT), "`member add` writes the same prompt");
         assert_eq!(persona.work.reporting, Reporting { brief: true, quiet_interval });
+        assert_eq!(persona.tick_limit, REPORT_TICK_LIMIT);
     }
 }
 
@@ -68,7 +69,8 @@ fn every_key_shown_in_the_example_file_exists() {
 
     let settings = parse_files(&[("node.toml", &shown)], &Paths::system(), &users(NODE_USERS))
         .unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(settings.policy.timing, Timing::default(), "the values shown are the defaults");
+    let defaults = Timing { tick_limit: REPORT_TICK_LIMIT, ..Timing::default() };
+    assert_eq!(settings.policy.timing, defaults, "the values shown are the defaults, but for init's tick_limit");
 
     let subject = |name: &str| settings.policy.subject(&SubjectName::new(name).unwrap()).unwrap().clone();
     assert_eq!(subject("otto").budget, Policy::PERSONA_BUDGET);
