@@ -174,6 +174,31 @@ fn a_read_only_persona_gets_a_note_with_the_fix() {
 }
 
 #[test]
+fn a_writer_in_a_git_checkout_gets_a_progress_line_that_can_be_pasted() {
+    let directory = TestDir::ready();
+    for dir in ["etc/conf.d", "project/.git", "project/src"] {
+        std::fs::create_dir_all(directory.at(dir)).unwrap();
+    }
+    let advice = |working_dir: &str, keys: &str| {
+        let dir = directory.at(working_dir);
+        let table = format!("[personas.vera]\nharness = 'codex'\nworking_dir = {dir:?}\n{keys}\n");
+        std::fs::write(directory.at("etc/conf.d/vera.toml"), table).unwrap();
+        let (_, findings) = directory.report();
+        assert!(findings.iter().all(|finding| finding["level"] != "error"), "{keys}: {findings:?}");
+        let note = findings.iter().find(|finding| finding["id"] == "persona-no-progress");
+        note.map(|note| note["fix"].as_str().unwrap().to_owned())
+    };
+
+    assert_eq!(advice("project/src", ""), None);
+    assert!(advice("etc", "permissions = 'full'").unwrap().contains("a command whose output changes"));
+
+    let fix = advice("project/src", "permissions = 'full'").unwrap();
+    let (_, line) = fix.rsplit_once(": ").unwrap();
+    assert_eq!(line, r#"progress = { command = ["git", "for-each-ref", "refs/heads"], stalled_after = 6 }"#);
+    assert_eq!(advice("project/src", &format!("permissions = 'full'\n{line}")), None);
+}
+
+#[test]
 fn doctor_and_check_config_warn_when_members_share_a_model_family() {
     let directory = TestDir::ready();
     for (keys, family) in [

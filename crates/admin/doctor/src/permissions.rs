@@ -2,6 +2,7 @@
 
 use super::finding::{Group, Section};
 use crate::clis;
+use crate::programs::checkout::enclosing_checkout;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::brief::REPORT_PROMPT;
@@ -68,12 +69,7 @@ pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Sectio
 fn check_writer(settings: &Settings, name: &PersonaId, persona: &PersonaSettings, section: &mut Section) {
     if persona.work.progress.is_none() {
         let text = "it may write, but nothing checks that its work gets done".to_owned();
-        let fix = format!(
-            "to be warned of a stall, set `progress` in {} to a command whose output changes with the work, \
-             such as [\"git\", \"for-each-ref\", \"refs/heads\"]",
-            platform().persona(name)
-        );
-        section.note("persona-no-progress", name.as_str(), text, Some(fix));
+        section.note("persona-no-progress", name.as_str(), text, Some(progress_advice(name, persona)));
     }
 
     // Only the wrapper sees the files that are mounted into its unit.
@@ -85,6 +81,23 @@ fn check_writer(settings: &Settings, name: &PersonaId, persona: &PersonaSettings
         );
         section.note("persona-own-rules", name.as_str(), text, Some(fix));
     }
+}
+
+fn progress_advice(name: &PersonaId, persona: &PersonaSettings) -> String {
+    let table = platform().persona(name);
+    if persona.working_dir.as_deref().and_then(enclosing_checkout).is_none() {
+        return format!(
+            "to be warned of a stall, set `progress` in {table} to a command whose output changes with the work, \
+             such as [\"git\", \"for-each-ref\", \"refs/heads\"]"
+        );
+    }
+
+    let line = if platform().is_nixos() {
+        r#"progress = { command = [ "git" "for-each-ref" "refs/heads" ]; stalled_after = 6; };"#
+    } else {
+        r#"progress = { command = ["git", "for-each-ref", "refs/heads"], stalled_after = 6 }"#
+    };
+    format!("to be paged after 6 ticks without a commit, add this to {table}, then {}: {line}", platform().apply())
 }
 
 /// Whether a preset has the operator's own prompt. `permissions` does not apply to a `command`.

@@ -3,7 +3,7 @@
 //!
 //! Files are only inspected, never run: the persona may own them, and `doctor` runs as root.
 
-mod checkout;
+pub(crate) mod checkout;
 
 use super::accounts::{Account, Accounts, Cast, Role};
 use super::finding::{Finding, Level, Section};

@@ -50,8 +50,7 @@ pub(super) async fn check(node: &Node, settings: &Settings, section: &mut Sectio
             dir => Some(dir.into()),
         };
         let dir = persona.working_dir.clone().or_else(of_unit).filter(|dir| dir.is_absolute());
-        let dir = dir.and_then(|dir| dir.canonicalize().ok());
-        let checkout = dir.and_then(|dir| dir.ancestors().find(|dir| dir.join(".git").exists()).map(Path::to_owned));
+        let checkout = dir.as_deref().and_then(enclosing_checkout);
         places.insert(id.as_str(), Workplace { checkout, uid: subject.uid, unit });
     }
 
@@ -68,6 +67,11 @@ pub(super) async fn check(node: &Node, settings: &Settings, section: &mut Sectio
             section.warning("checkout-not-shared", name, text, fix());
         }
     }
+}
+
+/// The top directory of the git checkout that `dir` is in.
+pub(crate) fn enclosing_checkout(dir: &Path) -> Option<PathBuf> {
+    dir.canonicalize().ok()?.ancestors().find(|dir| dir.join(".git").exists()).map(Path::to_owned)
 }
 
 fn check_guests(posts: &PostsConfig, places: &BTreeMap<&str, Workplace>, section: &mut Section) {
