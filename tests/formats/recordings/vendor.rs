@@ -169,6 +169,29 @@ fn token_usage_is_read_from_the_recorded_output_of_every_cli() {
     }
 }
 
+/// The mock reports 1,000 tokens of input, 8,000 of thought and 50 of other output for each of its two answers.
+#[test]
+fn thoughts_count_once_as_output_even_in_a_killed_tick() {
+    let clis = clis();
+    for (harness, name, input, output) in [
+        (Harness::Claude, "preset_think", 2000, 16_100),
+        (Harness::Codex, "preset_think", 2000, 16_100),
+        (Harness::Gemini, "preset_think", 2000, 16_100),
+        (Harness::Gemini, "json_think", 2000, 16_100),
+        (Harness::Qwen, "preset_think", 2000, 16_100),
+        (Harness::Qwen, "preset_think_apart", 2000, 16_100),
+        (Harness::Grok, "preset_think", 2000, 16_100),
+        (Harness::Grok, "preset_think_apart", 2000, 16_100),
+        (Harness::Grok, "preset_think_then_hang", 1000, 8050),
+        // claude shows only the thoughts, of which the second answer has sent half.
+        (Harness::Claude, "preset_think_then_hang", 1000, 12_000),
+    ] {
+        let cli = clis.iter().find(|cli| cli.harness == harness).unwrap();
+        let usage = cli.report(name, Some(harness)).usage.unwrap();
+        assert_eq!((usage.input, usage.output), (input, output), "{} {name}", cli.name);
+    }
+}
+
 #[test]
 fn the_error_line_is_the_message_and_not_a_stack_frame_or_hint() {
     let clis = clis();

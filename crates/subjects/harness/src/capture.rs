@@ -244,6 +244,8 @@ impl Capture {
             Event::QuotaReset(at) => self.quota_reset = at,
             Event::BackgroundTaskStarted => self.background_tasks = self.background_tasks.saturating_add(1),
             Event::BackgroundTaskEnded => self.background_tasks = self.background_tasks.saturating_sub(1),
+            Event::RequestUsage => self.meter.record_request(object),
+            Event::Thoughts => self.meter.record_thoughts(object),
             Event::Succeeded | Event::Failed(_) => self.record_result(format, event, result_fields(object)),
             Event::Retry(ref error) | Event::Error(ref error) => {
                 self.pending_error = Some(error.clone());

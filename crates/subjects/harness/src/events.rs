@@ -21,6 +21,10 @@ pub(super) enum Event {
     QuotaReset(Option<u64>),
     BackgroundTaskStarted,
     BackgroundTaskEnded,
+    /// The tokens of one request.
+    RequestUsage,
+    /// An estimate of the tokens that the model is spending on thoughts.
+    Thoughts,
 }
 
 impl Event {
@@ -47,6 +51,7 @@ fn claude(adapter: &Adapter, event: &Value) -> Option<Event> {
         ("system", "init") => Event::Started,
         ("system", "task_started") => Event::BackgroundTaskStarted,
         ("system", "task_notification") => Event::BackgroundTaskEnded,
+        ("system", "thinking_tokens") => Event::Thoughts,
         ("system", "api_retry") => Event::Retry(api_error(&match event["error_status"].as_u64() {
             Some(status) => format!("retrying after HTTP {status} ({})", text(&event["error"])),
             None => "retrying after a connection error".to_owned(),
@@ -155,6 +160,7 @@ fn grok(event: &Value) -> Option<Event> {
     Some(match text(&event["type"]) {
         "text" | "thought" | "tool_call" | "tool_call_update" => Event::Progress,
         "error" => Event::Failed(CliError::from_api(event["message"].as_str()?)),
+        "usage" => Event::RequestUsage,
         "end" => Event::Succeeded,
         "" if event["text"].is_string() && (event["stopReason"].is_string() || event["usage"].is_object()) => {
             Event::Succeeded

@@ -68,6 +68,31 @@ fn an_api_error_with_unknown_wording_is_an_environment_fault() {
     ]);
 }
 
+/// The message is from <https://github.com/anthropics/claude-code/issues/29543>.
+#[test]
+fn claude_refusing_to_run_inside_claude_is_a_setup_problem_and_an_unknown_error_is_not() {
+    let nested = "Error: Claude Code cannot be launched inside another Claude Code session.\n\
+        Nested sessions share runtime resources and will crash all active sessions.\n";
+    check(&[
+        (Claude, Exited(1), "", nested, Setup),
+        (Claude, Exited(1), "", "No conversation found to continue", Setup),
+        (Claude, Exited(1), "", "Error: session state is invalid", TickFailed),
+        (Codex, Exited(1), "", "Error: thread/resume: thread/resume failed: unexpected record", TickFailed),
+    ]);
+}
+
+#[test]
+fn groks_reasoning_counts_in_later_requests_once_one_shows_that_it_is_apart() {
+    let request = |output: u64, reasoning: u64| {
+        let usage = json!({"input_tokens": 1, "output_tokens": output, "reasoning_tokens": reasoning});
+        format!("{}\n", json!({"type": "usage", "usage": usage}))
+    };
+    let output = |requests: &[String]| read(Grok, TimedOut, &requests.concat(), "").usage.unwrap().output;
+
+    assert_eq!(output(&[request(10, 100), request(50, 20)]), 180);
+    assert_eq!(output(&[request(110, 100), request(70, 20)]), 180);
+}
+
 #[test]
 fn a_json_result_takes_precedence_over_the_exit_code_and_the_exit_code_over_error_text() {
     let outage = r#"{"type":"result","is_error":true,"api_error_status":503,"result":"quota exceeded"}"#;

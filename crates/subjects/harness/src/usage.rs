@@ -67,8 +67,7 @@ impl Usage {
     fn of_models(table: &Value) -> Option<Self> {
         let of_model = |model: &Value| {
             let names = ["inputTokens", "outputTokens", "cacheReadInputTokens", "cacheCreationInputTokens"];
-            let count = |name| model[name].as_u64().filter(|count| *count <= u64::from(MAX_REPORTED)).unwrap_or(0);
-            Self { cost_usd: cost(&model["costUSD"]), ..Self::of_counts(names.map(count)) }
+            Self { cost_usd: cost(&model["costUSD"]), ..Self::of_counts(names.map(|name| count(&model[name]))) }
         };
         Some(table.as_object()?.values().map(of_model).fold(Self::default(), Self::plus))
     }
@@ -99,8 +98,16 @@ impl Usage {
         let disjoint =
             ["cache_creation_input_tokens", "cache_read_tokens"].iter().any(|name| event["usage"][name].is_number());
         let input = if disjoint { input } else { input.saturating_sub(cache_read + cache_write) };
-        Some(Self { input, output: sum(&["output_tokens", "candidates"]), cache_read, cache_write, cost_usd })
+
+        // gemini's thoughts are part of the total, but not of the output.
+        let rest_of_total = sum(&["total_tokens", "total"]).saturating_sub(input + cache_read + cache_write);
+        let output = sum(&["output_tokens", "candidates"]).max(rest_of_total);
+        Some(Self { input, output, cache_read, cache_write, cost_usd })
     }
+}
+
+fn count(value: &Value) -> u64 {
+    value.as_u64().filter(|count| *count <= u64::from(MAX_REPORTED)).unwrap_or(0)
 }
 
 fn cost(value: &Value) -> Option<f64> {
@@ -113,9 +120,37 @@ pub(super) struct Meter {
     spent: Spent,
     /// The latest messages by their id. claude repeats a message's usage with each of its parts.
     recent: VecDeque<(String, Usage)>,
+    /// claude's estimate of its thoughts since the last result. Its messages have only their opening count of output.
+    estimated_thoughts: u64,
+    /// Whether the API has been seen to leave grok's reasoning out of the output. No field says so.
+    is_reasoning_apart: bool,
 }
 
 impl Meter {
+    pub fn record_thoughts(&mut self, event: &Value) {
+        self.estimated_thoughts = self.estimated_thoughts.saturating_add(count(&event["estimated_tokens_delta"]));
+    }
+
+    /// Counts the usage that grok prints after each request.
+    pub fn record_request(&mut self, event: &Value) {
+        if let Some(usage) = self.usage_with_reasoning(event) {
+            self.spent.unpriced = Some(self.spent.unpriced.unwrap_or_default().plus_tokens(usage));
+        }
+    }
+
+    /// Most APIs include the reasoning in the output. One that reports more reasoning than output does not.
+    fn usage_with_reasoning(&mut self, event: &Value) -> Option<Usage> {
+        let usage = Usage::of(event)?;
+        let output = count(&event["usage"]["output_tokens"]);
+        let reasoning = count(&event["usage"]["reasoning_tokens"]);
+
+        self.is_reasoning_apart |= reasoning > output;
+        if !self.is_reasoning_apart {
+            return Some(usage);
+        }
+        Some(Usage { output: usage.output.max(output + reasoning), ..usage })
+    }
+
     pub fn record_message(&mut self, message: &Value) {
         let Some(usage) = Usage::of(message) else { return };
         let id = message["id"].as_str();
@@ -136,25 +171,33 @@ impl Meter {
     }
 
     pub fn record_result(&mut self, result: &Value) {
+        let total = self.usage_with_reasoning(result);
         let spent = &mut self.spent;
         spent.has_reached_budget = result["subtype"] == "error_max_budget_usd";
 
         let itemised = Usage::of_models(&result["model_usage_since_last_result"]);
         // After an internal error, a result can have only zeros.
         let is_complete = |usage: &Usage| spent.unpriced.is_none() || usage.tokens() > 0 || usage.cost_usd > Some(0.0);
-        let Some(usage) = itemised.or_else(|| Usage::of(result)).filter(is_complete) else { return };
+        let Some(usage) = itemised.or(total).filter(is_complete) else { return };
 
         spent.is_itemised = itemised.is_some();
         spent.reported = Some(spent.reported.filter(|_| spent.is_itemised).unwrap_or_default().plus(usage));
         spent.of_models = Usage::of_models(&result["modelUsage"]).unwrap_or_default();
         spent.streamed = spent.streamed.plus_tokens(spent.unpriced.take().unwrap_or_default());
+        self.estimated_thoughts = 0;
     }
 
     pub fn usage(&self) -> Option<Usage> {
-        self.spent.usage()
+        self.spent().usage()
     }
 
     pub fn spent(&self) -> Spent {
-        self.spent.clone()
+        let mut spent = self.spent.clone();
+        if self.estimated_thoughts > 0 {
+            let unpriced = spent.unpriced.get_or_insert_default();
+            // A gateway may put the whole count into the messages.
+            unpriced.output = unpriced.output.max(self.estimated_thoughts);
+        }
+        spent
     }
 }

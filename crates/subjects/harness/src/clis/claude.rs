@@ -53,6 +53,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         Setup: r"\bissue with the selected model\b|\bnot available with the claude\b|\bprompt is too long\b",
         Setup: r"\bconfiguration file\b[ -~]*\b(corrupted|invalid json)\b|\bclaude code\b[ -~]*\bneeds an update\b",
         Setup: r"\breached max(imum number of)? turns\b|\bexceeded usd budget\b",
+        Setup: r"\bno conversation found (with session id|to continue)\b|--resume requires a valid session id\b",
+        Setup: r"\bcannot be launched inside another claude code session\b",
     ],
     internal_errors: Some(Pattern::new(r"^execution error")),
     foreign_default: None,

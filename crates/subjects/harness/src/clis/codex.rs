@@ -42,6 +42,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         Auth: r"\bmissing environment variable: `\w*(key|token)",
         Setup: r"\bnot inside a trusted directory\b|\berror loading (config|rules)|\bmissing environment variable: `",
         Setup: r"\bran out of room in the model's context\b|\brequires a newer version of codex\b",
+        Setup: r"\bno rollout found for thread id\b|\bno saved session found with id\b",
         VendorDown: r"\bserver_is_overloaded\b|\bslow_down\b|\bmodel is at capacity\b|\bexperiencing high demand\b",
         VendorDown: r"\ban error occurred while processing your request\b",
         NetworkDown: r"\breconnecting\.\.\. waiting for network\b",

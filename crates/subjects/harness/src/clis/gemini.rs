@@ -55,7 +55,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         Auth: r"\bineligibletiererror\b|\bno longer supported for gemini code assist\b",
         Setup: r"\b(modelnotfound|projectidrequired)error\b|\brequires setting the google_cloud_project\b",
         Setup: r"\bfatal(input|sandbox|config|turnlimited|untrustedworkspace)error\b|\brequested entity was not found\b",
-        Setup: r"\bnot running in a trusted directory\b|\buser location is not supported\b",
+        Setup: r"\bnot running in a trusted directory\b|\buser location is not supported\b|^error resuming session\b",
         Auth: r"\b(fatalauthentication|validationrequired)error\b|^error authenticating\b",
         Auth: r"\bplease set an auth method\b|\binvalid auth method\b|\bgemini_api_key environment variable\b",
         Auth: r"\bapi key (not valid|expired)\b|\bapi_key_invalid\b|\bpermission_denied\b",

@@ -27,6 +27,9 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     error_output: Pattern::new(r"^(error: )?(not signed in\. to|api error \(status \d)"),
     rules: rules![
         Quota: r"\bused all available credits\b|\busage balance exhausted\b|\bfree-usage-exhausted\b",
+        // It asks its vendor for a session that it does not have, and then reports only why that failed.
+        Setup: r"\bfailed to (authenticate for session restore|restore session from remote)\b",
+        Setup: r"\bno session found (for current directory|with id)\b|\bnot found locally and session registry\b",
         // "unknown model id" indicates a login failure. The model list comes from the API, and is empty without a
         // login.
         Auth: r"\bgrok login\b|\bunknown model id\b",

@@ -32,7 +32,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         Quota: r"\baccess denied\b[ -~]*\bin good standing\b",
         Auth: r"\bno auth type is selected\b|\bqwen oauth\b[ -~]*\b(expired|discontinued|timed out)\b",
         Auth: r"\bopenai_api_key environment variable not found\b",
-        Setup: r"\bdata_?inspection_?failed\b|\brange of input length\b",
+        Setup: r"\bdata_?inspection_?failed\b|\brange of input length\b|\bno saved session found with (id|title)\b",
     ],
     internal_errors: None,
     foreign_default: None,
