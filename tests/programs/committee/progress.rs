@@ -7,7 +7,7 @@ use std::time::Duration;
 use testkit::committee::{Config, Node, PATIENCE, TestDir, lines_in};
 
 /// A fake CLI that logs the time and whether its prompt mentions a stall. Each tick costs $0.25. While the file `rebase`
-/// exists, it makes a call that fails.
+/// exists, it makes a call that fails. While `status` exists, it then makes one that works.
 const CLI: &str = r#"#!/bin/sh
 case $1 in --version | --help) echo 1.0.0; exit ;; esac
 case "$*" in *"You are stalled"*) told=told ;; *) told=untold ;; esac
@@ -15,6 +15,10 @@ echo "$(date +%s%3N) $told" >>ticks
 if [ -e rebase ]; then
   echo '{"type":"assistant","message":{"content":[{"type":"tool_use","name":"Bash","input":{"command":"git rebase"}}]}}'
   echo '{"type":"user","message":{"content":[{"type":"tool_result","is_error":true,"content":"Exit code 128\\nfatal: half done"}]}}'
+fi
+if [ -e status ]; then
+  echo '{"type":"assistant","message":{"content":[{"type":"tool_use","name":"Bash","input":{"command":"git status"}}]}}'
+  echo '{"type":"user","message":{"content":[{"type":"tool_result","content":"rebase in progress"}]}}'
 fi
 echo '{"type":"assistant","session_id":"s","message":{"content":[{"type":"text","text":"Standing by."}]}}'
 echo '{"type":"result","subtype":"success","is_error":false,"num_turns":1,"result":"Standing by.","total_cost_usd":0.25,"usage":{}}'
@@ -58,6 +62,7 @@ fn a_stalled_persona_is_warned_and_slowed_and_causes_one_page_but_no_repair() {
         let node = start("progress = { command = ['cat', 'rest', 'head', 'rest'], stalled_after = 3 }\n", tables);
         await_output(&node, &["status"], "otto is stalled");
         node.wait_until(PATIENCE, "a page", || read(&node, "pages").contains("otto is stalled"));
+        assert!(read(&node, "pages").contains("its last 3 ticks made no tool call"), "{}", read(&node, "pages"));
         node.wait_until(PATIENCE, "ticks after the page", || ticks(&node) >= 8);
         let log = read(&node, "ticks");
         let log: Vec<_> = log.lines().filter_map(|line| line.split_once(' ')).collect();
@@ -85,6 +90,32 @@ fn a_stall_in_which_every_call_fails_names_that_call() {
     node.wait_until(PATIENCE, "ticks after the page", || ticks(&node) >= 6);
     let pages = read(&node, "pages");
     assert!(pages.lines().count() == 1 && pages.contains("`git rebase` exits with 128: fatal: half done"), "{pages}");
+}
+
+#[test]
+fn a_stall_names_the_call_that_keeps_failing_although_another_works() {
+    for tables in ["", POSTS] {
+        let directory = TestDir::new();
+        ["rebase", "status"].into_iter().for_each(|file| fs::write(directory.file(file), "").unwrap());
+        let config = config(&directory, "progress = { command = ['true'], stalled_after = 3 }\n", tables);
+        let node = directory.up_unchecked(&config, &[]);
+        let call = "Bash `git rebase` exits with 128: fatal: half done";
+
+        node.wait_until(PATIENCE, "a page", || read(&node, "pages").contains("otto is stalled"));
+        let page = read(&node, "pages");
+        println!("{page}");
+        assert!(
+            page.contains("the same tool call failed in each of its last 3 ticks") && page.contains(call),
+            "{page}"
+        );
+        await_output(&node, &["status"], call);
+        await_output(&node, &["explain", "otto"], call);
+
+        // The persona gives up, and the cause changes.
+        ["rebase", "status"].into_iter().for_each(|file| fs::remove_file(node.file(file)).unwrap());
+        await_output(&node, &["status"], "its last 3 ticks made no tool call");
+        assert_eq!((read(&node, "pages").lines().count(), node.receipts().len()), (1, 0));
+    }
 }
 
 #[test]

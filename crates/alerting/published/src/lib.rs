@@ -2,7 +2,7 @@
 //!
 //! | Module | Publisher |
 //! |---|---|
-//! | [`wrapper_notes`], with [`settings_note`], [`runaway`] and [`recent_ticks`]; [`tick_log`]; [`persona_days`] | A wrapper |
+//! | [`wrapper_notes`], with [`settings_note`], [`runaway`], [`stuck`] and [`recent_ticks`]; [`tick_log`]; [`persona_days`] | A wrapper |
 //! | [`warnings`], with [`sentence`](mod@sentence); [`opinion`] | An agent |
 //! | [`outages`], with [`boots`]; [`runbooks`] | The warden |
 //! | [`staffing`] | The guard posts |
@@ -19,6 +19,7 @@ pub mod runbooks;
 pub mod sentence;
 pub mod settings_note;
 pub mod staffing;
+pub mod stuck;
 pub mod tick_log;
 pub mod warnings;
 pub mod wrapper_notes;

@@ -5,6 +5,7 @@
 use crate::recent_ticks::FailingTicks;
 use crate::runaway::Runaway;
 use crate::settings_note::SettingsNote;
+use crate::stuck::{NoOutput, StallCause, Timeout};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,8 +18,8 @@ use zeta_bft_net::grpc::sizes::MAX_LINE;
 use zeta_bft_untrusted as untrusted;
 
 const MAX_DISK_BLOCKS: usize = 4;
-/// Thirteen lines of text, two for each disk block, and as much as two more for the keys and numbers.
-const MAX_BYTES: u64 = ((15 + 2 * MAX_DISK_BLOCKS) * MAX_LINE) as u64;
+/// Fifteen lines of text, two for each disk block, and as much as two more for the keys and numbers.
+const MAX_BYTES: u64 = ((17 + 2 * MAX_DISK_BLOCKS) * MAX_LINE) as u64;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -40,6 +41,14 @@ pub struct Notes {
     /// Set if no tool call has succeeded in the last ticks of that stall.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stalled_calls: Option<CallsNote>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stall_cause: Option<StallCause>,
+    /// The running tick may be a guest's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub no_output: Option<NoOutput>,
+    /// Set if the last tick failed at its limit. This is no part of its error line, by which failures are compared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<Timeout>,
     /// Whether the CLI has run for five minutes without a first event.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_silent: bool,
@@ -188,6 +197,8 @@ impl Notes {
         let versions = self.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]);
         let tick_error = self.failing_ticks.iter_mut().flat_map(|ticks| &mut ticks.error);
         let call = self.calls.iter_mut().chain(&mut self.stalled_calls).map(|calls| &mut calls.call);
+        let call = call.chain(self.stall_cause.iter_mut().flat_map(|cause| &mut cause.failed_call));
+        let call = call.chain(self.timeout.iter_mut().flat_map(|timeout| &mut timeout.open_call));
         for text in versions.chain(&mut self.failed_check).chain(tick_error).chain(call).chain(&mut self.unloaded_rules)
         {
             *text = untrusted::line(text);
@@ -293,6 +304,9 @@ mod tests {
                 settings: vec![SettingsNote { files: long(), damage: Damage::McpServer, stage, exposure: None }; 3],
                 calls: Some(CallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
                 stalled_calls: Some(CallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
+                stall_cause: Some(StallCause { ticks: u32::MAX, failed_call: Some(long()), is_same_call: true }),
+                no_output: Some(NoOutput { since_ms: u64::MAX, ends_ms: u64::MAX }),
+                timeout: Some(Timeout { silence: Duration::MAX, open_call: Some(long()) }),
                 stall: Some(Stall { ticks: u32::MAX, since_ms: u64::MAX }),
                 failed_check: Some(long()),
                 unloaded_rules: Some(long()),

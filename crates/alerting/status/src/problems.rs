@@ -166,6 +166,8 @@ closed_set!(
         /// A persona's CLI was recently updated and is still being evaluated, or was rolled back.
         CliChanged = "cli_changed",
         SettingsRestored = "settings_restored",
+        /// A running tick has printed nothing for some minutes.
+        NoOutput = "no_output",
         Idle = "idle",
         /// A problem that fits no other kind, such as an unknown kind from a warden of another version.
         #[default]

@@ -11,6 +11,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::Reporting;
 use zeta_bft_harness::{Harness, preset};
+use zeta_bft_host::paths::Manager;
 
 /// Whose tick a job is, and on which CLI it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +87,8 @@ impl Job {
 
     pub fn runner(&self) -> Runner<'_> {
         let Self { persona, under_repair, env, stopped, .. } = self;
-        Runner { persona, working_dir: self.working_dir(), under_repair, env, stopped }
+        let manager = Manager::of(&self.wrapper.paths);
+        Runner { persona, working_dir: self.working_dir(), under_repair, env, manager, stopped }
     }
 
     /// Tells the model something in `variable`, and at the end of its prompt.

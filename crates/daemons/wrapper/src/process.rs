@@ -1,6 +1,7 @@
 //! Runs one command with a time limit and leaves none of its processes behind.
 
 mod cgroup;
+mod environment;
 mod output;
 pub mod own_secrets;
 pub mod probe;
@@ -24,6 +25,7 @@ use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::budget::Spent;
 use zeta_bft_harness::relay::{Relay, Sink};
 use zeta_bft_harness::{Capture, Ended, Outcome, RetryWatch, error_line};
+use zeta_bft_host::paths::Manager;
 
 /// How often orphans of a running tick are reaped.
 const REAP_INTERVAL: Duration = Duration::from_secs(2);
@@ -31,14 +33,13 @@ const REAP_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_CHECK: Duration = Duration::from_secs(1);
 /// How long to wait for remaining output after all processes have exited.
 const OUTPUT_DRAIN: Duration = Duration::from_millis(500);
-/// Variables that would let a tick talk to the service manager as the wrapper.
-const NOT_INHERITED: &[&str] =
-    &["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_FDS", "LISTEN_PID", "LISTEN_FDNAMES"];
 
 #[derive(Debug)]
 pub(super) struct Run {
     pub began_at: Timestamp,
     pub duration: Duration,
+    /// For how long it had printed nothing when it ended.
+    pub silence: Duration,
     pub ended: Ended,
     pub capture: Capture,
     pub spawn_error: Option<String>,
@@ -73,6 +74,8 @@ pub(super) struct Watches {
     pub spent: watch::Sender<Spent>,
     /// Gets its output.
     pub relay: Relay,
+    /// Gets the time of its latest output.
+    pub last_output: watch::Sender<Timestamp>,
 }
 
 /// Why a command runs. Only a tick's output is logged.
@@ -94,6 +97,8 @@ pub(super) struct Runner<'a> {
     pub under_repair: &'a str,
     /// Extra environment variables.
     pub env: &'a [(String, std::ffi::OsString)],
+    /// What has started the wrapper.
+    pub manager: Manager,
     pub stopped: &'a watch::Receiver<bool>,
 }
 
@@ -127,18 +132,27 @@ impl Runner<'_> {
                     Some(dir) => format!("cannot enter working_dir {}: {error}", dir.display()),
                     None => format!("cannot start {program}: {error}"),
                 });
-                return Some(Run { began_at, duration: elapsed(), ended: Ended::NotStarted, capture, spawn_error });
+                let ended = Ended::NotStarted;
+                return Some(Run {
+                    began_at,
+                    duration: elapsed(),
+                    silence: Duration::ZERO,
+                    ended,
+                    capture,
+                    spawn_error,
+                });
             }
         };
         let spared = is_beside_tick.then(|| tree::Spared::new(&child));
 
         let capture = Arc::new(Mutex::new(capture));
+        let last_output = watches.map_or_else(|| watch::Sender::new(began_at), |it| it.last_output.clone());
         let mut readers = tokio::task::JoinSet::new();
         if let Some(pipe) = child.stdout.take() {
-            readers.spawn(read_all(pipe, Sink::Stdout, Arc::clone(&capture), relay.cloned()));
+            readers.spawn(read_all(pipe, Sink::Stdout, Arc::clone(&capture), relay.cloned(), last_output.clone()));
         }
         if let Some(pipe) = child.stderr.take() {
-            readers.spawn(read_all(pipe, Sink::Stderr, Arc::clone(&capture), relay.cloned()));
+            readers.spawn(read_all(pipe, Sink::Stderr, Arc::clone(&capture), relay.cloned(), last_output.clone()));
         }
 
         let pid = child.id();
@@ -168,6 +182,7 @@ impl Runner<'_> {
             }
         };
         let duration = elapsed();
+        let silence = zeta_bft_host::clock::now().saturating_since(*last_output.borrow());
         if ended == Some(Ended::TimedOut) {
             capture.lock().unwrap_or_else(PoisonError::into_inner).ignore_further_events();
         }
@@ -187,12 +202,15 @@ impl Runner<'_> {
 
         let had_oom_kill = killed_before.is_some_and(|before| cgroup::killed().is_some_and(|now| now > before));
         let ended = ended.map(|ended| if had_oom_kill { ended.without_memory(cgroup::is_taken()) } else { ended })?;
-        Some(Run { began_at, duration, ended, capture, spawn_error: None })
+        Some(Run { began_at, duration, silence, ended, capture, spawn_error: None })
     }
 
     fn command(&self, argv: &[String]) -> Command {
         let (program, arguments) = argv.split_first().map_or(("", &[][..]), |(p, a)| (p.as_str(), a));
         let mut command = Command::new(program);
+        for name in environment::withheld(self.manager) {
+            command.env_remove(name);
+        }
         command
             .args(arguments)
             .stdin(Stdio::null())
@@ -202,9 +220,6 @@ impl Runner<'_> {
             .envs(self.env.iter().cloned())
             .env("ZETA_BFT_PERSONA", self.persona.as_str())
             .env("ZETA_BFT_REPAIR", self.under_repair);
-        for name in NOT_INHERITED {
-            command.env_remove(name);
-        }
         if let Some(dir) = self.working_dir {
             command.current_dir(dir);
         }

@@ -6,4 +6,5 @@ pub mod disk_growth;
 pub mod metrics;
 pub mod notes;
 pub mod progress;
+mod stall_cause;
 pub mod tick_log;

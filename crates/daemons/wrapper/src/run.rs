@@ -54,7 +54,9 @@ impl Finished {
     pub fn without_run(report: Report) -> Self {
         let began_at = zeta_bft_host::clock::now();
         let ended = Ended::NotStarted;
-        let run = Run { began_at, duration: Duration::ZERO, ended, capture: Capture::default(), spawn_error: None };
+        let capture = Capture::default();
+        let run =
+            Run { began_at, duration: Duration::ZERO, silence: Duration::ZERO, ended, capture, spawn_error: None };
         Self::new(run, report)
     }
 

@@ -16,7 +16,9 @@ use crate::run::{self, Finished, Outcome, brief};
 use crate::schedule::{Due, Schedule, login};
 use crate::{WrapperConfig, repair_query};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_harness::budget::Spent;
 use zeta_bft_harness::daily::Used;
 use zeta_bft_harness::{Ended, Report, RetryWatch};
@@ -25,6 +27,8 @@ use zeta_bft_judge::{TickResult, Verdict, conclude};
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_rollback::Keeper;
 use zeta_bft_status::overview::Overview;
+
+const SILENCE_POLL: Duration = Duration::from_secs(1);
 
 pub(crate) enum Tick {
     /// The model was not run, because there was no work, nothing had changed or a daily limit was reached.
@@ -230,15 +234,17 @@ impl Parts {
         let silence = SilenceWatch { must_be_prompt, run_dir, start, disks, room: watch::Sender::default() };
         let runaway = RunawayWatch::new(&job.wrapper, Arc::clone(&self.disks));
         let (spent, last_spent) = watch::channel(Spent::default());
+        let (last_output, outputs) = watch::channel(clock::now());
         let watches = Watches {
             retries,
             silence: job.streams_events().then_some(silence),
             runaway,
             spent,
             relay: job.relay.clone(),
+            last_output,
         };
 
-        let (finished, ()) = tokio::join!(run::command(job, watches), self.report_silence(job, changes));
+        let (finished, ()) = tokio::join!(run::command(job, watches), self.report_silence(job, changes, outputs));
         let Some(finished) = finished else {
             let spent = last_spent.borrow().clone();
             self.schedule.work.charge(self.spending.settle_interrupted(job, spent).await).await;
@@ -256,22 +262,40 @@ impl Parts {
         Some(finished)
     }
 
-    /// Keeps the warning about a silent CLI up to date, until the run ends.
-    async fn report_silence(&mut self, job: &Job, mut start: watch::Receiver<Start>) {
-        while start.changed().await.is_ok() {
+    /// Keeps the notes and the metrics about a silent CLI up to date, until the run ends.
+    async fn report_silence(
+        &mut self,
+        job: &Job,
+        start: watch::Receiver<Start>,
+        mut outputs: watch::Receiver<Timestamp>,
+    ) {
+        let deadline = clock::now() + job.limit;
+        let mut is_running = true;
+
+        while is_running {
+            // This wait ends early only when the run drops its sender.
+            is_running = tokio::time::timeout(SILENCE_POLL, outputs.wait_for(|_| false)).await.is_err();
+            let now = clock::now();
+            let silence = if is_running { now.saturating_since(*outputs.borrow()) } else { Duration::ZERO };
+            self.progress.metrics.set_silence(silence, is_running.then_some(deadline));
+
+            let was_silent = self.notes.is_silent;
             self.notes.is_silent = match *start.borrow() {
                 Start::Overdue => true,
                 Start::Done { .. } => false,
-                Start::Pending | Start::Late | Start::Failed => continue,
+                Start::Pending | Start::Late | Start::Failed => was_silent,
             };
-            self.write_notes(&job.wrapper).await;
+            let has_changed = self.notes.record_silence(silence, deadline.saturating_since(now));
+            if has_changed || self.notes.is_silent != was_silent {
+                self.write_notes(&job.wrapper).await;
+            }
         }
     }
 
     async fn publish(&mut self, job: &Job, finished: &Finished, verdict: &Verdict) {
         // Write the notes first, because `status` uses them to explain the result.
         if job.role == Role::Own {
-            self.notes.verdict = Some(verdict.clone());
+            self.notes.record(job, finished, verdict);
         }
         self.write_notes(&job.wrapper).await;
         self.progress.publish(job, finished, verdict);

@@ -14,7 +14,7 @@ pub(super) enum Activity<'a> {
     Unread,
     ToolCall(Call<'a>),
     /// A tool has started. Its call is reported together with its result.
-    ToolStarted,
+    ToolStarted(Call<'a>),
     /// A tool's result that was too large to keep.
     UnreadResult,
     /// Whether the CLI offers the model a shell.
@@ -39,10 +39,14 @@ impl<'a> Activity<'a> {
     }
 
     fn call(id: &'a Value, tool: &'a Value, input: &'a Value) -> Self {
-        const ARGUMENTS: [&str; 7] = ["command", "CommandLine", "file_path", "path", "url", "pattern", "query"];
-        let argument = ARGUMENTS.iter().find_map(|key| input[key].as_str()).unwrap_or_default();
-        Self::ToolCall(Call { id: text(id), tool: text(tool), kind: ToolKind::of(text(tool)), argument })
+        Self::ToolCall(parse_call(id, tool, input))
     }
+}
+
+fn parse_call<'a>(id: &'a Value, tool: &'a Value, input: &'a Value) -> Call<'a> {
+    const ARGUMENTS: [&str; 7] = ["command", "CommandLine", "file_path", "path", "url", "pattern", "query"];
+    let argument = ARGUMENTS.iter().find_map(|key| input[key].as_str()).unwrap_or_default();
+    Call { id: text(id), tool: text(tool), kind: ToolKind::of(text(tool)), argument }
 }
 
 /// The fields of the JSON event in which a CLI reports its result. One parser serves all CLIs, because their field
@@ -144,7 +148,9 @@ fn codex(event: &Value) -> Vec<Activity<'_>> {
     let output = output.unwrap_or(text(&item["error"]["message"]));
 
     match text(&item["type"]) {
-        "command_execution" | "mcp_tool_call" if event["type"] == "item.started" => vec![Activity::ToolStarted],
+        "command_execution" | "mcp_tool_call" if event["type"] == "item.started" => {
+            vec![Activity::ToolStarted(parse_call(&item["id"], &item["type"], item))]
+        }
         _ if event["type"] != "item.completed" => Vec::new(),
         "agent_message" => vec![Activity::Message(text(&item["text"]))],
         "error" | "reasoning" | "todo_list" => Vec::new(),
@@ -221,16 +227,16 @@ fn grok(event: &Value) -> Option<Activity<'_>> {
 
 fn agy(step: &Value) -> Vec<Activity<'_>> {
     let tool = &step["tool_info"];
+    // One event holds both the call and its result, so the tool's name is enough to match them.
+    let name = &step["tool_name"];
     let end = match (text(&step["step_type"]), text(&step["state"])) {
         ("agent_response", _) => return vec![Activity::Piece(text(&step["text_delta"]))],
         ("tool", "DONE") if !tool["error"].is_object() => ToolEnd::Succeeded,
         ("tool", "DONE" | "ERROR") => ToolEnd::Failed,
-        ("tool", "ACTIVE") => return vec![Activity::ToolStarted],
+        ("tool", "ACTIVE") => return vec![Activity::ToolStarted(parse_call(name, name, &tool["parameters"]))],
         _ => return Vec::new(),
     };
 
-    // One event holds both the call and its result, so the tool's name is enough to match them.
-    let name = &step["tool_name"];
     let output = tool["error"]["message"].as_str().unwrap_or(text(&tool["output"]));
     vec![Activity::call(name, name, &tool["parameters"]), Activity::ToolEnded { id: text(name), end, output }]
 }

@@ -76,6 +76,8 @@ pub struct Adapter {
     pub stops_at_denial: bool,
     /// Whether it runs its commands in the user's login shell. The others start a plain bash.
     pub uses_login_shell: bool,
+    /// The variables by which it marks the commands that it runs. `NAME=VALUE` is a marker only with that value.
+    pub child_markers: &'static [&'static str],
     pub files: Files,
     pub sessions: Sessions,
     pub login: Login,

@@ -6,6 +6,7 @@ use super::budget::Spent;
 use super::error_text::CliError;
 use super::events::{Event, result_fields};
 use super::json_stream::{Item, JsonStream};
+use super::open_calls::OpenCall;
 use super::outcome::{Ended, Outcome};
 use super::retries::{Retries, RetryWatch};
 use super::rule_errors::{self, RuleErrors};
@@ -139,6 +140,21 @@ impl Capture {
     /// The most telling failed shell command, or else the most telling failed call.
     pub fn failed_call(&self) -> Option<&FailedCall> {
         self.work.failed_call()
+    }
+
+    /// The calls that failed and did not succeed later, oldest first.
+    pub fn lasting_failures(&self) -> &[FailedCall] {
+        self.work.lasting_failures()
+    }
+
+    /// Whether the output shows that the model made no call, other than to plan its work.
+    pub fn has_made_no_call(&self) -> bool {
+        self.work.has_made_no_call()
+    }
+
+    /// The latest call that still awaits its result.
+    pub fn open_call(&self) -> Option<&OpenCall> {
+        self.work.open_calls.latest()
     }
 
     pub fn rule_errors(&self) -> RuleErrors {

@@ -1,11 +1,13 @@
-//! Counts a tick's tool calls by whether they worked, ran and failed, or could not run. Keeps the last failure.
+//! Counts a tick's tool calls by whether they worked, ran and failed, or could not run. Keeps the last failures.
 //!
 //! A call could not run only if the CLI's output shows that. Any other failure may be the call's honest answer.
 
 use std::collections::VecDeque;
 
 /// The most calls whose result is awaited at once.
-const MAX_PENDING: usize = 64;
+pub(super) const MAX_PENDING: usize = 64;
+/// The most failed calls that are kept of one tick.
+const MAX_LASTING: usize = 16;
 const SHELL_TOOLS: &[&str] = &["Bash", "command_execution", "run_command", "run_shell_command", "run_terminal_command"];
 const SHELLS: &[&str] = &["sh", "bash", "dash", "zsh"];
 /// Tools that only organise the conversation.
@@ -44,6 +46,15 @@ pub(super) struct Call<'a> {
 }
 
 impl Call<'_> {
+    /// The argument, without a shell that the CLI has put around it.
+    pub(super) fn plain_argument(self) -> String {
+        if self.kind == ToolKind::Shell { without_shell(self.argument) } else { self.argument.to_owned() }
+    }
+
+    pub(super) fn only_plans(self) -> bool {
+        PLANNING_TOOLS.contains(&self.tool) || self.may_end_turn()
+    }
+
     pub(super) fn may_end_turn(self) -> bool {
         CLOSING_TOOLS.contains(&self.tool)
     }
@@ -142,15 +153,18 @@ pub(super) struct ToolCounter {
     pub counts: ToolUse,
     /// The last of the most telling failures. A shell command comes before any other call.
     pub failure: Option<(bool, FailedCall)>,
+    /// The calls that failed and did not succeed later, oldest first.
+    pub lasting: Vec<FailedCall>,
     pending: VecDeque<Pending>,
 }
 
 impl ToolCounter {
-    pub(super) fn call(&mut self, Call { id, tool, kind, argument }: Call<'_>) {
+    pub(super) fn call(&mut self, call: Call<'_>) {
+        let Call { id, tool, kind, .. } = call;
         if self.pending.len() == MAX_PENDING {
             self.pending.pop_front();
         }
-        let argument = if kind == ToolKind::Shell { without_shell(argument) } else { argument.into() };
+        let argument = call.plain_argument();
         self.pending.push_back(Pending { id: id.to_owned(), tool: tool.to_owned(), kind, argument });
 
         self.count(kind, |calls| calls.total = calls.total.saturating_add(1));
@@ -163,10 +177,28 @@ impl ToolCounter {
     }
 
     pub(super) fn succeed(&mut self, call: Option<&Pending>, output: &str) {
-        match call {
-            Some(call) => self.counts.shell_has_answered |= call.kind == ToolKind::Shell && !output.trim().is_empty(),
-            None => self.counts.all.total = self.counts.all.total.saturating_add(1),
+        let Some(call) = call else {
+            self.counts.all.total = self.counts.all.total.saturating_add(1);
+            return;
+        };
+        self.counts.shell_has_answered |= call.kind == ToolKind::Shell && !output.trim().is_empty();
+        self.forget_failure(call);
+    }
+
+    /// Keeps a failure, without counting it.
+    pub(super) fn remember_failure(&mut self, call: Pending, end: ToolEnd, failure: Failure, output: &str) {
+        self.forget_failure(&call);
+        if self.lasting.len() == MAX_LASTING {
+            self.lasting.remove(0);
         }
+
+        let exit_status = if let ToolEnd::Exited(status) = end { Some(status) } else { None };
+        let Pending { tool, argument, .. } = call;
+        self.lasting.push(FailedCall { tool, argument, exit_status, output: output.into(), failure });
+    }
+
+    fn forget_failure(&mut self, call: &Pending) {
+        self.lasting.retain(|failed| failed.tool != call.tool || failed.argument != call.argument);
     }
 
     pub(super) fn fail(&mut self, call: Pending, end: ToolEnd, failure: Failure, output: &str) {
@@ -176,10 +208,9 @@ impl ToolCounter {
         self.count(call.kind, |calls| calls.add_failure(failure));
 
         let is_shell = call.kind == ToolKind::Shell;
+        self.remember_failure(call, end, failure, output);
         if self.failure.as_ref().is_none_or(|(was_shell, kept)| (is_shell, failure) >= (*was_shell, kept.failure)) {
-            let exit_status = if let ToolEnd::Exited(status) = end { Some(status) } else { None };
-            let Pending { tool, argument, .. } = call;
-            self.failure = Some((is_shell, FailedCall { tool, argument, exit_status, output: output.into(), failure }));
+            self.failure = self.lasting.last().map(|call| (is_shell, call.clone()));
         }
     }
 

@@ -7,6 +7,7 @@
 use super::activity::{self, Activity, Summary};
 use super::adapter::Format;
 use super::locks;
+use super::open_calls::OpenCalls;
 use super::pattern::Pattern;
 use super::tool_use::{Call, FailedCall, Failure, ToolCounter, ToolEnd, ToolKind, ToolUse};
 
@@ -45,6 +46,8 @@ static DENIED: Pattern = Pattern::new(concat!(
 static HOOK: Pattern = Pattern::new(r"^[ -~]*\b(hook (error|blocked|denied)|(blocked|denied) by [ -~]{0,40}hook)");
 /// A shell's exit statuses for a command that it cannot execute or find.
 const CANNOT_RUN: [i64; 2] = [126, 127];
+/// How git and most compilers begin a line about a failure.
+const ERROR_PREFIXES: [&str; 2] = ["fatal: ", "error: "];
 
 /// Why a tick that reported success still counts as failed.
 #[derive(Debug)]
@@ -72,6 +75,7 @@ pub(super) struct Work {
     pub answer_is_final: bool,
     /// Whether the latest event began a tool call.
     pub awaits_result: bool,
+    pub open_calls: OpenCalls,
     /// Whether the last call was of a tool with which the model may end its turn.
     has_closing_call: bool,
     /// Whether the output streams each message and tool call, not only a result.
@@ -93,6 +97,8 @@ struct Tools {
     /// The number of tool calls, such as to-do list updates, that do not show whether the model can run commands or
     /// read files.
     inconclusive: u32,
+    /// Those of them that only organise the conversation.
+    planning: u32,
     not_started: u32,
     start_error: String,
     denied: u32,
@@ -138,8 +144,14 @@ impl Work {
                     self.model_events += 1;
                 }
                 Activity::ToolCall(call) => self.record_call(call),
-                Activity::ToolStarted => self.awaits_result = true,
-                Activity::UnreadResult => self.awaits_result = false,
+                Activity::ToolStarted(call) => {
+                    self.awaits_result = true;
+                    self.open_calls.begin(call);
+                }
+                Activity::UnreadResult => {
+                    self.awaits_result = false;
+                    self.open_calls.end_latest();
+                }
                 Activity::OffersShell(is_offered) => self.tools.counter.counts.lacks_shell = !is_offered,
                 Activity::ToolEnded { id, end, output } => self.record_tool_end(format, id, end, output),
             }
@@ -149,8 +161,10 @@ impl Work {
     fn record_call(&mut self, call: Call<'_>) {
         let is_inconclusive = call.kind == ToolKind::Inconclusive;
         self.tools.counter.call(call);
+        self.open_calls.begin(call);
         self.tools.calls = self.tools.calls.saturating_add(1);
         self.tools.inconclusive = self.tools.inconclusive.saturating_add(is_inconclusive.into());
+        self.tools.planning = self.tools.planning.saturating_add(call.only_plans().into());
 
         self.answer_is_final = false;
         self.awaits_result = !is_inconclusive;
@@ -160,6 +174,7 @@ impl Work {
 
     fn record_tool_end(&mut self, format: Format, id: &str, end: ToolEnd, output: &str) {
         self.awaits_result = false;
+        self.open_calls.end(id);
         let start = zeta_bft_untrusted::cut(output, MAX_TOOL_ERROR);
         let end = if end == ToolEnd::Failed && DENIED.is_match(start) { ToolEnd::Denied } else { end };
 
@@ -167,6 +182,9 @@ impl Work {
         let is_shell = call.as_ref().is_some_and(|call| call.kind == ToolKind::Shell);
         if end == ToolEnd::Succeeded {
             self.tools.counter.succeed(call.as_ref(), output);
+            if let Some(call) = call.filter(|_| is_shell && hides_failure(format, output)) {
+                self.tools.counter.remember_failure(call, end, Failure::Ran, output);
+            }
         } else if let Some(call) = call {
             self.tools.counter.fail(call, end, failure_of(format, is_shell, end, start), output);
         }
@@ -270,6 +288,14 @@ impl Work {
         self.tools.counter.failure.as_ref().map(|(_, call)| call).or_else(|| self.unrouted_call())
     }
 
+    pub(super) fn lasting_failures(&self) -> &[FailedCall] {
+        &self.tools.counter.lasting
+    }
+
+    pub(super) fn has_made_no_call(&self) -> bool {
+        self.tool_calls() == Some(self.tools.planning)
+    }
+
     /// Why the tick is judged to have done no work, for example because the model never ran. `None` if it did work.
     pub fn shortfall(&self, format: Format) -> Option<Shortfall<'_>> {
         let Self { tools, result, .. } = self;
@@ -343,6 +369,11 @@ impl Tools {
         self.last_was_denied = true;
         message.lines().next().unwrap_or_default().clone_into(&mut self.denial);
     }
+}
+
+/// Whether a command that is reported as a success has probably failed. gemini gives no exit status beside output.
+fn hides_failure(format: Format, output: &str) -> bool {
+    format == Format::Gemini && output.lines().any(|line| ERROR_PREFIXES.iter().any(|prefix| line.starts_with(prefix)))
 }
 
 /// Why a call that did not succeed failed. `start` is the start of its output.

@@ -63,7 +63,7 @@ impl Problem {
             Kind::Recovering => None,
             // Only a command sees these.
             Kind::NotSetUp | Kind::NoAccess => None,
-            Kind::Starting | Kind::CliChanged | Kind::Other => None,
+            Kind::Starting | Kind::CliChanged | Kind::NoOutput | Kind::Other => None,
         };
         cause.or((self.severity == Severity::Error).then_some(PageCause::Other))
     }
@@ -75,7 +75,9 @@ impl Attention {
         match (kind, severity) {
             (Kind::Hold | Kind::Stopped | Kind::SettingsLoosened | Kind::UncleanBoot, _)
             | (Kind::Unchecked, Severity::Notice) => Self::IfUnintended,
-            (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::Idle, _) => Self::NotNeeded,
+            (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::NoOutput | Kind::Idle, _) => {
+                Self::NotNeeded
+            }
             (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked | Kind::DiskLow | Kind::UnitFailed, _) => {
                 Self::Needed
             }

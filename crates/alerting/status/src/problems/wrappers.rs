@@ -7,14 +7,17 @@ use zeta_bft_alerter::rules::DAMAGED;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_published::settings_note::{Damage, Exposure, REJECTED_SLOTS, SettingsNote, SettingsStage};
-use zeta_bft_published::wrapper_notes::{CallsNote, CliChange, Idle, Notes, SpentLimit, Stage};
+use zeta_bft_published::stuck::NoOutput;
+use zeta_bft_published::wrapper_notes::{CallsNote, CliChange, Idle, Notes, SpentLimit, Stage, Stall};
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
 const NOTHING: &str = "No action is needed.";
+const RUN_THE_CALL: &str = "Run that call as the persona's user, and fix what it reports.";
 
 pub(super) fn problems(node: &Node) -> Vec<Problem> {
     let mut problems = Vec::new();
@@ -31,16 +34,7 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
 }
 
 fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<Item = Problem> {
-    let stall = notes.stall.map(|stall| {
-        if let Some(calls) = &notes.stalled_calls {
-            return Problem { key: None, ..of_calls(name, calls) }.since(Some(stall.since_ms));
-        }
-
-        let text = format!("{name} is stalled: {stall}");
-        let next_step =
-            "Read its last answers in its log. Give it work, or change its prompt and run `zeta-bft apply`.";
-        Problem::new(Kind::Stalled, Severity::Warning, text, next_step).since(Some(stall.since_ms))
-    });
+    let stall = notes.stall.map(|stall| stall_problem(name, stall, notes).since(Some(stall.since_ms)));
     let check = notes.failed_check.as_ref().map(|error| {
         let next_step = format!("Correct the command in {}, then {}.", platform().persona(name), platform().apply());
         // Quote the error, because the persona can write it and it becomes the headline of a page.
@@ -61,7 +55,31 @@ fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<
     let calls = notes.calls.as_ref().map(|calls| of_calls(name, calls));
     let cli = notes.cli.as_ref().map(|change| of_cli(name, change, uid));
     let rules = notes.unloaded_rules.as_deref().map(|error| of_unloaded_rules(name, error));
-    [cli, stall, silence, calls, check, cost.or(idle), rules].into_iter().flatten()
+    let no_output = notes.no_output.and_then(|no_output| no_output_notice(name, no_output));
+    [cli, stall, silence, no_output, calls, check, cost.or(idle), rules].into_iter().flatten()
+}
+
+fn stall_problem(name: &PersonaId, stall: Stall, notes: &Notes) -> Problem {
+    if let Some(calls) = &notes.stalled_calls {
+        return Problem { key: None, ..of_calls(name, calls) };
+    }
+
+    let cause = notes.stall_cause.as_ref().map(|cause| format!("; {cause}")).unwrap_or_default();
+    let error = notes.stall_cause.as_ref().and_then(|cause| cause.failed_call.clone());
+    let next_step = match error {
+        Some(_) => RUN_THE_CALL,
+        None => "Read its last answers in its log. Give it work, or change its prompt and run `zeta-bft apply`.",
+    };
+    Problem {
+        error,
+        ..Problem::new(Kind::Stalled, Severity::Warning, format!("{name} is stalled: {stall}{cause}"), next_step)
+    }
+}
+
+fn no_output_notice(name: &PersonaId, no_output: NoOutput) -> Option<Problem> {
+    let text = format!("{name}: {}", no_output.text(clock::unix_ms())?);
+    let next_step = "No action is needed. A CLI may print nothing while its model thinks or a command runs.";
+    Some(Problem::new(Kind::NoOutput, Severity::Notice, text, next_step).since(Some(no_output.since_ms)))
 }
 
 /// A persona's home may be on a file system that has no critical page to stand for its stall.
@@ -111,7 +129,7 @@ fn of_calls(name: &PersonaId, calls: &CallsNote) -> Problem {
         (text, format!("{raise}, then {}. Or allow the call in the CLI's settings.", platform().apply()))
     } else {
         let text = format!("{name} answers, but none of its tool calls succeeds: {call}");
-        (text, "Run that call as the persona's user, and fix what it reports.".to_owned())
+        (text, RUN_THE_CALL.to_owned())
     };
 
     let problem = Problem::new(Kind::Stalled, Severity::Warning, text, next_step).since(Some(calls.since_ms));

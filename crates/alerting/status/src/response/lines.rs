@@ -3,8 +3,10 @@
 use super::{Evidence, Response};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::closed_set;
+use zeta_bft_published::stuck::Timeout;
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_settings::duration::span;
+use zeta_bft_untrusted as untrusted;
 
 closed_set!(
     /// The heading of a line. The lines come in this order.
@@ -17,6 +19,8 @@ closed_set!(
         Changed = "Changed",
         WayBack = "Way back",
         Ticks = "Ticks",
+        Output = "Output",
+        Timeout = "Timeout",
         Cli = "CLI",
         Settings = "Settings",
         Stalled = "Stalled",
@@ -33,6 +37,11 @@ closed_set!(
 pub fn error_text(line: Option<&str>, is_unread: bool) -> Option<String> {
     let unread = || is_unread.then(|| "could not be read in time; the host may be busy, so try again".to_owned());
     line.map(|line| format!("\"{line}\"")).or_else(unread)
+}
+
+fn timeout_text(Timeout { silence, open_call }: &Timeout) -> String {
+    let call = open_call.as_ref().map(|call| format!(", in the tool call {}", untrusted::quoted(call)));
+    format!("the last tick had printed nothing for {}{}", span(*silence), call.unwrap_or_default())
 }
 
 impl Response {
@@ -54,9 +63,14 @@ impl Response {
             Label::Exit => evidence.exit_code.map(|code| format!("status {code}")).or_else(|| evidence.kill()),
             Label::Port => evidence.port_holder.clone(),
             Label::Ticks => evidence.ticks(),
+            Label::Output => evidence.notes.no_output?.text(now_ms),
+            Label::Timeout => evidence.notes.timeout.as_ref().map(timeout_text),
             Label::Cli => cli.as_ref().map(ToString::to_string),
             Label::Settings => settings.first().map(ToString::to_string),
-            Label::Stalled => stall.map(|stall| stall.to_string()),
+            Label::Stalled => stall.map(|stall| match &evidence.notes.stall_cause {
+                Some(cause) => format!("{stall}; {}", cause.text_with_call()),
+                None => stall.to_string(),
+            }),
             Label::Idle => idle.map(|idle| idle.to_string()).or(quiet_interval.map(|interval| {
                 format!("while nothing changes, the model runs every {} (`quiet_interval`)", span(interval))
             })),

@@ -2,8 +2,11 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::sync::watch;
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_harness::relay::{Relay, Sink};
 use zeta_bft_harness::{Capture, plain};
+use zeta_bft_host::clock;
 
 /// The longest line that is logged in one piece, in bytes. Longer lines are split.
 const LINE: usize = 8 * 1024;
@@ -12,12 +15,13 @@ const LINE: usize = 8 * 1024;
 const FORWARDED: u64 = 512 * 1024;
 
 /// Reads a stream into `capture`. With a `relay`, also forwards the stream's first [`FORWARDED`] bytes and its last
-/// bytes.
+/// bytes. `last_output` gets the time of each read.
 pub(crate) async fn read_all(
     mut pipe: impl AsyncRead + Unpin,
     sink: Sink,
     capture: Arc<Mutex<Capture>>,
     relay: Option<Relay>,
+    last_output: watch::Sender<Timestamp>,
 ) {
     let capture = || capture.lock().unwrap_or_else(PoisonError::into_inner);
     let mut lines = relay.map(|relay| Lines { relay, sink, line: Vec::new(), after_return: false });
@@ -28,6 +32,7 @@ pub(crate) async fn read_all(
     while let Ok(read @ 1..) = pipe.read(&mut chunk).await {
         let bytes = &chunk[..read];
         total += read as u64;
+        last_output.send_replace(clock::now());
         match sink {
             Sink::Stdout => capture().push_stdout(bytes),
             Sink::Stderr => capture().push_stderr(bytes),

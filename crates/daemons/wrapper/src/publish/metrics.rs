@@ -4,8 +4,9 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, TickEnd};
-use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::Usage;
 use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::metrics::{Closed, info, register, registry, seconds_histogram, unix_seconds};
@@ -22,6 +23,8 @@ pub struct WrapperMetrics {
     ticks: Closed<Counter, 1>,
     duration: Histogram,
     running: Gauge,
+    silence: Gauge<f64, AtomicU64>,
+    deadline: Gauge<f64, AtomicU64>,
     last_good: Gauge<f64, AtomicU64>,
     resume_at: Gauge,
     tokens: Closed<Counter, 1>,
@@ -39,6 +42,11 @@ impl WrapperMetrics {
         let ticks = Closed::of(&mut r, "zeta_bft_ticks", help, "result", &[GOOD, BROKEN, ENVIRONMENT]);
         let duration = register(&mut r, "zeta_bft_tick_duration_seconds", "Duration of ticks", seconds_histogram());
         let running = register(&mut r, "zeta_bft_tick_running", "1 while a tick runs", Gauge::default());
+        let help = "Time since the running tick last printed anything; 0 if no tick runs";
+        let silence = register(&mut r, "zeta_bft_tick_silence_seconds", help, Gauge::<f64, AtomicU64>::default());
+        let help = "Unix time at which the running tick reaches its limit; 0 if no tick runs";
+        let deadline =
+            register(&mut r, "zeta_bft_tick_deadline_timestamp_seconds", help, Gauge::<f64, AtomicU64>::default());
         let help = "Unix time at which the last successful tick ended";
         let last_good =
             register(&mut r, "zeta_bft_tick_last_good_timestamp_seconds", help, Gauge::<f64, AtomicU64>::default());
@@ -49,7 +57,7 @@ impl WrapperMetrics {
         let tokens = Closed::of(&mut r, "zeta_bft_tick_tokens", help, "kind", &TOKEN_KINDS);
         let help = "Cost of ticks and questions in US dollars, if the CLI reports it";
         let cost = register(&mut r, "zeta_bft_tick_cost_usd", help, Counter::<f64, AtomicU64>::default());
-        Self { exposition: expose(r), ticks, duration, running, last_good, resume_at, tokens, cost }
+        Self { exposition: expose(r), ticks, duration, running, silence, deadline, last_good, resume_at, tokens, cost }
     }
 
     pub fn exposition(&self) -> Exposition {
@@ -62,6 +70,12 @@ impl WrapperMetrics {
 
     pub(crate) fn tick_ended_without_result(&self) {
         self.running.set(0);
+    }
+
+    /// `deadline` is `None` once the tick has ended.
+    pub(crate) fn set_silence(&self, silence: Duration, deadline: Option<Timestamp>) {
+        self.silence.set(silence.as_secs_f64());
+        self.deadline.set(deadline.map_or(0.0, unix_seconds));
     }
 
     pub(crate) fn add_usage(&self, usage: Option<Usage>) {

@@ -1,15 +1,28 @@
 //! Writes `notes.json`, and logs its news.
 
+use super::stall_cause::RecentCalls;
 use crate::WrapperConfig;
+use crate::job::Job;
+use crate::run::{Finished, failed_call};
+use std::time::Duration;
+use zeta_bft_harness::Ended;
 use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
+use zeta_bft_host::clock;
 use zeta_bft_judge::Verdict;
 use zeta_bft_published::recent_ticks::RecentTicks;
+use zeta_bft_published::stuck::{NoOutput, Timeout};
 use zeta_bft_published::wrapper_notes::Notes;
+
+/// How long a tick may print nothing before that is shown.
+const NO_OUTPUT_AFTER: Duration = Duration::from_mins(5);
 
 #[derive(Default)]
 pub(crate) struct NotesFile {
     /// The verdict on the last tick of the wrapper's own persona.
-    pub verdict: Option<Verdict>,
+    verdict: Option<Verdict>,
+    timeout: Option<Timeout>,
+    recent_calls: RecentCalls,
+    no_output: Option<NoOutput>,
     /// Stays empty with guard posts, which keep their own record.
     recent: RecentTicks,
     /// Outlasts a tick that reaches its time limit, so that a CLI that keeps hanging gets one warning.
@@ -18,6 +31,33 @@ pub(crate) struct NotesFile {
 }
 
 impl NotesFile {
+    /// Records a tick of the wrapper's own persona.
+    pub fn record(&mut self, job: &Job, Finished { run, .. }: &Finished, verdict: &Verdict) {
+        self.verdict = Some(verdict.clone());
+        self.timeout = None;
+
+        if verdict.reading.fault.is_none() {
+            self.recent_calls.record(&run.capture, &job.env);
+        } else if run.ended == Ended::TimedOut && run.duration >= job.limit {
+            let open_call = run.capture.open_call().map(|call| failed_call::name(&call.tool, &call.argument, &job.env));
+            self.timeout = Some(Timeout { silence: run.silence, open_call });
+        }
+    }
+
+    /// Follows the `silence` of a tick that has `left` until its limit. Returns whether the notes have changed.
+    pub fn record_silence(&mut self, silence: Duration, left: Duration) -> bool {
+        let is_long = silence >= NO_OUTPUT_AFTER;
+        if is_long == self.no_output.is_some() {
+            return false;
+        }
+
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let now = clock::unix();
+        self.no_output =
+            is_long.then(|| NoOutput { since_ms: millis(now.saturating_sub(silence)), ends_ms: millis(now + left) });
+        true
+    }
+
     /// Counts a tick towards the share that fail. A skipped tick has no verdict.
     pub fn count(&mut self, verdict: Option<&Verdict>) {
         match verdict {
@@ -37,6 +77,9 @@ impl NotesFile {
         notes.login_fault = self.verdict.as_ref().and_then(|verdict| verdict.login_fault);
         notes.names_changes = self.verdict.as_ref().is_some_and(|verdict| verdict.names_changes);
         notes.is_silent = self.is_silent;
+        notes.no_output = self.no_output;
+        notes.timeout.clone_from(&self.timeout);
+        notes.stall_cause = notes.stall.and_then(|stall| self.recent_calls.cause(stall.ticks));
         notes.failing_ticks = self.recent.report();
         let old = self.written.as_ref();
         // A stall that names the failing call needs no second warning. One that came first stays open.
@@ -73,6 +116,22 @@ mod tests {
     use super::*;
     use zeta_bft_core::protocol::evidence::Reason;
     use zeta_bft_harness::reading::{GOOD, broken};
+
+    #[test]
+    fn silence_is_shown_from_five_minutes_until_the_next_output() {
+        let mut file = NotesFile::default();
+        let left = Duration::from_secs(270);
+        let changes = [299, 300, 301].map(|seconds| file.record_silence(Duration::from_secs(seconds), left));
+        assert_eq!(changes, [false, true, false]);
+
+        let shown = file.no_output.unwrap();
+        let text = |seconds: u64| shown.text(shown.since_ms + seconds * 1000);
+        assert_eq!(text(400).unwrap(), "no output for 6 min; the tick will be ended in 3 min (`tick_limit`)");
+        assert_eq!(text(571), None, "a killed wrapper's note expires");
+
+        assert!(file.record_silence(Duration::ZERO, left));
+        assert_eq!(file.no_output, None);
+    }
 
     #[test]
     fn ticks_during_an_installation_are_not_frequent_failures() {

@@ -17,15 +17,20 @@ pub(crate) fn describe(call: &FailedCall, env: &[(String, OsString)]) -> String 
     let names_error = |line: &&str| ERROR_WORDS.iter().any(|word| line.to_ascii_lowercase().contains(word));
     let error = lines.clone().find(names_error).or_else(|| lines.next_back());
 
-    let tool = shorten(&call.tool, ARGUMENT_CHARS);
-    let argument = shorten(&own_secrets::mask(&call.argument, env), ARGUMENT_CHARS);
-    let name = if argument.is_empty() { tool } else { format!("{tool} `{argument}`") };
+    let name = name(&call.tool, &call.argument, env);
     let status = call.exit_status.map(|status| format!(" exits with {status}")).unwrap_or_default();
 
     match error {
         Some(error) => format!("{name}{status}: {}", shorten(error, ERROR_CHARS)),
         None => format!("{name}{status} and prints nothing"),
     }
+}
+
+/// A call's tool and argument, masked.
+pub(crate) fn name(tool: &str, argument: &str, env: &[(String, OsString)]) -> String {
+    let tool = shorten(&own_secrets::mask(tool, env), ARGUMENT_CHARS);
+    let argument = shorten(&own_secrets::mask(argument, env), ARGUMENT_CHARS);
+    if argument.is_empty() { tool } else { format!("{tool} `{argument}`") }
 }
 
 #[cfg(test)]

@@ -57,6 +57,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     validation: None,
     stops_at_denial: true,
     uses_login_shell: true,
+    child_markers: &["ANTIGRAVITY_AGENT"],
     files: Files {
         user_dir: UserDir { name: ".gemini", moved_by: MovedBy::Nothing },
         state: None,

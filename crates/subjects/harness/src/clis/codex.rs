@@ -72,6 +72,14 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     validation: None,
     stops_at_denial: false,
     uses_login_shell: true,
+    child_markers: &[
+        "CODEX_CI",
+        "CODEX_SANDBOX",
+        "CODEX_SANDBOX_NETWORK_DISABLED",
+        "CODEX_SESSION_ID",
+        "CODEX_THREAD_ID",
+        "CODEX_TOOL_CALL_ID",
+    ],
     files: Files {
         user_dir: UserDir { name: ".codex", moved_by: MovedBy::Dir("CODEX_HOME") },
         state: None,

@@ -77,6 +77,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     validation: None,
     stops_at_denial: false,
     uses_login_shell: false,
+    child_markers: &["GEMINI_CLI"],
     files: Files {
         user_dir: UserDir { name: ".gemini", moved_by: MovedBy::Home("GEMINI_CLI_HOME") },
         state: None,

@@ -56,6 +56,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     validation: None,
     stops_at_denial: true,
     uses_login_shell: true,
+    // Any other value of GROK_AGENT selects an agent.
+    child_markers: &["GROK_AGENT=1", "GROK_SESSION_ID"],
     files: Files {
         user_dir: UserDir { name: ".grok", moved_by: MovedBy::Dir("GROK_HOME") },
         state: None,

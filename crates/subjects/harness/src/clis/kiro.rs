@@ -58,6 +58,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     validation: None,
     stops_at_denial: false,
     uses_login_shell: true,
+    child_markers: &[],
     files: Files {
         user_dir: UserDir { name: ".kiro", moved_by: MovedBy::Nothing },
         state: None,

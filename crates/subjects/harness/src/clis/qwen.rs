@@ -47,6 +47,15 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     validation: None,
     stops_at_denial: false,
     uses_login_shell: false,
+    child_markers: &[
+        "QWEN_CODE",
+        "QWEN_CODE_AGENT_ID",
+        "QWEN_CODE_CLI",
+        "QWEN_CODE_LAUNCHER_PID",
+        "QWEN_CODE_PROJECT_DIR",
+        "QWEN_CODE_PROMPT_ID",
+        "QWEN_CODE_SESSION_ID",
+    ],
     files: Files {
         user_dir: UserDir { name: ".qwen", moved_by: MovedBy::Dir("QWEN_HOME") },
         state: None,

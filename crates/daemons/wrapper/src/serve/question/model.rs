@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::question::{self, Question};
 use zeta_bft_harness::{Classifier, Ended, Harness, Usage};
+use zeta_bft_host::paths::Manager;
 use zeta_bft_host::{clock, files};
 use zeta_bft_published::opinion::{MAX_ANSWER, Opinion, Reply};
 use zeta_bft_untrusted as untrusted;
@@ -29,6 +30,7 @@ pub struct Model {
     name: PersonaId,
     vendor: String,
     launch: Launch,
+    manager: Manager,
 }
 
 pub(super) struct Attempt {
@@ -45,7 +47,7 @@ impl Model {
             PersonaId::new(cli.map_or("command", Harness::name)).expect("a preset's name is a valid persona name");
         let vendor = cli.map_or("custom", Harness::vendor).to_owned();
         let launch = Launch { cli, command, working_dir: None, scratch: std::env::temp_dir(), search_path: None };
-        Self { name, vendor, launch }
+        Self { name, vendor, launch, manager: Manager::Up }
     }
 
     pub(super) fn of_persona(wrapper: &WrapperConfig) -> Result<Self, String> {
@@ -71,7 +73,7 @@ impl Model {
             scratch: paths.wrapper_socket(persona).with_file_name(""),
             search_path: None,
         };
-        Ok(Self { name: persona.clone(), vendor: settings.vendor.to_string(), launch })
+        Ok(Self { name: persona.clone(), vendor: settings.vendor.to_string(), launch, manager: Manager::of(paths) })
     }
 
     pub fn name(&self) -> &PersonaId {
@@ -129,8 +131,14 @@ impl Model {
 
         let stdin = prepared.stdin.take().map_or_else(Stdio::null, Stdio::from);
         let working_dir = prepared.working_dir.as_deref();
-        let runner =
-            Runner { persona: &self.name, working_dir, under_repair: question.subject(), env: &prepared.env, stopped };
+        let runner = Runner {
+            persona: &self.name,
+            working_dir,
+            under_repair: question.subject(),
+            env: &prepared.env,
+            manager: self.manager,
+            stopped,
+        };
         let total = deadline.saturating_since(clock::now());
         let limits = Limits { total, after_success: self.launch.cli.map(|_| EXIT_GRACE) };
         let capture = self.classifier(&prepared).capture();

@@ -1,0 +1,42 @@
+//! Follows which of a tick's tool calls have begun and not ended.
+
+use super::tool_use::{Call, MAX_PENDING, ToolKind};
+
+/// Its texts are untrusted, and are not masked.
+#[derive(Debug)]
+pub struct OpenCall {
+    id: String,
+    pub tool: String,
+    /// The command, path or URL. Empty if the call has none.
+    pub argument: String,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct OpenCalls(Vec<OpenCall>);
+
+impl OpenCalls {
+    /// A CLI may report one call several times.
+    pub fn begin(&mut self, call: Call<'_>) {
+        self.end(call.id);
+        if call.kind != ToolKind::Inconclusive && self.0.len() < MAX_PENDING {
+            self.0.push(OpenCall {
+                id: call.id.to_owned(),
+                tool: call.tool.to_owned(),
+                argument: call.plain_argument(),
+            });
+        }
+    }
+
+    pub fn end(&mut self, id: &str) {
+        self.0.retain(|call| call.id != id);
+    }
+
+    /// Takes a result that was too large to read for that of the latest call.
+    pub fn end_latest(&mut self) {
+        self.0.pop();
+    }
+
+    pub fn latest(&self) -> Option<&OpenCall> {
+        self.0.last()
+    }
+}
