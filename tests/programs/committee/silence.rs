@@ -19,7 +19,7 @@ echo '{"type":"user","message":{"content":[{"type":"tool_result","content":"done
 echo '{"type":"result","subtype":"success","num_turns":1,"result":"Done."}'
 "#;
 
-fn start(tick_limit: &str) -> Node {
+fn start(tick_limit: &str, tables: &str) -> Node {
     let directory = TestDir::new().with_variable("DEPLOY_TOKEN", "planted-value");
     let cli = directory.file("claude");
     fs::write(&cli, CLI).unwrap();
@@ -30,7 +30,7 @@ fn start(tick_limit: &str) -> Node {
          blocked_retry_max = '300ms'\ntick_limit = '{tick_limit}'\n",
         directory.path().display()
     );
-    let config = Config::default().persona("otto", otto).paging(&directory.file("pages"));
+    let config = Config::default().persona("otto", otto).paging(&directory.file("pages")).with(tables);
     fs::write(directory.file("end"), "").unwrap();
     let node = directory.up(&config, &[]);
     fs::remove_file(node.file("end")).unwrap();
@@ -48,7 +48,7 @@ fn gauge(node: &Node, name: &str) -> f64 {
 
 #[test]
 fn the_metrics_time_a_silence_until_a_byte_on_stderr_ends_it() {
-    let node = start("10m");
+    let node = start("10m", "");
     node.wait_until(PATIENCE, "3 s of silence", || gauge(&node, "silence_seconds") >= 3.0);
     let deadline = gauge(&node, "deadline_timestamp_seconds");
     let left = deadline - zeta_bft_host::clock::unix().as_secs_f64();
@@ -64,7 +64,7 @@ fn the_metrics_time_a_silence_until_a_byte_on_stderr_ends_it() {
 
 #[test]
 fn the_page_about_tick_limit_has_the_silence_and_the_open_call() {
-    let node = start("4s");
+    let node = start("4s", "[policy]\npage_interval = '2s'\n");
     node.wait_until(PATIENCE * 2, "a page", || pages(&node).contains("otto"));
 
     let page = pages(&node);
@@ -82,7 +82,7 @@ fn the_page_about_tick_limit_has_the_silence_and_the_open_call() {
 #[ignore = "takes five minutes"]
 fn five_minutes_without_output_are_shown_and_cause_no_fault_vote_or_page() {
     const TEXT: &str = "no output for 5 min; the tick will be ended in 5 min";
-    let node = start("10m");
+    let node = start("10m", "");
     let views =
         || [stdout(&node, &["status"]), stdout(&node, &["explain", "otto"]), node.get("agent-otto", "/status.json")];
 

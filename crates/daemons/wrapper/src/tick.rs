@@ -277,7 +277,8 @@ impl Parts {
             is_running = tokio::time::timeout(SILENCE_POLL, outputs.wait_for(|_| false)).await.is_err();
             let now = clock::now();
             let silence = if is_running { now.saturating_since(*outputs.borrow()) } else { Duration::ZERO };
-            self.progress.metrics.set_silence(silence, is_running.then_some(deadline));
+            let left = deadline.saturating_since(now);
+            self.progress.metrics.set_silence(silence, is_running.then_some(left));
 
             let was_silent = self.notes.is_silent;
             self.notes.is_silent = match *start.borrow() {
@@ -285,7 +286,7 @@ impl Parts {
                 Start::Done { .. } => false,
                 Start::Pending | Start::Late | Start::Failed => was_silent,
             };
-            let has_changed = self.notes.record_silence(silence, deadline.saturating_since(now));
+            let has_changed = self.notes.record_silence(silence, left);
             if has_changed || self.notes.is_silent != was_silent {
                 self.write_notes(&job.wrapper).await;
             }

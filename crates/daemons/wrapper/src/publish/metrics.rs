@@ -6,8 +6,9 @@ use prometheus_client::metrics::histogram::Histogram;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, TickEnd};
-use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
+use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::Usage;
+use zeta_bft_host::clock;
 use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::metrics::{Closed, info, register, registry, seconds_histogram, unix_seconds};
 
@@ -72,10 +73,10 @@ impl WrapperMetrics {
         self.running.set(0);
     }
 
-    /// `deadline` is `None` once the tick has ended.
-    pub(crate) fn set_silence(&self, silence: Duration, deadline: Option<Timestamp>) {
+    /// `left` is the time until the tick's limit, or `None` once it has ended.
+    pub(crate) fn set_silence(&self, silence: Duration, left: Option<Duration>) {
         self.silence.set(silence.as_secs_f64());
-        self.deadline.set(deadline.map_or(0.0, unix_seconds));
+        self.deadline.set(left.map_or(0.0, |left| (clock::unix() + left).as_secs_f64()));
     }
 
     pub(crate) fn add_usage(&self, usage: Option<Usage>) {
