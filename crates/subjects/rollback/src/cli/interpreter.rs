@@ -9,6 +9,8 @@ use zeta_bft_host::files;
 
 /// The kernel reads no more of a `#!` line (execve(2)).
 const LINE_MAX: u64 = 256;
+/// Programs that a version manager's shims link to. They start the user's other tools too.
+const VERSION_MANAGERS: [&str; 2] = ["mise", "volta-shim"];
 
 /// The interpreter's file, and then the links to it. Empty unless it is in the persona's home, and no other persona's CLI
 /// runs on it.
@@ -18,7 +20,8 @@ pub(super) fn own_paths(target: &Target, executable: &Path) -> Vec<PathBuf> {
     let Some(own) = find(target, executable).filter(|it| is_in_home(&it.real)) else { return Vec::new() };
 
     let peers = target.peers.iter().filter_map(|(_, cli)| program::find(&cli.program, &target.search_path).ok());
-    if peers.filter_map(|cli| find(target, &cli.real)).any(|theirs| theirs.real == own.real) {
+    let is_shared = peers.filter_map(|cli| find(target, &cli.real)).any(|theirs| theirs.real == own.real);
+    if is_shared || VERSION_MANAGERS.iter().any(|name| own.real.ends_with(name)) {
         return Vec::new();
     }
     [own.real].into_iter().chain(own.links.into_iter().rev().filter(is_in_home)).collect()

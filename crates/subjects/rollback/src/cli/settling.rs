@@ -41,17 +41,19 @@ impl Sample {
     /// `found` is `None` if the installation cannot be scanned. The paths of its saved copy are then read.
     pub fn of(target: &Target, found: Option<&Installation>) -> Self {
         let saved = Manifest::read(&target.store).map(|manifest| manifest.parts).unwrap_or_default();
-        let saved = || saved.iter().map(|(root, _)| root);
         let stamps: BTreeMap<_, _> = match found {
             Some(found) => found.parts.iter().map(|(root, tree)| (root.clone(), tree.stamp())).collect(),
-            None => saved().filter_map(|root| Some((root.clone(), Tree::of_installed(root).ok()?.stamp()))).collect(),
+            None => saved
+                .iter()
+                .filter_map(|(root, _)| Some((root.clone(), Tree::of_installed(root).ok()?.stamp())))
+                .collect(),
         };
 
         // What a killed npm has left behind says nothing once the CLI has been restored or saved since.
         let settled_at = Manifest::path(&target.store).metadata().ok().as_ref().map(changed_at);
         let is_fresh = |old: PathBuf| old.symlink_metadata().is_ok_and(|meta| Some(changed_at(&meta)) >= settled_at);
         let is_unfinished = found.is_none() || stamps.keys().flat_map(|root| moved_aside(root)).any(is_fresh);
-        let lacks_part = saved().any(|root| !stamps.contains_key(root));
+        let lacks_part = stamps.len() < saved.len();
         Self { stamps, is_unfinished, has_installer: (is_unfinished || lacks_part) && is_npm_running(target.uid) }
     }
 

@@ -89,6 +89,11 @@ fn an_interpreter_that_is_not_the_personas_alone_is_not_saved() {
     shared.write("bin/other", SCRIPT);
     assert_eq!(shared.saved_parts(), 2);
 
+    let shimmed = Home::with_node();
+    shimmed.write("bin/mise", "");
+    shimmed.link("bin/node", "mise");
+    assert_eq!(shimmed.saved_parts(), 2);
+
     let mut listed = Home::with_node();
     listed.target.cli.install_paths = vec![listed.path(PACKAGE)];
     assert_eq!(listed.saved_parts(), 2);
