@@ -6,6 +6,7 @@ use super::budget::Spent;
 use super::error_text::CliError;
 use super::events::{Event, result_fields};
 use super::json_stream::{Item, JsonStream};
+use super::open_calls::OpenCall;
 use super::outcome::{Ended, Outcome};
 use super::retries::{Retries, RetryWatch};
 use super::rule_errors::{self, RuleErrors};
@@ -141,6 +142,21 @@ impl Capture {
         self.work.failed_call()
     }
 
+    /// The calls that failed and did not succeed later, oldest first.
+    pub fn lasting_failures(&self) -> &[FailedCall] {
+        self.work.lasting_failures()
+    }
+
+    /// Whether the output shows that the model made no call, other than to plan its work.
+    pub fn has_made_no_call(&self) -> bool {
+        self.work.has_made_no_call()
+    }
+
+    /// The latest call that still awaits its result.
+    pub fn open_call(&self) -> Option<&OpenCall> {
+        self.work.open_calls.latest()
+    }
+
     pub fn rule_errors(&self) -> RuleErrors {
         let unloaded = rule_errors::unloaded(&String::from_utf8_lossy(&self.stderr_head));
         RuleErrors { unloaded, ..self.rule_errors.clone() }
@@ -251,6 +267,8 @@ impl Capture {
             Event::QuotaReset(at) => self.quota_reset = at,
             Event::BackgroundTaskStarted => self.background_tasks = self.background_tasks.saturating_add(1),
             Event::BackgroundTaskEnded => self.background_tasks = self.background_tasks.saturating_sub(1),
+            Event::RequestUsage => self.meter.record_request(object),
+            Event::Thoughts => self.meter.record_thoughts(object),
             Event::Succeeded | Event::Failed(_) => self.record_result(format, event, result_fields(object)),
             Event::Retry(ref error) | Event::Error(ref error) => {
                 self.pending_error = Some(error.clone());
