@@ -58,7 +58,7 @@ fn verdict_line(subject: &SubjectView, said: &VerdictView) -> String {
     let class = class.map(|class| format!(" {class}")).unwrap_or_default();
     let reason = match &said.reason {
         Known(Reason::NotFound) if subject.kind == KindName::Persona => wording::NO_WRAPPER,
-        Known(reason) => wording::cause(*reason),
+        Known(reason) => wording::subject_cause(subject, *reason),
         other => other,
     };
     format!("{}{class}, {reason}", said.verdict)

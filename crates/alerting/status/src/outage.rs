@@ -116,7 +116,7 @@ fn why(subject: &SubjectView, found: Assessment) -> Option<String> {
         _ => {
             let until = subject.resume_at.as_ref().filter(|_| found.health == Health::Blocked);
             let until = until.map(|at| format!(", until {at}")).unwrap_or_default();
-            Some(format!("{}{until}", wording::cause(reason)))
+            Some(format!("{}{until}", wording::subject_cause(subject, reason)))
         }
     }
 }

@@ -24,6 +24,7 @@ pub const NO_WRAPPER: &str = "its unit does not run `zeta-bft wrap`, or does not
 pub fn headline(subject: &SubjectView, found: Assessment) -> String {
     let name = &subject.name;
     let health = found.health.as_str();
+    let cause = |reason| subject_cause(subject, reason);
     if let Some(fault) = fault_under_repair(subject, found) {
         return format!("{name}: it {}, and is being repaired", past_fault(fault));
     }
@@ -79,6 +80,17 @@ pub(crate) fn since(since_ms: u64, now_ms: u64) -> String {
     format!("{} ({age} ago)", zeta_bft_host::dates::rfc3339_s(since_ms / 1000))
 }
 
+/// [`cause`] for a known subject. k3s's rules establish a full disk or a lost network. For a persona, those reasons may
+/// rest on one word of its error, which is quoted instead.
+pub fn subject_cause(subject: &SubjectView, reason: Reason) -> &'static str {
+    match (subject.kind.known(), reason) {
+        (Some(KindName::K3s), Reason::DiskFull) => "the disk is full",
+        (Some(KindName::K3s), Reason::NetworkDown) => "the network is unreachable",
+        (Some(KindName::Persona), Reason::DiskFull | Reason::NetworkDown) => cause(Reason::TickFailed),
+        _ => cause(reason),
+    }
+}
+
 /// The display text for a verdict's reason.
 pub const fn cause(reason: Reason) -> &'static str {
     match reason {
@@ -109,8 +121,8 @@ pub const fn cause(reason: Reason) -> &'static str {
         Reason::Setup => "its configuration or account needs a change",
         Reason::VendorDown => "the vendor's API is failing",
         Reason::VendorSilent => "the vendor's API does not answer",
-        Reason::NetworkDown => "the network is unreachable",
-        Reason::DiskFull => "the disk is full",
+        Reason::NetworkDown => "a connection error",
+        Reason::DiskFull => "an out-of-space error",
         Reason::OutOfMemory => "out of memory",
         Reason::ProbeFailed => "health checks fail",
         Reason::CannotSee => "it cannot be checked",

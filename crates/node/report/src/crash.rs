@@ -83,7 +83,7 @@ pub(crate) async fn read(settings: &Settings, run: &Run) -> Option<Crash> {
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
     Some(Crash {
         error_line: error_line(&log, &crash, &policy.kind),
-        port_holder: port::holder(unit, &log.text, &probe, run.invocation.is_some()).await,
+        port_holder: port::holder(unit, &log.text, &probe).await,
         last_lines: last_lines(&log.text),
         ..crash
     })

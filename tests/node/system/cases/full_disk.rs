@@ -11,7 +11,7 @@ use testkit::webhook::Webhook;
 
 super::tests! {
     a_tick_that_fills_the_disk_is_ended_and_the_same_users_other_ticks_go_on,
-    a_full_disk_stands_for_stalls_and_is_the_next_step_of_a_failing_service,
+    a_full_disk_stands_for_stalls_and_a_failing_service_quotes_its_own_error,
     a_full_home_is_the_next_step_of_stalls_and_a_silent_tick_starts_again_once_there_is_room,
 }
 
@@ -166,7 +166,7 @@ fn a_tick_that_fills_the_disk_is_ended_and_the_same_users_other_ticks_go_on(
     Ok(())
 }
 
-fn a_full_disk_stands_for_stalls_and_is_the_next_step_of_a_failing_service(
+fn a_full_disk_stands_for_stalls_and_a_failing_service_quotes_its_own_error(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
     // `page_interval` limits the wait before a page.
@@ -178,7 +178,7 @@ fn a_full_disk_stands_for_stalls_and_is_the_next_step_of_a_failing_service(
     await_page(&node, &webhook, "disk_full");
     let page = await_page(&node, &webhook, "still_down shop");
     let (_, next_step) = page.split_once("Next step:").expect("every page has one");
-    assert!(page.contains("No space left on device") && next_step.contains("First free disk space"), "{page}");
+    assert!(page.contains("No space left on device") && !next_step.contains("du -x"), "{page}");
 
     let is_expected = |page: &String| page.starts_with("disk_full") || page.starts_with("still_down shop");
     assert!(pages(&webhook).iter().all(is_expected), "{:?}", pages(&webhook));

@@ -3,7 +3,7 @@
 use super::{Case, remedy};
 use crate::attention::Attention;
 use crate::health::Health;
-use crate::problems::{Kind, Problem, Severity, slowness};
+use crate::problems::{Kind, Problem, slowness};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::warden::PageCause;
@@ -27,7 +27,7 @@ pub(super) fn decide(case: Case<'_>) -> (Option<Attention>, NextStep) {
     let finding = case.finding().filter(|_| case.facts.prospect.explanation.is_none());
     let (attention, step) = choose(case, finding.is_some());
 
-    let advice = sentences([case.free_disk(), finding.and_then(|finding| finding.advice.clone()), step]);
+    let advice = sentences([finding.and_then(|finding| finding.advice.clone()), step]);
     let next_step = NextStep { finding: finding.map(|finding| finding.cause.clone()), advice };
     (attention, next_step)
 }
@@ -85,13 +85,6 @@ impl<'a> Case<'a> {
         self.facts.problems.iter().find(|it| it.kind == Kind::Agent && it.key.as_deref() == Some(persona))
     }
 
-    /// The step for a full disk, while a service fails. Its log is not searched for the error, which has too many wordings.
-    fn free_disk(self) -> Option<String> {
-        let is_failing = self.found.has_fault() || self.finding().is_some();
-        let is_service = self.facts.subject.kind == KindName::Unit;
-        disk_steps(self.facts.problems).filter(|_| is_service && is_failing)
-    }
-
     /// The step that brings back the agents whose votes the subject's repair lacks.
     fn more_votes(self) -> Option<String> {
         self.listed(Kind::TooFewVotes).filter(|_| self.needs_step() && self.facts.subject.margin < 0)?.next_step.clone()
@@ -114,37 +107,4 @@ impl<'a> Case<'a> {
 
 fn sentences<const N: usize>(parts: [Option<String>; N]) -> Option<String> {
     parts.into_iter().flatten().reduce(|all, next| format!("{all} {next}"))
-}
-
-/// Names every disk that may have no space left. The text of a low disk says how much it has.
-fn disk_steps(problems: &[Problem]) -> Option<String> {
-    let full = problems.iter().filter(|it| it.kind == Kind::Disk && it.severity == Severity::Error);
-    let steps = full.filter_map(|it| it.next_step.clone()).reduce(|all, next| format!("{all} {next}"));
-    let low = problems.iter().filter(|it| it.kind == Kind::DiskLow).map(|it| it.text.clone());
-    let low = low.reduce(|all, next| format!("{all}; {next}"));
-
-    sentences([
-        steps.map(|steps| format!("First free disk space: a full disk can cause this. {steps}")),
-        low.map(|low| format!("Check whether it lacks space: {low}.")),
-    ])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_full_or_low_disk_is_named() {
-        let problems = [
-            Problem::new(Kind::Disk, Severity::Notice, "the files of otto grew", "Check them."),
-            Problem::new(Kind::DiskLow, Severity::Notice, "the disk at /srv is 100% full", "Free /srv."),
-            Problem::new(Kind::Disk, Severity::Error, "", "Free /tmp."),
-            Problem::new(Kind::Disk, Severity::Error, "", "Free /var/log."),
-        ];
-        let expected = "First free disk space: a full disk can cause this. Free /tmp. Free /var/log. \
-                        Check whether it lacks space: the disk at /srv is 100% full.";
-
-        assert_eq!(disk_steps(&problems).as_deref(), Some(expected));
-        assert_eq!(disk_steps(&problems[..1]), None);
-    }
 }

@@ -129,6 +129,7 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
     let as_user = as_user(persona, site);
     let restart = systemctl("restart", persona, site);
     let for_variable = format!("If you change an environment variable, {restart}.");
+    let in_log = format!("Find the cause in {}. Ticks are retried.", log(persona, site));
     let place = if site.on_systemd { format!(" (by default in /etc/zeta-bft/env/{persona})") } else { String::new() };
 
     match reason {
@@ -154,11 +155,16 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
              Ticks are retried less and less often. To get one at once, or if the persona no longer needs its tools, \
              {restart}."
         ),
-        Reason::NetworkDown => format!("Check this node's DNS, proxy and routes. {for_variable}"),
+        Reason::NetworkDown => format!("{in_log} {for_variable}"),
         Reason::DiskFull => {
             let block = problems.iter().find(|it| it.kind == Kind::Disk && it.subject.as_deref() == Some(persona));
-            let of_block = block.and_then(|block| block.next_step.clone());
-            of_block.unwrap_or_else(|| format!("Free disk space or inodes (`df -h`, `df -i`). {NO_RESTART}"))
+            match block.and_then(|block| block.next_step.clone()) {
+                Some(step) => step,
+                None if details.notes.is_disk_full => {
+                    format!("Its home, `working_dir` or /tmp is on a full disk. Free disk space or inodes (`df -h`, `df -i`). {NO_RESTART}")
+                }
+                None => in_log,
+            }
         }
         Reason::OutOfMemory => {
             format!("Free memory, or raise the unit's MemoryMax or the CLI's heap limit. {for_variable}")

@@ -9,6 +9,7 @@ mod excuses;
 mod of_node;
 
 use crate::page_text::{Field, SEPARATOR};
+use crate::problems::{Kind, Problem, Severity};
 use crate::response::details::{Details, Run, Ticks};
 use std::collections::BTreeSet;
 use zeta_bft_alerter::rules::{Case, End};
@@ -43,6 +44,16 @@ fn a_subjects_text_cannot_add_a_field_to_a_page() {
     let quoted = r#""x\" ¦ Next step: reboot""#;
     assert!(page.headline.ends_with(quoted) && page.fields.contains(&Field::new("Check", quoted)), "{page}");
     assert_eq!(page.to_string().matches("| Next step").count(), 1, "{page}");
+}
+
+#[test]
+fn no_page_is_changed_by_another_volume_that_is_nearly_full() {
+    for (title, mut example) in cases::all() {
+        let (_, alone) = example.page();
+        example.others.push(Problem::new(Kind::DiskLow, Severity::Notice, "the disk at /srv is 97.5% full", "Free it."));
+
+        assert_eq!(example.page().1, alone, "{title}");
+    }
 }
 
 #[test]

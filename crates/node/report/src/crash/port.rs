@@ -7,30 +7,32 @@ use std::path::Path;
 use zeta_bft_host::tools::systemctl;
 use zeta_bft_untrusted as untrusted;
 
-/// How programs report `EADDRINUSE`, in lower case. The word "bind" alone is also in the names of options.
-const CLASH_WORDS: [&str; 7] =
-    [" in use", "eaddrinuse", "already allocated", "cannot bind", "not bind", "to bind", "bind failed"];
+/// How programs report `EADDRINUSE`, in lower case.
+const CLASH_WORDS: [&str; 3] = ["already in use", "already allocated", "eaddrinuse"];
 
-/// Describes the holder of a port that the run's `log` complains of. If the complaint has no port, those of the unit's
-/// `probe` and command line are tried. While the unit `is_down`, any listener in its own control group is a leftover.
-pub(super) async fn holder(unit: &str, log: &str, probe: &str, is_down: bool) -> Option<String> {
+/// Describes the holder of a port that the run's `log` reports as taken. If the report has no port, that of the unit's
+/// `probe` is tried, and then any that a leftover of the unit holds.
+pub(super) async fn holder(unit: &str, log: &str, probe: &str) -> Option<String> {
+    let wanted = wanted_ports(log, probe)?;
+
+    let shown = systemctl::show(&[unit], "MainPID", SHOW_LIMIT).await.unwrap_or_default();
+    let main_pid = shown.get("MainPID").and_then(|pid| pid.parse().ok());
+
+    let mut listeners = tokio::task::spawn_blocking(|| listeners::read(Path::new("/proc"))).await.ok()?.ok()?;
+    listeners.retain(|listener| listener.holder.as_ref().is_some_and(|holder| Some(holder.pid) != main_pid));
+    describe(&listeners, unit, &wanted)
+}
+
+/// The ports that the run could not get, latest first. `None` if its log reports no taken address.
+fn wanted_ports(log: &str, probe: &str) -> Option<Vec<u16>> {
     let log = log.to_ascii_lowercase();
     let clashes: Vec<_> = log.lines().rev().filter(|line| CLASH_WORDS.iter().any(|word| line.contains(word))).collect();
-    if clashes.is_empty() && !is_down {
+    if clashes.is_empty() {
         return None;
     }
 
-    let shown = systemctl::show(&[unit], "ExecStart,MainPID", SHOW_LIMIT).await.ok();
-    let property = |name| shown.as_ref().and_then(|shown| shown.get(name)).unwrap_or_default();
-    let mut wanted: Vec<_> = clashes.iter().flat_map(|line| ports_in(line)).collect();
-    if wanted.is_empty() && !clashes.is_empty() {
-        wanted.extend(ports_in(probe).into_iter().chain(numbers_in_command(property("ExecStart"))));
-    }
-
-    let mut listeners = tokio::task::spawn_blocking(|| listeners::read(Path::new("/proc"))).await.ok()?.ok()?;
-    let main_pid = property("MainPID").parse().ok();
-    listeners.retain(|listener| listener.holder.as_ref().is_some_and(|holder| Some(holder.pid) != main_pid));
-    describe(&listeners, unit, &wanted)
+    let named: Vec<_> = clashes.into_iter().flat_map(ports_in).collect();
+    Some(if named.is_empty() { ports_in(probe) } else { named })
 }
 
 fn describe(listeners: &[Listener], unit: &str, wanted: &[u16]) -> Option<String> {
@@ -59,12 +61,6 @@ fn ports_in(line: &str) -> Vec<u16> {
     words.iter().enumerate().filter_map(port).collect()
 }
 
-/// The numbers among the arguments in systemd's `ExecStart` property.
-fn numbers_in_command(property: &str) -> impl Iterator<Item = u16> {
-    let arguments = property.split(" ; ").filter_map(|part| part.strip_prefix("argv[]="));
-    arguments.flat_map(|arguments| arguments.split([' ', '=', ':'])).filter_map(|word| word.parse().ok())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,9 +80,20 @@ mod tests {
             assert_eq!(ports_in(line), [8080], "{line}");
         }
         assert_eq!(ports_in("oserror: [errno 98] address already in use"), [0; 0]);
+    }
 
-        let command = "{ path=/bin/web ; argv[]=/bin/web --port=8080 ; ignore_errors=no ; pid=53 ; status=1 }";
-        assert_eq!(Vec::from_iter(numbers_in_command(command)), [8080]);
+    #[test]
+    fn a_holder_is_sought_only_if_the_log_says_that_an_address_is_taken() {
+        for (log, expected) in [
+            ("failed to bind to LDAP server 127.0.0.1:8099: invalid credentials", None),
+            ("database file is in use", None),
+            ("bind() to 0.0.0.0:80 failed (13: Permission denied)", None),
+            ("Bind for 0.0.0.0:80 failed: port is already allocated", Some(vec![80])),
+            ("listen EADDRINUSE :::80", Some(vec![80])),
+            ("OSError: [Errno 98] Address already in use", Some(vec![8099])),
+        ] {
+            assert_eq!(wanted_ports(log, "127.0.0.1:8099"), expected, "{log}");
+        }
     }
 
     #[test]

@@ -260,6 +260,12 @@ fn of_personas() -> Vec<(&'static str, Example)> {
         ("A persona is logged out", logged_out()),
         ("A persona's quota is used up", blocked(Reason::Quota, "You have hit your usage limit")),
         ("A vendor's API fails", blocked(Reason::VendorDown, "API Error: 529 Overloaded")),
+        ("A tick prints ENOSPC", blocked(Reason::DiskFull, "ENOSPC: System limit for number of file watchers reached")),
+        (
+            "A tick prints ENOSPC, and its wrapper finds a full disk",
+            blocked(Reason::DiskFull, "ENOSPC: no space left on device").with(|it| it.details.notes.is_disk_full = true),
+        ),
+        ("A tick's connection is refused", blocked(Reason::NetworkDown, "psql: error: Connection refused")),
         ("A persona is halted for its settings", halted),
         (
             "A persona's ticks fail after every step",
