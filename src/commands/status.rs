@@ -21,7 +21,7 @@ use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::{Overview, off_personas};
 use zeta_bft_status::problems::{Problem, Severity, slowness};
-use zeta_bft_status::response::error_text;
+use zeta_bft_status::response::{Label, error_text};
 
 /// The exit code when the warden cannot be asked.
 const UNKNOWN: u8 = 3;
@@ -175,7 +175,7 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
         let error = error_text(problem.error.as_deref(), problem.is_error_unread);
         let details = [
             ("Since", &since),
-            ("Error", &error),
+            (Label::for_quote(problem.is_last_line).as_str(), &error),
             ("Tried", &problem.tried),
             ("Repair", &problem.repair),
             ("Action", &action),

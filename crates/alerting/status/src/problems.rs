@@ -205,6 +205,8 @@ pub struct Problem {
     pub earlier: Option<Spells>,
     /// An error message from the subject or from a page destination. It is untrusted text.
     pub error: Option<String>,
+    /// Whether `error` is only the last line of the subject's run.
+    pub is_last_line: bool,
     /// Whether a reader ran out of time before it had the error.
     pub is_error_unread: bool,
     /// The repair state, as a sentence.

@@ -210,6 +210,7 @@ impl Response {
 
         Problem {
             error: self.evidence.error_line.clone(),
+            is_last_line: self.evidence.is_last_line,
             is_error_unread: self.evidence.is_error_unread,
             tried: self.tried.clone(),
             repair: self.repair.clone(),

@@ -13,6 +13,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_host::clock;
 use zeta_bft_host::tools::{Limits, journalctl, systemctl};
+use zeta_bft_status::response::details::Quoted;
 use zeta_bft_untrusted::quote::{self, Always};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
@@ -29,7 +30,6 @@ const LIMITS: Limits = Limits { lines: usize::MAX, bytes: 1024 * 1024, time: Dur
 /// `SD_MESSAGE_UNIT_PROCESS_EXIT`, which systemd logs when a process of a unit fails.
 const PROCESS_EXIT: &str = "MESSAGE_ID=98e322203f7a4ed290d09fe03c09fe15";
 pub(crate) const SIGKILL: i32 = 9;
-const SIGTERM: i32 = 15;
 
 /// Selects a run of a subject.
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,6 +39,9 @@ pub(crate) struct Run {
     pub(crate) invocation: Option<String>,
     /// When the subject's outage began, in Unix milliseconds.
     pub(crate) since_ms: Option<u64>,
+    /// Whether the run has not ended. Only its errors are then quoted.
+    #[serde(default)]
+    pub(crate) is_running: bool,
 }
 
 /// All text is masked.
@@ -50,6 +53,7 @@ pub(crate) struct Crash {
     /// When the process failed, in Unix milliseconds.
     pub(crate) at_ms: Option<u64>,
     pub(crate) error_line: Option<String>,
+    pub(crate) quoted: Quoted,
     /// Such as `8080 is held by node (pid 7, shop.service)`.
     pub(crate) port_holder: Option<String>,
     /// The end of the run's log. The [`service`] never sends it, so only a user who can read the journal has it.
@@ -58,9 +62,13 @@ pub(crate) struct Crash {
 }
 
 impl Crash {
-    /// Whether a process is known to have failed, as opposed to ending normally or being asked to stop.
-    fn has_failed(&self) -> bool {
-        self.exit_code.is_some_and(|code| code != 0) || self.signal.is_some_and(|signal| signal != SIGTERM)
+    /// The error line, if another one would mean another fault. A killed process may have any last line.
+    pub(crate) fn cause_line(&self) -> Option<&str> {
+        self.error_line.as_deref().filter(|_| match self.quoted {
+            Quoted::Error => true,
+            Quoted::LastLine => self.exit_code.is_some(),
+            Quoted::UsualLine => false,
+        })
     }
 }
 
@@ -81,8 +89,15 @@ pub(crate) async fn read(settings: &Settings, run: &Run) -> Option<Crash> {
 
     let crash = crash.unwrap_or_default();
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
+    let (error_line, quoted) = if run.is_running {
+        (quote::errors(&usual::without(&log.text, &log.usual), Always::Nothing, MAX_LINE), None)
+    } else {
+        error_line(&log, &policy.kind).unzip()
+    };
+
     Some(Crash {
-        error_line: error_line(&log, &crash, &policy.kind),
+        error_line,
+        quoted: quoted.unwrap_or_default(),
         port_holder: port::holder(unit, &log.text, &probe).await,
         last_lines: last_lines(&log.text),
         ..crash
@@ -162,27 +177,27 @@ async fn own_lines(unit: &str, filters: &[String]) -> String {
     journalctl::query(&[&options[..], filters].concat(), LIMITS).await.unwrap_or_default().join("\n")
 }
 
-/// The run's own errors, or else systemd's reason, or else the first and last lines of a run that failed.
-fn error_line(log: &Log, crash: &Crash, kind: &SubjectKind) -> Option<String> {
-    // A killed process had no chance to log the cause.
-    let text = if crash.signal == Some(SIGKILL) { "" } else { &usual::without(&log.text, &log.usual) };
-    let lines = quote::lines(text);
-    let last_error = lines.iter().rfind(|line| quote::is_error(line));
-    if let Some(reason) = reason_of_systemd(&log.warnings).filter(|_| last_error.is_none()) {
-        return Some(untrusted::line(reason));
+/// The errors of a run that has ended, or else systemd's reason, or else its last line.
+fn error_line(log: &Log, kind: &SubjectKind) -> Option<(String, Quoted)> {
+    let text = usual::without(&log.text, &log.usual);
+    let lines = quote::lines(&text);
+    let always = if lines.len() <= FEW_LINES { Always::FirstAndLastLine } else { Always::LastLine };
+
+    if let Some(last_error) = lines.iter().rfind(|line| quote::is_error(line)) {
+        // k3s and our own daemons log errors that they survive, and end with the one that they do not.
+        if *kind != SubjectKind::Unit {
+            return Some((untrusted::line(last_error), Quoted::Error));
+        }
+        return Some((quote::errors(&text, always, MAX_LINE)?, Quoted::Error));
+    }
+    if let Some(reason) = reason_of_systemd(&log.warnings) {
+        return Some((untrusted::line(reason), Quoted::Error));
     }
 
-    // k3s and our own daemons log errors that they survive, and end with the one that they do not.
-    if *kind != SubjectKind::Unit {
-        return last_error.or(lines.last().filter(|_| crash.has_failed())).map(|line| untrusted::line(line));
+    if lines.is_empty() {
+        return Some((untrusted::line(quote::lines(&log.text).last()?), Quoted::UsualLine));
     }
-
-    let always = match lines.len() {
-        _ if !crash.has_failed() => Always::Nothing,
-        ..=FEW_LINES => Always::FirstAndLastLine,
-        _ => Always::LastLine,
-    };
-    quote::errors(text, always, MAX_LINE)
+    Some((quote::errors(&text, always, MAX_LINE)?, Quoted::LastLine))
 }
 
 /// The first of systemd's `warnings` about a run that says why the run failed.
@@ -205,28 +220,32 @@ fn last_lines(log: &str) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn exited(code: i32) -> Crash {
-        Crash { exit_code: Some(code), ..Crash::default() }
+    #[test]
+    fn a_run_that_ended_is_quoted_by_its_errors_or_else_by_its_last_line() {
+        let long_run = format!("{}run.sh: line 2: 71 Killed worker", "serving\n".repeat(20));
+        for (text, usual, expected) in [
+            ("FATAL: cannot allocate 4 GiB\n", "", Some(("FATAL: cannot allocate 4 GiB", Quoted::Error))),
+            ("error: a\nport in use\n", "", Some(("error: a / port in use", Quoted::Error))),
+            (&long_run, "", Some(("run.sh: line 2: 71 Killed worker", Quoted::LastLine))),
+            ("using password=swordfish\n", "", Some(("using password=[masked]", Quoted::LastLine))),
+            ("cannot find my name\n", "cannot find my name", Some(("cannot find my name", Quoted::UsualLine))),
+            ("", "", None),
+        ] {
+            let log = Log { text: text.to_owned(), usual: usual.to_owned(), ..Log::default() };
+            let expected = expected.map(|(line, quoted)| (line.to_owned(), quoted));
+            assert_eq!(error_line(&log, &SubjectKind::Unit), expected, "{text}");
+        }
     }
 
     #[test]
-    fn an_ordinary_line_is_quoted_only_for_a_run_that_failed() {
-        let error_line = |text: &str, crash: &Crash| {
-            super::error_line(&Log { text: text.to_owned(), ..Log::default() }, crash, &SubjectKind::Unit)
-        };
-        let killed = |signal| Crash { signal: Some(signal), ..Crash::default() };
-        for ended in [Crash::default(), exited(0), killed(SIGTERM)] {
-            assert_eq!(error_line("starting\n", &ended), None, "{ended:?}");
-            assert_eq!(error_line("fatal: no disk\nbye\n", &ended).as_deref(), Some("fatal: no disk"), "{ended:?}");
-        }
-
-        assert_eq!(error_line("starting\n", &killed(6)).as_deref(), Some("starting"));
-        assert_eq!(error_line("error: a\nport in use\n", &exited(1)).as_deref(), Some("error: a / port in use"));
-        assert_eq!(error_line("fatal: no disk\n", &killed(SIGKILL)), None);
+    fn the_last_line_of_a_killed_run_does_not_tell_its_faults_apart() {
+        let killed = Crash { error_line: Some("GET /".into()), quoted: Quoted::LastLine, ..Crash::default() };
+        assert_eq!(killed.cause_line(), None);
+        assert_eq!(Crash { exit_code: Some(1), ..killed }.cause_line(), Some("GET /"));
     }
 
     fn error_line_of_failed_service(text: &str) -> String {
-        error_line(&Log { text: text.to_owned(), ..Log::default() }, &exited(1), &SubjectKind::Unit).unwrap()
+        error_line(&Log { text: text.to_owned(), ..Log::default() }, &SubjectKind::Unit).unwrap().0
     }
 
     /// Recorded from MariaDB 10.11.18, except for the notes.

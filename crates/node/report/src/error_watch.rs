@@ -47,7 +47,7 @@ async fn read_all(settings: &Settings) -> bool {
         let reader = Reader::Page { since_ms: overview.of_subject(&subject.name).and_then(|problem| problem.since_ms) };
         if may_have_crashed(&overview.view, subject) {
             let crash = sources::crash(reader, settings, subject, READ_INTERVAL).await;
-            has_found |= crash.is_some_and(|crash| crash.error_line.is_some());
+            has_found |= crash.is_some_and(|crash| crash.cause_line().is_some());
         } else if has_unnamed_fault(&overview.view, subject) {
             let ticks = sources::ticks(reader, &settings.paths, subject, TICKS_LIMIT).await;
             has_found |= ticks.and_then(|ticks| ticks.failure?.error_line).is_some();

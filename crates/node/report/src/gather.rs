@@ -145,8 +145,8 @@ async fn timed<T>(limit: Duration, read: impl Future<Output = T>) -> (T, bool) {
     (result, clock::is_past(deadline))
 }
 
-fn run(Crash { exit_code, signal, at_ms, error_line, port_holder, last_lines }: Crash) -> Run {
-    Run { exit_code, signal, ended_ms: at_ms, error_line, port_holder, last_lines }
+fn run(Crash { exit_code, signal, at_ms, error_line, quoted, port_holder, last_lines }: Crash) -> Run {
+    Run { exit_code, signal, ended_ms: at_ms, error_line, quoted, port_holder, last_lines }
 }
 
 /// `policy` is `None` under `up`, where a persona has no user of its own.

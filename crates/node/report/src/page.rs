@@ -19,6 +19,7 @@ use zeta_bft_status::attention::Attention;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::page_text::{Field, PageText, SEPARATOR};
 use zeta_bft_status::problems::Problem;
+use zeta_bft_status::response::details::Quoted;
 use zeta_bft_status::response::{self, Label, Paged};
 use zeta_bft_status::site::Site;
 use zeta_bft_status::span::Span;
@@ -166,10 +167,23 @@ async fn of_lasting(paths: &Paths, settings: Option<&Settings>, notice: &Notice,
         text.fields = [log_fields(paths, key).await, text.fields].concat();
     }
 
+    if let Some(settings) = settings.filter(|_| cause == PageCause::CrashesOften) {
+        text.fields.splice(..0, last_crash_field(settings, &overview, notice, limit).await);
+    }
+
     let hint = related::runbook_hint(settings, &overview, notice, report.as_ref());
     text.fields.extend(hint.map(|hint| Field::new("Runbook", hint)));
     text.fields.extend(related::problems(&overview, &notice.topic));
     text
+}
+
+/// Quotes the last run that failed, of a subject that works now.
+async fn last_crash_field(settings: &Settings, overview: &Overview, notice: &Notice, limit: Duration) -> Option<Field> {
+    let subject = overview.view.subjects.iter().find(|it| Some(&it.name) == notice.topic.subject.as_ref())?;
+    let crash = sources::crash(Reader::Page { since_ms: None }, settings, subject, limit).await?;
+
+    let label = Label::for_quote(crash.quoted != Quoted::Error);
+    Some(Field::new(label.as_str(), untrusted::quoted(&crash.error_line?)))
 }
 
 /// Quotes the containers' logs. This is done only at delivery, so that the lines are never stored.

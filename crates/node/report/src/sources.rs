@@ -116,7 +116,7 @@ pub(super) async fn crash(
         return None;
     }
     let invocation = subject.pid.is_none().then(|| subject.incarnation.clone());
-    let run = Run { subject: subject.name.clone(), invocation, since_ms: reader.since_ms() };
+    let run = Run { subject: subject.name.clone(), invocation, since_ms: reader.since_ms(), is_running: false };
 
     match reader {
         Reader::Operator => within(limit, crash::read(settings, &run)).await,
@@ -124,7 +124,7 @@ pub(super) async fn crash(
             let read_ns = clock::now().as_nanos();
             let crash = within(CRASH_READER_LIMIT, crash::service::ask(&settings.paths, &run)).await?;
 
-            if let Some(line) = crash.error_line.as_deref().filter(|_| subject.kind == KindName::Unit) {
+            if let Some(line) = crash.cause_line().filter(|_| subject.kind == KindName::Unit) {
                 leave_digest(&settings.paths, subject, line, read_ns);
             }
             Some(crash)
@@ -141,7 +141,7 @@ pub(super) async fn running(
     limit: Duration,
 ) -> Option<Crash> {
     let invocation = Some(subject.incarnation.clone());
-    let run = Run { subject: subject.name.clone(), invocation, since_ms: reader.since_ms() };
+    let run = Run { subject: subject.name.clone(), invocation, since_ms: reader.since_ms(), is_running: true };
 
     match reader {
         Reader::Operator if Manager::of(&settings.paths) != Manager::Up => {

@@ -55,9 +55,9 @@ static DISPENSABLE: LazyLock<[(Regex, &str); 2]> = LazyLock::new(|| {
 /// The lines that are quoted even if they do not look like errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Always {
-    /// For a process that is not known to have failed.
+    /// For a process that still runs.
     Nothing,
-    /// For a service that failed, whose first line of many is a banner.
+    /// For a service that has ended, whose first line of many is a banner.
     LastLine,
     /// For a short run that failed, which may follow its error with a hint.
     FirstAndLastLine,
@@ -72,7 +72,7 @@ pub fn errors(output: &str, always: Always, limit: usize) -> Option<String> {
     chosen.extend((always == Always::FirstAndLastLine).then_some(0));
     chosen.extend((always != Always::Nothing).then_some(last));
 
-    let chosen: Vec<_> = chosen.into_iter().map(|at| uncut_line(&lines[at])).collect();
+    let chosen: Vec<_> = without_repeats(&lines, chosen.into_iter()).iter().map(|at| uncut_line(&lines[*at])).collect();
     (!chosen.is_empty()).then(|| join(chosen, limit))
 }
 
@@ -113,7 +113,7 @@ pub fn is_error(line: &str) -> bool {
 
 /// The positions of the first and the last errors.
 fn outer_errors(lines: &[String]) -> BTreeSet<usize> {
-    let errors: Vec<_> = (0..lines.len()).filter(|at| is_error(&lines[*at])).collect();
+    let errors = without_repeats(lines, (0..lines.len()).filter(|at| is_error(&lines[*at])));
     match (errors.first(), errors.last()) {
         (Some(first), Some(last)) if last - first < MAX_BLOCK => (*first..=*last).collect(),
         _ => {
@@ -121,6 +121,16 @@ fn outer_errors(lines: &[String]) -> BTreeSet<usize> {
             first.chain(errors.iter().rev().take(ERRORS_AT_EACH_END)).copied().collect()
         }
     }
+}
+
+/// The `positions` of the lines that no later one repeats. A repeat may have other numbers, such as its time.
+fn without_repeats(lines: &[String], positions: impl DoubleEndedIterator<Item = usize>) -> Vec<usize> {
+    let mut seen = BTreeSet::new();
+    let is_new = |at: &usize| seen.insert(lines[*at].replace(|c: char| c.is_ascii_digit(), ""));
+
+    let mut kept: Vec<_> = positions.rev().filter(is_new).collect();
+    kept.reverse();
+    kept
 }
 
 /// Joins `lines`. If they are too long even without what is [`DISPENSABLE`], the longest lose their middles.

@@ -5,6 +5,7 @@ mod quotes;
 use quotes::{
     a_failed_start_is_quoted_instead_of_its_probe_and_only_root_sees_its_last_lines,
     postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors,
+    a_run_is_quoted_however_it_ended_and_no_cause_is_guessed,
 };
 use std::time::Duration;
 use testkit::system::lab::Unavailable;
@@ -17,6 +18,7 @@ super::tests! {
     a_good_run_ends_a_jobs_page,
     pages_report_hidden_crashes_and_quote_only_new_errors,
     postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors,
+    a_run_is_quoted_however_it_ended_and_no_cause_is_guessed,
     a_failed_start_is_quoted_instead_of_its_probe_and_only_root_sees_its_last_lines,
 }
 
@@ -99,7 +101,7 @@ fn pages_report_hidden_crashes_and_quote_only_new_errors(stage: &'static Stage) 
     let probe = "probe = { exec = ['/usr/bin/test', '-e', '/srv/ok'], interval = '1s', failures = 2, grace = '0s' }";
     let config = Config::observing()
         .with(PAGE)
-        .service("cache", "[Service]\nExecStart=/bin/sleep infinity\nRestart=always\n", "")
+        .service("cache", "[Service]\nExecStart=/bin/sh -c 'echo warm; exec sleep infinity'\nRestart=always\n", "")
         .service("web", SERVER, "")
         .service("mail", SERVER, probe);
     let node = Node::set_up(machine, &config)?;
@@ -111,11 +113,13 @@ fn pages_report_hidden_crashes_and_quote_only_new_errors(stage: &'static Stage) 
         node.signal("cache.service", "KILL");
         node.await_replaced("cache.service", &old);
     }
-    await_sent(&node, "cache has crashed at least 5 times");
+    let page = await_sent(&node, "cache has crashed at least 5 times");
+    assert!(page.contains(r#"| Last line: "warm" |"#), "{page}");
 
     node.sh("touch /srv/typo && systemctl restart web");
     let page = await_sent(&node, "web is down");
-    assert!(!page.contains("my name") && page.contains("a log file of its own"), "{page}");
+    assert!(page.contains(r#"exit status 1, last line "Could not determine my name" |"#), "{page}");
+    assert!(page.contains("a log file of its own"), "{page}");
 
     node.sh("rm /srv/ok").expect_ok();
     let page = await_sent(&node, "mail is failing");

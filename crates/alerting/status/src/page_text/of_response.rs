@@ -30,12 +30,14 @@ impl PageText {
 
 /// The end of the headline, and the lines that it makes needless.
 fn why(observed: &Observed, evidence: &Evidence) -> (Option<String>, Vec<Label>) {
-    let error = evidence.error_line.as_deref().map(untrusted::quoted);
+    let label = Label::for_quote(evidence.is_last_line);
+    let prefix = if evidence.is_last_line { "last line " } else { "" };
+    let error = evidence.error_line.as_deref().map(|line| format!("{prefix}{}", untrusted::quoted(line)));
 
     match &observed.cause {
         Cause::Explained { explanation, has_answer: true } => {
             let text = &explanation.text;
-            (Some(error.map_or(text.clone(), |answer| format!("{answer}; {text}"))), vec![Label::Error])
+            (Some(error.map_or(text.clone(), |answer| format!("{answer}; {text}"))), vec![label])
         }
         Cause::Explained { explanation, .. } => {
             (Some(explanation.text.clone()), Vec::from_iter(explanation.has_exit.then_some(Label::Exit)))
@@ -48,7 +50,7 @@ fn why(observed: &Observed, evidence: &Evidence) -> (Option<String>, Vec<Label>)
             let exit = exit.filter(|_| !is_tick);
             let quotes_note = evidence.notes.settings.first().map(|note| untrusted::line(&note.to_string()));
             let stated = [
-                Some(Label::Error),
+                Some(label),
                 exit.is_some().then_some(Label::Exit),
                 (quotes_note == evidence.error_line).then_some(Label::Settings),
             ];
@@ -66,7 +68,9 @@ fn fields(response: &Response, stated: &[Label], now_ms: u64) -> impl Iterator<I
         _ if stated.contains(&label) => None,
         // These describe a persona that works.
         Label::Idle | Label::Hint => None,
-        Label::Error => response.evidence.error_line.as_deref().map(untrusted::quoted),
+        _ if label == Label::for_quote(response.evidence.is_last_line) => {
+            response.evidence.error_line.as_deref().map(untrusted::quoted)
+        }
         Label::Check => response.line(label, now_ms).map(|text| untrusted::quoted(&text)),
         // These hold commands to copy, and come from a quorum of agents or from this program. So they are not cut.
         Label::NextStep if has_finding => response.next_step.advice.clone(),

@@ -122,8 +122,9 @@ fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -
         Restraint::Unavailable => explained(
             "it answers its probe with an error, so it is not restarted".to_owned(),
             format!(
-                "Find the cause in its answer, or in `journalctl -u {unit}`. If a restart does help with this answer, \
-                 write a `ladder` for {name}."
+                "To restart it now, {}. Find the cause in its answer, or in `journalctl -u {unit}`. To have this answer \
+                 repaired, write a `ladder` for {name}.",
+                advice::systemctl("restart", name, scene.site)
             ),
         ),
         Restraint::SlowStart { until } => waiting(scene, "its probe has not passed since it started", *until),

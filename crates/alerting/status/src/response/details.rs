@@ -1,6 +1,7 @@
 //! What the wrapper, the agents, systemd and the journal say about a subject. The warden reads none of it, so it cannot
 //! influence a vote. All text is masked, and safe to show.
 
+use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::evidence::LastExit;
 use zeta_bft_core::wire::v1::HistoryEntry;
 use zeta_bft_published::wrapper_notes::Notes;
@@ -60,10 +61,23 @@ pub struct Run {
     /// When its process failed, in Unix milliseconds.
     pub ended_ms: Option<u64>,
     pub error_line: Option<String>,
+    pub quoted: Quoted,
     /// Such as `8080 is held by node (pid 7, shop.service)`.
     pub port_holder: Option<String>,
     /// The end of its log, if the reader may see that.
     pub last_lines: Vec<String>,
+}
+
+/// What the error line of a run is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Quoted {
+    #[default]
+    Error,
+    /// The run logged nothing that reads as an error.
+    LastLine,
+    /// The last line of a run that logged only what it also logs when it works.
+    UsualLine,
 }
 
 /// What a quorum of agents finds when it checks k3s or probes a service.

@@ -1,7 +1,7 @@
 //! Chooses the evidence that belongs to a subject's present fault.
 
 use super::Case;
-use super::details::{Change, Finding, Run, Ticks};
+use super::details::{Change, Finding, Quoted, Run, Ticks};
 use crate::health::Health;
 use crate::problems::Kind;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason};
@@ -18,6 +18,8 @@ const NO_LINE: &str = "no new error in the journal; the service may have a log f
 pub struct Evidence {
     /// The text is untrusted, and has passed through [`zeta_bft_untrusted::line`].
     pub error_line: Option<String>,
+    /// Whether it is only the run's last line.
+    pub is_last_line: bool,
     /// Whether it is missing only because it could not be read in time.
     pub is_error_unread: bool,
     /// For a page: what the journal adds to a failing probe, or that it has no error.
@@ -49,10 +51,12 @@ impl Evidence {
         // agents know best which of its log lines apply.
         let seen = case.finding().and_then(|finding| finding.seen.clone());
         let is_k3s = case.facts.subject.kind == KindName::K3s;
-        let own_line = if is_k3s { seen.or(run.error_line) } else { run.error_line.or(seen) };
+        let own_line = if is_k3s { seen.or(run.error_line.clone()) } else { run.error_line.clone().or(seen) };
         let error_line = case.underlying.and_then(|problem| problem.error.clone()).or(own_line);
+        let is_last_line = run.quoted != Quoted::Error && error_line == run.error_line;
 
-        let is_silent_exit = details.failed_run.as_ref().is_some_and(|run| run.error_line.is_none())
+        let is_silent = |run: &Run| run.error_line.is_none() || run.quoted == Quoted::UsualLine;
+        let is_silent_exit = details.failed_run.as_ref().is_some_and(is_silent)
             && exit_code.is_some_and(|code| code != 0)
             && case.facts.subject.kind == KindName::Unit
             && case.facts.page.is_some();
@@ -64,6 +68,7 @@ impl Evidence {
         Self {
             is_error_unread: error_line.is_none() && details.is_error_late,
             error_line,
+            is_last_line,
             log,
             exit_code,
             signal,

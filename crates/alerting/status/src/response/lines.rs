@@ -11,6 +11,7 @@ closed_set!(
     Label {
         Since = "Since",
         Error = "Error",
+        LastLine = "Last line",
         Log = "Log",
         Exit = "Exit",
         Port = "Port",
@@ -28,6 +29,13 @@ closed_set!(
         NextStep = "Next step",
     }
 );
+
+impl Label {
+    /// The heading of a quote from a run's log.
+    pub const fn for_quote(is_last_line: bool) -> Self {
+        if is_last_line { Self::LastLine } else { Self::Error }
+    }
+}
 
 /// The line `Error`: the subject's own words in quotes, or why they are missing.
 pub fn error_text(line: Option<&str>, is_unread: bool) -> Option<String> {
@@ -49,7 +57,8 @@ impl Response {
             Label::Changed => evidence.change.as_ref().map(|change| change.what.clone()),
             Label::WayBack => evidence.change.as_ref().map(|change| change.way_back.clone()),
             Label::Since => self.span.map(|span| span.text(now_ms)),
-            Label::Error => error_text(evidence.error_line.as_deref(), evidence.is_error_unread),
+            Label::Error | Label::LastLine if label != Label::for_quote(evidence.is_last_line) => None,
+            Label::Error | Label::LastLine => error_text(evidence.error_line.as_deref(), evidence.is_error_unread),
             Label::Log => evidence.log.clone(),
             Label::Exit => evidence.exit_code.map(|code| format!("status {code}")).or_else(|| evidence.kill()),
             Label::Port => evidence.port_holder.clone(),

@@ -63,7 +63,7 @@ fn choose(case: Case<'_>, has_finding: bool) -> (Option<Attention>, Option<Strin
 
     let attention = attention(case, step.is_some() || has_finding);
     let probe = case.details.probe_command.as_ref().filter(|_| attention != Some(Attention::NotYet) && step.is_some());
-    (attention, sentences([probe.map(|command| format!("To repeat the probe, run `{command}`.")), step]))
+    (attention, sentences([step, probe.map(|command| format!("To repeat the probe, run `{command}`."))]))
 }
 
 fn attention(case: Case<'_>, has_step: bool) -> Option<Attention> {

@@ -108,6 +108,16 @@ fn a_commands_first_line_is_quoted_although_only_its_help_sounds_like_an_error()
 }
 
 #[test]
+fn a_repeated_line_is_quoted_once_and_hides_no_other_error() {
+    let retries = String::from_iter((8..13).map(|second| format!("04:18:{second} error: db is locked\n")));
+    assert_eq!(quote(&retries, Always::FirstAndLastLine), "04:18:12 error: db is locked");
+    assert_eq!(
+        quote(&format!("{retries}fatal: bad page\n{retries}bye\n"), Always::LastLine),
+        "fatal: bad page / 04:18:12 error: db is locked / bye"
+    );
+}
+
+#[test]
 fn stack_frames_are_skipped() {
     let log = "starting\nError: Cannot find module 'x'\n    at onError (a.js:1)\n\nNode.js v22.1.0\n";
     assert_eq!(quote(log, Always::Nothing), "Error: Cannot find module 'x'");

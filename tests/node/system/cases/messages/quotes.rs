@@ -1,6 +1,6 @@
 //! What `explain` and pages quote of a run or a probe that failed, and who sees the end of the run's log.
 
-use super::PAGE;
+use super::{PAGE, await_sent};
 use crate::packages;
 use testkit::system::lab::{Unavailable, await_lasting};
 use testkit::system::node::{Config, Node, PATIENCE};
@@ -95,5 +95,41 @@ pub(super) fn a_failed_start_is_quoted_instead_of_its_probe_and_only_root_sees_i
     ] {
         assert!(shown.out.contains("shop") && !shown.out.contains("pulled"), "{shown}");
     }
+    Ok(())
+}
+
+pub(super) fn a_run_is_quoted_however_it_ended_and_no_cause_is_guessed(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    const LDAP: &str = "failed to bind to LDAP server 127.0.0.1:8099: invalid credentials";
+    let scripts = [
+        ("script", "sh -c 'kill -9 $$'; exit 0"),
+        ("greedy", "echo 'FATAL: cannot allocate 4 GiB'; sleep 1; kill -9 $$"),
+        ("login", &format!("for try in 1 2 3 4 5; do echo \"try $try: {LDAP}\"; done; sleep 1; exit 1")),
+    ];
+
+    let machine = stage.with_committee()?;
+    let mut config = Config::observing().with(PAGE).with("[policy]\npage_interval = '20s'\n");
+    for (name, ending) in scripts {
+        machine.prepare(&format!("/srv/{name}"), &format!("until test -e /srv/end; do sleep 0.2; done\n{ending}\n"))?;
+        config = config.service(name, &format!("[Service]\nExecStart=/bin/sh /srv/{name}\n"), "");
+    }
+    let node = Node::set_up(machine, &config)?;
+    node.await_healthy();
+
+    node.sh("systemd-run systemd-socket-activate -l 8099 true").expect_ok();
+    node.sh("mount -t tmpfs -o size=20m none /mnt && fallocate -l 19700k /mnt/big").expect_ok();
+    await_sent(&node, "the disk at /mnt is 96.2% full");
+    node.sh("touch /srv/end").expect_ok();
+
+    for (name, quote) in [
+        ("script", r#"| Last line: "Killed" |"#),
+        ("greedy", r#": killed by signal 9, "FATAL: cannot allocate 4 GiB" |"#),
+        ("login", &format!(r#": exit status 1, "try 5: {LDAP}" |"#)),
+    ] {
+        let page = await_sent(&node, &format!("{name} is down"));
+        assert!(page.contains(quote) && !page.contains("/mnt") && !page.contains("Port:"), "{page}");
+    }
+    assert!(node.sh("zeta-bft status").out.contains(r#"Last line: "Killed""#));
     Ok(())
 }
