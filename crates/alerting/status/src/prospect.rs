@@ -255,9 +255,7 @@ fn event(facts: &SubjectFacts, setback: &SetbackKind) -> Option<String> {
 fn attention(scene: Scene<'_>, facts: &SubjectFacts) -> Attention {
     match (&facts.next, facts.health) {
         _ if facts.needs_person() => Attention::Needed,
-        _ if matches!(facts.plan, Some(Plan::Runbook { .. } | Plan::Restart { is_known_fix: true, .. })) => {
-            Attention::NotYet
-        }
+        _ if facts.plan.as_ref().is_some_and(Plan::is_known_fix) => Attention::NotYet,
         (Next::Runbook, _) => Attention::NotYet,
         (Next::Nothing | Next::Step | Next::Paused { .. }, health) if health.is_up() => Attention::NotNeeded,
         (Next::Step, _) if !scene.is_overdue() => Attention::NotYet,

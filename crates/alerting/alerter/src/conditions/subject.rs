@@ -36,8 +36,8 @@ pub(in super::super) fn of_subject(
     let outage_age = start.map_or(Duration::ZERO, |start| context.now.since(start));
     let reader = Reader { context, subject, outage_age };
     let mut states: Vec<_> = reader.of_vote().into_iter().chain(reader.of_next()).chain(reader.of_fault()).collect();
-    // That restart is likely to end the outage before a person could.
-    if let Some(Plan::Restart { is_known_fix: true, .. }) = subject.plan {
+    // That repair is likely to end the outage before a person could.
+    if subject.plan.as_ref().is_some_and(Plan::is_known_fix) {
         states.iter_mut().for_each(|state| state.readiness = Readiness::NotYet);
     }
     if is_overdue {

@@ -42,6 +42,20 @@ fn a_blocked_subject_pages_once_the_agents_agree_on_the_cause_or_after_a_minute(
 }
 
 #[test]
+fn a_planned_runbook_pages_only_after_five_minutes_or_once_it_is_off() {
+    let planned = || {
+        let plan = core::Plan::Runbook { name: "roll-back-config".into(), at: at(600).boot };
+        let mut bench = Bench::new();
+        bench.is_blocked("k3s", Reason::Setup).with("k3s", |k3s| k3s.plan = Some(plan)).run(100);
+        bench
+    };
+
+    assert_eq!(planned().recovers("k3s").run(HOUR).sent, NOTHING);
+    assert_eq!(planned().run(400).sent, ["300 environment"]);
+    assert_eq!(planned().with("k3s", |k3s| k3s.plan = None).run(10).sent, ["100 environment"]);
+}
+
+#[test]
 fn a_vendors_outage_pages_only_if_it_lasts_and_is_not_held() {
     let mut bench = Bench::new();
     bench.is_blocked("otto", Reason::VendorDown).run(239).recovers("otto").run(241);

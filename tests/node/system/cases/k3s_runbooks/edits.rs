@@ -34,10 +34,11 @@ pub(super) fn a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_need
     kube.signal("k3s.service", "KILL");
     await_status(&kube, "runbook roll-back-config is due in");
     kube.await_lasting("`runbooks` shows the plan", || kube.sh("zeta-bft runbooks").out.contains("): planned"));
-    kube.await_line(PAGES, "", "runbook roll-back-config is due");
     kube.await_line(PAGES, "", "/etc/rancher/k3s/config.yaml.zeta-bft-aside");
     kube.await_lasting("the rollback is kept", || kube.sh("zeta-bft history k3s").out.contains("was kept"));
     await_status(&kube, "k3s is rolled back");
+    let pages = kube.ask(&["journalctl", "-u", "zeta-bft-warden", "--grep", "page: ", "-o", "cat"]);
+    assert!(!pages.contains("runbook roll-back-config is due"), "{pages}");
 
     edit(&kube, "echo 'configs: {images.test: {auth: {password: [hunter2}}}' >registries.yaml");
     kube.signal("k3s.service", "KILL");

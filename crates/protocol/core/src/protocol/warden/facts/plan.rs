@@ -27,6 +27,13 @@ pub enum Plan {
     Blocked(RestartBlocker),
 }
 
+impl Plan {
+    /// Whether it is expected to end the fault, so that a person need not act yet.
+    pub const fn is_known_fix(&self) -> bool {
+        matches!(self, Self::Runbook { .. } | Self::Restart { is_known_fix: true, .. })
+    }
+}
+
 /// Why k3s gets no trial restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestartBlocker {
