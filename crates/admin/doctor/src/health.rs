@@ -75,7 +75,7 @@ fn listed(problem: &Problem, section: &mut Section) {
         Kind::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
         Kind::CollectorDown => ("collector-down", subject),
         Kind::Unchecked => ("subject-unchecked", subject),
-        Kind::DiskLow | Kind::UnitFailed if problem.severity < Severity::Error => (NODE_WATCH, subject),
+        Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed if problem.severity < Severity::Error => (NODE_WATCH, subject),
         _ => ("node-problem", subject),
     };
     section.push(level(problem), id, subject, text, Some(fix(problem)));
@@ -92,7 +92,7 @@ fn level(problem: &Problem) -> Level {
         (Kind::Unknown, _) => Level::Skipped,
         // A probe that has never passed leaves the node healthy, but its set-up is incomplete.
         (Kind::CheckFails, _) => Level::Warning,
-        (Kind::DiskLow | Kind::UnitFailed, _) => Level::Warning,
+        (Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed, _) => Level::Warning,
         (Kind::Hold | Kind::Repair, _) | (_, Severity::Notice) => Level::Ok,
         (_, Severity::Warning) => Level::Warning,
     }

@@ -149,6 +149,7 @@ impl Case<'_> {
                 | PageCause::K3sRolledBack
                 | PageCause::UncleanBoot
                 | PageCause::DiskLow
+                | PageCause::DiskReadOnly
                 | PageCause::UnitFailed
         )
     }
@@ -207,6 +208,8 @@ impl Case<'_> {
             PageCause::Credential | PageCause::K3sConfig => BaseRule(Warning, minutes(1), Daily, Checked),
             // If `disk_full` or `eviction_near` is due for the same disk, it is listed within this wait.
             PageCause::DiskLow => BaseRule(Warning, minutes(1), Daily, Checked),
+            // An operator may remount it for a moment.
+            PageCause::DiskReadOnly => BaseRule(Warning, minutes(1), Daily, Checked),
             PageCause::UnitFailed => BaseRule(Warning, AT_ONCE, Daily, Checked),
             PageCause::CheckFails => BaseRule(Warning, ERROR_WAIT, Daily, Checked),
             PageCause::NodeCondition => BaseRule(Critical, AT_ONCE, Daily, Checked),

@@ -159,7 +159,8 @@ closed_set!(
         Starting = "starting",
         /// A local file system is nearly full.
         DiskLow = "disk_low",
-        /// Services or mounts that are no subjects have failed.
+        DiskReadOnly = "disk_read_only",
+        /// Services, mounts or sockets that are no subjects have failed.
         UnitFailed = "unit_failed",
         /// The node has recently booted without a clean shutdown.
         UncleanBoot = "unclean_boot",

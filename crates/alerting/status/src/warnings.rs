@@ -34,6 +34,7 @@ pub const fn kind(cause: PageCause) -> Kind {
         PageCause::ClusterDns => Kind::ClusterDns,
         PageCause::K3sTunnel | PageCause::K3sPeer => Kind::K3sCluster,
         PageCause::DiskLow => Kind::DiskLow,
+        PageCause::DiskReadOnly => Kind::DiskReadOnly,
         PageCause::UnitFailed => Kind::UnitFailed,
         _ => Kind::Other,
     }
@@ -53,6 +54,7 @@ const fn headline(cause: PageCause) -> &'static str {
         PageCause::K3sTunnel => "the tunnel to a k3s server fails",
         PageCause::K3sPeer => "another k3s server has a problem",
         PageCause::DiskLow => "a disk is nearly full",
+        PageCause::DiskReadOnly => "a disk has turned read-only",
         PageCause::UnitFailed => "a unit fails",
         _ => cause.as_str(),
     }

@@ -1,8 +1,10 @@
 //! Watches the rest of the node: the units that are no subjects, and the local disks. It only publishes warnings.
 
 mod disks;
+mod read_only;
 mod units;
 
+use read_only::WritableDisks;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_evidence::local_disks;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
+use zeta_bft_host::stored::StoredFile;
 use zeta_bft_host::systemd::others;
 use zeta_bft_published::warnings::Board;
 use zeta_bft_status::problems::disk::space;
@@ -41,7 +44,8 @@ pub(super) fn start(settings: &Settings, persona: &PersonaId, tasks: &mut JoinSe
     PageCause::NODE_WARNINGS.iter().for_each(|&cause| board.set(cause, None));
     let settings = Arc::new(settings.clone());
     tasks.spawn(watch_units(Arc::clone(&settings), board.clone()));
-    tasks.spawn(watch_disks(settings, board));
+    let file = StoredFile::new(settings.paths.state().join(format!("agent-{persona}/writable-disks.json")));
+    tasks.spawn(watch_disks(settings, board, file));
 }
 
 /// An empty board resolves the pages from before the watch was turned off.
@@ -77,23 +81,44 @@ async fn watch_units(settings: Arc<Settings>, board: Board) {
     }
 }
 
-async fn watch_disks(settings: Arc<Settings>, board: Board) {
+async fn watch_disks(settings: Arc<Settings>, board: Board, file: StoredFile<WritableDisks>) {
     let is_wanted = |path: &str| !settings.node_watch.ignores(&mount_unit(path));
+
+    let reader = file.clone();
+    let mut saved = tokio::task::spawn_blocking(move || reader.read().ok()).await.unwrap_or_default();
+    let boot = clock::boot_id().map(|boot| boot.to_string()).unwrap_or_default();
+    let mut writable = WritableDisks::resume(saved.clone(), boot);
 
     let poll = (settings.policy.timing.page_interval / 10).clamp(MIN_POLL, DISK_POLL);
     let mut low = disks::LowDisks::new(clock::now());
     let mut alarm = Alarm::new();
     loop {
         let reported = settings.personas.keys().flat_map(|persona| space::reported(&settings.paths, persona)).collect();
-        let measured = local_disks::measure(&is_wanted, &reported).await;
+        let measured = local_disks::measure(&is_wanted, |disk| writable.contains(disk), &reported).await;
         let measured = measured.inspect_err(|error| debug!(%error, "cannot list the disks")).ok();
 
         let unmeasured = measured.iter().flatten().filter(|disk| disk.space.is_none());
         board.set_unmeasured(unmeasured.map(|disk| disk.path.clone()).collect());
+        board.set(PageCause::DiskReadOnly, measured.as_ref().map(|disks| writable.check(disks)));
         board.set_checked(PageCause::DiskLow, measured.map(|disks| low.check(clock::now(), &disks)));
         publish(&board);
+
+        if saved.as_ref() != Some(&writable) {
+            saved = save(file.clone(), writable.clone(), poll).await;
+        }
         alarm.next(poll).await;
     }
+}
+
+/// Returns what was saved. A write that hangs is not waited for beyond `limit`, and is not repeated.
+async fn save(file: StoredFile<WritableDisks>, disks: WritableDisks, limit: Duration) -> Option<WritableDisks> {
+    let content = disks.clone();
+    let write = tokio::task::spawn_blocking(move || file.write(&content));
+    if let Ok(Ok(Err(error))) = tokio::time::timeout(limit, write).await {
+        debug!(%error, "cannot record which disks are writable");
+        return None;
+    }
+    Some(disks)
 }
 
 /// Writes on this thread, so that the two watches never write at once. The file is on a tmpfs.

@@ -17,7 +17,7 @@ impl NodeWatch {
         if let Some(written) = inputs.get(|file| &file.ignored_units) {
             for text in written.value {
                 let complaint = format!(
-                    "invalid pattern {text:?}: write the name of a service or mount unit, in which `*` stands for any \
+                    "invalid pattern {text:?}: write the name of a service, mount or socket unit, in which `*` stands for any \
                      text, such as \"certbot.service\", \"backup-*\" or \"mnt-data.mount\""
                 );
                 ignored.push(pattern(text).ok_or_else(|| written.place.complain(complaint))?);
@@ -47,12 +47,12 @@ pub fn mount_unit(path: &str) -> String {
     format!("{}.mount", relative.bytes().enumerate().map(escape).collect::<String>())
 }
 
-/// Completes a pattern, as `systemctl` does a name. `None` if it can match no service or mount.
+/// Completes a pattern, as `systemctl` does a name. `None` if it can match no service, mount or socket.
 fn pattern(text: &str) -> Option<String> {
     let is_valid = text.chars().all(|c| c.is_ascii_alphanumeric() || ":-_.\\@*".contains(c));
     let pattern = if text.ends_with('*') { text.to_owned() } else { full_unit_name(text) };
 
-    (is_valid && ["*", ".service", ".mount"].iter().any(|end| pattern.ends_with(end))).then_some(pattern)
+    (is_valid && ["*", ".service", ".mount", ".socket"].iter().any(|end| pattern.ends_with(end))).then_some(pattern)
 }
 
 fn matches(pattern: &str, name: &str) -> bool {

@@ -15,8 +15,10 @@ const REMOTE_TYPES: [&str; 15] = [
 /// Any other mount that hangs keeps one thread. This many leave enough of an agent's `TasksMax=`.
 const MAX_STUCK: usize = 16;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalDisk {
+    /// `MAJOR:MINOR`.
+    pub device: String,
     /// Its shortest mount point.
     pub path: String,
     pub other_paths: Vec<String>,
@@ -24,51 +26,68 @@ pub struct LocalDisk {
     pub pool: String,
     /// `None` if it is out of reach, or does not answer.
     pub space: Option<Space>,
+    /// Whether none of the node's mounts of it takes writes.
+    pub is_read_only: bool,
 }
 
 /// `reported` has other processes' measurements of directories. They count for the disks that are out of reach.
+/// A file system that is read-only as a whole cannot fill, so it is left out unless it `was_writable`.
 pub async fn measure(
     is_wanted: impl Fn(&str) -> bool,
+    was_writable: impl Fn(&LocalDisk) -> bool,
     reported: &BTreeMap<PathBuf, Space>,
 ) -> Result<Vec<LocalDisk>, String> {
     let of_sandbox = files::read("/proc/self/mountinfo")?;
-    let of_node = disks::mounts(files::read("/proc/1/mountinfo").as_ref().unwrap_or(&of_sandbox));
+    let of_init = files::read("/proc/1/mountinfo");
+    let of_node = disks::mounts(of_init.as_ref().unwrap_or(&of_sandbox));
     let of_sandbox = disks::mounts(&of_sandbox);
 
-    let mut wanted = local(&of_node);
+    let mut wanted = local(&of_node, of_init.is_err(), was_writable);
     wanted.retain(|_, disk| is_wanted(&disk.path));
 
     let mut found = Vec::new();
     for (device, disk) in wanted {
         let paths = reachable_paths(&of_sandbox, device);
-        let measure = move || Ok(paths.iter().find_map(|path| Space::of(path).ok()));
+        let measure = move || Ok(paths.iter().find_map(|path| Some((Space::of(path).ok()?, is_shut_down(path)))));
         let can_try = limit::stuck_threads() < MAX_STUCK;
         let own = if can_try { limit::blocking(device, measure).await.ok().flatten() } else { None };
+        let (own, is_shut_down) = own.unzip();
 
         let of_others = || reported.iter().find(|(directory, _)| device_of(&of_node, directory) == Some(device));
-        found.push(LocalDisk { space: own.or_else(|| Some(*of_others()?.1)), ..disk });
+        let is_read_only = disk.is_read_only || is_shut_down == Some(true);
+        found.push(LocalDisk { space: own.or_else(|| Some(*of_others()?.1)), is_read_only, ..disk });
     }
     Ok(found)
+}
+
+/// In Linux 6.12, `errors=remount-ro` shuts an ext4 down, and its mount options still say `rw`. It then refuses even to
+/// read an attribute.
+fn is_shut_down(path: &Path) -> bool {
+    rustix::fs::getxattr(path, "security.zeta-bft", &mut [0_u8; 0][..]) == Err(rustix::io::Errno::IO)
 }
 
 fn is_remote(mount: &Mount) -> bool {
     REMOTE_TYPES.contains(&mount.kind.as_str()) || mount.kind.starts_with("fuse.")
 }
 
-/// The local file systems that can fill, by device.
-fn local(mounts: &[Mount]) -> BTreeMap<&str, LocalDisk> {
+/// The local file systems that can fill or could, by device. If the table `is_of_sandbox`, every mount looks read-only.
+fn local(mounts: &[Mount], is_of_sandbox: bool, was_writable: impl Fn(&LocalDisk) -> bool) -> BTreeMap<&str, LocalDisk> {
     // An overlay shows the space of another file system, which is listed itself unless the overlay is the root.
     let is_copy = |mount: &Mount| mount.kind == "overlay" && mount.path != "/";
-    let can_fill = |it: &&Mount| it.is_writable && !is_remote(it) && !is_copy(it) && !it.path.starts_with(OWN);
+    let is_local = |it: &&Mount| !is_remote(it) && !is_copy(it) && !it.path.starts_with(OWN);
 
     let mut disks = BTreeMap::new();
-    for mount in mounts.iter().filter(can_fill) {
-        let pool = mount.source.split('/').next().filter(|_| mount.kind == "zfs").unwrap_or(&mount.device).to_owned();
-        let new = LocalDisk { path: mount.path.clone(), other_paths: Vec::new(), pool, space: None };
+    for mount in mounts.iter().filter(is_local) {
+        let Mount { device, path, .. } = mount;
+        let pool = mount.source.split('/').next().filter(|_| mount.kind == "zfs").unwrap_or(device).to_owned();
+        let new = LocalDisk { device: device.clone(), path: path.clone(), pool, is_read_only: true, ..LocalDisk::default() };
 
-        let disk = disks.entry(mount.device.as_str()).or_insert(new);
+        let disk = disks.entry(device.as_str()).or_insert(new);
         disk.other_paths.extend(mount.paths().filter(|path| **path != disk.path).cloned());
+        disk.is_read_only &= if is_of_sandbox { !mount.is_writable } else { mount.is_read_only };
     }
+
+    disks.retain(|device, disk| mounts.iter().any(|it| it.device == *device && it.is_writable) || was_writable(disk));
     disks
 }
 
@@ -105,11 +124,28 @@ mod tests {
     #[test]
     fn each_local_file_system_that_can_fill_is_listed_once() {
         let mounts = disks::mounts(NODE);
-        let found = local(&mounts);
+        let found = local(&mounts, false, |_| false);
 
         let names: Vec<_> = found.values().map(|disk| (disk.path.as_str(), disk.pool.as_str())).collect();
         assert_eq!(names, [("/tank/db", "tank"), ("/", "8:1"), ("/home", "8:2"), ("/home/nas/cache", "8:5")]);
         assert_eq!(found["8:1"].other_paths, ["/bound"]);
+    }
+
+    #[test]
+    fn a_disk_is_read_only_if_no_mount_of_the_node_takes_writes() {
+        for (case, mount, is_of_sandbox, expected) in [
+            ("writable", "rw - ext4 /dev/a rw", false, false),
+            ("remounted", "ro - ext4 /dev/a ro", false, true),
+            ("only the mount is remounted", "ro - ext4 /dev/a rw", false, true),
+            ("an error before Linux 6.12", "rw - ext4 /dev/a ro,errors=remount-ro", false, true),
+            ("an error since Linux 6.15", "rw - ext4 /dev/a rw,errors=remount-ro,emergency_ro", false, true),
+            ("one of two mounts", "ro - ext4 /dev/a rw\n2 1 8:1 / /again rw - ext4 /dev/a rw", false, false),
+            ("the sandbox's view", "ro - ext4 /dev/a rw", true, false),
+            ("remounted, in the sandbox's view", "ro - ext4 /dev/a ro", true, true),
+        ] {
+            let mounts = disks::mounts(&format!("1 0 8:1 / /srv {mount}"));
+            assert_eq!(local(&mounts, is_of_sandbox, |_| true)["8:1"].is_read_only, expected, "{case}");
+        }
     }
 
     #[test]

@@ -65,7 +65,7 @@ pub fn removal(notice: &Notice, settings: &Settings) -> Option<String> {
     let (is_removed, text) = match cause {
         PostsUnstaffed | FewVendors => (settings.posts.is_none(), "guard posts are no longer configured"),
         PageCause::UnitFailed => (!settings.node_watch.is_on, "failed units are no longer reported"),
-        PageCause::DiskLow => {
+        PageCause::DiskLow | PageCause::DiskReadOnly => {
             let path = topic.reason.as_deref()?;
             let is_ignored = !settings.node_watch.is_on || settings.node_watch.ignores(&mount_unit(path));
             return is_ignored.then(|| format!("the disk at {path} is no longer watched"));

@@ -2,6 +2,7 @@
 
 use crate::packages;
 use serde_json::Value;
+use std::process::Command;
 use std::time::Duration;
 use testkit::system::lab::{Unavailable, await_true};
 use testkit::system::node::{Config, Node, PATIENCE};
@@ -10,6 +11,8 @@ use testkit::system::stage::{Stage, install};
 super::tests! {
     failed_units_get_one_warning_and_leave_the_node_healthy,
     low_disks_get_a_warning_each_although_a_mount_hangs,
+    a_disk_that_turns_read_only_gets_a_warning_that_outlasts_a_restart,
+    a_fast_fill_is_reported_early_and_a_single_copy_is_not,
     a_stock_server_gets_no_warning_from_a_boot_and_an_upgrade,
 }
 
@@ -22,7 +25,7 @@ command_resolved = true
 "#;
 const WAIT: Duration = Duration::from_secs(20);
 
-const UNITS: [(&str, &str); 10] = [
+const UNITS: [(&str, &str); 12] = [
     ("worker.service", "[Service]\nExecStart=sleep 3\nRestart=always"),
     ("backup.service", "[Service]\nType=oneshot\nExecStart=sh -c 'sleep 1; test -e /srv/ok || exit 3'"),
     ("backup.timer", "[Timer]\nOnActiveSec=1\nOnUnitInactiveSec=1\nAccuracySec=100ms"),
@@ -32,6 +35,8 @@ const UNITS: [(&str, &str); 10] = [
     ("ignored-1.service", "[Service]\nExecStart=false"),
     ("echo.socket", "[Socket]\nListenStream=127.0.0.1:7007\nAccept=yes"),
     ("echo@.service", "[Service]\nExecStart=false"),
+    ("taken.socket", "[Socket]\nListenStream=127.0.0.1:7007"),
+    ("taken.service", "[Service]\nExecStart=sleep infinity"),
     ("schema.service", "[Service]\nType=oneshot\nExecStart=false"),
 ];
 const SHOP: &str = "[Unit]\nRequires=schema.service\nAfter=schema.service\n[Service]\nExecStart=sleep infinity";
@@ -79,11 +84,13 @@ fn failed_units_get_one_warning_and_leave_the_node_healthy(stage: &'static Stage
     node.sh(
         "systemctl start backup.timer loop worker ignored-1 echo.socket; systemd-run false; curl -m 2 127.0.0.1:7007",
     );
-    node.sh("systemctl start mnt.mount");
+    node.sh("systemctl start mnt.mount taken.socket");
     let first =
         ["backup.service has failed (exit-code, exit status 3)", "restart(s) (exit-code, exit status 4)", "mnt.mount"];
     let page = await_sent(&node, &first);
     assert!(page.starts_with("unit_failed ") && page.contains("`systemctl reset-failed UNIT`"), "{page}");
+
+    await_sent(&node, &["unit_failed ", "taken.socket has failed (resources)"]);
 
     let failed = node.ask(&["systemctl", "--failed"]);
     for left_out in ["ignored-1", "echo@", "run-", "schema"] {
@@ -103,7 +110,7 @@ fn failed_units_get_one_warning_and_leave_the_node_healthy(stage: &'static Stage
 
     assert!(!sent(&node).contains("worker.service"), "{}", sent(&node));
 
-    node.sh("touch /srv/ok; systemctl stop loop; systemctl reset-failed late loop mnt.mount");
+    node.sh("touch /srv/ok; systemctl stop loop; systemctl reset-failed late loop mnt.mount taken.socket");
     await_sent(&node, &["unit_failed ", "resolved: no unit is left to report"]);
     assert_eq!(listed(&node, "unit_failed"), "");
     Ok(())
@@ -138,13 +145,86 @@ fn low_disks_get_a_warning_each_although_a_mount_hangs(stage: &'static Stage) ->
     assert!(doctor.contains("/root/private: no agent or wrapper can measure this disk"), "{doctor}");
 
     node.sh("rm /srv/data/big").expect_ok();
-    await_sent(&node, &["disk_low ", "ended after", "/srv/data"]);
+    await_sent(&node, &["disk_low ", "resolved: ended. Was: the disk at /srv/data"]);
 
     node.sh("mount -t tmpfs -o size=20m none /var/log && fallocate -l 19700k /var/log/big").expect_ok();
     node.await_until("/var/log is low", || listed(&node, "disk_low").contains("/var/log "));
     node.sh("cat /dev/zero >>/var/log/big");
     await_sent(&node, &["disk_full ", "the disk at /var/log is full"]);
     assert!(!listed(&node, "disk_low").contains("/var/log "));
+    Ok(())
+}
+
+/// Mounts a new ext4 at `path`, and returns the name of its loop device, which goes away with the node.
+fn mount_ext4(node: &Node, path: &str) -> String {
+    let on_host = |script: &str| {
+        let image = node.file(&format!("{path}.img"));
+        let output = Command::new("sh").args(["-ec", script]).arg(image).output().expect("sh runs");
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    };
+
+    let device = on_host(r#"truncate -s 32M "$0"; mkfs.ext4 -q "$0"; losetup --find --show "$0""#);
+    let numbers = on_host(&format!("stat -c '%Hr %Lr' {device}"));
+    let mounted = node.sh(&format!("mknod {device} b {numbers} && mkdir {path} && mount -o errors=remount-ro {device} {path}"));
+    on_host(&format!("losetup --detach {device}"));
+
+    mounted.expect_ok();
+    device.trim_start_matches("/dev/").to_owned()
+}
+
+fn a_disk_that_turns_read_only_gets_a_warning_that_outlasts_a_restart(stage: &'static Stage) -> Result<(), Unavailable> {
+    /// `EXT4_IOC_SHUTDOWN` sets the flag that an error sets in Linux 6.12.
+    const SHUT_DOWN: &str = r#"perl -e 'open D, "<", "/srv/old"; ioctl D, 0x8004587D, $flags = pack "L", 2 or die $!'"#;
+    const TURNED: [&str; 3] = ["/srv/damaged", "/srv/data", "/srv/old"];
+
+    let machine = stage.with_committee()?;
+    machine.prepare("/etc/zeta-bft/conf.d/60-ignored.toml", "ignored_units = ['srv-exempt.mount']")?;
+    let node = Node::set_up(machine, &config())?;
+
+    let damaged = mount_ext4(&node, "/srv/damaged");
+    mount_ext4(&node, "/srv/old");
+    let mounts = "set -e; cd /srv; mkdir always exempt data; mount -t tmpfs -o ro none always; mount -t tmpfs none exempt
+        mount -t tmpfs -o size=20m none data; fallocate -l 19700k data/big";
+    node.sh(mounts).expect_ok();
+    await_sent(&node, &["disk_low ", "the disk at /srv/data is 96.2% full"]);
+
+    node.sh(&format!("mount -o remount,ro /srv/exempt && mount -o remount,ro /srv/data && {SHUT_DOWN}")).expect_ok();
+    std::fs::write(format!("/sys/fs/ext4/{damaged}/trigger_fs_error"), "a test")?;
+    for path in TURNED {
+        assert!(!node.sh(&format!("touch {path}/new")).ok(), "{path} takes writes");
+        await_sent(&node, &["disk_read_only ", &format!("the disk at {path} has turned read-only"), "`dmesg -T |"]);
+    }
+    println!("{}", node.sh("grep /srv/ /proc/1/mountinfo").out);
+
+    node.sh("systemctl restart 'zeta-bft-agent@*' zeta-bft-warden").expect_ok();
+    node.holds_for(WAIT * 2, "no warning is resolved", || !sent(&node).contains("resolved: "));
+    node.await_healthy();
+    let expected = TURNED.map(|path| format!("the disk at {path} has turned read-only"));
+    assert_eq!(listed(&node, "disk_read_only"), expected.join("\n"));
+
+    node.sh("mount -o remount,rw /srv/data").expect_ok();
+    await_sent(&node, &["disk_read_only ", "resolved: ended. Was: the disk at /srv/data"]);
+    assert!(listed(&node, "disk_low").contains("/srv/data "));
+    Ok(())
+}
+
+/// With default timings. The steady writer would fill its volume in 13 minutes.
+fn a_fast_fill_is_reported_early_and_a_single_copy_is_not(stage: &'static Stage) -> Result<(), Unavailable> {
+    let pages = SETTINGS.replace("page_interval = \"20s\"", "");
+    let node = Node::healthy_with(stage, &Config::acting().with_rare_ticks().with(&pages))?;
+
+    let writer = |name: &str, size: &str, seconds: u32| {
+        let write = format!("for i in $(seq {seconds}); do head -c 64k /dev/zero >>/srv/{name}/big; sleep 1; done");
+        node.sh(&format!("mkdir /srv/{name} && mount -t tmpfs -o size={size} none /srv/{name}")).expect_ok();
+        node.ask(&["systemd-run", "sh", "-c", &write]);
+    };
+    writer("steady", "49920k", 780);
+    writer("copy", "7680k", 60);
+
+    await_true(Duration::from_mins(7), || sent(&node).contains("/srv/steady"));
+    await_sent(&node, &["disk_low ", "the disk at /srv/steady is ", "at this rate runs out in "]);
+    assert!(!sent(&node).contains("/srv/copy"), "{}", sent(&node));
     Ok(())
 }
 

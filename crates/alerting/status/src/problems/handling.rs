@@ -51,7 +51,7 @@ impl Problem {
             // The problem's source names the cause of these.
             Kind::Pressure | Kind::Workload | Kind::ClusterDns | Kind::K3sCluster => self.cause.filter(|_| degrades),
             Kind::Post | Kind::Fleet | Kind::Idle | Kind::RolledBack | Kind::UncleanBoot => self.cause,
-            Kind::DiskLow | Kind::UnitFailed => self.cause,
+            Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed => self.cause,
             // The operator's own doing.
             Kind::Hold | Kind::Unapplied | Kind::RolloutFailed | Kind::OldVersion | Kind::Unchecked => None,
             // The alerter has a subject's health from the protocol core.
@@ -76,7 +76,7 @@ impl Attention {
             (Kind::Hold | Kind::Stopped | Kind::SettingsLoosened | Kind::UncleanBoot, _)
             | (Kind::Unchecked, Severity::Notice) => Self::IfUnintended,
             (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::Idle, _) => Self::NotNeeded,
-            (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked | Kind::DiskLow | Kind::UnitFailed, _) => {
+            (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked | Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed, _) => {
                 Self::Needed
             }
             (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes | Kind::Recovering, _) => Self::IfItLasts,

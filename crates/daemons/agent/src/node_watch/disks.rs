@@ -1,14 +1,15 @@
 //! Decides which local file systems are nearly out of space or inodes. Pure.
 //!
-//! A disk is low if it is over 90 % full and k3s's [forecast](zeta_bft_k3s::probes::pressure) has it full within 6 hours,
-//! or if it is over 95 % full with little left. It then stays low until a further 1 % or 1 GiB is free.
+//! A disk is low if k3s's [forecast](zeta_bft_k3s::probes::pressure) has it full within 15 minutes. It is also low if it is
+//! over 90 % full and would fill within 6 hours, or over 95 % full with little left. Those two last until a further 1 % or
+//! 1 GiB is free.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use zeta_bft_config::node_watch::mount_unit;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_evidence::local_disks::LocalDisk;
-use zeta_bft_k3s::probes::pressure::{HISTORY, Level, Trends};
+use zeta_bft_k3s::probes::pressure::{FAST_HORIZON, HISTORY, Level, Trends};
 use zeta_bft_k3s::settings::discovery::eviction::usage::{Resource, Usage};
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::Figure;
@@ -48,11 +49,12 @@ impl LowDisks {
 
         // An earlier agent may have made a forecast for which this one lacks the readings.
         let is_new_agent = now.saturating_since(self.started) < HISTORY;
-        let may_fill = levels.iter().filter(|level| is_new_agent && is_below(&level.usage, FILLING_PERCENT_FREE));
+        // A fill that has only paused does not resolve its warning.
+        let may_fill = levels.iter().filter(|level| level.near || (is_new_agent && may_have_forecast(level)));
         let unmeasured = disks.iter().filter(|disk| disk.space.is_none()).map(|disk| &disk.path);
 
-        let undecided = may_fill.map(|level| &level.usage.place).chain(unmeasured).cloned().collect();
-        Checked { warnings: warnings.collect(), undecided }
+        let undecided = BTreeSet::from_iter(may_fill.map(|level| &level.usage.place).chain(unmeasured).cloned());
+        Checked { warnings: warnings.collect(), undecided: undecided.into_iter().collect() }
     }
 }
 
@@ -76,11 +78,16 @@ fn is_below(usage: &Usage, percent_free: u64) -> bool {
     permille_free(usage) < percent_free * 10
 }
 
-fn is_low(Level { usage, near, .. }: &Level, was_low: bool) -> bool {
+fn may_have_forecast(Level { usage, rate, .. }: &Level) -> bool {
+    let is_fast = rate.is_none_or(|rate| usage.lasts(rate.per_hour).is_some_and(|left| left < FAST_HORIZON));
+    is_fast || is_below(usage, FILLING_PERCENT_FREE)
+}
+
+fn is_low(Level { usage, near, ends_in, .. }: &Level, was_low: bool) -> bool {
     let slack = u64::from(was_low);
     let is_little = usage.resource == Resource::Inodes || usage.free < (LOW_GIB_FREE + slack) << 30;
 
-    (*near && is_below(usage, FILLING_PERCENT_FREE + slack)) || (is_little && is_below(usage, LOW_PERCENT_FREE + slack))
+    ends_in.is_some() || (*near && is_below(usage, FILLING_PERCENT_FREE + slack)) || (is_little && is_below(usage, LOW_PERCENT_FREE + slack))
 }
 
 fn warning(level: &Level, disk: &LocalDisk) -> Warning {
@@ -95,7 +102,8 @@ fn warning(level: &Level, disk: &LocalDisk) -> Warning {
         let state = sentence!["is ", used, " full (", Figure::Bytes(usage.free), " free)"];
         (state, free_space_step(Path::new(path)))
     };
-    let left = level.rate.filter(|_| level.near && usage.free > 0).and_then(|rate| usage.lasts(rate.per_hour));
+    let at_average = level.rate.filter(|_| level.near).and_then(|rate| usage.lasts(rate.per_hour));
+    let left = level.ends_in.or(at_average).filter(|_| usage.free > 0);
     let forecast = left.map(|left| sentence![", and at this rate runs out in ", Figure::Seconds(left.as_secs())]);
 
     Warning {

@@ -16,6 +16,7 @@ fn a_pattern_matches_whole_unit_names() {
         ("*-db-*.service", "backup-db.service", false),
         ("a*a.service", "a.service", false),
         (r"mnt-my\x2ddata.mount", r"mnt-my\x2ddata.mount", true),
+        ("cups.socket", "cups.socket", true),
         ("-.mount", "-.mount", true),
     ] {
         let settings = parse(&format!("ignored_units = ['{pattern}']\n{GOOD}"), "node.toml", &paths()).unwrap();
@@ -24,7 +25,7 @@ fn a_pattern_matches_whole_unit_names() {
 }
 
 #[test]
-fn a_pattern_that_can_match_no_service_or_mount_is_refused() {
+fn a_pattern_that_can_match_no_watched_unit_is_refused() {
     for pattern in ["", "/data", "certbot.timer", "backup-[12]", "a b"] {
         let found = complaint(&format!("ignored_units = ['{pattern}']\n{GOOD}"));
         assert!(found.starts_with(&format!("node.toml:1:17: invalid pattern \"{pattern}\"")), "{found}");

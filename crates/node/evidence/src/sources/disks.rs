@@ -39,7 +39,7 @@ pub(crate) struct Mount {
     pub(crate) device: String,
     pub(crate) source: String,
     pub(crate) kind: String,
-    pub(super) is_read_only: bool,
+    pub(crate) is_read_only: bool,
     /// Whether the file system takes writes, if only through another mount.
     pub(crate) is_writable: bool,
     is_noexec: bool,

@@ -1,4 +1,4 @@
-//! Samples the services and mounts that are not watched, to find those that fail. No repair may rest on this.
+//! Samples the services, mounts and sockets that are not watched, to find those that fail. No repair may rest on this.
 
 use super::bus::{self, Lost};
 use super::links::Links;
@@ -29,7 +29,7 @@ pub enum Phase {
     Running,
 }
 
-/// A unit that has failed or is busy. One that is stopped, mounted or has finished its run is not sampled.
+/// A unit that has failed or is busy. One that is stopped, mounted, listening or has finished its run is not sampled.
 #[derive(Clone, Debug)]
 pub struct OtherUnit {
     pub name: String,
@@ -51,7 +51,7 @@ pub struct OtherDetails {
     /// How the command that failed has ended.
     pub exit: Option<LastExit>,
     pub has_timer: bool,
-    /// The units that it needs, is part of, or is needed by.
+    /// The units that it needs, is part of, is needed by, or starts.
     pub linked: Vec<String>,
 }
 
@@ -59,7 +59,8 @@ pub struct OtherDetails {
 pub async fn sample(is_left_out: impl Fn(&str) -> bool) -> Result<Vec<OtherUnit>, Lost> {
     let connection = bus::connect_for_reads().await?;
     let states = ["failed", "activating", "deactivating", "reloading", "running"];
-    let listed = bus::manager(&connection).await?.list_units_by_patterns(&states, &["*.service", "*.mount"]).await?;
+    let patterns = ["*.service", "*.mount", "*.socket"];
+    let listed = bus::manager(&connection).await?.list_units_by_patterns(&states, &patterns).await?;
 
     let mut accepts = BTreeMap::new();
     let mut units = Vec::new();
@@ -160,7 +161,11 @@ async fn read(
     is_left_out: impl Fn(&str) -> bool,
 ) -> Result<Option<OtherUnit>, Lost> {
     let unit = bus::of_unit(connection, bus::object_of(&name)).await?;
-    let interface = if name.ends_with(".mount") { MOUNT } else { SERVICE };
+    let interface = match name.rsplit('.').next() {
+        Some("mount") => MOUNT,
+        Some("socket") => SOCKET,
+        _ => SERVICE,
+    };
 
     let restarts = match interface {
         SERVICE => u32::try_from(unit.get(SERVICE.try_into()?, "NRestarts").await?).unwrap_or(0),
@@ -198,7 +203,7 @@ fn details(properties: &BTreeMap<&str, &Variant<'_>>) -> OtherDetails {
     OtherDetails {
         exit: of_main.and_then(|(code, status)| bad_exit(code, status)).or_else(|| commands.find_map(of_command)),
         has_timer: links.triggered_by.iter().any(|trigger| trigger.ends_with(".timer")),
-        linked: [links.requires, links.requisite, links.binds_to, links.part_of, links.required_by].concat(),
+        linked: [links.requires, links.requisite, links.binds_to, links.part_of, links.required_by, links.triggers].concat(),
         ..details
     }
 }

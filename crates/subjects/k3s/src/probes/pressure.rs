@@ -20,7 +20,8 @@ use zeta_bft_core::protocol::types::Timestamp;
 /// warning is due if even the slowest rate would use up the headroom within the horizon. The first pair detects fast
 /// filling, the second slow filling.
 const FORECASTS: [(Duration, Duration); 2] =
-    [(Duration::from_mins(1), Duration::from_mins(15)), (Duration::from_mins(10), Duration::from_hours(6))];
+    [(Duration::from_mins(1), FAST_HORIZON), (Duration::from_mins(10), Duration::from_hours(6))];
+pub const FAST_HORIZON: Duration = Duration::from_mins(15);
 /// A shortage of memory or process ids is ignored unless it lasts this long.
 const SPIKE: Duration = Duration::from_secs(30);
 /// A warning that a resource is low, or soon will be, stays raised for this long after its cause has ended, so that it
@@ -48,6 +49,8 @@ pub struct Level {
     pub rate: Option<Rate>,
     /// Whether a warning is due, because the resource is near or past its eviction threshold.
     pub near: bool,
+    /// How long the headroom will last, if the forecast for fast filling applies now.
+    pub ends_in: Option<Duration>,
 }
 
 /// The recent readings of one resource.
@@ -88,16 +91,15 @@ impl Trend {
         self.readings.retain(|(at, _)| now.saturating_since(*at) <= HISTORY);
 
         let latest = (now, usage.free);
-        let is_due = |(period, horizon): (Duration, Duration)| {
-            self.sustained(latest, period).and_then(|rate| usage.lasts(rate)).is_some_and(|left| left < horizon)
-        };
+        let [ends_in, ends_later_in] = FORECASTS.map(|(period, horizon)| {
+            self.sustained(latest, period).and_then(|rate| usage.lasts(rate)).filter(|left| *left < horizon)
+        });
         let margin = usage.margin() + if self.was_low { usage.margin() / 5 } else { 0 };
         let is_low = |free: u64| free.saturating_sub(usage.threshold) < margin;
 
         let due = if usage.resource.is_disk() {
-            let forecast = FORECASTS.into_iter().any(is_due);
             self.was_low = is_low(usage.free);
-            forecast
+            ends_in.or(ends_later_in).is_some()
         } else {
             // A shortage of memory or process IDs counts only if it has lasted for `SPIKE`. If the history is shorter
             // than that, use all of it. Otherwise restarting the agent would clear a warning that still applies.
@@ -121,7 +123,7 @@ impl Trend {
         if self.readings.back().is_none_or(|(at, _)| now.saturating_since(*at) >= STEP) {
             self.readings.push_back(latest);
         }
-        Level { usage, rate: faster.or(average), near }
+        Level { usage, rate: faster.or(average), near, ends_in }
     }
 }
 

@@ -11,7 +11,7 @@ fn at(minute: u64) -> Timestamp {
 
 fn disk(path: &str, free: u64, total: u64) -> LocalDisk {
     let space = Some(Space { bytes: Amount { free, total }, inodes: NO_LIMIT });
-    LocalDisk { path: path.into(), other_paths: Vec::new(), pool: "tank".into(), space }
+    LocalDisk { path: path.into(), pool: "tank".into(), space, ..LocalDisk::default() }
 }
 
 fn texts(checked: &Checked) -> Vec<String> {
@@ -41,6 +41,41 @@ fn a_filling_disk_is_low_only_if_it_is_over_90_percent_and_full_within_six_hours
     assert_eq!(after_half_an_hour(120, 60), [""; 0]);
 }
 
+/// The checks of a disk of 780 GiB, every 30 s for 20 minutes. `used` gives its GiB at each second.
+fn checks_while(used: impl Fn(u64) -> u64) -> Vec<Checked> {
+    let mut low = LowDisks::new(at(0));
+    let check = |second| {
+        let now = at(60) + Duration::from_secs(second);
+        low.check(now, &[disk("/data", 780_u64.saturating_sub(used(second)) * GIB, 780 * GIB)])
+    };
+    (0..1200).step_by(30).map(check).collect()
+}
+
+#[test]
+fn a_steady_fill_that_ends_within_15_minutes_is_low_at_any_level() {
+    let checks = checks_while(|second| second);
+    assert_eq!(checks.iter().position(|checked| !checked.warnings.is_empty()), Some(6));
+    assert_eq!(
+        texts(&checks[6]),
+        ["the disk at /data is 23.1% full (600.0 GiB free), and at this rate runs out in 10 min"]
+    );
+}
+
+#[test]
+fn a_copy_that_takes_half_of_the_free_space_in_a_minute_is_never_low() {
+    for start in 200..260 {
+        let checks = checks_while(|second| second.saturating_sub(start).min(60) * 390 / 60);
+        assert!(checks.iter().all(|checked| checked.warnings.is_empty()), "from second {start}");
+    }
+}
+
+#[test]
+fn a_fast_fill_is_ruled_out_only_after_five_quiet_minutes() {
+    let checks = checks_while(|second| second.min(300));
+    let state = |minute: usize| (checks[minute * 2].warnings.len(), checks[minute * 2].undecided.len());
+    assert_eq!([5, 6, 9, 11].map(state), [(1, 1), (0, 1), (0, 1), (0, 0)]);
+}
+
 #[test]
 fn a_disk_that_hovers_at_the_limit_stays_low() {
     let mut low = LowDisks::new(at(0));
@@ -63,7 +98,8 @@ fn a_disk_is_not_ruled_out_without_a_measurement_or_the_readings_for_a_forecast(
     let mut low = LowDisks::new(at(0));
     let disks = [disk("/", 8, 100), disk("/var", 50, 100), LocalDisk { space: None, ..disk("/home", 0, 0) }];
 
-    assert_eq!(low.check(at(0), &disks).undecided, ["/", "/home"]);
+    assert_eq!(low.check(at(0), &disks).undecided, ["/", "/home", "/var"]);
+    assert_eq!(low.check(at(1), &disks).undecided, ["/", "/home"]);
     assert_eq!(low.check(at(31), &disks).undecided, ["/home"]);
 }
 

@@ -17,7 +17,9 @@ closed_set!(
         DiskFull = "disk_full",
         /// A local file system is nearly full.
         DiskLow = "disk_low",
-        /// Services or mounts that are no subjects have failed.
+        /// A local file system was writable, and no longer is.
+        DiskReadOnly = "disk_read_only",
+        /// Services, mounts or sockets that are no subjects have failed.
         UnitFailed = "unit_failed",
         TooSlow = "too_slow",
         /// The node has booted without a clean shutdown.
@@ -121,7 +123,7 @@ impl PageCause {
     ];
 
     /// The causes that an agent may warn of on any node, apart from its subjects.
-    pub const NODE_WARNINGS: &[Self] = &[Self::DiskLow, Self::UnitFailed];
+    pub const NODE_WARNINGS: &[Self] = &[Self::DiskLow, Self::DiskReadOnly, Self::UnitFailed];
 
     /// The pages that the fleet process may ask for.
     pub const FLEET_ALERTS: &[Self] = &[

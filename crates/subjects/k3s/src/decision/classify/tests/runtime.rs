@@ -129,7 +129,7 @@ fn pressure_changes_no_finding() {
     let place = "/".into();
     let setting = String::new();
     let usage = Usage { place, resource: Resource::Bytes, free: 1, capacity: 100, threshold: 5, setting };
-    let levels = Some(vec![Level { usage, rate: None, near: true }]);
+    let levels = Some(vec![Level { usage, rate: None, near: true, ends_in: None }]);
     let condition =
         |(kind, _): (&str, &str)| Condition { kind: kind.into(), status: Some(true), message: String::new() };
     let conditions = Some(crate::advice::conditions::PROBLEMS.map(condition).to_vec());

@@ -1,0 +1,86 @@
+//! Decides which local file systems have turned read-only. Pure.
+//!
+//! A file system is remembered from when it is seen writable until it is unmounted or the node reboots.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use zeta_bft_config::node_watch::mount_unit;
+use zeta_bft_evidence::local_disks::LocalDisk;
+use zeta_bft_published::warnings::Warning;
+
+/// The agent stores this, so that it outlasts a restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct WritableDisks {
+    boot: String,
+    /// Each device with its mount point, because the kernel gives a device's number out again.
+    mounts: BTreeSet<(String, String)>,
+}
+
+impl WritableDisks {
+    pub(super) fn resume(saved: Option<Self>, boot: String) -> Self {
+        saved.filter(|saved| saved.boot == boot).unwrap_or(Self { boot, mounts: BTreeSet::new() })
+    }
+
+    pub(super) fn contains(&self, disk: &LocalDisk) -> bool {
+        let mut paths = [&disk.path].into_iter().chain(&disk.other_paths);
+        paths.any(|path| self.mounts.contains(&(disk.device.clone(), path.clone())))
+    }
+
+    /// Returns one warning for each disk that was writable, and no longer is.
+    pub(super) fn check(&mut self, disks: &[LocalDisk]) -> Vec<Warning> {
+        let known: Vec<_> = disks.iter().filter(|disk| !disk.is_read_only || self.contains(disk)).collect();
+        self.mounts = known.iter().map(|disk| (disk.device.clone(), disk.path.clone())).collect();
+
+        known.into_iter().filter(|disk| disk.is_read_only).map(|disk| warning(&disk.path)).collect()
+    }
+}
+
+fn warning(path: &str) -> Warning {
+    Warning {
+        key: path.to_owned(),
+        text: format!("the disk at {path} has turned read-only").into(),
+        next_step: format!(
+            "See why with `dmesg -T | grep -iE 'error|read-?only|re-?mount'`. If it is meant to be read-only, add '{}' to \
+             `ignored_units`.",
+            mount_unit(path)
+        ),
+        page: true,
+        ..Warning::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One sample for each letter: `w` writable, `r` read-only and `-` unmounted. Before an `A` the agent restarts, and
+    /// before a `B` the node reboots; in both, the disk is read-only.
+    fn warned(samples: &str) -> String {
+        let mut writable = WritableDisks::resume(None, "first".into());
+        let check = |letter| {
+            if let 'A' | 'B' = letter {
+                let saved = serde_json::from_value(serde_json::json!(writable)).unwrap();
+                writable = WritableDisks::resume(saved, if letter == 'A' { "first" } else { "second" }.into());
+            }
+
+            let disk = LocalDisk { path: "/srv".into(), is_read_only: letter != 'w', ..LocalDisk::default() };
+            let disks = if letter == '-' { Vec::new() } else { vec![disk] };
+            if writable.check(&disks).is_empty() { '.' } else { 'W' }
+        };
+        samples.chars().map(check).collect()
+    }
+
+    #[test]
+    fn only_a_disk_that_was_seen_writable_in_this_boot_is_news() {
+        for (case, samples, expected) in [
+            ("it turns read-only, and is remounted", "wrrwr", ".WW.W"),
+            ("it was always read-only", "rrAr", "...."),
+            ("the agent restarts", "wrAr", ".WWW"),
+            ("it turns while the agent is stopped", "wAr", ".WW"),
+            ("the node reboots", "wrBr", ".W.."),
+            ("it is unmounted, and mounted read-only", "wr-r", ".W.."),
+        ] {
+            assert_eq!(warned(samples), expected, "{case}");
+        }
+    }
+}
