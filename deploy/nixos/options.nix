@@ -298,7 +298,7 @@ in
     "Agents, by persona, that also listen on TCP with mutual TLS. Run `zeta-bft certify` on the node to create the certificates.";
   tcpAllow = option strings [ ] "Addresses of peers, inspectors and endpoints of the `kubernetes` Service that agents may talk to, in addition to loopback. For Prometheus, use `metrics.allowFrom`.";
   allowSharedUid = option types.bool false "Allow personas to share a user. They then share /tmp, and can kill each other and read each other's files.";
-  ignoredUnits = option strings [ ] "Patterns of services and mounts that get no `unit_failed` or `disk_low` warning.";
+  ignoredUnits = option strings [ ] "Patterns of services, mounts and sockets that get no `unit_failed`, `disk_low` or `disk_read_only` warning.";
   checkConfig = option types.bool true "Run `zeta-bft check-config` when the system is built. Turn it off for cross builds.";
   rungWritePaths = option (types.listOf types.path) [ ] "Paths that every root step may write, in addition to its subject's own." // asStrings;
   rungPath = option packages [ ] "Packages to add to the PATH of `run` steps and runbooks that run as root.";

@@ -75,7 +75,9 @@ fn listed(problem: &Problem, section: &mut Section) {
         Kind::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
         Kind::CollectorDown => ("collector-down", subject),
         Kind::Unchecked => ("subject-unchecked", subject),
-        Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed if problem.severity < Severity::Error => (NODE_WATCH, subject),
+        Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed if problem.severity < Severity::Error => {
+            (NODE_WATCH, subject)
+        }
         _ => ("node-problem", subject),
     };
     section.push(level(problem), id, subject, text, Some(fix(problem)));

@@ -55,6 +55,10 @@ pub(super) struct Condition {
     pub(super) about: Option<String>,
     /// When it began, if the facts say so.
     pub(super) since: Option<Moment>,
+    /// Whether `since` is when the fault began, and not only when it was first seen.
+    pub(super) is_start_known: bool,
+    /// Whether it seems to be over, and is listed only until that has held.
+    pub(super) is_ending: bool,
     /// The part of its wait that has passed by the time that it appears.
     pub(super) head_start: Duration,
     /// Whether it sends no page now. It still keeps an earlier one open.
@@ -104,6 +108,8 @@ impl Condition {
             rule,
             readiness: Readiness::AfterWait,
             since: None,
+            is_start_known: false,
+            is_ending: false,
             head_start: Duration::ZERO,
             is_silenced: false,
             needs_person: false,

@@ -29,6 +29,8 @@ pub(super) struct Spell {
     pub(super) began: Moment,
     /// The start that pages give, in Unix milliseconds.
     pub(super) shown_ms: u64,
+    /// Whether the fault may be older than that.
+    pub(super) is_only_noticed: bool,
     /// Whether the agents have not been able to see the subject, so that it may have worked all along.
     pub(super) was_only_unseen: bool,
     /// Until then, the agents may not have reported.
@@ -56,7 +58,15 @@ pub(super) struct Downtime {
 
 impl Spell {
     pub(super) const fn new(began: Moment, shown_ms: u64, was_only_unseen: bool) -> Self {
-        Self { began, shown_ms, was_only_unseen, reports_due: began, fault: None, up_since: None }
+        Self {
+            began,
+            shown_ms,
+            is_only_noticed: false,
+            was_only_unseen,
+            reports_due: began,
+            fault: None,
+            up_since: None,
+        }
     }
 
     fn have_agents_reported(&self, context: Context<'_>) -> bool {
@@ -85,14 +95,17 @@ impl Downtime {
         if !outage.is_inherited && self.present.is_some_and(|spell| spell.began.is_before(began)) {
             self.end_spell(began, subject, has_paged);
         }
-        let spell = self.present.get_or_insert(Spell::new(began, outage.since_ms, subject.health == Health::Unseen));
+        let new = Spell::new(began, outage.since_ms, subject.health == Health::Unseen);
+        let spell = self.present.get_or_insert(Spell { is_only_noticed: outage.is_only_noticed, ..new });
         spell.fault = spell.fault.or(subject.fault);
         spell.up_since = subject.health.is_up().then(|| spell.up_since.unwrap_or(now));
 
         // A crash that follows mere blindness is dated from the crash, although the wait goes on.
         let is_blind_crash = subject.health == Health::Down && context.facts.warden.blindness.is_some();
-        if !outage.is_inherited || (is_blind_crash && spell.was_only_unseen) {
+        let is_now_dated = spell.is_only_noticed && !outage.is_only_noticed && outage.since_ms <= spell.shown_ms;
+        if !outage.is_inherited || is_now_dated || (is_blind_crash && spell.was_only_unseen) {
             spell.shown_ms = outage.since_ms;
+            spell.is_only_noticed = outage.is_only_noticed;
         }
 
         let is_long = now.since(spell.began) >= page_after(&context.settings.timing);

@@ -57,6 +57,10 @@ pub struct Listed {
     pub is_error: bool,
     /// In Unix milliseconds.
     pub since_ms: Option<u64>,
+    /// Whether that is when the fault began, and not only when it was first seen.
+    pub is_start_known: bool,
+    /// Whether it seems to be over, and is listed only until that has held.
+    pub is_ending: bool,
     /// Whether only the operator's hold causes it. It then sends no page, but keeps an earlier one open.
     pub is_due_to_hold: bool,
     pub is_normal_at_start: bool,

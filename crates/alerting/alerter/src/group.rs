@@ -48,6 +48,8 @@ pub(super) struct Alert {
 pub(super) struct Group {
     /// When the problem began. While an alert is open, neither a hold nor a stop changes it.
     pub(super) since: Option<Moment>,
+    /// Since when it has seemed to be over, while its condition lasted. The resolved notice gives that time.
+    ending_since_ms: Option<u64>,
     /// Empty unless the group is a subject's.
     pub(super) downtime: Downtime,
     /// The newest page comes last.
@@ -66,6 +68,7 @@ impl Group {
     pub(super) fn new(now: Moment) -> Self {
         Self {
             since: None,
+            ending_since_ms: None,
             downtime: Downtime::default(),
             alerts: Vec::new(),
             told: Told::default(),
@@ -191,6 +194,8 @@ impl Group {
             return;
         };
 
+        self.ending_since_ms = condition.is_ending.then(|| self.ending_since_ms.unwrap_or(context.now.unix_ms));
+
         let has_returned = self.has_ended_alert();
         let known = self.since.filter(|_| !has_returned).unwrap_or(context.now);
         self.since = Some(condition.since.map_or(known, |stated| known.earlier(stated)));
@@ -235,7 +240,7 @@ impl Group {
             self.flapping.note(context, self.told.trouble.fault, std::mem::take(&mut self.calm).for_returns);
             self.told.close(conditions);
         }
-        Some(Notice::Resolved { topics, ended_ms, spells })
+        Some(Notice::Resolved { topics, ended_ms: self.ending_since_ms.take().unwrap_or(ended_ms), spells })
     }
 
     fn is_due(&self, condition: &Condition) -> bool {
@@ -272,11 +277,23 @@ impl Group {
 
         // A subject that a step has stopped or held has no outage, but its later pages must give the same start.
         let since = self.began();
+        let is_only_noticed = match subject {
+            Some(_) => self.downtime.present.map_or(self.since.is_none(), |spell| spell.is_only_noticed),
+            None => !condition.is_start_known,
+        };
         if subject.is_none_or(|subject| !matches!(subject.health, Health::Works | Health::Recovering)) {
             self.since = Some(since);
         }
         let earlier = self.downtime.spells_before(since);
-        Some(Page { topic, why, severity, since_ms: since.unix_ms, earlier, needs_person: condition.needs_person })
+        Some(Page {
+            topic,
+            why,
+            severity,
+            since_ms: since.unix_ms,
+            is_only_noticed,
+            earlier,
+            needs_person: condition.needs_person,
+        })
     }
 
     /// The condition that pages now, if any, and why.

@@ -44,6 +44,8 @@ struct Saved {
     group: Key,
     since_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_only_noticed: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     was_only_unseen: bool,
     /// When the page's wait began, if `since_ms` is the time of a later crash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -163,6 +165,7 @@ impl Alerter {
             let saved = Saved {
                 group: key.clone(),
                 since_ms,
+                is_only_noticed: spell.is_some_and(|spell| spell.is_only_noticed),
                 was_only_unseen: spell.is_some_and(|spell| spell.was_only_unseen),
                 waiting_since_ms: spell.map(|spell| spell.began.unix_ms).filter(|began_ms| Some(*began_ms) < since_ms),
                 spells: group.downtime.past.iter().map(save_spell).collect(),
@@ -217,6 +220,7 @@ impl Group {
     fn recall(&mut self, now: Moment, saved: Saved) {
         self.inherit_start(now, saved.since_ms);
         if let Some(spell) = &mut self.downtime.present {
+            spell.is_only_noticed = saved.is_only_noticed;
             spell.was_only_unseen = saved.was_only_unseen;
             spell.began = saved.waiting_since_ms.map_or(spell.began, |began_ms| now.at_unix_ms(began_ms));
             self.since = self.downtime.start();

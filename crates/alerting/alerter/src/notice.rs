@@ -71,6 +71,8 @@ pub struct Page {
     pub severity: Severity,
     /// When the problem began, in Unix milliseconds.
     pub since_ms: u64,
+    /// Whether that is only when it was first seen.
+    pub is_only_noticed: bool,
     /// The subject's bad spells before that, if it comes and goes.
     pub earlier: Option<Spells>,
     pub needs_person: bool,

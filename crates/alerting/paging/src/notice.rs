@@ -38,6 +38,9 @@ pub struct Notice {
     /// When the problem began, if the page has no `outage`. In Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
+    /// Whether its start is only when the problem was first seen.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_only_noticed: bool,
     /// When this page was raised, in Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raised_ms: Option<u64>,
@@ -180,6 +183,7 @@ impl Message {
             fields: self.text.fields,
             outage: self.text.outage,
             since_ms: self.text.since_ms,
+            is_only_noticed: self.text.is_only_noticed,
             raised_ms: self.raised_ms,
             over_ms: None,
             started_ms: self.started_ms,

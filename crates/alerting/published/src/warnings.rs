@@ -45,6 +45,12 @@ pub struct Warning {
     /// The subjects that a failed unit is linked to, or a disk's other mount points. A page about one stands for this.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub related: Vec<String>,
+    /// When the fault began, in Unix milliseconds, if the agent knows that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
+    /// Whether the fault seems to be over, and is reported only until that has held.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_ending: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

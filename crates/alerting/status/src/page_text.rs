@@ -27,6 +27,11 @@ impl Field {
         Self { label: label.to_owned(), text: text.into() }
     }
 
+    /// The field that says when the problem began, or when it was first seen.
+    pub fn start(is_only_noticed: bool, time: String) -> Self {
+        Self::new(if is_only_noticed { "Noticed" } else { "Since" }, time)
+    }
+
     fn of_update(outage: &Outage) -> Option<Self> {
         outage.has_new_error.then(|| Self::new("Update", "the error line has changed"))
     }
@@ -45,19 +50,30 @@ pub struct PageText {
     /// The start time in the fields, if the page is about a listed problem. In Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
+    /// Whether the start is only when the problem was first seen. No message then says how long it has lasted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_only_noticed: bool,
 }
 
 impl PageText {
     /// The page about a listed problem. No text but the next step can add a field.
     pub fn of_problem(problem: &Problem) -> Self {
+        let is_only_noticed = !problem.is_start_known;
+        let start = problem.span().map(|span| zeta_bft_host::dates::rfc3339_s(span.start_ms() / 1000));
         let fields = [
-            problem.span().map(|span| Field::new("Since", zeta_bft_host::dates::rfc3339_s(span.start_ms() / 1000))),
+            start.map(|start| Field::start(is_only_noticed, start)),
             problem.error.as_ref().map(|error| Field::new("Error", untrusted::quoted(error))),
             Some(Field::new("Action", problem.attention().text())),
             problem.next_step.as_ref().map(|next_step| Field::new("Next step", next_step)),
         ];
         let fields = fields.into_iter().flatten().collect();
-        Self { headline: untrusted::field(&problem.text), fields, outage: None, since_ms: problem.since_ms }
+        Self {
+            headline: untrusted::field(&problem.text),
+            fields,
+            outage: None,
+            since_ms: problem.since_ms,
+            is_only_noticed,
+        }
     }
 
     /// Fits the page into [`MAX_TEXT`]. The longest part is cut first, so that the next step at the end stays.

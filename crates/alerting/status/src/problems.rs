@@ -17,7 +17,7 @@
 //! Problem::new(Kind::Post, Severity::Warning, "guard post 2 is not staffed", "Run `zeta-bft posts`.").about("otto")
 //! ```
 //!
-//! A problem without a start time gets the time at which the warden first saw it. Pass text from another user's files
+//! A problem without a start time gets the time at which the warden first saw it, which its page calls `Noticed`. Pass text from another user's files
 //! through [`zeta_bft_untrusted::line`], and never build a next step from such text.
 //!
 //! The fleet's faults come from the fleet process's reports. `status` adds notices about other nodes, which only root can read.
@@ -202,6 +202,10 @@ pub struct Problem {
     pub text: String,
     /// When the problem began, in Unix milliseconds.
     pub since_ms: Option<u64>,
+    /// Whether that is when the fault began, and not only when it was first seen. Only the warden has this and the next.
+    pub is_start_known: bool,
+    /// Whether it seems to be over, and is listed only until that has held.
+    pub is_ending: bool,
     /// The subject's bad spells before that, if it comes and goes.
     pub earlier: Option<Spells>,
     /// An error message from the subject or from a page destination. It is untrusted text.

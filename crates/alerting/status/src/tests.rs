@@ -65,7 +65,7 @@ fn facts_with(next: Next) -> Facts {
         kind: SubjectKind::Wrapper(persona("otto")),
         health: facts::Health::Down,
         is_held: false,
-        outage: Some(facts::Outage { since: now(), since_ms: 5000, is_inherited: false }),
+        outage: Some(facts::Outage { since: now(), since_ms: 5000, is_inherited: false, is_only_noticed: false }),
         recoveries: 0,
         fault: None,
         is_fault_past: false,

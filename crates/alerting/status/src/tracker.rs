@@ -132,7 +132,7 @@ impl Tracker {
     /// [`super::without_status`] for `snapshot`, and [`Self::set_facts`] must have had the facts of the same moment.
     pub fn overview(&self, view: QuorumView, snapshot: &WardenView, at: Background<'_>, unix_ms: u64) -> Overview {
         let mut state = self.state();
-        let others = state.outside_problems();
+        let others = state.outside_problems(unix_ms);
         let span_of = |name: &str| state.span_of(name);
         let known =
             Knowledge { facts: &state.facts, site: &state.site, others: &others, span_of: &span_of, now_ms: unix_ms };
@@ -159,13 +159,15 @@ fn spent_budget(subject: &SubjectView, at: Background<'_>) -> Option<BudgetSpent
 
 impl State {
     /// The problems that the warden's view does not show.
-    fn outside_problems(&self) -> Vec<Problem> {
+    fn outside_problems(&self, now_ms: u64) -> Vec<Problem> {
+        let unix_ms = |at| now_ms.saturating_sub(self.facts.at.saturating_since(at).as_millis() as u64);
+
         let surveyed = self.surveyed.as_deref().unwrap_or_default();
         let mut problems = surveyed.to_vec();
         problems.extend(fleet::of_reports(&self.facts, surveyed, self.site.on_systemd));
         problems.extend(crashes::frequent(&self.facts, &self.site));
-        problems.extend(jobs::problems(&self.facts, &self.starts.problems, &self.site));
-        problems.extend(excuses::problems(&self.facts, &self.starts.problems, &self.site));
+        problems.extend(jobs::problems(&self.facts, &self.starts.problems, &self.site, unix_ms));
+        problems.extend(excuses::problems(&self.facts, &self.starts.problems, &self.site, unix_ms));
         problems.extend(crashes::of_jobs(&self.facts, &self.starts.problems, &self.site));
         problems.extend(self.warnings.iter().chain(&self.unchecked).chain(&self.unclean_boot).cloned());
 
@@ -228,7 +230,7 @@ impl State {
             let has_own_page = topics.iter().filter(|other| *other == topic).count() == 1;
             let paged = topic.as_ref().filter(|_| has_own_page).and_then(|topic| self.starts.problems.get(topic));
             let start = paged.copied().or_else(|| self.agent_outage_start(&problem));
-            problem.since(Some(first_seen)).since(start)
+            Problem { is_start_known: problem.since_ms.is_some(), ..problem }.since(Some(first_seen)).since(start)
         };
         problems.into_iter().zip(&topics).map(date).collect()
     }

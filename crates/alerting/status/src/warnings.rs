@@ -130,12 +130,18 @@ impl Reports {
         })?;
         let (_, common) = *agreement::largest_group(&reports, |a, b| a.error == b.error).first()?;
 
-        let crash_loops = reports.iter().filter(|(_, warning)| warning.is_crash_loop);
-        let is_crash_loop = agreement::is_quorum(crash_loops.map(|(vendor, _)| vendor), self.quorum);
+        let quorum_says = |test: &dyn Fn(&Warning) -> bool| {
+            agreement::is_quorum(reports.iter().filter(|(_, it)| test(it)).map(|(vendor, _)| vendor), self.quorum)
+        };
+        let is_crash_loop = quorum_says(&|it| it.is_crash_loop);
+        let is_ending = quorum_says(&|it| it.is_ending);
+        let starts = reports.iter().filter_map(|(_, it)| it.since_ms);
+        let since_ms = starts.filter(|at| quorum_says(&|it| it.since_ms.is_some_and(|own| own <= *at))).min();
 
         let runs: Vec<_> = reports.iter().filter_map(|(vendor, it)| Some((*vendor, it.run.as_ref()?))).collect();
         let runs = agreement::agreed(&runs, self.quorum, |a, b| a.container == b.container).unwrap_or_default();
-        let common = Warning { is_crash_loop, run: runs.first().map(|&(_, run)| run.clone()), ..common.clone() };
+        let run = runs.first().map(|&(_, run)| run.clone());
+        let common = Warning { is_crash_loop, is_ending, since_ms, run, ..common.clone() };
 
         let Some(text) = self.agreed_text(&reports) else {
             let error = common.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
@@ -258,6 +264,14 @@ mod tests {
 
             let received = Problem::from(sent);
             assert_eq!((received.key.as_deref(), received.is_crash_loop), (Some("/"), said == [true, true]));
+        }
+    }
+
+    #[test]
+    fn one_vendor_cannot_date_a_warning_earlier() {
+        for (said, expected) in [([Some(1), Some(500), Some(502)], Some(500)), ([Some(1), None, None], None)] {
+            let [a, b, c] = said.map(|since_ms| Some(vec![Warning { since_ms, ..warning("x") }]));
+            assert_eq!(reports(&[("a", a), ("b", b), ("c", c)]).agreed()[0].1.since_ms, expected);
         }
     }
 

@@ -70,7 +70,8 @@ async fn watch_units(settings: Arc<Settings>, board: Board) {
         // The watch of the subjects logs a lost connection.
         let sample = others::sample(&is_left_out).await.inspect_err(|error| debug!(%error, "cannot list the units"));
         if let Ok(sample) = sample {
-            board.set_checked(PageCause::UnitFailed, Some(failures.check(clock::monotonic(), sample, &subjects)));
+            let checked = failures.check(clock::monotonic(), clock::unix_ms(), sample, &subjects);
+            board.set_checked(PageCause::UnitFailed, Some(checked));
             publish(&board);
         }
 

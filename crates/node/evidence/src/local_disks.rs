@@ -71,7 +71,11 @@ fn is_remote(mount: &Mount) -> bool {
 }
 
 /// The local file systems that can fill or could, by device. If the table `is_of_sandbox`, every mount looks read-only.
-fn local(mounts: &[Mount], is_of_sandbox: bool, was_writable: impl Fn(&LocalDisk) -> bool) -> BTreeMap<&str, LocalDisk> {
+fn local(
+    mounts: &[Mount],
+    is_of_sandbox: bool,
+    was_writable: impl Fn(&LocalDisk) -> bool,
+) -> BTreeMap<&str, LocalDisk> {
     // An overlay shows the space of another file system, which is listed itself unless the overlay is the root.
     let is_copy = |mount: &Mount| mount.kind == "overlay" && mount.path != "/";
     let is_local = |it: &&Mount| !is_remote(it) && !is_copy(it) && !it.path.starts_with(OWN);
@@ -80,7 +84,8 @@ fn local(mounts: &[Mount], is_of_sandbox: bool, was_writable: impl Fn(&LocalDisk
     for mount in mounts.iter().filter(is_local) {
         let Mount { device, path, .. } = mount;
         let pool = mount.source.split('/').next().filter(|_| mount.kind == "zfs").unwrap_or(device).to_owned();
-        let new = LocalDisk { device: device.clone(), path: path.clone(), pool, is_read_only: true, ..LocalDisk::default() };
+        let new =
+            LocalDisk { device: device.clone(), path: path.clone(), pool, is_read_only: true, ..LocalDisk::default() };
 
         let disk = disks.entry(device.as_str()).or_insert(new);
         disk.other_paths.extend(mount.paths().filter(|path| **path != disk.path).cloned());

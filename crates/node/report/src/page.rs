@@ -84,20 +84,20 @@ pub fn removal(notice: &Notice, settings: &Settings) -> Option<String> {
 fn what_ended(notice: &Notice, ended_ms: u64) -> String {
     let rounded = |ms: u64| span(Duration::from_secs(ms.div_ceil(1000)));
     let lasted = rounded(ended_ms.saturating_sub(span_of(notice).start_ms()));
+    let after = if notice.is_only_noticed { String::new() } else { format!(" after {lasted}") };
+
     // A unit also leaves the list when it is reset, stopped, ignored or guarded.
     if notice.topic.known_cause() == Some(PageCause::UnitFailed) {
-        return format!("no unit is left to report after {lasted}. Was: {}", headline(notice));
+        return format!("no unit is left to report{after}. Was: {}", headline(notice));
     }
     let Some((name, outage)) = notice.topic.subject.as_ref().zip(notice.outage.as_ref()) else {
-        return format!("ended after {lasted}. Was: {}", headline(notice));
+        return format!("ended{after}. Was: {}", headline(notice));
     };
 
-    match (outage.since_ms, outage.spells) {
+    match (outage.since_ms, outage.spells.filter(|_| !notice.is_only_noticed)) {
         (None, _) => format!("{name} no longer needs attention"),
-        (_, None) => format!("{name} works again after {lasted}"),
-        (_, Some(spells)) => {
-            format!("{name} works again after {lasted}, of which it was down for {}", rounded(spells.down_ms))
-        }
+        (_, None) => format!("{name} works again{after}"),
+        (_, Some(spells)) => format!("{name} works again{after}, of which it was down for {}", rounded(spells.down_ms)),
     }
 }
 
@@ -129,7 +129,7 @@ async fn of_ended(
 ) -> PageText {
     let start_ms = span_of(notice).start_ms();
     let mut fields = vec![
-        Field::new(Label::Since.as_str(), Span::unbroken(start_ms).text(clock::unix_ms())),
+        Field::start(notice.is_only_noticed, Span::unbroken(start_ms).text(clock::unix_ms())),
         Field::new("Ended", rfc3339_s(over_ms / 1000)),
     ];
 
@@ -151,7 +151,13 @@ async fn of_ended(
 async fn of_lasting(paths: &Paths, settings: Option<&Settings>, notice: &Notice, limit: Duration) -> PageText {
     // The queued text can quote an invalid configuration.
     let fields = notice.fields.iter().map(|field| Field::new(&field.label, mask_lines(&field.text))).collect();
-    let queued = PageText { headline: masked(&notice.text), fields, outage: notice.outage.clone(), since_ms: None };
+    let queued = PageText {
+        headline: masked(&notice.text),
+        fields,
+        outage: notice.outage.clone(),
+        since_ms: None,
+        is_only_noticed: notice.is_only_noticed,
+    };
     // A test page has no cause.
     let Some(cause) = notice.topic.known_cause() else { return queued };
 
@@ -293,5 +299,10 @@ mod tests {
             resolution(&notice, 1_021_000, None),
             "k3s works again after 17 min, of which it was down for 9 min"
         );
+
+        notice.is_only_noticed = true;
+        assert_eq!(resolution(&notice, 1_021_000, None), "k3s works again");
+        notice.outage = None;
+        assert_eq!(resolution(&notice, 1_021_000, None), format!("ended. Was: {}", notice.text));
     }
 }

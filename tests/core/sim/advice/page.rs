@@ -41,8 +41,15 @@ impl Node<'_> {
         let overview = tracker.overview(without_status(view, at, |_| None), view, at, self.unix_ms);
 
         let topic = Topic { subject: Some(subject.to_string()), ..Topic::of_node(PageCause::StillDown.as_str()) };
-        let page =
-            Page { topic, why: Why::First, severity: Severity::Critical, since_ms, earlier: None, needs_person: false };
+        let page = Page {
+            topic,
+            why: Why::First,
+            severity: Severity::Critical,
+            since_ms,
+            is_only_noticed: false,
+            earlier: None,
+            needs_person: false,
+        };
         Some(PageText::of_page(&page, &overview, &facts, self.unix_ms).to_string())
     }
 }

@@ -4,10 +4,10 @@ mod quotes;
 
 use quotes::{
     a_failed_start_is_quoted_instead_of_its_probe_and_only_root_sees_its_last_lines,
-    postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors,
     a_run_is_quoted_however_it_ended_and_no_cause_is_guessed,
+    postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors,
 };
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node};
 use testkit::system::stage::Stage;
@@ -16,6 +16,7 @@ super::tests! {
     a_failed_job_stays_paged_across_a_reboot_until_it_has_run,
     reset_failed_does_not_end_a_jobs_page,
     a_good_run_ends_a_jobs_page,
+    pages_and_resolved_notices_give_the_times_of_their_faults,
     pages_report_hidden_crashes_and_quote_only_new_errors,
     postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors,
     a_run_is_quoted_however_it_ended_and_no_cause_is_guessed,
@@ -124,5 +125,43 @@ fn pages_report_hidden_crashes_and_quote_only_new_errors(stage: &'static Stage) 
     node.sh("rm /srv/ok").expect_ok();
     let page = await_sent(&node, "mail is failing");
     assert!(page.contains(r#"| Log: "fatal: no alias table" |"#), "{page}");
+    Ok(())
+}
+
+fn pages_and_resolved_notices_give_the_times_of_their_faults(stage: &'static Stage) -> Result<(), Unavailable> {
+    const UNSEEN: Duration = Duration::from_secs(30);
+    const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
+
+    let machine = stage.with_committee()?;
+    machine.prepare("/srv/ok", "")?;
+    machine.prepare("/etc/systemd/system/other.service", SLEEPER)?;
+    machine
+        .prepare("/etc/systemd/system/zeta-bft-agent@.service.d/probe.conf", "[Service]\nExecPaths=/usr/bin/test\n")?;
+    let probe = "probe = { exec = ['/usr/bin/test', '-e', '/srv/ok'], interval = '1s', failures = 2, grace = '0s' }";
+    let config = Config::observing().with(PAGE).with("[policy]\npage_interval = '60s'\n");
+    let node = Node::set_up(machine, &config.service("shop", SLEEPER, "").service("mail", SLEEPER, probe))?;
+    node.await_healthy();
+
+    node.sh("systemctl start other && systemctl stop zeta-bft.target 'zeta-bft-agent@*' zeta-bft-warden").expect_ok();
+    node.sh("systemctl kill -s KILL shop other && rm /srv/ok").expect_ok();
+    let failed_at = Instant::now();
+    node.holds_for(UNSEEN, "nothing is paged", || sent(&node, "").is_none());
+    node.sh("systemctl start zeta-bft.target").expect_ok();
+
+    for (part, label) in
+        [("shop is down", "Since"), ("other.service has failed", "Since"), ("mail is failing", "Noticed")]
+    {
+        let page = await_sent(&node, part);
+        assert!(page.contains(&format!("| {label}: ")), "{page}");
+    }
+
+    node.sh("systemctl start shop other && touch /srv/ok").expect_ok();
+    let lasted = failed_at.elapsed().as_secs();
+    for ending in ["shop works again after ", "no unit is left to report after "] {
+        let notice = await_sent(&node, ending);
+        let seconds = notice.split_once(ending).and_then(|(_, rest)| rest.split_once(" s")?.0.parse::<u64>().ok());
+        assert!(seconds.is_some_and(|seconds| (lasted - 2..lasted + 25).contains(&seconds)), "{lasted} s: {notice}");
+    }
+    assert!(await_sent(&node, "mail works again").ends_with("mail works again"));
     Ok(())
 }

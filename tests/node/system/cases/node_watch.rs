@@ -166,14 +166,17 @@ fn mount_ext4(node: &Node, path: &str) -> String {
 
     let device = on_host(r#"truncate -s 32M "$0"; mkfs.ext4 -q "$0"; losetup --find --show "$0""#);
     let numbers = on_host(&format!("stat -c '%Hr %Lr' {device}"));
-    let mounted = node.sh(&format!("mknod {device} b {numbers} && mkdir {path} && mount -o errors=remount-ro {device} {path}"));
+    let mounted =
+        node.sh(&format!("mknod {device} b {numbers} && mkdir {path} && mount -o errors=remount-ro {device} {path}"));
     on_host(&format!("losetup --detach {device}"));
 
     mounted.expect_ok();
     device.trim_start_matches("/dev/").to_owned()
 }
 
-fn a_disk_that_turns_read_only_gets_a_warning_that_outlasts_a_restart(stage: &'static Stage) -> Result<(), Unavailable> {
+fn a_disk_that_turns_read_only_gets_a_warning_that_outlasts_a_restart(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
     /// `EXT4_IOC_SHUTDOWN` sets the flag that an error sets in Linux 6.12.
     const SHUT_DOWN: &str = r#"perl -e 'open D, "<", "/srv/old"; ioctl D, 0x8004587D, $flags = pack "L", 2 or die $!'"#;
     const TURNED: [&str; 3] = ["/srv/damaged", "/srv/data", "/srv/old"];
@@ -184,7 +187,8 @@ fn a_disk_that_turns_read_only_gets_a_warning_that_outlasts_a_restart(stage: &'s
 
     let damaged = mount_ext4(&node, "/srv/damaged");
     mount_ext4(&node, "/srv/old");
-    let mounts = "set -e; cd /srv; mkdir always exempt data; mount -t tmpfs -o ro none always; mount -t tmpfs none exempt
+    let mounts =
+        "set -e; cd /srv; mkdir always exempt data; mount -t tmpfs -o ro none always; mount -t tmpfs none exempt
         mount -t tmpfs -o size=20m none data; fallocate -l 19700k data/big";
     node.sh(mounts).expect_ok();
     await_sent(&node, &["disk_low ", "the disk at /srv/data is 96.2% full"]);

@@ -88,7 +88,11 @@ fn a_page_is_sent_by_a_separate_unit_and_user_and_says_why_a_unit_crashed(
     assert!(first.contains(&holder), "{first}");
 
     node.await_lasting("a page about the loop", || about("looping").is_some());
-    assert!(about("looping").is_some_and(|page| page.contains("exit status 4, last line \"no database\"")), "{}", pages());
+    assert!(
+        about("looping").is_some_and(|page| page.contains("exit status 4, last line \"no database\"")),
+        "{}",
+        pages()
+    );
     let units = node.ask(&["journalctl", "-u", "zeta-bft-page@*", "--no-pager", "-o", "cat"]);
     assert!(!units.is_empty(), "no page unit was started");
 

@@ -51,7 +51,7 @@ fn of_warden(context: Context<'_>) -> Vec<Condition> {
         JournalFault::Damaged(_) => plain(context, PageCause::Journal),
         JournalFault::Stalled(pending_for) => {
             let since = context.now.at_unix_ms(context.now.unix_ms.saturating_sub(millis(*pending_for)));
-            Condition { since: Some(since), ..plain(context, PageCause::JournalWaits) }
+            Condition { since: Some(since), is_start_known: true, ..plain(context, PageCause::JournalWaits) }
         }
     });
 
@@ -85,7 +85,8 @@ fn of_fleet(context: Context<'_>, fleet: &Fleet) -> Vec<Condition> {
     }
 
     let since = Some(context.now.at_boot_time(fleet.reported_at));
-    vec![Condition { since, is_silenced: context.facts.warden.is_all_held, ..plain(context, PageCause::FleetProcess) }]
+    let is_silenced = context.facts.warden.is_all_held;
+    vec![Condition { since, is_start_known: true, is_silenced, ..plain(context, PageCause::FleetProcess) }]
 }
 
 /// `None` if the alert is only about nodes that may be back soon.
@@ -101,7 +102,12 @@ fn of_fleet_alert(context: Context<'_>, alert: &FleetAlert) -> Option<Condition>
 
     let since_ms = missing.iter().map(|absence| absence.since_ms).min().or(alert.since_ms);
     let parts = missing.iter().map(|absence| format!("{} {}", absence.node, absence.first_ms)).collect();
-    Some(Condition { since: since_ms.map(moment), parts, ..plain(context, alert.cause) })
+    Some(Condition {
+        since: since_ms.map(moment),
+        is_start_known: since_ms.is_some(),
+        parts,
+        ..plain(context, alert.cause)
+    })
 }
 
 fn of_listed(context: Context<'_>, listed: &Listed) -> Condition {
@@ -126,6 +132,8 @@ fn of_listed(context: Context<'_>, listed: &Listed) -> Condition {
         about: subject.clone(),
         parts: listed.parts.clone(),
         since: listed.since_ms.map(|unix_ms| context.now.at_unix_ms(unix_ms)),
+        is_start_known: listed.is_start_known,
+        is_ending: listed.is_ending,
         is_silenced: listed.is_due_to_hold || is_held || is_unwanted,
         ..Condition::new(topic.clone(), rule)
     }

@@ -148,7 +148,8 @@ fn a_lost_quorum_is_one_page_for_its_agents_and_for_the_subjects_that_they_canno
     bench.warden.blindness = Some(Blindness::TooFewVoters);
     for subject in &mut bench.warden.subjects {
         subject.health = Health::Unseen;
-        subject.outage = Some(Outage { since: Timestamp::ZERO, since_ms: 0, is_inherited: false });
+        subject.outage =
+            Some(Outage { since: Timestamp::ZERO, since_ms: 0, is_inherited: false, is_only_noticed: false });
         subject.vote = subject.vote.map(|_| Vote::Missing);
     }
     assert_eq!(bench.run(HOUR).sent, ["300 no_quorum"]);

@@ -44,6 +44,7 @@ struct Bench {
     sent: Vec<String>,
     open: Vec<(Page, u64)>,
     resolved_spells: Option<Spells>,
+    ended_ms: u64,
 }
 
 fn settings() -> Settings {
@@ -100,6 +101,8 @@ fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> Listed {
         parts: Vec::new(),
         is_error: false,
         since_ms: None,
+        is_start_known: false,
+        is_ending: false,
         is_due_to_hold: false,
         is_normal_at_start: false,
     }
@@ -123,6 +126,7 @@ impl Bench {
             sent: Vec::new(),
             open: Vec::new(),
             resolved_spells: None,
+            ended_ms: 0,
         }
     }
 
@@ -146,7 +150,8 @@ impl Bench {
                 page.topic.cause
             }
             Notice::Diagnosis(_) => "diagnosis".to_owned(),
-            Notice::Resolved { topics, spells, .. } => {
+            Notice::Resolved { topics, spells, ended_ms } => {
+                self.ended_ms = ended_ms;
                 self.resolved_spells = spells;
                 self.open.retain(|(open, _)| !topics.contains(&open.topic));
                 format!("end of {}", Vec::from_iter(topics.into_iter().map(|topic| topic.cause)).join(" and "))
@@ -162,7 +167,7 @@ impl Bench {
     fn fails(&mut self, name: &str, fault: &str, next: Next) -> &mut Self {
         let Now { boot: since, unix_ms: since_ms } = at(self.second);
         self.with(name, |subject| {
-            subject.outage.get_or_insert(Outage { since, since_ms, is_inherited: false });
+            subject.outage.get_or_insert(Outage { since, since_ms, is_inherited: false, is_only_noticed: false });
             subject.health = Health::Down;
             subject.fault = Some(Fault::parse(fault).unwrap());
             subject.next = next;
@@ -215,7 +220,8 @@ impl Bench {
         self.alerter = Alerter::resume(self.settings.clone(), now, self.open.iter().map(saved).collect(), memory);
 
         for subject in &mut self.warden.subjects {
-            let inherited = Outage { since: now.boot, since_ms: now.unix_ms, is_inherited: true };
+            let inherited =
+                Outage { since: now.boot, since_ms: now.unix_ms, is_inherited: true, is_only_noticed: true };
             subject.outage = subject.outage.map(|_| inherited);
             subject.recoveries = 0;
         }

@@ -56,7 +56,9 @@ fn a_crash_without_a_quorum_is_dated_from_the_crash_whenever_the_warden_restarts
     let unseen = |db: &mut SubjectFacts| db.health = Health::Unseen;
     let mut bench = Bench::new();
     bench.warden.blindness = Some(Blindness::TooFewVoters);
-    bench.with("db", |db| db.outage = Some(Outage { since: Timestamp::ZERO, since_ms: 0, is_inherited: false }));
+    bench.with("db", |db| {
+        db.outage = Some(Outage { since: Timestamp::ZERO, since_ms: 0, is_inherited: false, is_only_noticed: false })
+    });
     bench.with("db", unseen).run(100).restart_warden().run(100).restart_warden().run(70);
 
     bench.fails("db", EXIT_1, lacks_voters.clone()).with("db", |db| db.outage.as_mut().unwrap().since_ms = 270_000);

@@ -9,7 +9,7 @@ impl Bench {
     fn is_unproven(&mut self, name: &str) -> &mut Self {
         let Now { boot: since, unix_ms: since_ms } = at(self.second);
         self.with(name, |subject| {
-            subject.outage = Some(Outage { since, since_ms, is_inherited: false });
+            subject.outage = Some(Outage { since, since_ms, is_inherited: false, is_only_noticed: false });
             subject.health = Health::Unproven;
         })
     }
@@ -94,4 +94,36 @@ fn an_open_page_is_reported_with_its_spells_until_it_is_resolved() {
     assert_eq!(open_page(bench.restart_warden().run(1)), Some(seconds(705, 100)));
     assert_eq!(open_page(bench.with("db", |db| db.is_held = true).run(1)), Some(seconds(705, 100)));
     assert_eq!(open_page(bench.run(300)), None);
+}
+
+#[test]
+fn an_outage_from_before_the_warden_is_only_noticed_unless_systemd_dates_it() {
+    for (dated_ms, expected) in [(None, (1000, true)), (Some(820_000), (820, false))] {
+        let mut bench = Bench::new();
+        bench.run(1000).fails("db", EXIT_1, Next::Nothing).restart_warden().run(2);
+        if let Some(since_ms) = dated_ms {
+            bench.with("db", |db| db.outage = db.outage.map(|it| Outage { since_ms, is_only_noticed: false, ..it }));
+        }
+        let start = |bench: &Bench| (bench.last_since(), bench.open[0].0.is_only_noticed);
+
+        assert_eq!(start(bench.run(300)), expected);
+        assert_eq!(start(bench.restart_warden().run(HOUR)), expected, "a reminder from another warden");
+        assert_eq!(bench.pages("still_down"), [1300, 4900]);
+    }
+}
+
+#[test]
+fn a_listed_problem_has_the_start_and_the_end_that_its_source_knows() {
+    let failed = Listed { since_ms: Some(0), is_start_known: true, ..listed("unit_failed", None, None) };
+    let runs_again = Listed { is_ending: true, ..failed.clone() };
+
+    let mut bench = Bench::new();
+    bench.run(600).list([failed.clone()]).run(100);
+    assert_eq!((bench.last_since(), bench.open[0].0.is_only_noticed), (0, false));
+
+    bench.list([runs_again.clone()]).run(100).list([failed]).run(100).list([runs_again]).run(300).list([]).run(20);
+    assert_eq!(bench.ended_ms, 900_000);
+
+    bench.list([listed("disk_low", None, Some("/srv"))]).run(100);
+    assert!(bench.open[0].0.is_only_noticed);
 }

@@ -12,7 +12,8 @@ use zeta_bft_core::protocol::warden::facts::Facts;
 impl PageText {
     pub fn of_page(page: &Page, overview: &Overview, facts: &Facts, now_ms: u64) -> Self {
         let cause = page.topic.known_cause().unwrap_or(PageCause::Other);
-        let dated = |problem| Problem { since_ms: Some(page.since_ms), ..problem };
+        let dated =
+            |problem| Problem { since_ms: Some(page.since_ms), is_start_known: !page.is_only_noticed, ..problem };
 
         match node::decide(page, cause, overview, facts, now_ms) {
             Concern::Problem(problem) => Self::of_problem(&dated(problem)),
@@ -32,6 +33,7 @@ impl PageText {
         let outage = Outage { has_new_error: page.why == Why::ErrorLine, ..outage };
         let repair = problem.repair.iter().map(|repair| Field::new("Repair", repair));
         let fields = repair.chain(Self::of_problem(&problem).fields).chain(Field::of_update(&outage)).collect();
-        Self { headline: outage.headline("", outage.why.as_deref()), fields, outage: Some(outage), since_ms: None }
+        let headline = outage.headline("", outage.why.as_deref());
+        Self { headline, fields, outage: Some(outage), since_ms: None, is_only_noticed: page.is_only_noticed }
     }
 }

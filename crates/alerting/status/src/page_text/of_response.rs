@@ -9,21 +9,26 @@ impl PageText {
     /// `queued` is the page as it was raised. If that is not about an outage, it keeps its headline. If the response has
     /// no next step for it either, its problem has just ended, and it stays as it is.
     pub fn of_response(queued: Self, response: &Response, now_ms: u64) -> Self {
+        let is_only_noticed = queued.is_only_noticed;
         let Some(observed) = &response.observed else {
             let has_step = response.next_step.text().is_some();
-            return if has_step { Self { fields: fields(response, &[], now_ms).collect(), ..queued } } else { queued };
+            return if has_step {
+                Self { fields: fields(response, &[], is_only_noticed, now_ms).collect(), ..queued }
+            } else {
+                queued
+            };
         };
 
         let (why, stated) = why(observed, &response.evidence);
         let length = response.span.filter(|_| queued.outage.as_ref().is_some_and(|it| it.since_ms.is_some()));
-        let length = length.map(|span| span.in_headline(now_ms)).unwrap_or_default();
+        let length = length.filter(|_| !is_only_noticed).map(|span| span.in_headline(now_ms)).unwrap_or_default();
 
         let first = [
             observed.is_up_again.then(|| Field::new("Now", "up, but not long enough to count as recovered")),
             response.repair.as_ref().map(|repair| Field::new("Repair", repair.replace(SEPARATOR, " "))),
             Field::of_update(&observed.outage),
         ];
-        let fields = first.into_iter().flatten().chain(fields(response, &stated, now_ms)).collect();
+        let fields = first.into_iter().flatten().chain(fields(response, &stated, is_only_noticed, now_ms)).collect();
         Self { headline: observed.outage.headline(&length, why.as_deref()), fields, ..queued }
     }
 }
@@ -62,7 +67,7 @@ fn why(observed: &Observed, evidence: &Evidence) -> (Option<String>, Vec<Label>)
 }
 
 /// Text from the subject or from a single agent is untrusted, so it is put in quotes.
-fn fields(response: &Response, stated: &[Label], now_ms: u64) -> impl Iterator<Item = Field> {
+fn fields(response: &Response, stated: &[Label], is_only_noticed: bool, now_ms: u64) -> impl Iterator<Item = Field> {
     let has_finding = matches!(response.observed, Some(Observed { cause: Cause::Finding(_), .. }));
     let text = move |label| match label {
         _ if stated.contains(&label) => None,
@@ -77,5 +82,8 @@ fn fields(response: &Response, stated: &[Label], now_ms: u64) -> impl Iterator<I
         Label::NextStep | Label::WayBack => response.line(label, now_ms),
         _ => response.line(label, now_ms).map(|text| untrusted::field(&text)),
     };
-    Label::ALL.iter().filter_map(move |&label| Some(Field::new(label.as_str(), text(label)?)))
+    Label::ALL.iter().filter_map(move |&label| match label {
+        Label::Since => Some(Field::start(is_only_noticed, text(label)?)),
+        _ => Some(Field::new(label.as_str(), text(label)?)),
+    })
 }

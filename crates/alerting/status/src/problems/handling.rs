@@ -22,6 +22,8 @@ impl Problem {
             parts: self.parts.clone(),
             is_error: self.severity == Severity::Error,
             since_ms: self.since_ms,
+            is_start_known: self.is_start_known,
+            is_ending: self.is_ending,
             is_due_to_hold: self.is_due_to_hold,
             is_normal_at_start: self.is_normal_at_start,
         })
@@ -76,9 +78,15 @@ impl Attention {
             (Kind::Hold | Kind::Stopped | Kind::SettingsLoosened | Kind::UncleanBoot, _)
             | (Kind::Unchecked, Severity::Notice) => Self::IfUnintended,
             (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::Idle, _) => Self::NotNeeded,
-            (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked | Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed, _) => {
-                Self::Needed
-            }
+            (
+                Kind::OldVersion
+                | Kind::Unapplied
+                | Kind::Unchecked
+                | Kind::DiskLow
+                | Kind::DiskReadOnly
+                | Kind::UnitFailed,
+                _,
+            ) => Self::Needed,
             (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes | Kind::Recovering, _) => Self::IfItLasts,
             (Kind::Budget | Kind::BadUpdate | Kind::CrashesOften, _) | (Kind::Post, Severity::Warning) => {
                 Self::IfItLasts

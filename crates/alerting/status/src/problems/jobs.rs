@@ -5,14 +5,21 @@ use crate::site::Site;
 use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
 use zeta_bft_core::protocol::evidence::{JobTrouble, RunLimit};
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{Facts, SubjectFacts};
 use zeta_bft_settings::platform::platform;
 
 /// `starts` has the problems that the alerter knows. Such a warning stays until the job is seen to work.
-pub(crate) fn problems(facts: &Facts, starts: &BTreeMap<Topic, u64>, site: &Site) -> Vec<Problem> {
+pub(crate) fn problems(
+    facts: &Facts,
+    starts: &BTreeMap<Topic, u64>,
+    site: &Site,
+    unix_ms: impl Fn(Timestamp) -> u64,
+) -> Vec<Problem> {
     let of_job = |job: &SubjectFacts| {
         let trouble = job.runs.job_trouble();
         let problem = (trouble.is_some() || job.runs.is_job_in_doubt()).then(|| problem(job, trouble, site))?;
+        let problem = problem.since(job.runs.trouble_since().map(&unix_ms));
         (trouble.is_some() || starts.contains_key(&problem.listed()?.topic)).then_some(problem)
     };
     facts.subjects.iter().filter(|job| job.health.is_up()).filter_map(of_job).collect()

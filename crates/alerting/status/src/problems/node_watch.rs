@@ -71,7 +71,10 @@ fn of_units(units: &[&Warning]) -> Option<Problem> {
 
     let parts = units.iter().map(|unit| unit.key.clone()).collect();
     let problem = Problem::new(Kind::UnitFailed, Severity::Notice, text, next_step);
-    Some(Problem { parts, ..problem.paged_as(PageCause::UnitFailed) })
+    // `None` is the least, so one unit without a known start leaves the whole list without one.
+    let since_ms = units.iter().map(|unit| unit.since_ms).min().flatten();
+    let is_ending = units.iter().all(|unit| unit.is_ending);
+    Some(Problem { parts, since_ms, is_ending, ..problem.paged_as(PageCause::UnitFailed) })
 }
 
 #[cfg(test)]

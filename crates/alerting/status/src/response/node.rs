@@ -65,9 +65,8 @@ pub(crate) fn decide(page: &Page, cause: PageCause, overview: &Overview, facts: 
         Journal | ConfigInvalid | JournalLost | WardenDown | ExecutorDown | CollectorDown | DiskFull | TooSlow
         | PagesUndelivered | Credential | CheckFails | TicksFail | Stalled | CostLimit | Settings | PostsUnstaffed
         | FewVendors | EvictionNear | NodeCondition | Workload | PodsUnreadable | K3sConfig | K3sConfigRolledBack
-        | K3sRolledBack | ClusterDns | K3sTunnel | K3sPeer | CrashesOften | UncleanBoot | DiskLow | DiskReadOnly | UnitFailed => {
-            unlisted(cause)
-        }
+        | K3sRolledBack | ClusterDns | K3sTunnel | K3sPeer | CrashesOften | UncleanBoot | DiskLow | DiskReadOnly
+        | UnitFailed => unlisted(cause),
     })
 }
 

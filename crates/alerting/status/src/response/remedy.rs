@@ -161,7 +161,9 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
             match block.and_then(|block| block.next_step.clone()) {
                 Some(step) => step,
                 None if details.notes.is_disk_full => {
-                    format!("Its home, `working_dir` or /tmp is on a full disk. Free disk space or inodes (`df -h`, `df -i`). {NO_RESTART}")
+                    format!(
+                        "Its home, `working_dir` or /tmp is on a full disk. Free disk space or inodes (`df -h`, `df -i`). {NO_RESTART}"
+                    )
                 }
                 None => in_log,
             }

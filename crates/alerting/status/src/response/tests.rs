@@ -50,7 +50,12 @@ fn a_subjects_text_cannot_add_a_field_to_a_page() {
 fn no_page_is_changed_by_another_volume_that_is_nearly_full() {
     for (title, mut example) in cases::all() {
         let (_, alone) = example.page();
-        example.others.push(Problem::new(Kind::DiskLow, Severity::Notice, "the disk at /srv is 97.5% full", "Free it."));
+        example.others.push(Problem::new(
+            Kind::DiskLow,
+            Severity::Notice,
+            "the disk at /srv is 97.5% full",
+            "Free it.",
+        ));
 
         assert_eq!(example.page().1, alone, "{title}");
     }

@@ -51,7 +51,15 @@ fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_on
 
     let topic = Topic { subject: Some("otto".into()), ..Topic::of_node("no_quorum") };
     let severity = zeta_bft_alerter::Severity::Critical;
-    let page = Page { topic, why: Why::First, severity, since_ms: 5000, earlier: None, needs_person: true };
+    let page = Page {
+        topic,
+        why: Why::First,
+        severity,
+        since_ms: 5000,
+        is_only_noticed: false,
+        earlier: None,
+        needs_person: true,
+    };
     let text = page_text::PageText::of_page(&page, &overview, &facts, 9000).to_string();
     assert_eq!(text.matches("lior's agent does not report").count(), 1, "{text}");
     assert!(text.contains("| Repair: no repair until more agents can vote |"), "{text}");

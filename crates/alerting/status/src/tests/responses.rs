@@ -131,7 +131,15 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
 
         let topic = Topic { subject: Some("otto".into()), ..Topic::of_node("still_down") };
         let severity = zeta_bft_alerter::Severity::Critical;
-        let page = Page { topic, why: Why::First, severity, since_ms: 5000, earlier: None, needs_person: false };
+        let page = Page {
+            topic,
+            why: Why::First,
+            severity,
+            since_ms: 5000,
+            is_only_noticed: false,
+            earlier: None,
+            needs_person: false,
+        };
         let text = page_text::PageText::of_page(&page, &overview, &facts, 9000);
 
         let field = |label| text.fields.iter().find(|field| field.label == label).map(|field| field.text.clone());

@@ -87,7 +87,9 @@ fn is_low(Level { usage, near, ends_in, .. }: &Level, was_low: bool) -> bool {
     let slack = u64::from(was_low);
     let is_little = usage.resource == Resource::Inodes || usage.free < (LOW_GIB_FREE + slack) << 30;
 
-    ends_in.is_some() || (*near && is_below(usage, FILLING_PERCENT_FREE + slack)) || (is_little && is_below(usage, LOW_PERCENT_FREE + slack))
+    ends_in.is_some()
+        || (*near && is_below(usage, FILLING_PERCENT_FREE + slack))
+        || (is_little && is_below(usage, LOW_PERCENT_FREE + slack))
 }
 
 fn warning(level: &Level, disk: &LocalDisk) -> Warning {

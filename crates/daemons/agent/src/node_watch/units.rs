@@ -41,6 +41,8 @@ struct Trouble {
     details: OtherDetails,
     has_given_up: bool,
     is_due: bool,
+    /// Whether the unit runs, and has not failed since the last sample.
+    is_ending: bool,
 }
 
 impl Failures {
@@ -68,10 +70,11 @@ impl Failures {
         }
     }
 
-    /// Returns one warning for each unit. `subjects` has their names by unit.
+    /// Returns one warning for each unit. `now_ms` is the Unix time, and `subjects` has their names by unit.
     pub(super) fn check(
         &mut self,
         now: Timestamp,
+        now_ms: u64,
         sample: Vec<OtherUnit>,
         subjects: &BTreeMap<String, String>,
     ) -> Checked {
@@ -85,7 +88,11 @@ impl Failures {
             known.follow(now, &unit, self.wait);
 
             if let Some(trouble) = known.trouble.as_ref().filter(|trouble| trouble.is_due) {
-                checked.warnings.push(trouble.warning(&unit, subjects));
+                // systemd dates only a unit's last run, and earlier ones may have failed before this agent started.
+                let is_dated = trouble.since >= self.started || (unit.restarts == 0 && !trouble.details.has_timer);
+                let age_ms = now.saturating_since(trouble.since).as_millis() as u64;
+                let since_ms = is_dated.then(|| now_ms.saturating_sub(age_ms));
+                checked.warnings.push(Warning { since_ms, ..trouble.warning(&unit, subjects) });
             } else if is_new_agent && (known.trouble.is_some() || unit.phase == Phase::Changing) {
                 checked.undecided.push(unit.name.clone());
             }
@@ -115,6 +122,7 @@ impl Known {
 
         // A service that runs may have been fixed, so it counts only up to its last failure.
         let until = if unit.phase == Phase::Running && !is_job { trouble.latest } else { now };
+        trouble.is_ending = unit.phase == Phase::Running && !is_job && !has_restarted;
         let has_failed = !self.exits_cleanly && (trouble.has_given_up || trouble.details.result != "success");
         trouble.is_due = has_failed && (trouble.is_due || until.saturating_since(trouble.since) >= wait);
     }
@@ -122,8 +130,14 @@ impl Known {
     /// Records that a run has ended, or that systemd has started another.
     fn note(&mut self, now: Timestamp, phase: Phase, details: &OtherDetails) {
         let changed_at = details.changed_at;
-        let new =
-            || Trouble { since: changed_at, latest: now, details: details.clone(), has_given_up: false, is_due: false };
+        let new = || Trouble {
+            since: changed_at,
+            latest: now,
+            details: details.clone(),
+            has_given_up: false,
+            is_due: false,
+            is_ending: false,
+        };
         let trouble = self.trouble.get_or_insert_with(new);
         if self.exits_cleanly {
             trouble.since = changed_at;
@@ -163,7 +177,7 @@ impl Trouble {
         };
 
         let related = linked.iter().filter_map(|unit| subjects.get(unit)).cloned().collect();
-        Warning { key: unit.name.clone(), text, page: true, related, ..Warning::default() }
+        Warning { key: unit.name.clone(), text, page: true, related, is_ending: self.is_ending, ..Warning::default() }
     }
 }
 

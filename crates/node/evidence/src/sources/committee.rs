@@ -39,7 +39,14 @@ impl Findings {
 
     pub(crate) fn status(&self) -> Vec<String> {
         let mut lines = vec![self.report.response.summary.clone()];
-        lines.extend(self.labelled(&[Label::Since, Label::Error, Label::LastLine, Label::Exit, Label::Ticks, Label::Stalled]));
+        lines.extend(self.labelled(&[
+            Label::Since,
+            Label::Error,
+            Label::LastLine,
+            Label::Exit,
+            Label::Ticks,
+            Label::Stalled,
+        ]));
 
         for warning in self.own.iter().filter(|problem| problem.kind.is_node_warning()) {
             lines.push(format!("Warning: {} {}", warning.text, warning.error.as_deref().unwrap_or_default()));

@@ -146,6 +146,11 @@ impl Clocks {
     }
 }
 
+/// Cuts a converted timestamp to whole seconds, so that the jitter between the two clocks does not change a reading.
+pub(super) fn whole_seconds(at: Timestamp) -> Timestamp {
+    Timestamp::ZERO + Duration::from_secs(at.saturating_since(Timestamp::ZERO).as_secs())
+}
+
 /// Facts about a unit that its systemd properties do not show, remembered from earlier events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Memory {

@@ -203,7 +203,8 @@ fn details(properties: &BTreeMap<&str, &Variant<'_>>) -> OtherDetails {
     OtherDetails {
         exit: of_main.and_then(|(code, status)| bad_exit(code, status)).or_else(|| commands.find_map(of_command)),
         has_timer: links.triggered_by.iter().any(|trigger| trigger.ends_with(".timer")),
-        linked: [links.requires, links.requisite, links.binds_to, links.part_of, links.required_by, links.triggers].concat(),
+        linked: [links.requires, links.requisite, links.binds_to, links.part_of, links.required_by, links.triggers]
+            .concat(),
         ..details
     }
 }

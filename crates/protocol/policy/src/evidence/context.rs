@@ -18,6 +18,8 @@ pub struct UnitContext {
     /// The unit is a job, or a socket starts it. It counts as running between its runs.
     pub is_triggered: bool,
     pub job_trouble: Option<JobTrouble>,
+    /// When the unit went down without being stopped, or else its `job_trouble` began, by systemd's own timestamps.
+    pub trouble_since: Option<Timestamp>,
     /// The job's timer is meant to repeat, and is not seen to. Unlike `job_trouble`, this has no grace period.
     pub is_timer_in_doubt: bool,
     pub pending: Option<Pending>,

@@ -38,8 +38,18 @@ impl Bench {
     fn page(&mut self, second: u64, cause: &str, why: Why, severity: alerter::Severity, since_ms: u64) {
         let outage = Outage { what: "db is down".into(), since_ms: Some(since_ms), ..Outage::default() };
         let text = PageText { outage: Some(outage), ..PageText::from("db is down") };
-        self.at(second)
-            .page(&Page { topic: of_db(cause), why, severity, since_ms, earlier: None, needs_person: false }, text);
+        self.at(second).page(
+            &Page {
+                topic: of_db(cause),
+                why,
+                severity,
+                since_ms,
+                is_only_noticed: false,
+                earlier: None,
+                needs_person: false,
+            },
+            text,
+        );
     }
 
     fn deliver(&mut self) -> Vec<Notice> {

@@ -263,7 +263,8 @@ fn of_personas() -> Vec<(&'static str, Example)> {
         ("A tick prints ENOSPC", blocked(Reason::DiskFull, "ENOSPC: System limit for number of file watchers reached")),
         (
             "A tick prints ENOSPC, and its wrapper finds a full disk",
-            blocked(Reason::DiskFull, "ENOSPC: no space left on device").with(|it| it.details.notes.is_disk_full = true),
+            blocked(Reason::DiskFull, "ENOSPC: no space left on device")
+                .with(|it| it.details.notes.is_disk_full = true),
         ),
         ("A tick's connection is refused", blocked(Reason::NetworkDown, "psql: error: Connection refused")),
         ("A persona is halted for its settings", halted),

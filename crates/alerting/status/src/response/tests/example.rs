@@ -92,7 +92,8 @@ impl Example {
         example.status.pid.take_if(|_| matches!(class, FaultClass::Crash | FaultClass::Operator));
         example.facts.health = Health::Down;
         example.facts.fault = Fault::parse(&format!("{class} {reason}"));
-        example.facts.outage = Some(Outage { since: now(), since_ms: START_MS, is_inherited: false });
+        example.facts.outage =
+            Some(Outage { since: now(), since_ms: START_MS, is_inherited: false, is_only_noticed: false });
         example
     }
 

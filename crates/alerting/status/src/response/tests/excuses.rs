@@ -1,6 +1,6 @@
 //! The warnings and pages about a reload or a queued job that does not end.
 
-use super::example::Example;
+use super::example::{Example, START_MS};
 use crate::problems::{Problem, excuses};
 use crate::response::details::{Details, Finding};
 use crate::site::Site;
@@ -36,7 +36,7 @@ pub(super) fn outages() -> Vec<(&'static str, Example)> {
 fn warning_after(minutes: u64, known: &BTreeMap<Topic, u64>) -> Option<Problem> {
     let example = Example::working("shop").with(pending_for(Pending::Reload, 0));
     let facts = Facts { at: now() + Duration::from_mins(minutes), subjects: vec![example.facts], ..Facts::default() };
-    excuses::problems(&facts, known, &Site::of(Some(&example.policy), true)).pop()
+    excuses::problems(&facts, known, &Site::of(Some(&example.policy), true), |_| 0).pop()
 }
 
 #[test]
@@ -49,4 +49,22 @@ fn a_reload_is_a_warning_after_ten_minutes_or_at_once_if_an_earlier_warden_has_p
 
     let known = [(warning.listed().unwrap().topic, 0)].into();
     assert_eq!(warning_after(0, &known), Some(warning));
+}
+
+#[test]
+fn a_reload_is_dated_from_its_start_if_the_warden_saw_that() {
+    for (was_seen_before, expected) in [(true, (Some(START_MS - 600_000), true)), (false, (Some(START_MS), false))] {
+        let mut example = Example::working("shop");
+        if was_seen_before {
+            let unit = UnitState::never_started(Incarnation::default());
+            example.facts.runs.observe(now(), &unit, &UnitContext::default());
+        }
+        let example = example.with(pending_for(Pending::Reload, 0));
+
+        let facts =
+            Facts { at: now() + Duration::from_mins(10), subjects: vec![example.facts.clone()], ..Facts::default() };
+        let problems = example.overview(&facts, &Site::default(), START_MS).problems;
+        let listed = problems.iter().find_map(Problem::listed).unwrap();
+        assert_eq!((listed.since_ms, listed.is_start_known), expected);
+    }
 }

@@ -29,7 +29,7 @@ fn checks(samples: &str, has_timer: bool) -> Vec<Checked> {
             'z' | 'n' => (Phase::AwaitsRestart, "success"),
             'c' => (Phase::Changing, "success"),
             'r' | 'R' | 'X' | 'Z' => (Phase::Running, "success"),
-            _ => return failures.check(at(minute), Vec::new(), &subjects),
+            _ => return failures.check(at(minute), minute * 60_000, Vec::new(), &subjects),
         };
 
         let details = OtherDetails {
@@ -41,7 +41,7 @@ fn checks(samples: &str, has_timer: bool) -> Vec<Checked> {
             linked: vec!["postgresql.service".into(), "dbus.socket".into()],
         };
         let unit = OtherUnit { name: "x.service".into(), phase, restarts, details: Some(details) };
-        failures.check(at(minute), vec![unit], &subjects)
+        failures.check(at(minute), minute * 60_000, vec![unit], &subjects)
     };
     (0..).zip(samples.chars()).map(check).collect()
 }
@@ -95,6 +95,14 @@ fn a_warning_has_the_last_result_that_was_seen_and_the_linked_subjects() {
 }
 
 #[test]
+fn a_warning_is_dated_from_the_first_failure_and_says_when_the_unit_runs_again() {
+    for (samples, is_ending) in [("--FFFFFFFFFFF", false), ("--FFFFFFFFFFFr", true), ("--aRRRRRRRRRRR", false)] {
+        let warning = checks(samples, false).pop().unwrap().warnings.remove(0);
+        assert_eq!((warning.since_ms, warning.is_ending), (Some(120_000), is_ending), "{samples}");
+    }
+}
+
+#[test]
 fn a_new_agent_reports_an_old_failure_at_once_but_no_old_restart() {
     let old = |name: &str, phase| {
         let details = OtherDetails { result: "signal".into(), ..OtherDetails::default() };
@@ -102,9 +110,10 @@ fn a_new_agent_reports_an_old_failure_at_once_but_no_old_restart() {
     };
     let sample = vec![old("failed.service", Phase::Failed), old("recovered.service", Phase::Running)];
 
-    let checked = Failures::new(at(0), WAIT).check(at(0), sample, &BTreeMap::new());
+    let checked = Failures::new(at(0), WAIT).check(at(0), 0, sample, &BTreeMap::new());
     assert_eq!(Vec::from_iter(checked.warnings.iter().map(|it| it.key.as_str())), ["failed.service"]);
     assert_eq!(checked.undecided, [""; 0]);
+    assert_eq!(checked.warnings[0].since_ms, None, "it was restarted, so it may have failed before that");
 }
 
 #[test]

@@ -89,7 +89,12 @@ impl Scene {
         let shop = &mut self.facts.subjects[0];
         let has_outage = matches!(health, Down | Recovering | Unproven | Unseen) && !shop.is_held;
         shop.health = health;
-        shop.outage = has_outage.then_some(facts::Outage { since: Timestamp::ZERO, since_ms, is_inherited: false });
+        shop.outage = has_outage.then_some(facts::Outage {
+            since: Timestamp::ZERO,
+            since_ms,
+            is_inherited: false,
+            is_only_noticed: false,
+        });
     }
 
     /// Stops the warden, and starts another from the stored bytes after `pause`.

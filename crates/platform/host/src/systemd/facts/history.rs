@@ -60,6 +60,11 @@ impl Facts {
         clocks.boot_time(self.state_changed_at)
     }
 
+    /// When the unit's last run ended. `None` if it has had none in this boot.
+    pub(in crate::systemd) fn went_down_at(&self, clocks: Clocks) -> Option<Timestamp> {
+        (self.inactive_enter_at != 0).then(|| clocks.boot_time(self.inactive_enter_at))
+    }
+
     /// Whether the unit's latest run had begun at that time, and had not begun to stop.
     pub(in crate::systemd) fn was_running_at(&self, at: u64) -> bool {
         let has_left = self.active_exit_at > self.inactive_exit_at;

@@ -1,6 +1,6 @@
 //! What a unit's properties show beyond its `UnitState`, for messages.
 
-use super::{Clocks, Facts, Phase};
+use super::{Clocks, Facts, Phase, whole_seconds};
 use std::time::Duration;
 use zeta_bft_policy::evidence::{RunResult, StopStage, UnitNote};
 use zeta_bft_policy::types::Timestamp;
@@ -35,10 +35,7 @@ impl Facts {
         let stage = self.sub()?.stop_stage()?;
         let limit = if stage == StopStage::Aborted { self.abort_limit } else { self.stop_limit };
 
-        // Whole seconds, so that the jitter between the two clocks does not change the note.
-        let until = limit.map(|limit| self.changed_at(clocks) + Duration::from_micros(limit));
-        let until =
-            until.map(|at| Timestamp::ZERO + Duration::from_secs(at.saturating_since(Timestamp::ZERO).as_secs()));
+        let until = limit.map(|limit| whole_seconds(self.changed_at(clocks) + Duration::from_micros(limit)));
         Some(UnitNote::SlowStop { stage, until })
     }
 }

@@ -10,18 +10,18 @@ use zeta_bft_policy::types::Timestamp;
 const TIMER_GRACE: Duration = Duration::from_mins(1);
 
 impl Graph {
-    /// The trouble, and the time from which it counts.
+    /// The trouble, when it began, and how long it must last to count.
     pub(super) fn job_trouble(
         &self,
         name: &str,
         unit: &Unit,
         reading: &Reading,
         clocks: Clocks,
-    ) -> Option<(JobTrouble, Timestamp)> {
+    ) -> Option<(JobTrouble, Timestamp, Duration)> {
         let facts = &unit.facts;
         // systemd ends a stage that has a time limit. One without it may hang for ever.
         let long_run = |since: Option<Timestamp>| {
-            Some((JobTrouble::LongRun(facts.missing_limit()?), since? + JobTrouble::LONG_RUN))
+            Some((JobTrouble::LongRun(facts.missing_limit()?), since?, JobTrouble::LONG_RUN))
         };
 
         match unit.phase {
@@ -31,11 +31,11 @@ impl Graph {
             Phase::Down if facts.job() == 0 => {
                 let (timer, since) =
                     self.repeating_timer(name, unit, clocks).filter(|_| self.have_all_elapsed(name, unit))?;
-                Some((JobTrouble::TimerElapsed(timer), since + TIMER_GRACE))
+                Some((JobTrouble::TimerElapsed(timer), since, TIMER_GRACE))
             }
             Phase::Up if facts.remains_without_process() => {
                 let (timer, since) = self.repeating_timer(name, unit, clocks)?;
-                Some((JobTrouble::TimerBlocked(timer), since + TIMER_GRACE))
+                Some((JobTrouble::TimerBlocked(timer), since, TIMER_GRACE))
             }
             Phase::Up if reading.context.is_job => {
                 long_run(reading.state.active_since.filter(|_| self.is_started_repeatedly(name, unit)))

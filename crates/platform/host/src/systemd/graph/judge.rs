@@ -10,7 +10,7 @@
 //!   that is no oneshot, and that starts at boot or whose timer has fired for the last time, as it was meant to.
 
 use super::{Ending, Event, Graph, MAX_DEPTH, Unit};
-use crate::systemd::facts::{Clocks, Facts, Phase};
+use crate::systemd::facts::{Clocks, Facts, Phase, whole_seconds};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_policy::evidence::{
@@ -80,8 +80,17 @@ impl Graph {
             self.judge_triggered(name, unit, clocks, &mut reading);
         }
 
-        let (trouble, trouble_at) = self.job_trouble(name, unit, &reading, clocks).unzip();
-        reading.context.job_trouble = trouble.filter(|_| trouble_at <= Some(clocks.boot));
+        let mut trouble_at = None;
+        if let Some((trouble, since, grace)) = self.job_trouble(name, unit, &reading, clocks) {
+            trouble_at = Some(since + grace);
+            if since + grace <= clocks.boot {
+                reading.context.job_trouble = Some(trouble);
+                reading.context.trouble_since = Some(whole_seconds(since));
+            }
+        } else if is_down && !state.job_pending && !reading.state.is_running() && !reading.state.stop_requested {
+            reading.context.trouble_since = unit.facts.went_down_at(clocks).map(whole_seconds);
+        }
+
         let coming =
             [trouble_at, unit.facts.stop_is_slow_at(clocks)].into_iter().flatten().filter(|at| *at > clocks.boot);
         reading.expires_at = coming.chain(reading.expires_at).min();
@@ -233,6 +242,7 @@ impl Graph {
             cause: None,
             note: unit.facts.note(clocks),
             job_trouble: None,
+            trouble_since: None,
             is_timer_in_doubt: self.is_timer_in_doubt(name, unit, clocks) && !is_declared_daemon,
             pending: unit.facts.pending(),
             is_own_stop: false,

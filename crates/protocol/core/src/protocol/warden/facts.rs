@@ -174,6 +174,8 @@ pub struct Outage {
     pub since_ms: u64,
     /// Whether it has lasted since the warden started, and so may be older.
     pub is_inherited: bool,
+    /// Whether `since_ms` is only when the warden started, because nothing dates an inherited outage.
+    pub is_only_noticed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -176,9 +176,11 @@ fn a_running_job_works_and_is_trouble_after_an_hour_unless_it_has_a_time_limit()
             ("TimeoutStartUSec", limit.into()),
         ];
         systemd.signal(APP, running);
+        let began = trouble.as_ref().map(|_| Timestamp::from_nanos(systemd.now / 1_000_000 * 1_000_000_000));
 
         assert_eq!(systemd.job_after(59 * MINUTE), (true, None));
         assert_eq!(systemd.job_after(MINUTE), (true, trouble));
+        assert_eq!(systemd.judge().context.trouble_since, began);
     }
 }
 

@@ -13,6 +13,8 @@ pub struct Excuse {
     pub pending: Pending,
     /// When this warden first saw it.
     pub since: Timestamp,
+    /// Whether it was there when the warden started, and so may be older.
+    pub is_inherited: bool,
     /// How long it may last without a warning.
     pub limit: Duration,
     /// Whether it rules out a repair. A service that reloads by itself has no systemd job.
@@ -21,13 +23,21 @@ pub struct Excuse {
 
 impl Excuse {
     /// The unit's present excuse, which continues an `earlier` one of its kind.
-    pub(super) fn of(now: Timestamp, unit: &UnitState, context: &UnitContext, earlier: Option<Self>) -> Option<Self> {
+    pub(super) fn of(
+        now: Timestamp,
+        unit: &UnitState,
+        context: &UnitContext,
+        earlier: Option<Self>,
+        is_first_sample: bool,
+    ) -> Option<Self> {
         let pending = context.pending?;
-        let since = earlier.filter(|earlier| earlier.pending == pending).map_or(now, |earlier| earlier.since);
+        let earlier = earlier.filter(|earlier| earlier.pending == pending);
+        let since = earlier.map_or(now, |earlier| earlier.since);
+        let is_inherited = earlier.map_or(is_first_sample, |earlier| earlier.is_inherited);
         // A timer's job may be ordered after another job, which may take as long as any run.
         let limit = if context.is_job && pending == Pending::QueuedJob { JobTrouble::LONG_RUN } else { LIMIT };
 
-        Some(Self { pending, since, limit, has_job: unit.job_pending })
+        Some(Self { pending, since, is_inherited, limit, has_job: unit.job_pending })
     }
 
     pub fn is_over(self, now: Timestamp) -> bool {
@@ -48,7 +58,7 @@ mod tests {
         (0..200).find(|&minute| {
             let now = Timestamp::ZERO + Duration::from_mins(minute);
             let context = UnitContext { is_job, pending: pending(minute), ..UnitContext::default() };
-            excuse = Excuse::of(now, &unit, &context, excuse);
+            excuse = Excuse::of(now, &unit, &context, excuse, minute == 0);
             excuse.is_some_and(|excuse| excuse.is_over(now))
         })
     }

@@ -36,7 +36,10 @@ pub(in super::super) struct Observed {
 
 impl Observed {
     pub(in super::super) fn new(now: Timestamp, wall_ms: u64) -> Self {
-        Self { outage: Some(Outage { since: now, since_ms: wall_ms, is_inherited: true }), ..Self::default() }
+        Self {
+            outage: Some(Outage { since: now, since_ms: wall_ms, is_inherited: true, is_only_noticed: true }),
+            ..Self::default()
+        }
     }
 }
 
@@ -60,10 +63,17 @@ impl<C: StatementCodec> Warden<C> {
         let mut outage = self.continued_outage(subject);
         let health = self.judge_health(subject, outage);
 
+        let context = subject.context();
+        let ended_ms = context.trouble_since.filter(|_| context.job_trouble.is_none()).map(|at| self.wall_ms_at(at));
+
         // Only systemd can show a fault now. Until it did, nothing was known to be wrong with the subject.
         let was_only_unseen = observed.health == Health::Unseen && !observed.was_down;
         if was_only_unseen && health == Health::Down && self.blind_since.is_some() {
-            outage.since_ms = self.kernel.wall_ms();
+            outage.since_ms = ended_ms.unwrap_or(self.kernel.wall_ms());
+        }
+        // Once the subject was seen down, the run that has ended may be a later one.
+        if let Some(ended_ms) = ended_ms.filter(|_| outage.is_only_noticed && !observed.was_down) {
+            outage = Outage { since_ms: outage.since_ms.min(ended_ms), is_only_noticed: false, ..outage };
         }
         if self.kernel.local_hold_on(&subject.name).is_some() {
             outage = Outage { since: self.now(), is_inherited: false, ..outage };
@@ -92,6 +102,12 @@ impl<C: StatementCodec> Warden<C> {
         observed
     }
 
+    /// The Unix time of an earlier moment of this boot, in milliseconds.
+    pub(super) fn wall_ms_at(&self, at: Timestamp) -> u64 {
+        let age_ms = u64::try_from(self.now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
+        self.kernel.wall_ms().saturating_sub(age_ms)
+    }
+
     pub(super) fn published_outage(&self, subject: &Subject) -> Option<Outage> {
         subject.plan.observed.outage.filter(|_| self.kernel.local_hold_on(&subject.name).is_none())
     }
@@ -105,6 +121,7 @@ impl<C: StatementCodec> Warden<C> {
                 since: self.now(),
                 since_ms: first_failure_ms.unwrap_or(self.kernel.wall_ms()),
                 is_inherited: false,
+                is_only_noticed: false,
             }
         })
     }

@@ -122,10 +122,9 @@ impl<C: StatementCodec> Warden<C> {
     /// Shows an outage as starting with its first failed probe. No wait counts from there.
     pub(super) fn backdated(&self, outage: Outage, forecast: Forecast) -> Outage {
         let Some(since) = forecast.failing_since_ns.map(Timestamp::from_nanos) else { return outage };
-        let age_ms = u64::try_from(self.now().saturating_since(since).as_millis()).unwrap_or(u64::MAX);
 
         // Whole seconds, so that the jitter between the two clocks does not move it.
-        let since_ms = self.kernel.wall_ms().saturating_sub(age_ms) / 1000 * 1000;
+        let since_ms = self.wall_ms_at(since) / 1000 * 1000;
         Outage { since_ms: outage.since_ms.min(since_ms), ..outage }
     }
 }

@@ -32,6 +32,8 @@ pub struct Runs {
     good_run: Option<InvocationId>,
     note: Option<UnitNote>,
     job_trouble: Option<JobTrouble>,
+    trouble_since: Option<Timestamp>,
+    is_sampled: bool,
     is_triggered: bool,
     excuse: Option<Excuse>,
     is_timer_in_doubt: bool,
@@ -46,12 +48,14 @@ impl Runs {
     pub fn describe(&mut self, context: &UnitContext) {
         self.note.clone_from(&context.note);
         self.job_trouble.clone_from(&context.job_trouble);
+        self.trouble_since = context.trouble_since;
         self.is_triggered = context.is_triggered;
         self.is_timer_in_doubt = context.is_timer_in_doubt;
     }
 
     pub fn observe(&mut self, now: Timestamp, unit: &UnitState, context: &UnitContext) {
-        self.excuse = Excuse::of(now, unit, context, self.excuse);
+        self.excuse = Excuse::of(now, unit, context, self.excuse, !self.is_sampled);
+        self.is_sampled = true;
 
         // A job that is stopped in the middle of its run may exit with 0. systemd reports that exit before the stop's end.
         let has_succeeded = context.has_succeeded && !unit.stop_requested && !unit.job_pending;
@@ -113,6 +117,11 @@ impl Runs {
 
     pub const fn job_trouble(&self) -> Option<&JobTrouble> {
         self.job_trouble.as_ref()
+    }
+
+    /// See [`UnitContext::trouble_since`].
+    pub const fn trouble_since(&self) -> Option<Timestamp> {
+        self.trouble_since
     }
 
     /// Whether this is a job that has yet to show that it runs again and succeeds. Its [`JobTrouble`] may return.

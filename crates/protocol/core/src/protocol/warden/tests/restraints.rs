@@ -322,3 +322,29 @@ fn a_clean_exit_that_turns_into_a_wait_for_an_automatic_restart_is_repaired_but_
         assert_eq!(bench.acts.len(), repairs);
     }
 }
+
+#[test]
+fn a_crash_before_the_warden_started_is_dated_by_systemd_and_stays_so_through_a_repair() {
+    const AGE: Duration = Duration::from_secs(3);
+
+    let outage = |is_dated: bool| {
+        let mut bench = Bench::recovered_where(policy(|_| {}), Recovered::default(), |bench, name| {
+            if name != "otto" {
+                return bench.start(name);
+            }
+            let context = UnitContext { trouble_since: is_dated.then(|| bench.now - AGE), ..UnitContext::default() };
+            bench.step(WardenInput::UnitContextRead { subject: subject(name), context });
+            bench.kill(name);
+        });
+
+        bench.start("otto");
+        let context = UnitContext { trouble_since: Some(bench.now), ..UnitContext::default() };
+        bench.step(WardenInput::UnitContextRead { subject: subject("otto"), context });
+        bench.kill("otto");
+        bench.facts("otto").outage.unwrap()
+    };
+
+    let [dated, undated] = [true, false].map(outage);
+    assert_eq!((dated.is_only_noticed, undated.is_only_noticed), (false, true));
+    assert_eq!(Duration::from_millis(undated.since_ms - dated.since_ms), AGE);
+}
