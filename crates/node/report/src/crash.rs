@@ -29,7 +29,6 @@ const SHOW_LIMIT: Duration = Duration::from_secs(1);
 const LIMITS: Limits = Limits { lines: usize::MAX, bytes: 1024 * 1024, time: Duration::from_secs(10) };
 /// `SD_MESSAGE_UNIT_PROCESS_EXIT`, which systemd logs when a process of a unit fails.
 const PROCESS_EXIT: &str = "MESSAGE_ID=98e322203f7a4ed290d09fe03c09fe15";
-pub(crate) const SIGKILL: i32 = 9;
 
 /// Selects a run of a subject.
 #[derive(Debug, Serialize, Deserialize)]

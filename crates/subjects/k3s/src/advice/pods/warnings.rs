@@ -133,7 +133,7 @@ fn of_workload(Failing { workload, pods }: &Failing, pod: &FailingPod, page: boo
     let text = sentence![headline(&key, pod.fault), " (", alike, "): ", pod.detail.clone()];
     let is_crash_loop = pod.fault == Fault::CrashLoop;
     let error = pod.message.clone();
-    Warning { key, text, next_step, error, page, is_crash_loop, run: pod.run.clone(), related: Vec::new() }
+    Warning { key, text, next_step, error, page, is_crash_loop, run: pod.run.clone(), ..Warning::default() }
 }
 
 fn headline(workload: &str, fault: Fault) -> String {
