@@ -9,10 +9,10 @@ use testkit::whole::{contains, read_whole};
 use zeta_bft_core::protocol::record::RetriesToday;
 use zeta_bft_harness::budget::{Price, Spent};
 use zeta_bft_harness::session_totals::SessionTotals;
+use zeta_bft_harness::{Classifier, Harness};
 use zeta_bft_published::outages::Record;
 use zeta_bft_published::persona_days::Days;
 use zeta_bft_published::runaway::Runaway;
-use zeta_bft_harness::{Classifier, Harness};
 
 const VERIFY: &str = "verify state/warden/warden.journal history.jsonl state/agent-vera/last.receipt";
 

@@ -20,7 +20,7 @@ const MAX_WORD: usize = 20;
 const CAUSE_HEADINGS: [&str; 2] = [" err=<", "Caused by:"];
 
 /// In lower case, as is the next list.
-const ERROR_WORDS: [&str; 18] = [
+const ERROR_WORDS: [&str; 19] = [
     "error",
     "fatal",
     "panic",
@@ -38,6 +38,7 @@ const ERROR_WORDS: [&str; 18] = [
     "unable to ",
     "denied",
     "no such ",
+    "already in use",
     "but not defined",
 ];
 /// A line with one of these is no error, whatever else it says.

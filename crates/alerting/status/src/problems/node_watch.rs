@@ -22,8 +22,9 @@ pub(crate) fn problems(warnings: &[(PageCause, Warning)], others: &[Problem], pa
     let disks = of(PageCause::DiskLow).filter(|disk| !others.iter().any(|other| is_about_disk(other, disk)));
     let units: Vec<_> = of(PageCause::UnitFailed).filter(|unit| !pages.iter().any(|it| it.explains(unit))).collect();
 
-    let low = disks.map(|disk| disk_problem(PageCause::DiskLow, disk));
-    let read_only = of(PageCause::DiskReadOnly).map(|disk| disk_problem(PageCause::DiskReadOnly, disk));
+    let low = disks.map(|disk| disk_problem(Kind::DiskLow, disk).paged_as(PageCause::DiskLow));
+    let read_only = of(PageCause::DiskReadOnly)
+        .map(|disk| disk_problem(Kind::DiskReadOnly, disk).paged_as(PageCause::DiskReadOnly));
     low.chain(read_only).chain(of_units(&units)).collect()
 }
 
@@ -43,9 +44,9 @@ fn is_about_disk(problem: &Problem, disk: &Warning) -> bool {
     }
 }
 
-fn disk_problem(cause: PageCause, disk: &Warning) -> Problem {
-    let problem = Problem::new(crate::warnings::kind(cause), Severity::Notice, disk.text.line(), &disk.next_step);
-    Problem { key: Some(disk.key.clone()), error: disk.error.clone(), ..problem.paged_as(cause) }
+fn disk_problem(kind: Kind, disk: &Warning) -> Problem {
+    let problem = Problem::new(kind, Severity::Notice, disk.text.line(), &disk.next_step);
+    Problem { key: Some(disk.key.clone()), error: disk.error.clone(), ..problem }
 }
 
 fn of_units(units: &[&Warning]) -> Option<Problem> {

@@ -53,7 +53,15 @@ fn the_open_alerts_of_that_spool_keep_their_start_and_are_all_resolved() {
 
 #[test]
 fn an_alerter_resumes_with_all_that_the_operator_was_told_and_every_wait() {
-    for name in ["pages-told", "pages-unseen", "pages-waiting", "pages-spells", "pages-news", "pages-tally", "pages-undelivered"] {
+    for name in [
+        "pages-told",
+        "pages-unseen",
+        "pages-waiting",
+        "pages-spells",
+        "pages-news",
+        "pages-tally",
+        "pages-undelivered",
+    ] {
         let released = recorded(name);
         let spool = Spool::parse(released.as_bytes()).unwrap();
         assert_whole(&spool, &released);
