@@ -3,8 +3,8 @@
 use super::PAGE;
 use super::overlap::install;
 use testkit::system::kube::{Kube, subject_with_budgets};
-use testkit::system::lab::Unavailable;
-use testkit::system::node::Config;
+use testkit::system::lab::{Unavailable, await_true};
+use testkit::system::node::{Config, PATIENCE};
 use testkit::system::stage::Stage;
 
 const RUNBOOK: &str = "[runbooks.roll-back-config]\nverify = '15s'\nunedited_for = '60s'\n";
@@ -34,11 +34,12 @@ pub(super) fn a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_need
     kube.signal("k3s.service", "KILL");
     await_status(&kube, "runbook roll-back-config is due in");
     kube.await_lasting("`runbooks` shows the plan", || kube.sh("zeta-bft runbooks").out.contains("): planned"));
+    assert!(await_true(PATIENCE * 2, || kube.intents("k3s") == 1), "the runbook did not start");
     kube.await_line(PAGES, "", "/etc/rancher/k3s/config.yaml.zeta-bft-aside");
     kube.await_lasting("the rollback is kept", || kube.sh("zeta-bft history k3s").out.contains("was kept"));
     await_status(&kube, "k3s is rolled back");
-    let pages = kube.ask(&["journalctl", "-u", "zeta-bft-warden", "--grep", "page: ", "-o", "cat"]);
-    assert!(!pages.contains("runbook roll-back-config is due"), "{pages}");
+    let pages = kube.ask(&["journalctl", "-u", PAGES, "-o", "cat"]);
+    assert!(!pages.contains("Action: none yet"), "{pages}");
 
     edit(&kube, "echo 'configs: {images.test: {auth: {password: [hunter2}}}' >registries.yaml");
     kube.signal("k3s.service", "KILL");
