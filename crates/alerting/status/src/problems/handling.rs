@@ -22,6 +22,8 @@ impl Problem {
             parts: self.parts.clone(),
             is_error: self.severity == Severity::Error,
             since_ms: self.since_ms,
+            is_start_known: self.is_start_known,
+            is_ending: self.is_ending,
             is_due_to_hold: self.is_due_to_hold,
             is_normal_at_start: self.is_normal_at_start,
         })
@@ -51,7 +53,7 @@ impl Problem {
             // The problem's source names the cause of these.
             Kind::Pressure | Kind::Workload | Kind::ClusterDns | Kind::K3sCluster => self.cause.filter(|_| degrades),
             Kind::Post | Kind::Fleet | Kind::Idle | Kind::RolledBack | Kind::UncleanBoot => self.cause,
-            Kind::DiskLow | Kind::UnitFailed => self.cause,
+            Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed => self.cause,
             // The operator's own doing.
             Kind::Hold | Kind::Unapplied | Kind::RolloutFailed | Kind::OldVersion | Kind::Unchecked => None,
             // The alerter has a subject's health from the protocol core.
@@ -78,9 +80,15 @@ impl Attention {
             (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::NoOutput | Kind::Idle, _) => {
                 Self::NotNeeded
             }
-            (Kind::OldVersion | Kind::Unapplied | Kind::Unchecked | Kind::DiskLow | Kind::UnitFailed, _) => {
-                Self::Needed
-            }
+            (
+                Kind::OldVersion
+                | Kind::Unapplied
+                | Kind::Unchecked
+                | Kind::DiskLow
+                | Kind::DiskReadOnly
+                | Kind::UnitFailed,
+                _,
+            ) => Self::Needed,
             (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes | Kind::Recovering, _) => Self::IfItLasts,
             (Kind::Budget | Kind::BadUpdate | Kind::CrashesOften, _) | (Kind::Post, Severity::Warning) => {
                 Self::IfItLasts

@@ -22,7 +22,10 @@ pub(crate) fn problems(warnings: &[(PageCause, Warning)], others: &[Problem], pa
     let disks = of(PageCause::DiskLow).filter(|disk| !others.iter().any(|other| is_about_disk(other, disk)));
     let units: Vec<_> = of(PageCause::UnitFailed).filter(|unit| !pages.iter().any(|it| it.explains(unit))).collect();
 
-    disks.map(of_disk).chain(of_units(&units)).collect()
+    let low = disks.map(|disk| disk_problem(Kind::DiskLow, disk).paged_as(PageCause::DiskLow));
+    let read_only = of(PageCause::DiskReadOnly)
+        .map(|disk| disk_problem(Kind::DiskReadOnly, disk).paged_as(PageCause::DiskReadOnly));
+    low.chain(read_only).chain(of_units(&units)).collect()
 }
 
 impl OpenPage<'_> {
@@ -41,9 +44,9 @@ fn is_about_disk(problem: &Problem, disk: &Warning) -> bool {
     }
 }
 
-fn of_disk(disk: &Warning) -> Problem {
-    let problem = Problem::new(Kind::DiskLow, Severity::Notice, disk.text.line(), &disk.next_step);
-    Problem { key: Some(disk.key.clone()), error: disk.error.clone(), ..problem.paged_as(PageCause::DiskLow) }
+fn disk_problem(kind: Kind, disk: &Warning) -> Problem {
+    let problem = Problem::new(kind, Severity::Notice, disk.text.line(), &disk.next_step);
+    Problem { key: Some(disk.key.clone()), error: disk.error.clone(), ..problem }
 }
 
 fn of_units(units: &[&Warning]) -> Option<Problem> {
@@ -69,7 +72,10 @@ fn of_units(units: &[&Warning]) -> Option<Problem> {
 
     let parts = units.iter().map(|unit| unit.key.clone()).collect();
     let problem = Problem::new(Kind::UnitFailed, Severity::Notice, text, next_step);
-    Some(Problem { parts, ..problem.paged_as(PageCause::UnitFailed) })
+    // `None` is the least, so one unit without a known start leaves the whole list without one.
+    let since_ms = units.iter().map(|unit| unit.since_ms).min().flatten();
+    let is_ending = units.iter().all(|unit| unit.is_ending);
+    Some(Problem { parts, since_ms, is_ending, ..problem.paged_as(PageCause::UnitFailed) })
 }
 
 #[cfg(test)]
