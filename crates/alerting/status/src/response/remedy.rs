@@ -163,7 +163,7 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
             let block = problems.iter().find(|it| it.kind == Kind::Disk && it.subject.as_deref() == Some(persona));
             match block.and_then(|block| block.next_step.clone()) {
                 Some(step) => step,
-                None if details.notes.is_disk_full => {
+                None if details.notes.is_disk_full || !details.notes.full_disks.is_empty() => {
                     format!(
                         "Its home, `working_dir` or /tmp is on a full disk. Free disk space or inodes (`df -h`, `df -i`). {NO_RESTART}"
                     )
