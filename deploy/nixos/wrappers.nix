@@ -31,6 +31,8 @@ let
         RestartSec = "${toString p.restartSec}s";
         Environment = mapAttrsToList assignment (environmentOf p);
       }
+      # The slice's limit must not override the operator's own.
+      // optionalAttrs (p.memoryMax != base.serviceConfig.MemoryMax) { Slice = "system.slice"; }
       # A private /tmp would not protect personas of one user from each other, and they may work together through files in it.
       // optionalAttrs (builtins.elem p.user node.sharedUsers) { PrivateTmp = "no"; }
       // optionalAttrs (p.group != null) { Group = p.group; }

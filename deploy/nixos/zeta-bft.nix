@@ -142,11 +142,16 @@ in
         let timer = read "${name}.timer"; in
         common timer.Unit // { timerConfig = timer.Timer; wantedBy = [ "zeta-bft.target" ]; });
 
-      systemd.slices.zetabft =
-        let slice = read "zetabft.slice"; in
-        {
-          inherit (common slice.Unit) description;
-          sliceConfig = slice.Slice // { CPUWeight = mkDefault (config.systemd.slices.system.sliceConfig.CPUWeight or slice.Slice.CPUWeight); };
+      systemd.slices =
+        let
+          slice = read "zetabft.slice";
+          ofPersona = name: lib.nameValuePair "system-zeta-${name}" { sliceConfig = (read "system-zeta-.slice.d/memory.conf").Slice; };
+        in
+        lib.listToAttrs (map ofPersona node.names) // {
+          zetabft = {
+            inherit (common slice.Unit) description;
+            sliceConfig = slice.Slice // { CPUWeight = mkDefault (config.systemd.slices.system.sliceConfig.CPUWeight or slice.Slice.CPUWeight); };
+          };
         };
 
       systemd.targets.zeta-bft =

@@ -151,6 +151,7 @@ fn a_persona_runs_unsandboxed_as_its_own_user_without_keys_and_is_oom_killed_fir
         unit.is("TimeoutStopSec", "10s");
         unit.is("KillMode", "mixed");
         unit.is("MemoryMax", "4G");
+        unit.is("Slice", &format!("system-zeta-{persona}.slice"));
         unit.is("CPUQuota", "200%");
         unit.is("OOMScoreAdjust", "500");
         unit.is("InaccessiblePaths", "-/etc/zeta-bft/keys -/var/lib/zeta-bft");

@@ -82,6 +82,10 @@ fn every_unit_of_the_package_is_there_with_the_same_settings() {
             "timer" => ("timers", "timerConfig", "Timer"),
             "slice" => ("slices", "sliceConfig", "Slice"),
             "target" => ("targets", "unitConfig", "Target"),
+            "d" if name == "system-zeta-.slice" => {
+                assert_eq!(node.0["slices"]["system-zeta-otto"]["sliceConfig"]["MemoryMax"], "50%");
+                continue;
+            }
             "d" => {
                 compare_drop_in(&node, &file);
                 continue;

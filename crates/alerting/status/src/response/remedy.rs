@@ -172,7 +172,7 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
             }
         }
         Reason::OutOfMemory => {
-            format!("Free memory, or raise the unit's MemoryMax or the CLI's heap limit. {for_variable}")
+            format!("Free memory, or raise the MemoryMax of its unit and slice, or the CLI's heap limit. {for_variable}")
         }
         _ => format!(
             "Run the CLI{as_user} and fix what it reports. If you change {}, {}. {for_variable}",

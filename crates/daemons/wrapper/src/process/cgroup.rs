@@ -42,7 +42,9 @@ fn is_taken_in(group: &Path) -> Option<bool> {
     }
     // Without a cgroup limit, the file says "max" and parsing gives `None`. An OOM kill then means that the whole node
     // ran out of memory, so restarting this wrapper would not help.
-    let limit: u64 = std::fs::read_to_string(group.join("memory.max")).ok()?.trim().parse().ok()?;
+    let limit_in = |group: &Path| std::fs::read_to_string(group.join("memory.max")).ok()?.trim().parse::<u64>().ok();
+    // The persona's slice may have a lower limit than its unit.
+    let limit = group.ancestors().take(2).filter_map(limit_in).min()?;
     // Read `memory.stat`, because `memory.current` includes the page cache, which the kernel reclaims by itself.
     let stat = group.join("memory.stat");
     Some(number(&stat, "anon")? + number(&stat, "shmem")? > limit / 2)
