@@ -7,7 +7,7 @@ use quotes::{
     a_run_is_quoted_however_it_ended_and_no_cause_is_guessed,
     postgres_on_a_full_volume_and_curl_are_quoted_with_their_errors,
 };
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use testkit::system::lab::Unavailable;
 use testkit::system::node::{Config, Node};
 use testkit::system::stage::Stage;
@@ -144,7 +144,7 @@ fn pages_and_resolved_notices_give_the_times_of_their_faults(stage: &'static Sta
 
     node.sh("systemctl start other && systemctl stop zeta-bft.target 'zeta-bft-agent@*' zeta-bft-warden").expect_ok();
     node.sh("systemctl kill -s KILL shop other && rm /srv/ok").expect_ok();
-    let failed_at = Instant::now();
+    let failed_at = zeta_bft::clock::now();
     node.holds_for(UNSEEN, "nothing is paged", || sent(&node, "").is_none());
     node.sh("systemctl start zeta-bft.target").expect_ok();
 
@@ -156,7 +156,7 @@ fn pages_and_resolved_notices_give_the_times_of_their_faults(stage: &'static Sta
     }
 
     node.sh("systemctl start shop other && touch /srv/ok").expect_ok();
-    let lasted = failed_at.elapsed().as_secs();
+    let lasted = zeta_bft::clock::now().saturating_since(failed_at).as_secs();
     for ending in ["shop works again after ", "no unit is left to report after "] {
         let notice = await_sent(&node, ending);
         let seconds = notice.split_once(ending).and_then(|(_, rest)| rest.split_once(" s")?.0.parse::<u64>().ok());
