@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 use zeta_bft_harness::preset;
 use zeta_bft_host::files;
+use zeta_bft_host::lock::Lock;
 
 pub(super) const BYTES_MAX: u64 = 2 << 30;
 const ENTRIES_MAX: u64 = 200_000;
@@ -362,10 +363,8 @@ pub(super) fn lock(dir: &Path) -> Result<File, RollbackError> {
 }
 
 /// Like [`lock`], but fails if another process has the lock.
-pub(super) fn try_lock(dir: &Path) -> Result<File, RollbackError> {
-    let lock = open_lock(dir)?;
-    lock.try_lock().at(dir)?;
-    Ok(lock)
+pub(super) fn try_lock(dir: &Path) -> Result<Lock, RollbackError> {
+    Lock::try_take(open_lock(dir)?).at(dir)
 }
 
 fn open_lock(dir: &Path) -> Result<File, RollbackError> {
