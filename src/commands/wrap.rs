@@ -15,6 +15,7 @@ use zeta_bft_harness::node_brief::Evidence;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::{Reporting, default_probe};
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::systemd::wrapper::RESTART_STATUS;
 use zeta_bft_report::{Listed, Reader, Report, client};
 use zeta_bft_rollback::{Keeper, Members};
 use zeta_bft_up::parent::leave_terminal;
@@ -141,6 +142,7 @@ fn explained(error: WrapperError) -> Failure {
         WrapperError::Socket(_) => {
             Failure::new(error).hint("is another wrapper of this persona running? `zeta-bft quorum` shows its pid")
         }
+        WrapperError::NoPrivateTmp(_) => Failure::new(error).code(RESTART_STATUS),
         _ => Failure::new(error),
     }
 }

@@ -206,7 +206,7 @@ pub async fn run(
         } else {
             WrapperError::SocketGone(socket.clone())
         }),
-        directory = private_tmp::await_room(&config.paths, &progress) => Err(WrapperError::NoPrivateTmp(directory)),
+        directory = private_tmp::await_room(&config.paths, || progress.is_running()) => Err(WrapperError::NoPrivateTmp(directory)),
         never = feed_watchdog() => match never {},
         never = disk_growth::keep_publishing(&config, disks) => match never {},
     };

@@ -1,9 +1,9 @@
-//! Handles a wrapper that has started while the node's `/tmp` or `/var/tmp` was full.
+//! Handles a wrapper that has started while the node's `/tmp` or `/var/tmp` was full or read-only.
 //!
 //! systemd then mounts an empty, read-only directory in place of the private one, until the unit starts again. The wrapper
 //! cannot see the real directory, so it asks the warden whether there is room.
 
-use crate::publish::progress::Progress;
+use procfs_core::process::MountInfo;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -17,6 +17,7 @@ const STAND_IN: &str = "/run/systemd/empty";
 /// No CLI works without this one.
 pub(crate) const TMP: &str = "/tmp";
 const VAR_TMP: &str = "/var/tmp";
+const NODE_MOUNTS: &str = "/proc/1/mountinfo";
 const POLL: Duration = Duration::from_secs(5);
 
 /// Whether `directory` is systemd's stand-in. A directory that the operator's own sandbox makes read-only is not.
@@ -37,7 +38,7 @@ pub(crate) async fn full_disks(paths: &Paths, directory: &str) -> Option<BTreeSe
 }
 
 /// Returns a missing directory once a restart would bring it back, and no tick runs. It never returns if none is missing.
-pub(crate) async fn await_room(paths: &Paths, progress: &Progress) -> &'static str {
+pub(crate) async fn await_room(paths: &Paths, is_ticking: impl Fn() -> bool) -> &'static str {
     let Some(directory) = [TMP, VAR_TMP].into_iter().find(|directory| is_missing(directory)) else {
         return std::future::pending().await;
     };
@@ -46,8 +47,32 @@ pub(crate) async fn await_room(paths: &Paths, progress: &Progress) -> &'static s
     loop {
         tokio::time::sleep(POLL).await;
         let has_room = full_disks(paths, directory).await.is_some_and(|full| full.is_empty());
-        if has_room && !progress.is_running() {
+        if has_room
+            && !is_ticking()
+            && !is_read_only(&std::fs::read_to_string(NODE_MOUNTS).unwrap_or_default(), directory)
+        {
             return directory;
         }
+    }
+}
+
+/// Whether the mount table shows `directory` on a read-only mount.
+fn is_read_only(table: &str, directory: &str) -> bool {
+    let mounts = table.lines().filter_map(|line| MountInfo::from_line(line).ok());
+    let above = mounts.filter(|mount| Path::new(directory).starts_with(&mount.mount_point));
+    let Some(mount) = above.max_by_key(|mount| mount.mount_point.as_os_str().len()) else { return false };
+
+    mount.mount_options.contains_key("ro")
+        || ["ro", "emergency_ro"].iter().any(|it| mount.super_options.contains_key(*it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_deepest_mount_says_whether_a_directory_is_read_only() {
+        let constructed = "1 0 8:1 / / rw - ext4 /dev/a ro\n2 1 0:2 / /tmp rw - tmpfs tmpfs rw\n";
+        assert_eq!([TMP, VAR_TMP].map(|directory| is_read_only(constructed, directory)), [false, true]);
     }
 }

@@ -70,8 +70,9 @@ impl Parts {
         self.prepare(job).await?;
         job.unless_stopped(self.review_blocks(&job.wrapper)).await?;
         if private_tmp::is_missing(private_tmp::TMP) {
-            let report =
-                run::full_disk("its /tmp is not writable, because the node's was full at its start".to_owned());
+            let report = run::full_disk(
+                "its /tmp is not writable, because the node's was full or read-only at its start".to_owned(),
+            );
             return Some(self.fail(job, report).await);
         }
         if let Some(runaway) = self.schedule.blocks.of(&job.persona) {

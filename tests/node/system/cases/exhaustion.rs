@@ -18,6 +18,7 @@ super::tests! {
     a_persona_uses_up_the_blocks_of_its_home,
     a_persona_uses_up_the_inodes_of_its_home,
     an_agent_that_cannot_start_is_paged_with_systemds_error,
+    a_persona_without_a_var_tmp_works_on_and_gets_one_back_without_a_page_in_observe_mode,
 }
 
 const HOME: &str = "/var/lib/zeta/otto";
@@ -120,13 +121,13 @@ fn play(stage: &'static Stage, directory: &str, resource: Resource) -> Result<()
     if directory == "/tmp" {
         assert_eq!(node.quorum().subject("lior")["health"], "blocked");
     }
-    assert_eq!(PERSONAS.map(|persona| node.intents(persona)), [0; 3]);
     let resolved: Vec<_> = webhook.accepted().into_iter().filter(|body| body["status"] == "resolved").collect();
     assert!(resolved.iter().all(|body| body["cause"] == "too_slow"), "{resolved:?}");
 
     remove_cause(&node, directory)?;
     let all = pages(&webhook);
-    assert!(!all.iter().any(|page| page.contains(" lior ") && page.starts_with("environment")), "{all:#?}");
+    assert!(!all.iter().any(|page| page.split(' ').nth(1) == Some("lior")), "{all:#?}");
+    assert_eq!(PERSONAS.map(|persona| node.intents(persona)), [0; 3]);
     Ok(())
 }
 
@@ -194,5 +195,29 @@ fn an_agent_that_cannot_start_is_paged_with_systemds_error(stage: &'static Stage
     fs::remove_file(node.file(drop_in))?;
     node.ask(&["systemctl", "daemon-reload"]);
     node.await_healthy();
+    Ok(())
+}
+
+fn a_persona_without_a_var_tmp_works_on_and_gets_one_back_without_a_page_in_observe_mode(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let (node, webhook) = start(stage, "/var/tmp")?;
+    node.ask(&["sed", "-i", "s/^mode = 'act'/mode = 'observe'/", "/etc/zeta-bft/conf.d/60-node.toml"]);
+    node.ask(&["systemctl", "stop", "zeta-bft.target"]);
+    node.await_until("all have stopped", || !node.exec(&["pgrep", "^zeta-bft"]).ok());
+    node.ask(&["mount", "-o", "remount,ro", "/var/tmp"]);
+    node.ask(&["systemctl", "start", "zeta-bft.target"]);
+    node.await_healthy();
+
+    let old = node.unit("zeta-otto.service");
+    node.holds_for(Duration::from_secs(15), "otto's wrapper runs", || {
+        node.unit("zeta-otto.service").pid() == old.pid()
+    });
+    node.ask(&["mount", "-o", "remount,rw", "/var/tmp"]);
+    node.await_replaced("zeta-otto.service", &old);
+    node.await_healthy();
+
+    assert!(pages(&webhook).iter().all(|page| page.starts_with("disk_read_only")), "{:?}", pages(&webhook));
+    assert!(node.history().is_empty(), "{:?}", node.history());
     Ok(())
 }

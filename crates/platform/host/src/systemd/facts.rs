@@ -15,6 +15,7 @@
 //!   [`SETTLES`]. Newer systemd versions call that moment `failed-before-auto-restart`.
 //! * Any exit that systemd counts as success (status 0, SIGTERM, `SuccessExitStatus=`) is read as exit status 0. That
 //!   holds even if `ExecStop=` then fails, as it often does when it finds nothing to stop.
+//! * A wrapper that has exited with [`RESTART_STATUS`] counts as starting while it waits for its automatic restart.
 //!
 //! Since systemd 254:
 //! * If a dependency blocks an automatic restart, the unit stays in `auto-restart-queued` without a job. That counts as
@@ -32,7 +33,7 @@ mod timer;
 pub(super) use history::Phase;
 
 use super::links::Links;
-use super::wrapper::Definition;
+use super::wrapper::{Definition, RESTART_STATUS};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zbus::Variant;
@@ -353,11 +354,18 @@ impl Facts {
         self.inactive_exit_at.max(if before_main { self.state_changed_at } else { self.main_start_at })
     }
 
+    fn has_asked_for_restart(&self) -> bool {
+        self.main_code == CLD_EXITED
+            && self.main_status == i32::from(RESTART_STATUS)
+            && self.definition.starts_a_wrapper()
+    }
+
     fn activity(&self, clocks: Clocks) -> Option<Activity> {
         use ActiveState::{Activating, Active, Deactivating, Failed, Inactive, Maintenance, Refreshing, Reloading};
 
         Some(match (self.active()?, self.sub()) {
             (Active | Reloading | Refreshing, _) => Activity::Active,
+            (Activating, Some(SubState::AutoRestart)) if self.has_asked_for_restart() => Activity::Activating,
             (Activating, Some(SubState::AutoRestart)) => {
                 let wait = self.restart_sec_next.filter(|wait| *wait != 0).or(self.restart_sec)?;
                 Activity::AutoRestart {

@@ -13,6 +13,8 @@ use zbus::Variant;
 use zeta_bft_policy::evidence::{Enablement, ExitZero, UnitReading, UnitState, classify_unit};
 use zeta_bft_policy::types::Timestamp;
 
+/// The exit status of a wrapper that only needs systemd to start it again. That gets no vote, and spends no budget.
+pub const RESTART_STATUS: u8 = 75;
 /// The kernel keeps this many bytes of a process name.
 const NAME_MAX: usize = 15;
 
@@ -61,6 +63,10 @@ impl Definition {
             None => options.next()?,
         };
         Some((self.words.get(at.checked_sub(1)?)?, persona))
+    }
+
+    pub(super) fn starts_a_wrapper(&self) -> bool {
+        self.wrap_command().is_some()
     }
 
     /// Whether `ExecStart=` runs the wrapper of `persona`. If the value of `--persona` is a variable, such as `$P`, it
