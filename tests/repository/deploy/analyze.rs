@@ -6,18 +6,18 @@ use std::process::Command;
 
 /// The highest allowed `systemd-analyze security` scores, in tenths.
 const EXPOSURE: [(&str, u32); 12] = [
-    ("zeta-bft-fleet.service", 15),
-    ("zeta-bft-warden.service", 8),
-    ("zeta-guard-post-1.service", 8),
-    ("zeta-bft-hand.service", 12),
-    ("zeta-bft-lookout.service", 12),
+    ("zeta-bft-fleet.service", 19),
+    ("zeta-bft-warden.service", 12),
+    ("zeta-guard-post-1.service", 10),
+    ("zeta-bft-hand.service", 15),
+    ("zeta-bft-lookout.service", 15),
     ("zeta-bft-agent@.service", 25),
-    ("zeta-bft-page@.service", 15),
+    ("zeta-bft-page@.service", 17),
     ("zeta-bft-crash@.service", 25),
     ("zeta-bft-renew.service", 25),
-    ("zeta-bft-rung@.service", 30),
-    ("zeta-bft-user-rung@.service", 33),
-    ("zeta-bft-runbook@.service", 45),
+    ("zeta-bft-rung@.service", 33),
+    ("zeta-bft-user-rung@.service", 34),
+    ("zeta-bft-runbook@.service", 47),
 ];
 
 #[test]

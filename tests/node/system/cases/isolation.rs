@@ -175,10 +175,10 @@ fn the_warden_has_no_network_and_its_scrape_port_comes_from_systemd(stage: &'sta
 /// higher because the agent needs loopback and other users' /proc entries.
 const EXPOSURE: [(&str, u32); 5] = [
     ("zeta-bft-warden.service", 9),
-    ("zeta-bft-hand.service", 13),
+    ("zeta-bft-hand.service", 12),
     ("zeta-bft-agent@otto.service", 17),
-    ("zeta-bft-page@1.service", 15),
-    ("zeta-bft-rung@otto-0.service", 31),
+    ("zeta-bft-page@1.service", 14),
+    ("zeta-bft-rung@otto-0.service", 30),
 ];
 
 fn the_units_meet_their_documented_exposure_scores(stage: &'static Stage) -> Result<(), Unavailable> {
