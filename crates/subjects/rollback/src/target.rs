@@ -46,6 +46,8 @@ pub struct Target {
     pub(super) protected: Vec<PathBuf>,
     /// The other personas' CLIs.
     pub(super) peers: Vec<(PersonaId, Cli)>,
+    /// The personas that run as another user, with another `PATH`.
+    pub(super) other_users: Vec<PersonaId>,
 }
 
 impl Target {
@@ -85,6 +87,7 @@ impl Target {
             store: stores.join(persona.as_str()),
             search_path: std::env::split_paths(search_path).filter(|dir| dir.is_absolute()).collect(),
             protected: working_dirs.chain(home).chain([stores, members.paths.keys()]).collect(),
+            other_users: members.personas.keys().filter(|id| uid_of(id) != uid_of(persona)).cloned().collect(),
             peers: peers.map(|id| (id.clone(), cli_of(id))).collect(),
         })
     }

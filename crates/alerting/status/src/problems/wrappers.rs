@@ -67,8 +67,10 @@ fn stall_problem(name: &PersonaId, stall: Stall, notes: &Notes) -> Problem {
     let cause = notes.stall_cause.as_ref().map(|cause| format!("; {cause}")).unwrap_or_default();
     let error = notes.stall_cause.as_ref().and_then(|cause| cause.failed_call.clone());
     let next_step = match error {
-        Some(_) => RUN_THE_CALL,
-        None => "Read its last answers in its log. Give it work, or change its prompt and run `zeta-bft apply`.",
+        Some(_) => format!("{RUN_THE_CALL} If that failure is normal, give it work."),
+        None => {
+            "Read its last answers in its log. Give it work, or change its prompt and run `zeta-bft apply`.".to_owned()
+        }
     };
     Problem {
         error,

@@ -7,6 +7,7 @@ use zeta_bft_harness::Capture;
 use zeta_bft_published::stuck::StallCause;
 
 const TICKS: usize = 3;
+const FATAL_WORDS: [&str; 3] = ["fatal:", "error:", "CONFLICT"];
 
 /// The newest tick comes first.
 #[derive(Default)]
@@ -22,6 +23,8 @@ struct Failure {
     call: [String; 2],
     /// A command that fails in silence, such as `grep`, has often only found nothing.
     has_error: bool,
+    /// Whether it has one of the words with which git and most tools give up.
+    is_fatal: bool,
     description: String,
 }
 
@@ -31,6 +34,7 @@ impl RecentCalls {
         let failures = capture.lasting_failures().iter().map(|failed| Failure {
             call: [failed.tool.clone(), failed.argument.clone()],
             has_error: !failed.output.trim().is_empty(),
+            is_fatal: FATAL_WORDS.iter().any(|word| failed.output.contains(word)),
             description: failed_call::describe(failed, env),
         });
 
@@ -52,7 +56,8 @@ impl RecentCalls {
 
         let is_in_each =
             |failure: &Failure| recent.iter().all(|tick| tick.failures.iter().any(|it| it.call == failure.call));
-        let failure = latest.failures.iter().max_by_key(|failure| (failure.has_error, is_in_each(failure)))?;
+        let rank = |it: &&Failure| (is_in_each(it) && it.has_error, it.is_fatal, is_in_each(it), it.has_error);
+        let failure = latest.failures.iter().max_by_key(rank)?;
         Some(StallCause { ticks, failed_call: Some(failure.description.clone()), is_same_call: is_in_each(failure) })
     }
 }

@@ -45,6 +45,7 @@ impl Findings {
             Label::LastLine,
             Label::Exit,
             Label::Ticks,
+            Label::Timeout,
             Label::Stalled,
         ]));
 

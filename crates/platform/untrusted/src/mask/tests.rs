@@ -307,7 +307,8 @@ fn recorded_logs_and_documents_lose_only_their_secret() {
 fn no_word_of_the_vendors_output_or_of_k3ss_errors_is_taken_for_a_secret_by_its_looks() {
     let lines = ["vendor", "k3s"].map(fixture).concat();
     assert!(lines.len() > 2000, "{}", lines.len());
-    for line in lines {
+    // A recorded command line is no output, and may name a session by its UUID.
+    for line in lines.into_iter().filter(|line| !line.starts_with("argv = ")) {
         let marked = find_marked(&line);
         assert_eq!(replace(&line, find(&line)), replace(&line, marked));
     }

@@ -12,14 +12,15 @@ const LINE_MAX: u64 = 256;
 /// Programs that a version manager's shims link to. They start the user's other tools too.
 const VERSION_MANAGERS: [&str; 2] = ["mise", "volta-shim"];
 
-/// The interpreter's file, and then the links to it. Empty unless it is in the persona's home, and no other persona's CLI
-/// runs on it.
+/// The interpreter's file, and then the links to it. Empty unless it is in the persona's home, and no other persona of
+/// the same user runs on it.
 pub(super) fn own_paths(target: &Target, executable: &Path) -> Vec<PathBuf> {
     let home = target.home.as_ref().and_then(|home| home.canonicalize().ok()).filter(|home| home.parent().is_some());
     let is_in_home = |path: &PathBuf| home.as_ref().is_some_and(|home| path.starts_with(home));
     let Some(own) = find(target, executable).filter(|it| is_in_home(&it.real)) else { return Vec::new() };
 
-    let peers = target.peers.iter().filter_map(|(_, cli)| program::find(&cli.program, &target.search_path).ok());
+    let peers = target.peers.iter().filter(|(persona, _)| !target.other_users.contains(persona));
+    let peers = peers.filter_map(|(_, cli)| program::find(&cli.program, &target.search_path).ok());
     let is_shared = peers.filter_map(|cli| find(target, &cli.real)).any(|theirs| theirs.real == own.real);
     if is_shared || VERSION_MANAGERS.iter().any(|name| own.real.ends_with(name)) {
         return Vec::new();

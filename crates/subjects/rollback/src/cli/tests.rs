@@ -70,6 +70,7 @@ impl Home {
             store: dir.path().join("store"),
             search_path: vec![dir.path().join("first"), dir.path().join("bin")],
             protected: vec![dir.path().into()],
+            other_users: Vec::new(),
             peers: vec![(PersonaId::new("vera").unwrap(), Cli { program: "other".into(), install_paths: Vec::new() })],
         };
         Self { dir, target }

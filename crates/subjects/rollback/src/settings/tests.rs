@@ -103,6 +103,7 @@ impl Home {
             search_path: Vec::new(),
             protected: Vec::new(),
             peers: Vec::new(),
+            other_users: Vec::new(),
         };
         restore_settings(&target, requester).unwrap();
         fs::read_to_string(&self.file).unwrap_or_default()

@@ -9,6 +9,7 @@ type Command = (&'static str, Option<&'static str>);
 const STATUS: Command = ("git status", None);
 const REBASE: Command = ("git rebase main", Some("fatal: It seems that there is already a rebase-merge directory"));
 const PULL: Command = ("git pull", Some("error: you have unmerged files"));
+const CAT: Command = ("cat NOTES.md", Some("cat: NOTES.md: No such file or directory"));
 const GREP: Command = ("grep -r TODO", Some(""));
 
 fn capture(cli: Harness, events: impl Iterator<Item = serde_json::Value>) -> Capture {
@@ -46,7 +47,8 @@ fn a_stall_names_what_its_last_three_ticks_have_in_common() {
         have unmerged files\"";
     let retried = [REBASE, (REBASE.0, None)];
 
-    let cases: [(&str, &[&[Command]], &str); 8] = [
+    let cases: [(&str, &[&[Command]], &str); 9] = [
+        ("before a harmless failure in each", &[&[REBASE, CAT], &[REBASE, CAT], &[REBASE, CAT]], same),
         ("among good calls", &[&[STATUS, REBASE], &[REBASE, STATUS], &[REBASE, STATUS]], same),
         ("before another failure", &[&[REBASE], &[REBASE], &[REBASE, PULL]], same),
         ("before a silent failure", &[&[REBASE, GREP], &[REBASE, GREP], &[REBASE, GREP]], same),
