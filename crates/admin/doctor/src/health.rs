@@ -125,7 +125,7 @@ fn pause(subject: &SubjectView, section: &mut Section) {
     }
 }
 
-/// Points to a shared cause if every persona is listed as not working. A missing CLI is a persona's own cause.
+/// Reports it if every persona is listed as not working. A missing CLI is a persona's own cause.
 fn shared_cause(view: &QuorumView, problems: &[Problem], section: &mut Section) {
     let is_listed =
         |persona| problems.iter().any(|problem| is_health_of(problem, persona) && NOT_WORKING.contains(&problem.kind));
@@ -134,7 +134,7 @@ fn shared_cause(view: &QuorumView, problems: &[Problem], section: &mut Section) 
 
     if personas.peek().is_some() && personas.all(is_down) {
         let text = "every persona is failing or blocked";
-        section.error("no-persona-works", "committee", text, "look for a shared cause, such as the network or disk");
+        section.error("no-persona-works", "committee", text, "compare their errors in `zeta-bft status`");
     }
 }
 

@@ -140,7 +140,8 @@ impl Group {
             None => self.follow_problem(context, conditions),
         }
 
-        let is_outage = subject.is_some_and(|it| it.health == Health::Down || self.downtime.is_overdue(context, it));
+        let is_down = |it: &SubjectFacts| it.health == Health::Down || it.failing_agent_restarts().is_some();
+        let is_outage = subject.is_some_and(|it| is_down(it) || self.downtime.is_overdue(context, it));
         let trouble = Trouble { is_outage, fault: subject.and_then(SubjectFacts::present_fault) };
         let needs_person = conditions.iter().any(|condition| self.told.would_ask(condition));
         self.told.observe(context.now, trouble, needs_person);

@@ -119,7 +119,7 @@ pub const fn cause(reason: Reason) -> &'static str {
         Reason::Quota => "quota or rate limit reached",
         Reason::Auth => "not logged in, or credentials refused",
         Reason::Setup => "its configuration or account needs a change",
-        Reason::VendorDown => "the vendor's API is failing",
+        Reason::VendorDown => "a server error",
         Reason::VendorSilent => "the vendor's API does not answer",
         Reason::NetworkDown => "a connection error",
         Reason::DiskFull => "an out-of-space error",

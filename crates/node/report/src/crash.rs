@@ -25,6 +25,8 @@ const LAST_LINES: usize = 10;
 const FEW_LINES: usize = 6;
 /// How far a run's own lines may lie outside systemd's entries about it. The default `RestartSec=` is twice that.
 const SLACK_US: u64 = 50_000;
+/// In the line with which systemd gives up before it runs a program. The line before it has the cause.
+const FAILED_STEP: &str = "Failed at step ";
 const SHOW_LIMIT: Duration = Duration::from_secs(1);
 const LIMITS: Limits = Limits { lines: usize::MAX, bytes: 1024 * 1024, time: Duration::from_secs(10) };
 /// `SD_MESSAGE_UNIT_PROCESS_EXIT`, which systemd logs when a process of a unit fails.
@@ -184,7 +186,7 @@ fn error_line(log: &Log, kind: &SubjectKind) -> Option<(String, Quoted)> {
 
     if let Some(last_error) = lines.iter().rfind(|line| quote::is_error(line)) {
         // k3s and our own daemons log errors that they survive, and end with the one that they do not.
-        if *kind != SubjectKind::Unit {
+        if *kind != SubjectKind::Unit && !last_error.contains(FAILED_STEP) {
             return Some((untrusted::line(last_error), Quoted::Error));
         }
         return Some((quote::errors(&text, always, MAX_LINE)?, Quoted::Error));

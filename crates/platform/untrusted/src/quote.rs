@@ -127,11 +127,18 @@ fn outer_errors(lines: &[String]) -> BTreeSet<usize> {
 /// The `positions` of the lines that no later one repeats. A repeat may have other numbers, such as its time.
 fn without_repeats(lines: &[String], positions: impl DoubleEndedIterator<Item = usize>) -> Vec<usize> {
     let mut seen = BTreeSet::new();
-    let is_new = |at: &usize| seen.insert(lines[*at].replace(|c: char| c.is_ascii_digit(), ""));
+    let is_new = |at: &usize| seen.insert(without_times_and_counts(&lines[*at]));
 
     let mut kept: Vec<_> = positions.rev().filter(is_new).collect();
     kept.reverse();
     kept
+}
+
+/// A word of three digits stays, because it may be a status that tells two errors apart.
+fn without_times_and_counts(line: &str) -> Vec<String> {
+    let is_status = |word: &str| word.len() == 3 && word.bytes().all(|byte| byte.is_ascii_digit());
+    let without_digits = |word: &str| word.replace(|c: char| c.is_ascii_digit(), "");
+    line.split(' ').map(|word| if is_status(word) { word.to_owned() } else { without_digits(word) }).collect()
 }
 
 /// Joins `lines`. If they are too long even without what is [`DISPENSABLE`], the longest lose their middles.

@@ -80,8 +80,10 @@ fn a_full_disks_page_stands_for_nothing_on_another_file_system() {
     ];
     for other in others {
         let mut bench = Bench::new();
-        bench.list([var_tmp()]).run(20).list([var_tmp(), other.clone()]).run(20).list([other.clone()]).run(20);
-        assert_eq!(bench.sent, ["10 disk_full", &format!("20 {}", other.topic.cause), "50 end of disk_full"]);
+        bench.list([var_tmp()]).run(20).list([var_tmp(), other.clone()]).run(60).list([other.clone()]).run(20);
+
+        let sent = Vec::from_iter(bench.sent.iter().map(|it| it.split_once(' ').unwrap().1));
+        assert_eq!(sent, ["disk_full", &other.topic.cause, "end of disk_full"]);
     }
 
     for (subject, second) in [("otto", 35), ("k3s", 20)] {
@@ -97,8 +99,8 @@ fn a_full_home_is_not_paged_late_because_another_disk_was_full() {
     bench.found_full("otto", &["/tmp"]).list([listed("disk_full", None, Some("/tmp"))]);
     bench.is_blocked("otto", Reason::DiskFull).run(100).list([]).run(40);
 
-    bench.found_full("otto", &["/home"]).run(5);
-    assert_eq!(bench.sent, ["10 disk_full", "110 end of disk_full", "140 environment"]);
+    bench.found_full("otto", &["/home"]).run(20);
+    assert_eq!(bench.sent, ["10 disk_full", "110 end of disk_full", "154 environment"]);
 }
 
 #[test]

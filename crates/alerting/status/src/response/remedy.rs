@@ -1,5 +1,6 @@
 //! Advises on the cause of a subject's fault. Advice names only the affected units, so following it starts no other unit.
 
+use super::details::Details;
 use super::{Case, Situation};
 use crate::advice::{for_missing_unit, log, systemctl};
 use crate::health::{FirstTick, Health};
@@ -109,7 +110,7 @@ fn for_obstacle(obstacle: Obstacle, persona: &str, site: &Site) -> String {
     let as_user = as_user(persona, site);
     let fix = match obstacle {
         Obstacle::StaleLock => format!("Check that no process is using that lock, then remove it{as_user}."),
-        Obstacle::Interpreter => "Reinstall that interpreter. A restart or a rollback does not restore it.".to_owned(),
+        Obstacle::Interpreter => "Reinstall that interpreter. zeta-bft has no copy that it may restore.".to_owned(),
         Obstacle::WorkingDir => {
             format!("Bring that directory back{as_user}, or correct `working_dir` in {}.", platform().persona(persona))
         }
@@ -138,7 +139,7 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
     match reason {
         Reason::Auth => {
             let how = details.login_command.as_ref().map_or(as_user, |command| format!(" with `{command}`"));
-            format!("Log in to the CLI{how}. Or replace its API key{place}, then {restart}.")
+            format!("Log in to the CLI{how}, if the error is its own. Or replace its API key{place}, then {restart}.")
         }
         Reason::TickTimeout => format!(
             "See in {} whether the model goes in circles. If not, give it smaller tasks, or raise {}.",
@@ -151,7 +152,10 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
         ),
         Reason::Quota => format!("Wait for the quota to reset, or raise the limit with the vendor. {NO_RESTART}"),
         Reason::VendorDown | Reason::VendorSilent => {
-            format!("Check the vendor's status page; ticks are retried. {NO_RESTART}")
+            format!(
+                "If the error is the vendor's, check its status page. Otherwise see {}. Ticks are retried.",
+                log(persona, site)
+            )
         }
         Reason::TickFailed => format!(
             "Run that call{as_user} in a login shell, and fix what it reports. Check any file that the error names. \
@@ -164,15 +168,17 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
             match block.and_then(|block| block.next_step.clone()) {
                 Some(step) => step,
                 None if details.notes.is_disk_full || !details.notes.full_disks.is_empty() => {
-                    format!(
-                        "Its home, `working_dir` or /tmp is on a full disk. Free disk space or inodes (`df -h`, `df -i`). {NO_RESTART}"
-                    )
+                    "Its home, `working_dir` or /tmp is on a full disk. Free disk space or inodes (`df -h`, `df -i`). It then works again by itself.".to_owned()
                 }
                 None => in_log,
             }
         }
+        // The kernel has not killed it, so only its error speaks of memory.
+        Reason::OutOfMemory if !was_killed(details) => format!("{in_log} {for_variable}"),
         Reason::OutOfMemory => {
-            format!("Free memory, or raise the MemoryMax of its unit and slice, or the CLI's heap limit. {for_variable}")
+            format!(
+                "Free memory, or raise the MemoryMax of its unit and slice, or the CLI's heap limit. {for_variable}"
+            )
         }
         _ => format!(
             "Run the CLI{as_user} and fix what it reports. If you change {}, {}. {for_variable}",
@@ -180,4 +186,10 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
             platform().apply()
         ),
     }
+}
+
+/// Whether the last tick ended with SIGKILL, or with the status by which a shell reports that.
+fn was_killed(details: &Details) -> bool {
+    let failure = details.ticks.as_ref().and_then(|ticks| ticks.failure.as_ref());
+    failure.is_some_and(|run| run.signal == Some(9) || run.exit_code == Some(137))
 }

@@ -7,7 +7,8 @@ use std::ops::Range;
 use zeta_bft_core::protocol::statement::{ActionKind, Outcome};
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::HistoryEntry;
-use zeta_bft_untrusted as untrusted;
+use zeta_bft_untrusted::quote::{self, Always};
+use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
 /// A list such as `restart (3 times), run (failed: "no such file")`. `receipts` are the subject's recent ones, oldest first, and
 /// `incident_ms` is when its incident began and ended. A step that is still `running` has no receipt yet.
@@ -26,13 +27,19 @@ pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Opti
     let describe = |(name, count): (String, usize)| {
         let times = (count > 1).then(|| format!("{count} times"));
         let own_failure = failed.filter(|entry| site.steps.name(entry) == name);
-        let error = own_failure.map(|entry| format!("failed: {}", untrusted::quoted(&entry.detail)));
+        let error = own_failure.map(|entry| format!("failed: {}", untrusted::quoted(&end_of_output(&entry.detail))));
 
         let remarks: Vec<_> = times.into_iter().chain(error).collect();
         if remarks.is_empty() { name } else { format!("{name} ({})", remarks.join("; ")) }
     };
     let steps = counts.into_iter().map(describe).chain(running.map(|name| format!("{name} (still running)")));
     steps.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| "nothing".to_owned())
+}
+
+/// The last error of a step's output, and its last line. The first line begins with our own account of the failure.
+fn end_of_output(detail: &str) -> String {
+    let output = detail.trim_end().split_once('\n').map_or(detail, |(_, rest)| rest);
+    quote::errors(output, Always::LastLine, MAX_LINE).unwrap_or_default()
 }
 
 /// Whether the last rollback of the incident has failed.
@@ -106,7 +113,11 @@ mod tests {
             detail: detail.into(),
             ..HistoryEntry::default()
         };
-        let receipts = [entry("run", "old"), entry("run", "Permission denied | x"), entry("restart", "the job failed")];
+        let receipts = [
+            entry("run", "old"),
+            entry("run", &format!("request failed: {}Permission denied | x", "copying a file\n".repeat(40))),
+            entry("restart", "the job failed"),
+        ];
 
         let tried = summary(&receipts, 0..u64::MAX, None, &Site::default());
         assert_eq!(tried, "run (2 times; failed: \"Permission denied ¦ x\"), restart");

@@ -115,6 +115,7 @@ fn a_repeated_line_is_quoted_once_and_hides_no_other_error() {
         quote(&format!("{retries}fatal: bad page\n{retries}bye\n"), Always::LastLine),
         "fatal: bad page / 04:18:12 error: db is locked / bye"
     );
+    assert_eq!(quote("error: got 401\nerror: got 503\n", Always::LastLine), "error: got 401 / error: got 503");
 }
 
 #[test]

@@ -87,7 +87,8 @@ impl Graph {
                 reading.context.job_trouble = Some(trouble);
                 reading.context.trouble_since = Some(whole_seconds(since));
             }
-        } else if is_down && !state.job_pending && !reading.state.is_running() && !reading.state.stop_requested {
+        } else if is_down && !is_triggered && !state.job_pending && !reading.state.stop_requested {
+            // A job is left out, because the runs before its last one may have failed too.
             reading.context.trouble_since = unit.facts.went_down_at(clocks).map(whole_seconds);
         }
 
