@@ -282,7 +282,7 @@ async fn wait_for_exit(child: &mut Child, is_beside_tick: bool) -> Ended {
                 return Ended::Signalled(0);
             }
             Err(_) if is_beside_tick => {}
-            Err(_) => tree::reap_orphans(Some(child)),
+            Err(_) => tree::reap_orphans(Some(child)).await,
         }
     }
 }

@@ -7,6 +7,7 @@
 use rustix::process::{
     Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, waitpid,
 };
+use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::process::Child;
@@ -66,53 +67,59 @@ pub(crate) fn adopt_orphans() -> std::io::Result<()> {
 /// Kills and reaps all descendants except [`Spared`] ones: SIGTERM first, then SIGKILL after [`GRACE`]. Returns the
 /// number of survivors.
 ///
-/// `leader` is the tick's first process, unless it was already reaped.
+/// `leader` is the tick's first process, unless it was already reaped. A thousand processes can take seconds to end, so this
+/// yields after each: the heartbeats share its thread.
 pub(crate) async fn end(mut leader: Option<&mut Child>) -> usize {
     let began = zeta_bft_host::clock::now();
-    let mut sent_term = false;
+    let mut last_signal = None;
     loop {
         if leader.as_mut().is_some_and(|child| child.try_wait().is_ok_and(|status| status.is_some())) {
             leader = None;
         }
-        reap_orphans(leader.as_deref());
+        reap_orphans(leader.as_deref()).await;
 
         let remaining = tick_processes();
         let spent = zeta_bft_host::clock::now().saturating_since(began);
-        if remaining.is_empty() || spent > GRACE + KILL_LIMIT {
+        if remaining.is_empty() || (last_signal == Some(Signal::KILL) && spent > GRACE + KILL_LIMIT) {
             return remaining.len();
         }
 
-        let signal = match (sent_term, spent > GRACE) {
-            (false, _) => Some(Signal::TERM),
-            (true, true) => Some(Signal::KILL),
-            (true, false) => None,
+        let signal = match (last_signal, spent > GRACE) {
+            (None, _) => Some(Signal::TERM),
+            (Some(_), true) => Some(Signal::KILL),
+            (Some(_), false) => None,
         };
-        sent_term = true;
-        for pid in remaining {
-            // Ignore errors: the process may have exited or belong to another user. The next iteration checks again.
-            let _ = signal.map(|signal| kill_process(pid, signal));
+        if let Some(signal) = signal {
+            for pid in remaining {
+                // Ignore errors: the process may have exited or belong to another user. The next iteration checks again.
+                let _ = kill_process(pid, signal);
+                tokio::task::yield_now().await;
+            }
+            last_signal = Some(signal);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Reaps exited children, except `leader`, which tokio waits for.
-pub(crate) fn reap_orphans(leader: Option<&Child>) {
+pub(crate) async fn reap_orphans(leader: Option<&Child>) {
     let leader = leader.and_then(Child::id).and_then(|pid| i32::try_from(pid).ok());
     for pid in tick_children() {
         if Some(pid.as_raw_nonzero().get()) != leader {
             let _ = waitpid(Some(pid), WaitOptions::NOHANG);
+            tokio::task::yield_now().await;
         }
     }
 }
 
 /// Adds the descendants of the given processes. A process that forks during the scan may be missed.
 fn with_descendants(mut found: Vec<Pid>) -> Vec<Pid> {
+    let mut seen: HashSet<Pid> = found.iter().copied().collect();
     let mut next = 0;
     while let Some(pid) = found.get(next).copied() {
         next += 1;
         for child in children_of(pid).unwrap_or_default() {
-            if !found.contains(&child) {
+            if seen.insert(child) {
                 found.push(child);
             }
         }
