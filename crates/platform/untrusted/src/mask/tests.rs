@@ -303,15 +303,15 @@ fn recorded_logs_and_documents_lose_only_their_secret() {
     assert_eq!(changed, BTreeSet::from(["spec-secret-value"]));
 }
 
+/// A session's UUID may be a credential, so it is masked on purpose.
 #[test]
-fn no_word_of_the_vendors_output_or_of_k3ss_errors_is_taken_for_a_secret_by_its_looks() {
+fn of_the_vendors_output_and_k3ss_errors_only_a_sessions_uuid_is_taken_for_a_secret_by_its_looks() {
     let lines = ["vendor", "k3s"].map(fixture).concat();
+    let is_changed_by_looks = |line: &&String| replace(line, find(line)) != replace(line, find_marked(line));
+    let changed: BTreeSet<_> = lines.iter().filter(is_changed_by_looks).flat_map(|line| find(line)).collect();
+
     assert!(lines.len() > 2000, "{}", lines.len());
-    // A recorded command line is no output, and may name a session by its UUID.
-    for line in lines.into_iter().filter(|line| !line.starts_with("argv = ")) {
-        let marked = find_marked(&line);
-        assert_eq!(replace(&line, find(&line)), replace(&line, marked));
-    }
+    assert_eq!(changed, BTreeSet::from(["11111111-1111-4111-8111-111111111111"]));
 }
 
 /// Any characters, mixed with the words and the punctuation on which the masker branches.
