@@ -63,8 +63,9 @@ async fn false_accusations_cause_no_repair_and_leave_no_lasting_state() {
 async fn two_personas_that_fail_together_are_repaired_without_a_freeze() {
     let stage = Stage::set("200ms", false).await;
     let before = stage.runs().await;
-    stage.ticks_fail(true);
     stage.accuse(&["otto", "vera"], "BROKEN", false).await;
+    until("the freeze after the warden's start has ended", async || stage.state("otto").await == "suspect").await;
+    stage.ticks_fail(true);
 
     for subject in ["otto", "vera"] {
         until("it is restarted", async || {

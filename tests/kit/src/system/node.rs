@@ -288,7 +288,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if std::thread::panicking() && self.leader().is_some() {
-            let log = "zeta-bft quorum; zeta-bft history; zeta-bft explain k3s | grep seen:; cat /run/zeta-bft/lookout/*; journalctl --no-pager -o short-monotonic | grep -vE 'tick succeeded| UTC 20|mind: peer|mind: voted|kubelet@' | tail -n 400";
+            let log = "zeta-bft status; zeta-bft quorum; zeta-bft history; zeta-bft explain k3s | grep seen:; cat /run/zeta-bft/lookout/*; journalctl --no-pager -o short-monotonic | grep -vE 'tick succeeded| UTC 20|mind: peer|mind: voted|kubelet@' | tail -n 400";
             let output = self.exec_within(Duration::from_secs(10), &["sh", "-c", log]);
             eprintln!("---- the node when it failed ----\n{output}");
         }
