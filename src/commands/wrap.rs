@@ -19,7 +19,7 @@ use zeta_bft_host::systemd::wrapper::RESTART_STATUS;
 use zeta_bft_report::{Listed, Reader, Report, client};
 use zeta_bft_rollback::{Keeper, Members};
 use zeta_bft_up::parent::leave_terminal;
-use zeta_bft_wrapper::{self as wrapper, WrapperConfig, WrapperError};
+use zeta_bft_wrapper::{self as wrapper, Ending, WrapperConfig, WrapperError};
 
 /// How long to wait at exit for the remaining output to be written.
 pub(super) const LAST_LINES: Duration = Duration::from_millis(500);
@@ -108,7 +108,13 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         let result = wrapper::run(config, keeper, running, shutdown).await;
         relay.close().await;
         written.wait(LAST_LINES).await;
-        result.map_err(explained)
+        match result.map_err(explained)? {
+            Ending::Stopped => Ok(()),
+            Ending::NeedsRestart(directory) => {
+                let reason = format!("systemd could not create a private {directory} when this wrapper started");
+                Err(Failure::new(format!("{reason}; exiting to be restarted")).code(RESTART_STATUS))
+            }
+        }
     });
     result.map(|()| ExitCode::SUCCESS)
 }
@@ -142,7 +148,6 @@ fn explained(error: WrapperError) -> Failure {
         WrapperError::Socket(_) => {
             Failure::new(error).hint("is another wrapper of this persona running? `zeta-bft quorum` shows its pid")
         }
-        WrapperError::NoPrivateTmp(_) => Failure::new(error).code(RESTART_STATUS),
         _ => Failure::new(error),
     }
 }

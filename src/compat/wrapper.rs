@@ -72,5 +72,8 @@ pub async fn run(
         has_custom_repair: false,
         brief_evidence: None,
     };
-    wrapper::run(config, Default::default(), relay.0, shutdown).await
+    match wrapper::run(config, Default::default(), relay.0, shutdown).await? {
+        wrapper::Ending::Stopped => Ok(()),
+        wrapper::Ending::NeedsRestart(_) => Err(WrapperError::Ended("the run without a private temporary directory")),
+    }
 }

@@ -115,10 +115,16 @@ pub enum WrapperError {
     Subreaper(#[source] std::io::Error),
     #[error("{} was removed, so agents cannot reach this wrapper; exiting to be restarted", .0.display())]
     SocketGone(PathBuf),
-    #[error("systemd could not create a private {0} when this wrapper started; exiting to be restarted")]
-    NoPrivateTmp(&'static str),
     #[error("{0} ended unexpectedly")]
     Ended(&'static str),
+}
+
+/// Why a wrapper ended without a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    Stopped,
+    /// It lacks its private copy of this directory, and there is now room for systemd to create one at a restart.
+    NeedsRestart(&'static str),
 }
 
 /// Runs ticks until `shutdown` completes, then stops the running tick and the servers.
@@ -127,7 +133,7 @@ pub async fn run(
     keeper: Keeper,
     relay: Relay,
     shutdown: impl Future<Output = ()> + Send + 'static,
-) -> Result<(), WrapperError> {
+) -> Result<Ending, WrapperError> {
     process::tree::adopt_orphans().map_err(WrapperError::Subreaper)?;
 
     let (stop, stopped) = watch::channel(false);
@@ -199,21 +205,21 @@ pub async fn run(
     pulse.spawn(pulse::keep_writing(socket.clone(), config.ping, progress.clone()));
 
     let end = tokio::select! {
-        () = shutdown => Ok(()),
+        () = shutdown => Ok(Ending::Stopped),
         () = server.ended() => Err(WrapperError::Ended("the server")),
         _ = &mut ticking => Err(if server.file().is_there() {
             WrapperError::Ended("the tick loop")
         } else {
             WrapperError::SocketGone(socket.clone())
         }),
-        directory = private_tmp::await_room(&config.paths, || progress.is_running()) => Err(WrapperError::NoPrivateTmp(directory)),
+        directory = private_tmp::await_room(&config.paths, || progress.is_running()) => Ok(Ending::NeedsRestart(directory)),
         never = feed_watchdog() => match never {},
         never = disk_growth::keep_publishing(&config, disks) => match never {},
     };
     drop(pulse);
     tracing::info!(persona = %config.persona, "shutting down");
     health.not_ready("draining");
-    if end.is_ok() {
+    if matches!(end, Ok(Ending::Stopped)) {
         // Send STOPPING=1 only on a clean shutdown. After a failure, systemd would take it for a deliberate stop.
         notify(&[sd_notify::NotifyState::Stopping]);
     }
