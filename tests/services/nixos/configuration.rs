@@ -175,7 +175,7 @@ fn the_module_defaults_match_the_shipped_node_toml() {
     let commands: Vec<_> = plain.personas.values().map(|persona| persona.command[..2].join(" ")).collect();
     assert_eq!(commands, ["gemini -p", "claude --print", "codex exec"]);
     let presets = r#"{ zeta.bft = { active = true; node = "node";
-      personas = builtins.mapAttrs (_: harness: { inherit harness; brief = true; quietInterval = "4h"; })
+      personas = builtins.mapAttrs (_: harness: { inherit harness; brief = true; quietInterval = "4h"; tickLimit = "10m"; })
         { otto = "claude"; lior = "gemini"; vera = "codex"; }; }; }"#;
     let shipped = settings(&shipped);
     let ours = settings(&node(presets).node_toml());
