@@ -16,6 +16,7 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::ownership::{FileInfo, Node, Unread, Writer, weaknesses_to_report};
 use zeta_bft_k3s::advice::pods;
+use zeta_bft_k3s::inspect::Api;
 use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_k3s::settings::discovery::servers_read_by;
 use zeta_bft_k3s::settings::renewal::{self, Holder};
@@ -100,6 +101,26 @@ pub(crate) fn unwatched_pods(settings: &Settings) -> Vec<Section> {
         let mut section = Section::new(Group::K3s);
         section.note("k3s-pods-unwatched", name.as_str(), pods::UNWATCHED, Some(fix));
         sections.push(section);
+    }
+    sections
+}
+
+/// The right to list Events is optional, so its absence is only a note.
+pub(crate) async fn unreadable_events(settings: &Settings) -> Vec<Section> {
+    let mut sections = Vec::new();
+    for (name, pods) in settings.pods.iter().filter(|(_, pods)| pods.has_watch()) {
+        let Some(config) = settings.k3s.get(name) else { continue };
+        let Ok(api) = Api::new(config, &settings.policy.subjects[name].unit) else { continue };
+
+        // The namespaces share one role, and the first is kube-system or all of them.
+        if api.may_list_events(&pods.namespaces[0]).await == Some(false) {
+            let text = "the agents may not list Events, so a controller that cannot create pods goes unnoticed, and \
+                        warnings about pods may lack the cause";
+            let mut section = Section::new(Group::K3s);
+            let fix = format!("on a server, {}", platform().grant_pod_rights());
+            section.note("k3s-events-unreadable", name.as_str(), text, Some(fix));
+            sections.push(section);
+        }
     }
     sections
 }

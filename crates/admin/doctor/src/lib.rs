@@ -238,6 +238,7 @@ async fn check_installed_node(
         let facts = k3s::Facts { node, cast, accounts, agents: &agents, now: clock::unix().as_secs() };
         sections.push(k3s::check(&facts, &settings.k3s));
         sections.extend(k3s::unwatched_pods(settings));
+        sections.extend(k3s::unreadable_events(settings).await);
     }
     let polkit_unit = reported.as_ref().ok().and_then(|reported| reported.get(POLKIT_UNIT).cloned());
     sections.push(check_bus(node, settings, polkit_unit).await);

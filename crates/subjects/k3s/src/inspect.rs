@@ -1,4 +1,4 @@
-//! Single requests to the API server and etcd, for the evidence document. The caller masks the lines.
+//! Single requests to the API server and etcd, for the evidence document and `doctor`. The caller masks the lines.
 
 pub use crate::collector::etcd_files::members;
 pub use crate::collector::report::network::local_addresses;
@@ -8,8 +8,10 @@ use crate::probes::endpoint::{Endpoint, Get, Response};
 use crate::probes::sample::shown;
 use crate::probes::tls::{Identity, Pins};
 use crate::probes::{Target, node};
-use crate::settings::K3sSettings;
+use crate::settings::config::K3sConfig;
+use crate::settings::discovery::discover;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,10 +23,15 @@ pub struct Api {
 }
 
 impl Api {
-    /// Reads the CA and the credential, which may block.
-    pub fn new(settings: &K3sSettings) -> Result<Self, String> {
-        let identity = Ok(Pins::new(settings).refresh()?);
-        Ok(Self { target: Target { address: settings.address, node: settings.node.clone(), identity, is_ready: true } })
+    /// Reads the configuration of the k3s in `unit`, the CA and the credential, which may block.
+    pub fn new(config: &K3sConfig, unit: &str) -> Result<Self, String> {
+        let settings = match discover(Path::new("/"), unit) {
+            Ok(setup) => setup.settings(config),
+            Err(_) => config.observer(),
+        };
+
+        let identity = Ok(Pins::new(&settings).refresh()?);
+        Ok(Self { target: Target { address: settings.address, node: settings.node, identity, is_ready: true } })
     }
 
     /// The status of `/readyz`, and its failed checks.
@@ -55,6 +62,11 @@ impl Api {
     /// The pods of `namespace` that are failing or not ready, on this node or on none.
     pub async fn failing_pods(&self, namespace: &str) -> Result<Vec<PodDescription>, String> {
         pods::describe_failing(&self.target, namespace).await.map_err(|error| error.to_string())
+    }
+
+    /// Whether the credential may list the Events of `namespace`. `None` if the API server does not say.
+    pub async fn may_list_events(&self, namespace: &str) -> Option<bool> {
+        pods::may_list_events(&self.target, namespace).await
     }
 
     async fn get(&self, path: &str) -> Result<Response, String> {

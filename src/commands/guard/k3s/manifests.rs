@@ -15,6 +15,8 @@ pub(super) struct Manifest {
     target: &'static str,
     /// The SHA-256 of each version that was shipped.
     versions: &'static [&'static str],
+    /// What an operator must know when an earlier version is replaced.
+    update_note: Option<&'static str>,
 }
 
 pub(super) const PROBES: Manifest = Manifest {
@@ -24,12 +26,17 @@ pub(super) const PROBES: Manifest = Manifest {
         "cdccd7a157396e31bd894d48af49400166f3d54aa0c0f921d4b9f90ff0e59f54",
         "4871ec349bbd94721d698399326dc8e65f016e1d690cb0140a3038dd1fca6d71",
     ],
+    update_note: None,
 };
 
 pub(super) const PODS: Manifest = Manifest {
     source: "rbac-pods.yaml",
     target: "zeta-bft-pods.yaml",
-    versions: &["5abfb04f337b11b938a19fa9015ee9d3166aedb2e8dcd5f7f8841fc9b65a4ae5"],
+    versions: &[
+        "5abfb04f337b11b938a19fa9015ee9d3166aedb2e8dcd5f7f8841fc9b65a4ae5",
+        "b2878ea7e34ba58ddb41994c62a1bb71b540c72f8eb46b9fb037b88660f91f4b",
+    ],
+    update_note: Some("Every existing binding of the role zeta-bft-pods now also lets the agents list Events."),
 };
 
 /// Updates the installed manifests. A missing one stays so, because the operator may have withdrawn its rights.
@@ -59,12 +66,15 @@ impl Manifest {
             return Ok(());
         }
 
-        if path.is_symlink() || (path.exists() && !old.is_some_and(|old| self.was_shipped(&old))) {
+        if path.is_symlink() || (path.exists() && !old.as_ref().is_some_and(|old| self.was_shipped(old))) {
             say!("kept {}, because it was edited. Compare it with {}", path.display(), source.display());
         } else if dry_run {
             say!("# {} would become a copy of {}", path.display(), source.display());
         } else {
             write(&path, &new)?;
+            if let Some(note) = self.update_note.filter(|_| old.is_some()) {
+                say!("{note}");
+            }
         }
         Ok(())
     }

@@ -6,10 +6,9 @@ use crate::document::Lines;
 use crate::limit;
 use crate::log::{Log, input};
 use futures_util::future::join_all;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use zeta_bft_k3s::inspect::Api;
 use zeta_bft_k3s::settings::config::K3sConfig;
-use zeta_bft_k3s::settings::discovery::discover;
 
 const CONTAINERD_LOG: &str = "agent/containerd/containerd.log";
 
@@ -55,11 +54,7 @@ impl Cluster {
 }
 
 async fn api(config: K3sConfig, unit: String) -> Result<Api, String> {
-    limit::blocking("the agents' credential", move || {
-        let setup = discover(Path::new("/"), &unit);
-        Api::new(&setup.map_or_else(|_| config.observer(), |setup| setup.settings(&config)))
-    })
-    .await
+    limit::blocking("the agents' credential", move || Api::new(&config, &unit)).await
 }
 
 async fn node(api: &Api) -> Vec<String> {

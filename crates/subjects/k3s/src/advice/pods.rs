@@ -7,17 +7,19 @@
 //!   page.
 //! * A pod's specification can hold secrets. It is skipped while parsing, and only one pod is in memory as JSON at a time.
 //! * A namespace that cannot be read is reported as such, and its last known failures stay listed.
+//! * Kubernetes's [`events`] add the cause, and the controllers that cannot create a pod at all.
 //! * Failed [`sandboxes`] are known from the kubelet's log, so they are reported even if no namespace is watched.
 
 mod client;
 pub mod container_log;
+mod events;
 mod namespace;
 mod sandboxes;
 mod splitter;
 mod status;
 mod warnings;
 
-pub(crate) use client::describe_failing;
+pub(crate) use client::{describe_failing, may_list_events};
 pub(crate) use sandboxes::Sandboxes;
 pub(crate) use status::describe::PodDescription;
 pub use warnings::BURST_KEY;
@@ -25,9 +27,9 @@ pub use warnings::BURST_KEY;
 use crate::probes::Target;
 use crate::settings::Role;
 use crate::settings::pods::{PodSettings, Workload};
+use events::EventWatch;
 use futures_util::future::join_all;
 use namespace::Namespace;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
 use warnings::Pages;
@@ -54,6 +56,8 @@ closed_set!(
         Pending = "pending",
         /// A pod of a Deployment, DaemonSet or StatefulSet has run for too long without being ready.
         NotReady = "not_ready",
+        /// The workload's controller cannot create the pod.
+        NotCreated = "not_created",
         /// The kubelet recently evicted the pod, or refused it for lack of a resource.
         Evicted = "evicted",
     }
@@ -61,7 +65,12 @@ closed_set!(
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailingPod {
+    /// For a pod that was not created, its controller, as `KIND/NAME`.
     pub name: String,
+    /// The UID by which the kubelet's Events name the pod.
+    uid: String,
+    /// The Unix time from which an Event belongs to this fault. `None` if no Event can add to it.
+    events_since: Option<u64>,
     pub fault: Fault,
     pub container: Option<String>,
     /// The run whose log may give the reason.
@@ -69,8 +78,14 @@ pub struct FailingPod {
     /// A description of the fault. Unlike `message`, it contains no untrusted text: only numbers and validated names
     /// are taken from the pod.
     pub detail: Sentence,
-    /// The kubelet's or scheduler's message, as untrusted text. Omitted if it might contain a Secret's value.
+    /// Kubernetes's own message, as untrusted text. Omitted if it might contain a Secret's value.
     pub message: Option<String>,
+}
+
+impl FailingPod {
+    const fn new(name: String, fault: Fault, detail: Sentence) -> Self {
+        Self { name, uid: String::new(), events_since: None, fault, container: None, run: None, detail, message: None }
+    }
 }
 
 /// A workload with at least one failing pod that is on this node or not yet scheduled.
@@ -114,6 +129,8 @@ pub struct Report {
     /// The failing workloads, sorted by workload. For a namespace that cannot be read now, the last known failures are
     /// kept.
     pub failing: Vec<Failing>,
+    /// The workloads whose controllers fail, but are not known to have done so for long enough.
+    pub undecided: Vec<Workload>,
     pub unreadable: Vec<Unreadable>,
     /// Whether every Kubernetes API watch is running.
     pub is_complete: bool,
@@ -130,18 +147,29 @@ impl Report {
         (count > 0 || self.is_complete).then_some(count)
     }
 
+    fn remove_ignored(&mut self, settings: &PodSettings) {
+        self.failing.retain(|failing| !settings.ignores(&failing.workload));
+        self.undecided.retain(|workload| !settings.ignores(workload));
+    }
+
+    fn add(&mut self, workload: &Workload, pod: FailingPod) {
+        let index = self.failing.partition_point(|failing| failing.workload < *workload);
+        if self.failing.get(index).is_none_or(|failing| failing.workload != *workload) {
+            self.failing.insert(index, Failing { workload: workload.clone(), pods: Vec::new() });
+        }
+
+        let pods = &mut self.failing[index].pods;
+        let place = pods.partition_point(|other| (other.fault, &other.name) <= (pod.fault, &pod.name));
+        pods.insert(place, pod);
+    }
+
     /// Builds a report from the known pods of `namespaces`. `now` is Unix time in seconds.
     fn of(namespaces: &[Namespace], now: u64) -> Self {
         let mut report = Self::default();
-        let mut failing = BTreeMap::new();
         for namespace in namespaces {
-            namespace.add_to(&mut report, &mut failing, now);
+            namespace.add_to(&mut report, now);
         }
         report.is_complete = namespaces.iter().all(Namespace::is_watched);
-        for (workload, mut pods) in failing {
-            pods.sort_by(|a, b| (a.fault, &a.name).cmp(&(b.fault, &b.name)));
-            report.failing.push(Failing { workload, pods });
-        }
         report
     }
 }
@@ -149,6 +177,7 @@ impl Report {
 /// Watches the pods of one k3s subject. [`crate::sampler::Sampler::pod_watcher`] creates it.
 pub struct Watcher {
     namespaces: Vec<Namespace>,
+    events: EventWatch,
     settings: PodSettings,
     target: watch::Receiver<Option<Target>>,
     sandboxes: watch::Receiver<Sandboxes>,
@@ -162,14 +191,15 @@ impl Watcher {
         sandboxes: watch::Receiver<Sandboxes>,
     ) -> Self {
         let names = || settings.namespaces.iter().cloned();
-        let unscheduled = names().filter(|_| role == Role::Server).map(Namespace::unscheduled);
-        let namespaces = names().map(Namespace::new).chain(unscheduled).collect();
-        Self { namespaces, settings, target, sandboxes }
+        let on_servers = || names().filter(|_| role == Role::Server);
+        let namespaces = names().map(Namespace::new).chain(on_servers().map(Namespace::unscheduled)).collect();
+        let events = EventWatch::new(on_servers());
+        Self { namespaces, events, settings, target, sandboxes }
     }
 
     /// Watches the pods until this future is dropped. Every two seconds it updates the pod warnings on `board` and,
     /// if any namespace is watched, passes a new report to `publish`.
-    pub async fn run(self, board: Board, publish: impl Fn(Report)) {
+    pub async fn run(mut self, board: Board, publish: impl Fn(Report)) {
         board.set(PageCause::Workload, None);
         board.set(PageCause::PodsUnreadable, (!self.settings.has_watch()).then(Vec::new));
         let reporting = async {
@@ -177,11 +207,19 @@ impl Watcher {
             loop {
                 tokio::time::sleep(INTERVAL).await;
                 let mut report = Report::of(&self.namespaces, clock::unix().as_secs());
-                report.failing.retain(|failing| !self.settings.ignores(&failing.workload));
+                report.remove_ignored(&self.settings);
+
+                let target = self.target.borrow().clone();
+                if let Some(target) = target {
+                    self.events.refresh(&target, &report).await;
+                }
+                self.events.add_to(&mut report, clock::unix().as_secs());
+                report.remove_ignored(&self.settings);
+
                 let sandboxes =
                     if self.settings.warns_of_sandboxes { self.sandboxes.borrow().clone() } else { Sandboxes::Quiet };
 
-                board.set_unknown(PageCause::Workload, warnings::undecided(&sandboxes));
+                board.set_unknown(PageCause::Workload, warnings::undecided(&report, &sandboxes));
                 board.set(PageCause::Workload, pages.of_workloads(&report, &sandboxes, clock::now()));
                 board.set(PageCause::PodsUnreadable, warnings::of_unreadable(&report));
                 if self.settings.has_watch() {

@@ -82,6 +82,18 @@ pub struct Workload {
 }
 
 impl Workload {
+    /// The workload of an object that creates pods. A Deployment or CronJob is inferred from the object's name.
+    pub(crate) fn for_controller(namespace: &str, kind: &str, name: &str) -> Self {
+        let is_hash =
+            |suffix: &str| (6..=10).contains(&suffix.len()) && suffix.chars().all(|it| GENERATED.contains(it));
+        let (kind, name) = match (kind, name.rsplit_once('-')) {
+            ("ReplicaSet", Some((stem, suffix))) if is_hash(suffix) => ("Deployment", stem),
+            ("Job", Some((stem, suffix))) if is_cron_suffix(suffix) => ("CronJob", stem),
+            _ => (kind, name),
+        };
+        Self { namespace: namespace.to_owned(), kind: kind.to_owned(), name: name.to_owned() }
+    }
+
     pub(crate) fn is_a(&self, kind: &str) -> bool {
         self.kind.eq_ignore_ascii_case(kind)
     }
@@ -102,6 +114,11 @@ impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}/{}", self.namespace, self.kind, self.name)
     }
+}
+
+/// A CronJob ends its Job's name with the scheduled time, in minutes since 1970.
+pub(crate) fn is_cron_suffix(text: &str) -> bool {
+    text.len() == 8 && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 pub(super) fn is_namespace(text: &str) -> bool {

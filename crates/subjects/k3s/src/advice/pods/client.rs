@@ -1,6 +1,7 @@
-//! Lists and then watches one namespace's pods, on a connection that the health probes do not use.
+//! Lists and then watches one namespace's pods, and lists its Events, on connections that the health probes do not use.
 
 use super::ReadError;
+use super::events::KubernetesEvent;
 use super::namespace::{Namespace, Pods};
 use super::splitter::Splitter;
 use super::status::describe::PodDescription;
@@ -28,6 +29,8 @@ const RETRY_MAX: Duration = Duration::from_secs(15);
 /// The time limit for connecting and getting the response's headers.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 const LIST_LIMIT: Duration = Duration::from_secs(60);
+/// The time limit for a list of Events, for which the warnings wait.
+const EVENTS_LIMIT: Duration = Duration::from_secs(10);
 /// The API server is asked to end each watch after this long. It checks the credential and its permissions again when
 /// the watch is renewed.
 const WATCH_TIME: Duration = Duration::from_secs(120);
@@ -99,6 +102,33 @@ pub(crate) async fn describe_failing(target: &Target, name: &str) -> Result<Vec<
         response.read(LIST_LIMIT, &mut Splitter::of_list(), on_pod).await?;
     }
     Ok(pods)
+}
+
+/// Passes on each Event of `namespace` that matches the field selector, which must be percent-encoded.
+pub(super) async fn list_events(
+    target: &Target,
+    namespace: &str,
+    selector: &str,
+    mut on_event: impl FnMut(KubernetesEvent),
+) -> Result<(), ReadError> {
+    let path = format!("{}/events?fieldSelector={selector}", scope(namespace));
+    let listing = async {
+        let response = request(target, Ok(path)).await?.ok_or_else(invalid)?;
+        response.read(LIST_LIMIT, &mut Splitter::of_list(), |json| parse(json).map(&mut on_event)).await
+    };
+
+    let late = ReadError::Response(format!("the response took over {} s", EVENTS_LIMIT.as_secs()));
+    timeout(EVENTS_LIMIT, listing).await.unwrap_or(Err(late))
+}
+
+/// `None` if the API server does not say.
+pub(crate) async fn may_list_events(target: &Target, namespace: &str) -> Option<bool> {
+    let path = format!("{}/events?limit=1", scope(namespace));
+    match timeout(EVENTS_LIMIT, request(target, Ok(path))).await.ok()? {
+        Ok(_) => Some(true),
+        Err(ReadError::Forbidden) => Some(false),
+        Err(_) => None,
+    }
 }
 
 /// Applies the events after `version` until the server ends the watch. Returns whether the watch can be resumed.
@@ -177,17 +207,24 @@ impl Response {
 /// Requests the pods in `namespace` that are on this node, or on no node if `is_unscheduled` is set. `None` means HTTP
 /// 410: the resource version in `query` has expired.
 async fn get(target: &Target, namespace: &Namespace, query: &str) -> Result<Option<Response>, ReadError> {
+    let node = if namespace.is_unscheduled { Some("") } else { target.node.as_deref() };
+    let scope = scope(&namespace.name);
+    let path =
+        node.map(|node| format!("{scope}/pods?fieldSelector=spec.nodeName%3D{node},status.phase!%3DSucceeded&{query}"));
+    request(target, path.ok_or(ReadError::NoNodeName)).await
+}
+
+fn scope(namespace: &str) -> String {
+    if namespace == ALL_NAMESPACES { "/api/v1".to_owned() } else { format!("/api/v1/namespaces/{namespace}") }
+}
+
+/// An error in `path` counts only after connecting, so that a k3s that is down is reported as unreachable even if its
+/// node name is still unknown.
+async fn request(target: &Target, path: Result<String, ReadError>) -> Result<Option<Response>, ReadError> {
     let identity = target.identity.clone().map_err(ReadError::Credential)?;
-    let scope =
-        if namespace.name == ALL_NAMESPACES { String::new() } else { format!("/namespaces/{}", namespace.name) };
     let asking = async {
-        // Connect before requiring the node name, so that a k3s that is down is reported as unreachable even if its
-        // node name is still unknown.
         let mut connection = connect(&identity, target.address).await?;
-        let node = if namespace.is_unscheduled { "" } else { target.node.as_deref().ok_or(ReadError::NoNodeName)? };
-        let path =
-            format!("/api/v1{scope}/pods?fieldSelector=spec.nodeName%3D{node},status.phase!%3DSucceeded&{query}");
-        let request = endpoint::request(target.address, Some(&identity), &path);
+        let request = endpoint::request(target.address, Some(&identity), &path?);
         let request = request.map_err(|error| ReadError::Response(error.to_string()))?;
         let response = connection.send(request).await.map_err(|error| rejected(identity.rejection(&error)))?;
         match response.status().as_u16() {

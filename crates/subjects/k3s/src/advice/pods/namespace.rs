@@ -1,7 +1,7 @@
 //! The known pods of one namespace, and whether that knowledge is current.
 
 use super::status::{Object, Pod, Times};
-use super::{FailingPod, ReadError, Report, Unreadable, Workload};
+use super::{ReadError, Report, Unreadable};
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -115,13 +115,13 @@ impl Namespace {
         state.error = Some((error, same.map_or_else(clock::now, |(_, since)| since)));
     }
 
-    pub(super) fn add_to(&self, report: &mut Report, failing: &mut BTreeMap<Workload, Vec<FailingPod>>, now: u64) {
+    pub(super) fn add_to(&self, report: &mut Report, now: u64) {
         let state = self.state();
         let now = if state.is_watched { now } else { state.current_at };
         for pod in state.pods.0.values().chain(&state.deleted) {
             report.may_fail |= pod.may_fail(now);
             if let Some(found) = pod.failing(now) {
-                failing.entry(pod.workload.clone()).or_default().push(found.clone());
+                report.add(&pod.workload, found.clone());
             }
         }
         if state.is_watched && !self.is_unscheduled {

@@ -8,7 +8,7 @@ pub(super) mod describe;
 mod readiness;
 
 use super::{FailingPod, Fault, Workload};
-use crate::settings::pods::{is_name, is_word};
+use crate::settings::pods::{is_cron_suffix, is_name, is_word};
 use readiness::Unready;
 use serde::{Deserialize, Deserializer};
 use std::ops::Range;
@@ -170,7 +170,7 @@ struct Run {
 
 /// A timestamp in Unix seconds; 0 if it is missing or invalid.
 #[derive(Clone, Copy, Default)]
-struct Time(u64);
+pub(super) struct Time(pub(super) u64);
 
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -247,6 +247,8 @@ impl Object {
     ) -> FailingPod {
         FailingPod {
             name: name(&self.metadata.name),
+            uid: self.metadata.kubelets_uid(),
+            events_since: None,
             fault,
             container: container.map(|container| name(&container.name)),
             run: container.and_then(|container| self.telling_run(fault, container)),
@@ -265,13 +267,13 @@ impl Object {
                 (number, exit.exit_code != 0 && !KILLED.contains(&exit.exit_code))
             }
             Fault::NotReady => (container.restart_count, false),
-            Fault::ImagePull | Fault::Pending | Fault::Evicted => return None,
+            Fault::ImagePull | Fault::Pending | Fault::NotCreated | Fault::Evicted => return None,
         };
 
         let container = warnings::Container {
             namespace: name(&self.metadata.namespace),
             pod: name(&self.metadata.name),
-            uid: name(self.metadata.annotations.mirror.as_ref().unwrap_or(&self.metadata.uid)),
+            uid: self.metadata.kubelets_uid(),
             name: name(&container.name),
         };
         Some(ContainerRun { container, number, has_failed })
@@ -317,7 +319,11 @@ impl Object {
             now
         ];
         let message = container.state.waiting.as_ref().map_or("", Waiting::safe_message);
-        Some((0..until(container), self.failing(Fault::CrashLoop, Some(container), detail, message)))
+        let pod = self.failing(Fault::CrashLoop, Some(container), detail, message);
+
+        // The kubelet writes at most one Event in five minutes about a pod that has had many.
+        let events_since = container.last_exit().map(|exit| exit.finished_at.0.saturating_sub(STABLE_RUN));
+        Some((0..until(container), FailingPod { events_since, ..pod }))
     }
 
     /// Detects a pod that is unscheduled, or has a container that does not start. The `Pending` phase alone is not
@@ -356,7 +362,7 @@ impl Object {
             None if self.status.phase == "Pending" => self.failing(fault, None, "no container has started", ""),
             None => return None,
         };
-        Some((since + grace..u64::MAX, pod))
+        Some((since + grace..u64::MAX, FailingPod { events_since: Some(since), ..pod }))
     }
 }
 
@@ -393,18 +399,21 @@ impl Container {
 }
 
 impl Metadata {
+    fn kubelets_uid(&self) -> String {
+        name(self.annotations.mirror.as_ref().unwrap_or(&self.uid))
+    }
+
     /// The workload that owns the pod. A Deployment or CronJob is inferred from the name of the ReplicaSet or Job, so
     /// the agent needs no permission to read those objects.
     fn workload(&self) -> Workload {
         // Ignore a Node as owner, so that a static pod counts as its own workload.
         let owner = self.owner_references.iter().find(|owner| owner.controller && owner.kind != "Node");
         let owner = owner.filter(|owner| is_name(&owner.name) && is_word(&owner.kind));
-        let is_minutes = |suffix: &str| suffix.len() == 8 && suffix.bytes().all(|byte| byte.is_ascii_digit());
         let (kind, own) = match owner.map(|owner| (owner.kind.as_str(), &owner.name, owner.name.rsplit_once('-'))) {
             Some(("ReplicaSet", _, Some((stem, hash)))) if hash == self.labels.pod_template_hash => {
                 ("Deployment", stem)
             }
-            Some(("Job", _, Some((stem, minutes)))) if is_minutes(minutes) => ("CronJob", stem),
+            Some(("Job", _, Some((stem, minutes)))) if is_cron_suffix(minutes) => ("CronJob", stem),
             Some((kind, own, _)) => (kind, own.as_str()),
             None => ("Pod", self.name.as_str()),
         };

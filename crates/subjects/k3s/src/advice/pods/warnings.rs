@@ -22,6 +22,8 @@ const SANDBOXES_KEY: &str = "sandboxes";
 /// Within [`BURST_TIME`], at most this many workloads get a page of their own.
 const BURST_SIZE: usize = 3;
 const BURST_TIME: Duration = Duration::from_mins(10);
+/// Maximum number of workloads that are published as undecided.
+const MAX_UNDECIDED: usize = 32;
 /// How many workloads or namespaces a summary names.
 const MAX_NAMED: usize = 4;
 /// How long an access error must last before it pages. The probes take some seconds to notice that the API server restarts.
@@ -85,7 +87,9 @@ impl Pages {
             let text = sentence![workloads, " failing, after several began to fail together: ", names];
             let next_step = "Run `zeta-bft explain k3s` and `kubectl get pods -A`. Look for a shared cause, such as \
                              the network, storage or a registry.";
-            warnings.push(warning::page(BURST_KEY, text, next_step));
+            let first_error = &burst[0].1.message;
+            let error = first_error.clone().filter(|_| burst.iter().all(|(_, pod)| pod.message == *first_error));
+            warnings.push(Warning { error, ..warning::page(BURST_KEY, text, next_step) });
         }
         warnings.extend(single.iter().map(|(failing, pod)| of_workload(failing, pod, true)));
         warnings.extend(burst.iter().chain(&explained).map(|(failing, pod)| of_workload(failing, pod, false)));
@@ -98,9 +102,15 @@ impl Pages {
 }
 
 /// The keys of the warnings that are neither raised nor ruled out.
-pub(super) fn undecided(sandboxes: &Sandboxes) -> Vec<String> {
-    let is_decided = *sandboxes == Sandboxes::Quiet || sandboxes.lasting().is_some();
-    if is_decided { Vec::new() } else { vec![SANDBOXES_KEY.to_owned()] }
+pub(super) fn undecided(report: &Report, sandboxes: &Sandboxes) -> Vec<String> {
+    let mut keys: Vec<_> = report.undecided.iter().take(MAX_UNDECIDED).map(Workload::to_string).collect();
+    if report.undecided.len() > BURST_SIZE {
+        keys.push(BURST_KEY.to_owned());
+    }
+    if *sandboxes != Sandboxes::Quiet && sandboxes.lasting().is_none() {
+        keys.push(SANDBOXES_KEY.to_owned());
+    }
+    keys
 }
 
 fn of_sandboxes(failures: &SandboxFailures) -> Warning {
@@ -125,12 +135,14 @@ fn of_workload(Failing { workload, pods }: &Failing, pod: &FailingPod, page: boo
         (Fault::CrashLoop, Some(container)) => {
             format!("Run `kubectl -n {namespace} logs --previous {name} -c {container}`.")
         }
+        (Fault::NotCreated, _) => format!("Run `kubectl -n {namespace} describe {name}`, and read its events."),
         _ => format!("Run `kubectl -n {namespace} describe pod {name}`, and read its events."),
     };
 
     let key = workload.to_string();
     let alike = count(pods.iter().filter(|other| other.fault == pod.fault).count(), "pod");
-    let text = sentence![headline(&key, pod.fault), " (", alike, "): ", pod.detail.clone()];
+    let how_many = if pod.fault == Fault::NotCreated { Sentence::default() } else { sentence![" (", alike, ")"] };
+    let text = sentence![headline(&key, pod.fault), how_many, ": ", pod.detail.clone()];
     let is_crash_loop = pod.fault == Fault::CrashLoop;
     let error = pod.message.clone();
     Warning { key, text, next_step, error, page, is_crash_loop, run: pod.run.clone(), ..Warning::default() }
@@ -141,6 +153,7 @@ fn headline(workload: &str, fault: Fault) -> String {
         Fault::CrashLoop => format!("{workload} is in a crash loop"),
         Fault::ImagePull => format!("{workload} cannot pull an image"),
         Fault::NotReady => format!("{workload} is not ready"),
+        Fault::NotCreated => format!("{workload} cannot create a pod"),
         Fault::Pending | Fault::Evicted => format!("{workload} does not start"),
     }
 }
@@ -239,14 +252,7 @@ mod tests {
         let failing = Failing { workload, pods: Vec::new() };
 
         for &fault in Fault::ALL {
-            let pod = FailingPod {
-                name: "web-1".into(),
-                run: None,
-                fault,
-                container: None,
-                detail: misleading.clone().into(),
-                message: None,
-            };
+            let pod = FailingPod::new("web-1".into(), fault, misleading.clone().into());
             let warning = of_workload(&failing, &pod, true);
             assert_eq!(warning.is_crash_loop, fault == Fault::CrashLoop, "{fault}");
         }

@@ -42,6 +42,7 @@ impl Unready {
         let what = culprit.map_or_else(|| "it".to_owned(), |container| format!("container {}", name(&container.name)));
         let now = if self.ready_at.is_some() { "; it is ready now" } else { "" };
         let detail = format!("{what} has run for over {} min without being ready{now}", GRACE / 60);
-        Some((from..until, pod.failing(Fault::NotReady, culprit, detail, "")))
+        let failing = pod.failing(Fault::NotReady, culprit, detail, "");
+        Some((from..until, FailingPod { events_since: Some(self.since), ..failing }))
     }
 }
