@@ -176,7 +176,7 @@ pub(crate) fn sample(data: &[u8]) {
             cut_off: None,
             lost_link: None,
             service_outage: None,
-            network_fault: None,
+            host_faults: Vec::new(),
             certificates_start: None,
             starved: None,
             other_answers: Vec::new(),

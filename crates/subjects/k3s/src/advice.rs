@@ -16,6 +16,7 @@ pub mod observation;
 pub(crate) mod peers;
 pub mod pods;
 pub(crate) mod renamed;
+pub(crate) mod spare_address;
 pub(crate) mod tunnels;
 pub(crate) mod unreadable;
 mod warning;

@@ -70,7 +70,7 @@ impl State {
 pub fn is_k3s_log(log: &Runs) -> bool {
     let table = Table::built_in();
     let mut errors = log.runs.iter().flat_map(|run| &run.log.errors);
-    log.recognised || errors.any(|error| table.specific_for(&error.line).is_some())
+    log.recognised || errors.any(|error| table.specific_for(&error.line, Role::Server).is_some())
 }
 
 /// Diagnoses k3s from its `state` and its log. `runs` holds the log of each invocation, oldest first.

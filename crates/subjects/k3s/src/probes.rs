@@ -132,6 +132,8 @@ pub(crate) struct Experience {
     pub(crate) is_dns_down: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held_addresses: Option<pod_network::HeldAddresses>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) this_boot: Option<pod_network::BootMemory>,
     pub(crate) peers: peers::KnownPeers,
 }
 
@@ -418,8 +420,8 @@ impl Observer {
         let fails = [&ping, &livez, &readyz, &kubelet, &kube_proxy].into_iter().any(Probe::fails);
         self.needs_others = fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL);
 
-        let (conditions, internal_ips) = status.map(|status| (status.conditions, status.internal_ips)).unzip();
-        self.network.update(&details, internal_ips);
+        let (conditions, addresses) = status.map(|status| (status.conditions, status.addresses)).unzip();
+        self.network.update(&details, addresses);
         self.fingerprint = details.fingerprint.take();
         self.mistakes = details.mistakes.take();
         let logged_by = details.run.as_deref().and_then(invocation);
@@ -471,7 +473,7 @@ impl Observer {
             cut_off: None,
             lost_link,
             service_outage: None,
-            network_fault: None,
+            host_faults: Vec::new(),
             starved: None,
             etcd: details.etcd,
         };

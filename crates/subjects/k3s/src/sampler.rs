@@ -13,14 +13,14 @@ use crate::advice::changes::Changes;
 use crate::advice::changes::record::Record;
 use crate::advice::clock as clock_advice;
 use crate::advice::credential::{self, Monitor};
-use crate::advice::dns as dns_advice;
+use crate::advice::dns::{self as dns_advice, DnsPath};
 use crate::advice::observation::Observation;
 use crate::advice::peers::Peers;
 use crate::advice::pods::{Sandboxes, Watcher};
 use crate::advice::renamed::{self, Renames};
 use crate::advice::tunnels::Tunnels;
 use crate::advice::unreadable::Unreadable;
-use crate::advice::{conditions, eviction};
+use crate::advice::{conditions, eviction, spare_address};
 use crate::collector::report::CollectedFile;
 use crate::decision::classify::{Finding, Unit};
 use crate::decision::{Decider, Decision, Input, causes, restart_trial};
@@ -249,7 +249,7 @@ impl Sampler {
         let round = self.service_rounds.borrow().clone();
         sample.service_outage = self.service.note(&sample, round, &mut self.experience).filter(|_| self.has_credential);
         self.probe_pod_network(&mut sample);
-        self.observer.needs_others |= sample.service_outage.is_some() || sample.network_fault.is_some();
+        self.observer.needs_others |= sample.service_outage.is_some() || !sample.host_faults.is_empty();
 
         self.note_unit(agent);
         // Clearing `run` marks the sample as unusable. If the machine was suspended, part of the sample may be stale.
@@ -288,13 +288,13 @@ impl Sampler {
     }
 
     fn probe_pod_network(&mut self, sample: &mut Sample) {
-        let Experience { dns: passed, held_addresses, .. } = &mut self.experience;
+        let passed = &mut self.experience.dns;
         let facts = &self.observer.network;
 
         let known = facts.dns.clone().or_else(|| passed.clone());
         let wanted = known.filter(|_| !self.config.ignored.iter().any(|name| name == CLUSTER_DNS));
         self.dns_reading = wanted.map(|dns| self.dns.poll(sample.at, dns, passed));
-        sample.network_fault = self.pod_network.probe(sample, facts, self.dns_reading.as_ref(), held_addresses);
+        self.pod_network.probe(sample, facts, self.dns_reading.as_ref(), self.decider.table(), &mut self.experience);
     }
 
     /// Why k3s had no chance to answer, if a probe timed out. Other samples cost no read of `/proc`.
@@ -346,9 +346,11 @@ impl Sampler {
             return;
         };
         let backend = self.observer.network.flannel.as_ref().and_then(|flannel| flannel.backend.as_deref());
+        let has_peers = self.pod_network.has_peers() || !self.config.others.is_empty();
+        let path = if has_peers { DnsPath::BetweenNodes { backend } } else { DnsPath::Local };
         board.set(
             PageCause::ClusterDns,
-            self.dns_monitor.warnings(sample, reading, backend, &mut self.experience.is_dns_down),
+            self.dns_monitor.warnings(sample, reading, path, &mut self.experience.is_dns_down),
         );
     }
 
@@ -360,7 +362,8 @@ impl Sampler {
             undecided.push(service::KEY.to_owned());
         }
         if sample.age.is_some_and(|age| age >= self.config.grace) {
-            warnings.extend(self.dns_reading.as_ref().and_then(dns_advice::notice));
+            let has_cilium = self.service_rounds.borrow().as_ref().is_some_and(|round| round.has_cilium);
+            warnings.extend(self.dns_reading.as_ref().and_then(|reading| dns_advice::notice(reading, has_cilium)));
         }
         match self.credential.probe_warnings(sample) {
             Some(failing) => warnings.extend(failing),
@@ -381,7 +384,8 @@ impl Sampler {
         let undecided = undecided.chain(of_clock.is_none().then(|| clock_advice::KEY.to_owned()));
         board.set_unknown(PageCause::K3sConfig, undecided.collect());
 
-        let of_host = renamed.into_iter().chain(of_clock).flatten();
+        let addresses = self.pod_network.lost_spare_addresses.iter().map(spare_address::notice);
+        let of_host = renamed.into_iter().chain(of_clock).flatten().chain(addresses);
         // A start counts as accepting the files, so the warning must not end unless k3s works.
         let mistakes = self.observer.mistakes.as_ref().filter(|_| !sample.livez.fails() && !sample.kubelet.fails());
         let warnings = mistakes.map(|all| all.iter().map(Mistake::warning).chain(of_host).collect());

@@ -15,6 +15,15 @@ const WAIT: Duration = Duration::from_mins(5);
 /// Failures add up until the query has passed for this long.
 const RECOVERY: Duration = Duration::from_secs(45);
 
+/// What a query may cross on its way to CoreDNS.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DnsPath<'a> {
+    /// No other node is known.
+    Local,
+    /// `backend` is that of k3s's own flannel.
+    BetweenNodes { backend: Option<&'a str> },
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Monitor {
     sampled_at: Option<Timestamp>,
@@ -24,13 +33,12 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// Returns the warnings, or `None` if it is too early to say. `backend` is flannel's. `is_down` is stored, so that
-    /// no restart hides a warning.
+    /// Returns the warnings, or `None` if it is too early to say. `is_down` is stored, so that no restart hides a warning.
     pub(crate) fn warnings(
         &mut self,
         sample: &Sample,
         reading: &Reading,
-        backend: Option<&str>,
+        path: DnsPath<'_>,
         is_down: &mut bool,
     ) -> Option<Vec<Warning>> {
         let elapsed = sample.at.saturating_since(self.sampled_at.replace(sample.at).unwrap_or(sample.at));
@@ -51,21 +59,24 @@ impl Monitor {
         }
         self.failed = (self.failed + elapsed).min(age);
         *is_down |= self.failed >= WAIT;
-        is_down.then(|| vec![outage(reading, failure, backend)])
+        is_down.then(|| vec![outage(reading, failure, path)])
     }
 }
 
-fn outage(reading: &Reading, failure: Failure, backend: Option<&str>) -> Warning {
-    let traffic = match backend {
-        Some("vxlan") => "UDP 8472",
-        Some("wireguard") => "UDP 51820 and 51821",
-        _ => "the pods' traffic",
+fn outage(reading: &Reading, failure: Failure, path: DnsPath<'_>) -> Warning {
+    let traffic = match path {
+        DnsPath::Local => "traffic between this host and its pods",
+        DnsPath::BetweenNodes { backend: Some("vxlan") } => "UDP 8472 between nodes",
+        DnsPath::BetweenNodes { backend: Some("wireguard") } => "UDP 51820 and 51821 between nodes",
+        DnsPath::BetweenNodes { .. } => "the pods' traffic between nodes",
     };
-    let firewall = format!("that firewalls allow {traffic} between nodes");
     let coredns = "CoreDNS (`kubectl -n kube-system get deploy coredns`)";
     let checks = match failure {
-        Failure::Refused | Failure::NoAddress { .. } => format!("{coredns}, then {firewall}"),
-        Failure::TimedOut | Failure::Blocked | Failure::Other(_) => format!("{firewall}, then {coredns}"),
+        Failure::Refused => format!("that {coredns} has a ready pod"),
+        Failure::NoAddress { .. } => coredns.to_owned(),
+        Failure::TimedOut | Failure::Blocked | Failure::Other(_) => {
+            format!("that firewalls allow {traffic}, then {coredns}")
+        }
     };
 
     let address = reading.dns.address;
@@ -76,20 +87,26 @@ fn outage(reading: &Reading, failure: Failure, backend: Option<&str>) -> Warning
 }
 
 /// Says that the probe does not count yet. This does not page, because nothing is known to be broken.
-pub(crate) fn notice(reading: &Reading) -> Option<Warning> {
+pub(crate) fn notice(reading: &Reading, has_cilium: bool) -> Option<Warning> {
     let failure = reading.result?.err().filter(|_| !reading.has_ever_passed)?;
     let address = reading.dns.address;
-    let by_hand = "run `zeta-bft guard k3s` again".to_owned();
+    let allow = |by_hand: &str| platform().allow_addresses(by_hand.to_owned(), "k3s.dnsAllow");
 
     let text = format!(
         "the cluster's DNS is not watched: it has never answered the agents, and a query to {address} {failure}"
     );
-    let next_step = format!(
-        "To open the pod network and {address} to the agents, {}. If that is done, check DNS in a pod, and any NetworkPolicy. {}",
-        platform().allow_addresses(by_hand, "k3s.dnsAllow"),
-        how_to_turn_off()
-    );
-    Some(Warning { page: false, ..warning::page(KEY, text, next_step) })
+    let advice = if has_cilium {
+        let how = allow("add both to IPAddressAllow= with `systemctl edit zeta-bft-agent@.service`, and restart them");
+        format!(
+            "To open Cilium's own pool of pod addresses and {address} to the agents, {how}. A wide pool may include your LAN."
+        )
+    } else {
+        let how = allow("run `zeta-bft guard k3s` again");
+        format!(
+            "To open the pod network and {address} to the agents, {how}. If that is done, check DNS in a pod, and any NetworkPolicy."
+        )
+    };
+    Some(Warning { page: false, ..warning::page(KEY, text, format!("{advice} {}", how_to_turn_off())) })
 }
 
 fn how_to_turn_off() -> String {
@@ -124,7 +141,7 @@ mod tests {
         let is_change = |second: &u64| {
             let at = Timestamp::ZERO + Duration::from_secs(*second);
             let sample = Sample { at, age: age_at(*second).map(Duration::from_secs), ..Sample::default() };
-            let warnings = monitor.warnings(&sample, &reading_at(*second), None, &mut is_down);
+            let warnings = monitor.warnings(&sample, &reading_at(*second), DnsPath::Local, &mut is_down);
             warnings.is_some_and(|all| std::mem::replace(&mut count, all.len()) != count)
         };
         (0..3600).step_by(5).filter(is_change).collect()
@@ -148,19 +165,27 @@ mod tests {
         let blind = Reading { has_ever_passed: false, ..reading(true) };
 
         assert!(changes(|_| blind.clone(), Some).is_empty());
-        assert!(!notice(&blind).unwrap().page);
-        assert_eq!(notice(&reading(true)), None);
+        assert!(!notice(&blind, false).unwrap().page);
+        assert_eq!(notice(&reading(true), false), None);
+
+        let for_cilium = notice(&blind, true).unwrap().next_step;
+        assert!(for_cilium.contains("IPAddressAllow=") && for_cilium.contains("LAN"), "{for_cilium}");
+        assert_eq!(zeta_bft_untrusted::line(&for_cilium), for_cilium);
     }
 
     #[test]
     fn the_advice_begins_with_the_likely_cause_and_is_not_cut() {
-        for (failure, backend, start) in [
-            (Failure::TimedOut, "vxlan", "Check that firewalls allow UDP 8472"),
-            (Failure::TimedOut, "wireguard", "Check that firewalls allow UDP 51820"),
-            (Failure::Refused, "vxlan", "Check CoreDNS"),
+        let between_nodes = |backend| DnsPath::BetweenNodes { backend: Some(backend) };
+
+        for (failure, path, start) in [
+            (Failure::TimedOut, between_nodes("vxlan"), "Check that firewalls allow UDP 8472"),
+            (Failure::TimedOut, between_nodes("wireguard"), "Check that firewalls allow UDP 51820"),
+            (Failure::TimedOut, DnsPath::Local, "Check that firewalls allow traffic between this host and its pods"),
+            (Failure::Refused, between_nodes("vxlan"), "Check that CoreDNS"),
         ] {
-            let advice = outage(&reading(true), failure, Some(backend)).next_step;
+            let advice = outage(&reading(true), failure, path).next_step;
             assert!(advice.starts_with(start), "{advice}");
+            assert_eq!(advice.contains("UDP"), start.contains("UDP"), "{advice}");
             assert_eq!(zeta_bft_untrusted::line(&advice), advice);
         }
     }

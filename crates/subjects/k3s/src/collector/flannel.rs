@@ -47,6 +47,8 @@ pub(crate) struct Created {
     pub(crate) backend: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_ipv4_network: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_ipv6_network: bool,
 }
 
 impl Created {
@@ -73,6 +75,7 @@ impl Created {
             parent: parent.map(str::to_owned),
             backend: Some(conf.backend.kind),
             has_ipv4_network: conf.network.is_some() && conf.ipv4.unwrap_or(true),
+            has_ipv6_network: conf.ipv6,
         })
     }
 }

@@ -8,6 +8,7 @@
 
 use super::conditions::Facts;
 use crate::log::ErrorLine;
+use crate::settings::Role;
 use crate::settings::rules::pattern::Pattern;
 use crate::settings::rules::words::UnitWord;
 use crate::settings::rules::{Rule, Table};
@@ -150,7 +151,7 @@ pub(crate) fn explain<'a>(
     let errors = errors.filter(|error| rule.page || rule.moves() || error.is_repeating());
     let errors: Vec<_> = errors.map(|error| error.line.as_str()).collect();
 
-    search(table, rule, symptom(&rule.says), line, &errors)
+    search(table, rule, facts.role, symptom(&rule.says), line, &errors)
 }
 
 /// Explains the errors that k3s logs now, after it got past the one that `rule` matched.
@@ -158,7 +159,7 @@ pub(crate) fn explain_newer<'a>(table: &Table, rule: &Rule, facts: &Facts<'a>) -
     const SYMPTOM: &str = "k3s still fails, but now logs another error";
     let errors: Vec<_> = facts.current_errors().collect();
     let unknown = Explanation { says: format!("{SYMPTOM}. Start from the log line."), line: errors.first().copied()? };
-    search(table, rule, SYMPTOM, None, &errors).or(Some(unknown))
+    search(table, rule, facts.role, SYMPTOM, None, &errors).or(Some(unknown))
 }
 
 /// The first sentence of a rule's text, without its full stop.
@@ -169,6 +170,7 @@ pub(crate) fn symptom(says: &str) -> &str {
 fn search<'a>(
     table: &Table,
     rule: &Rule,
+    role: Role,
     symptom: &str,
     line: Option<&'a str>,
     errors: &[&'a str],
@@ -184,7 +186,7 @@ fn search<'a>(
             .find(|entry| entry.patterns().any(|pattern| pattern.is_match(line)))
             .map(|entry| (entry.says.as_str(), line))
     };
-    let by_rule = |line: &'a str| table.specific_for(line).map(|rule| (table.as_cause(rule), line));
+    let by_rule = |line: &'a str| table.specific_for(line, role).map(|rule| (table.as_cause(rule), line));
     let by_any_error = |entry: &'static Entry| {
         let pattern = entry.log.as_ref()?;
         errors.iter().find(|line| pattern.is_match(line)).map(|line| (entry.says.as_str(), *line))

@@ -9,7 +9,8 @@
 //!    * CRASH needs systemd's report of the exit and a sample taken after it, which carries the fatal line. Any rule
 //!      that matches on the fatal line also needs such a sample.
 //!    * BROKEN needs a running or starting unit, results of all probes and disk checks, and no other pending job.
-//!    * Probe rules and BROKEN wait for the start-up grace and for enough consecutive samples.
+//!    * Probe rules and BROKEN wait for the start-up grace and for enough consecutive samples. One of k3s's own keys
+//!      that is empty waits for [`EMPTY_KEY_WAIT`] in place of the grace.
 //!    * A symptom that a start has logged only once or twice waits for [`SLOW_START`].
 //!    * A page about the key files of a healthy k3s waits until they were read after its start.
 //!
@@ -56,6 +57,9 @@ const SERVER_SYMPTOMS: [&str; 3] = ["api-unreachable", "node-status-failing", "t
 
 /// How long a start may take on a busy host, where single requests time out.
 const SLOW_START: Duration = Duration::from_mins(5);
+
+/// How long one of k3s's own keys must stay empty. k3s fills a new key file at once.
+const EMPTY_KEY_WAIT: Duration = Duration::from_secs(15);
 
 /// Why a matching rule is not acted on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -366,6 +370,9 @@ impl Judge {
             Some(FaultClass::Broken) if of_before => {
                 Some(Withheld::Doubt("the fatal line is from the previous run".into()))
             }
+            Some(FaultClass::Broken) if rule.act == Act::MoveAside && sample.has_empty_own_key() => self
+                .incomplete(sample, unit.state, reading)
+                .or_else(|| self.too_soon_for_key(history.empty_key_time(sample), samples)),
             Some(FaultClass::Broken) => {
                 self.incomplete(sample, unit.state, reading).or_else(|| self.too_soon(sample, samples))
             }
@@ -391,7 +398,7 @@ impl Judge {
 
         // A finding that asks for no repair is shown at once, but it may page only after enough consecutive samples
         // agree.
-        let is_brief = self.table.detected(rule).is_some_and(|detected| detected.is_brief(sample))
+        let is_brief = self.table.detected(rule).is_some_and(|detected| detected.is_brief(&rule.name, sample))
             || sample.awaits_server && SERVER_SYMPTOMS.contains(&rule.name.as_str());
         let confirmed = !is_brief && (counts.is_none() || samples >= self.config.failed_looks);
 
@@ -452,6 +459,15 @@ impl Judge {
         let wanted = self.config.failed_looks;
         let few = (samples < wanted).then_some(Withheld::FewLooks { seen: samples, wanted });
         self.grace(sample.age.unwrap_or_default()).or(few)
+    }
+
+    /// k3s does not get past an empty key, so there is no grace period. The samples count during the wait.
+    fn too_soon_for_key(&self, empty_for: Duration, samples: u32) -> Option<Withheld> {
+        let mut wanted = self.config.failed_looks;
+        if empty_for < EMPTY_KEY_WAIT.min(self.config.grace) {
+            wanted = wanted.max(samples + 1);
+        }
+        (samples < wanted).then_some(Withheld::FewLooks { seen: samples, wanted })
     }
 
     fn grace(&self, age: Duration) -> Option<Withheld> {

@@ -5,7 +5,7 @@ use super::conditions::quoted;
 use super::history::{CRASH_LOOP, History, STABLE};
 use crate::collector::report::containerd::Fault;
 use crate::collector::report::{NODE_PASSWORD, TOMBSTONE};
-use crate::probes::sample::network_fault::{Lost, NetworkFault};
+use crate::probes::sample::host_fault::HostFault;
 use crate::probes::sample::split::Split;
 use crate::probes::sample::{Probe, Sample, shown};
 use crate::settings::rules::words::{Detected, Port};
@@ -37,32 +37,18 @@ impl Detected {
                 | Self::ClusterUnconfirmed
                 | Self::LinkLost
                 | Self::LinkRestorable
-                | Self::AddressChanged
-                | Self::AddressLost
-                | Self::ForwardingOff
-                | Self::RoutesLost
+                | Self::HostFault
                 | Self::ServicesUnreachable
                 | Self::ServicesUnreachableWithoutKubeProxy
         )
     }
 
-    /// Whether the condition may still pass by itself, so that it does not page yet.
-    pub(crate) fn is_brief(self, sample: &Sample) -> bool {
+    /// Whether the condition of `rule` may still pass by itself, so that it does not page yet.
+    pub(crate) fn is_brief(self, rule: &str, sample: &Sample) -> bool {
         match self {
             Self::ServicesUnreachable | Self::ServicesUnreachableWithoutKubeProxy => sample.lasting_outage().is_none(),
-            _ => self.network_fault(sample).is_some_and(|fault| fault.is_brief),
+            _ => sample.host_fault(rule).is_some_and(HostFault::is_brief),
         }
-    }
-
-    /// The sample's network fault, if it is this condition.
-    fn network_fault(self, sample: &Sample) -> Option<NetworkFault> {
-        sample.network_fault.filter(|fault| match fault.lost {
-            // A lost link has a restart rule of its own.
-            Lost::Address(_) => self == Self::AddressChanged && sample.lost_link.is_none(),
-            Lost::FixedAddress(_) => self == Self::AddressLost,
-            Lost::Forwarding => self == Self::ForwardingOff,
-            Lost::Route(_) => self == Self::RoutesLost,
-        })
     }
 
     /// The log line that is the evidence for this condition, if any.
@@ -79,10 +65,11 @@ impl Detected {
         sample.containerd_failure().filter(|_| reads_log).map(|failure| &*failure.line)
     }
 
-    /// If this condition holds for `sample`, returns a description of the evidence. `ended` is true if the sampled
-    /// invocation of k3s has crashed.
+    /// If this condition of `rule` holds for `sample`, returns a description of the evidence. `ended` is true if the
+    /// sampled invocation of k3s has crashed.
     pub(crate) fn holds(
         self,
+        rule: &str,
         sample: &Sample,
         history: &History,
         ended: bool,
@@ -143,16 +130,14 @@ impl Detected {
             Self::ServicesUnreachableWithoutKubeProxy => {
                 outage.filter(|it| !it.is_kube_proxys(sample)).map(ToString::to_string)
             }
-            Self::AddressChanged | Self::AddressLost | Self::ForwardingOff | Self::RoutesLost => {
-                self.network_fault(sample).map(|fault| fault.lost.to_string())
-            }
+            Self::HostFault => host_evidence(rule, sample),
             Self::PodSupportIntact => {
                 let has_stopped =
                     |port: &Port| port.of(sample).fails() && (*port.of(sample) != Probe::Refused || answered(port));
                 let is_broken = failing.is_some_and(|runtime| runtime.was_ready)
                     || sample.lost_link.is_some()
                     || sample.cut_off.is_some()
-                    || sample.network_fault.is_some()
+                    || !sample.host_faults.is_empty()
                     || sample.lasting_outage().is_some_and(|it| it.is_kube_proxys(sample))
                     || [Port::Kubelet, Port::KubeProxy].iter().any(has_stopped);
                 (!is_broken).then(|| "no part of k3s has stopped".to_owned())
@@ -167,6 +152,20 @@ impl Detected {
             Self::EmptyPassword => sample.empty_password.then(|| format!("{NODE_PASSWORD} is empty")),
         }
     }
+}
+
+/// The evidence of the fault that names `rule`, and then that of the host's other lasting faults.
+fn host_evidence(rule: &str, sample: &Sample) -> Option<String> {
+    let own = sample.host_fault(rule)?;
+    let others: Vec<_> = sample.host_faults.iter().filter(|fault| fault.rule != rule && !fault.is_brief()).collect();
+
+    // A fault that cannot page yet must not hide one that can.
+    if own.is_brief() && !others.is_empty() {
+        return None;
+    }
+
+    let evidence: Vec<_> = [own].into_iter().chain(others).map(|fault| fault.evidence.as_str()).collect();
+    Some(evidence.join("; "))
 }
 
 /// Describes an exit that shows that k3s's program never began. Go turns these signals into a panic once it runs, so

@@ -139,6 +139,8 @@ pub struct History {
     sound: bool,
     /// For each port, the last invocation of k3s in which the port responded.
     answered: BTreeMap<Port, Incarnation>,
+    /// Since when one of k3s's own keys has been empty in the invocation `run`.
+    empty_key_since: Option<Timestamp>,
     crashes: crashes::Crashes,
     exits: exits::Exits,
 }
@@ -233,6 +235,14 @@ impl History {
             }
     }
 
+    /// For how long one of k3s's own keys has been empty in the sampled invocation.
+    pub(crate) fn empty_key_time(&self, sample: &Sample) -> Duration {
+        match self.empty_key_since {
+            Some(since) if sample.run == self.run => sample.at.saturating_since(since),
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Whether k3s keeps crashing although its starts succeed.
     pub(crate) fn crashes_while_healthy(&self, now: Timestamp) -> bool {
         self.crashes.recent(now).filter(|crash| crash.was_healthy).count() >= CRASH_LOOP
@@ -278,6 +288,9 @@ impl History {
             asked.done = self.is_done(cause, *asked, sample);
         }
         self.causes = causes;
+
+        let key_was_empty_at = self.empty_key_since.filter(|_| sample.run == self.run).unwrap_or(sample.at);
+        self.empty_key_since = sample.has_empty_own_key().then_some(key_was_empty_at);
 
         self.ended_runs = self.runs_ended(sample);
         self.fatal = self.fatal_after(sample).or(self.fatal.take());

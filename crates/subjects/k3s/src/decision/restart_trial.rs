@@ -1,9 +1,9 @@
 //! Plans one restart of a running k3s that fails for a reason that no rule repairs.
 //!
 //! * systemd or a probe must show the failure. A log line neither causes the restart nor brings it forward.
-//! * The restart is a *known fix* if k3s writes at its start what has been lost: kube-proxy's rules or, with its
-//!   own flannel, the CNI configuration, a route, IP forwarding or a worker's address. It then waits a minute.
-//!   Any other fault may pass by itself, and gets longer.
+//! * The restart is a *known fix* if k3s writes at its start what has been lost: kube-proxy's rules, the CNI
+//!   configuration of its own flannel, or a setting of the host. It then waits a minute, or as long as the host's fault
+//!   says. Any other fault may pass by itself, and gets longer.
 //! * Any doubt prevents the restart: an edit that k3s would load, a veto, or a restart of another server.
 //! * k3s gets its grace period after a start, and again once such an obstacle is gone.
 
@@ -104,16 +104,21 @@ impl RestartTrial {
             Some(wait.saturating_sub(sample.at.saturating_since(since?).min(sample.age?)))
         };
 
-        let for_fault = if is_known_fix {
+        let restored = sample.host_faults.iter().filter(|fault| fault.is_restored_by_start);
+        let for_host = restored.map(|fault| fault.wait.saturating_sub(fault.lasted)).min();
+
+        let for_fault = if !is_known_fix {
+            left(self.policy.wait.max(self.grace), self.failing_since)?
+        } else if let Some(for_host) = for_host {
+            for_host
+        } else {
             // The probe of Services has waited already. A missing file gets as long, in case it is being replaced.
             let since = sample.confirmed_outage().and_then(|outage| outage.since).or(self.failing_since);
             left(SELF_REPAIR.min(self.grace), since)?
-        } else {
-            left(self.policy.wait.max(self.grace), self.failing_since)?
         };
 
-        // A new address itself cuts a worker off for a moment, and k3s does not recover from it however long it gets.
-        let to_recover = if sample.has_changed_address() { SELF_REPAIR.min(self.grace) } else { self.grace };
+        // A fault that cuts a worker off is itself an obstacle for a moment, and k3s does not recover from it by waiting.
+        let to_recover = sample.fault_that_cuts_off().map_or(self.grace, |fault| fault.wait);
         Some(for_fault.max(left(to_recover, self.unopposed_since)?))
     }
 
@@ -133,19 +138,19 @@ impl RestartTrial {
     }
 }
 
-/// Whether all that fails is explained by something that k3s writes again when it starts.
+/// Whether the failure is explained by something that k3s writes again when it starts.
 fn is_known_fix(sample: &Sample, unit: &UnitState, prospects: Prospects) -> bool {
     if unit.activity != Activity::Active || sample.has_failing_component() {
         return false;
     }
 
-    if sample.node_ready == Some(false) && !sample.has_changed_address() {
-        prospects.restores_cni_file
-    } else if let Some(fault) = sample.network_fault {
-        fault.has_own_flannel
-    } else {
-        sample.confirmed_outage().is_some_and(|outage| outage.is_kube_proxys(sample) && !outage.has_cilium)
+    if sample.node_ready == Some(false) && sample.fault_that_cuts_off().is_none() {
+        return prospects.restores_cni_file;
     }
+
+    let restores_services =
+        sample.confirmed_outage().is_some_and(|outage| outage.is_kube_proxys(sample) && !outage.has_cilium);
+    restores_services || sample.host_faults.iter().any(|fault| fault.is_restored_by_start)
 }
 
 /// An operator's own rule has the response that the operator chose.
@@ -153,7 +158,7 @@ fn rules_allow(finding: &Finding, table: &Table, sample: &Sample, may_be_known_f
     // These have restart rules of their own, which the operator may have turned off.
     let has_runtime_stopped =
         sample.runtime.as_ref().is_some_and(|runtime| runtime.was_ready && runtime.state.passes() == Some(false));
-    let is_only_cut_off = sample.cut_off.is_some() && !sample.has_changed_address();
+    let is_only_cut_off = sample.cut_off.is_some() && sample.fault_that_cuts_off().is_none();
     let has_own_rule = has_runtime_stopped || sample.lost_link.is_some() || is_only_cut_off;
 
     // A known fix waits out the grace after a start, and needs no second one after it.

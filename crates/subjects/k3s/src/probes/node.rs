@@ -1,7 +1,6 @@
 //! Reads the conditions and addresses of this node's Kubernetes Node object.
 
 use serde::Deserialize;
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use zeta_bft_untrusted as untrusted;
 
@@ -27,14 +26,30 @@ impl std::fmt::Display for Condition {
 pub(crate) struct NodeStatus {
     /// Ready comes first.
     pub(crate) conditions: Vec<Condition>,
-    pub(crate) internal_ips: BTreeSet<IpAddr>,
+    pub(crate) addresses: NodeAddresses,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NodeAddresses {
+    /// The primary one comes first.
+    pub(crate) internal_ips: Vec<IpAddr>,
+    /// The first address of each of its `podCIDRs`. Empty if they are unknown.
+    pub(crate) pod_networks: Vec<IpAddr>,
 }
 
 /// The status of a Node object. `None` if the text is not a Node object with conditions.
 pub(crate) fn status(object: &[u8]) -> Option<NodeStatus> {
     #[derive(Deserialize)]
     struct Node {
+        #[serde(default)]
+        spec: Spec,
         status: Status,
+    }
+
+    #[derive(Default, Deserialize)]
+    struct Spec {
+        #[serde(default, rename = "podCIDRs")]
+        pod_cidrs: Vec<String>,
     }
 
     #[derive(Deserialize)]
@@ -57,7 +72,7 @@ pub(crate) fn status(object: &[u8]) -> Option<NodeStatus> {
         message: Option<String>,
     }
 
-    let Status { conditions: mut listed, addresses } = serde_json::from_slice::<Node>(object).ok()?.status;
+    let Node { spec, status: Status { conditions: mut listed, addresses } } = serde_json::from_slice(object).ok()?;
     listed.sort_by_key(|condition| condition.r#type != "Ready");
 
     let read = |Listed { r#type: mut kind, status, message }| {
@@ -74,9 +89,14 @@ pub(crate) fn status(object: &[u8]) -> Option<NodeStatus> {
     };
 
     let internal = addresses.iter().filter(|address| address.r#type == "InternalIP");
+    let pod_networks: Option<_> =
+        spec.pod_cidrs.iter().map(|cidr| cidr.split_once('/')?.0.parse::<IpAddr>().ok()).collect();
     Some(NodeStatus {
         conditions: listed.into_iter().filter_map(read).take(MAX_CONDITIONS + 1).collect(),
-        internal_ips: internal.filter_map(|it| it.address.parse().ok()).collect(),
+        addresses: NodeAddresses {
+            internal_ips: internal.filter_map(|it| it.address.parse().ok()).collect(),
+            pod_networks: pod_networks.unwrap_or_default(),
+        },
     })
 }
 

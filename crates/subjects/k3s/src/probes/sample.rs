@@ -1,7 +1,7 @@
 //! The probe results and host facts that an agent collects about k3s at one moment.
 
 pub mod check;
-pub(crate) mod network_fault;
+pub(crate) mod host_fault;
 pub(crate) mod service_outage;
 pub(crate) mod split;
 
@@ -16,7 +16,7 @@ use crate::collector::report::containerd::{Failure, Runtime, State};
 use crate::log::RunLog;
 use crate::log::fatal::Fatal;
 use crate::settings::rules::words::Port;
-use network_fault::{Lost, NetworkFault};
+use host_fault::HostFault;
 use service_outage::ServiceOutage;
 use split::Split;
 use std::net::{IpAddr, SocketAddr};
@@ -26,6 +26,15 @@ use zeta_bft_core::protocol::cpu::Kept;
 use zeta_bft_core::protocol::evidence::{Activity, UnitState};
 use zeta_bft_core::protocol::forecast::Objection;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
+
+/// The keys that k3s creates in its `agent` directory (`pkg/agent/config` and `pkg/spegel`).
+const OWN_KEYS: [&str; 5] = [
+    "client-k3s-controller.key",
+    "client-kube-proxy.key",
+    "client-kubelet.key",
+    "containerd/peer.key",
+    "serving-kubelet.key",
+];
 
 /// Why the agent could not run a probe.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -188,7 +197,7 @@ pub struct Sample {
     pub cut_off: Option<CutOff>,
     pub lost_link: Option<LostLink>,
     pub service_outage: Option<ServiceOutage>,
-    pub network_fault: Option<NetworkFault>,
+    pub host_faults: Vec<HostFault>,
     /// Why k3s could not run since the previous sample. Set only if both samples had a time-out.
     pub starved: Option<Kept>,
     /// What etcd's files show, after k3s has exited because they are damaged.
@@ -207,7 +216,7 @@ impl Sample {
                 self.has_failing_component()
                     || self.node_ready == Some(false)
                     || self.confirmed_outage().is_some()
-                    || self.network_fault.is_some()
+                    || !self.host_faults.is_empty()
             }
             _ => false,
         }
@@ -228,9 +237,18 @@ impl Sample {
         self.lasting_outage().filter(|outage| outage.is_confirmed)
     }
 
-    /// Whether a worker's host has lost the Node's address, and k3s would take the new one.
-    pub(crate) fn has_changed_address(&self) -> bool {
-        matches!(self.network_fault, Some(NetworkFault { lost: Lost::Address(_), .. }))
+    pub(crate) fn host_fault(&self, rule: &str) -> Option<&HostFault> {
+        self.host_faults.iter().find(|fault| fault.rule == rule)
+    }
+
+    /// The fault of the host that explains why a worker is cut off, if there is one.
+    pub(crate) fn fault_that_cuts_off(&self) -> Option<&HostFault> {
+        self.host_faults.iter().find(|fault| fault.cuts_off_worker)
+    }
+
+    /// Whether one of the keys that k3s makes for itself is empty. Unlike a certificate, a key waits for no server.
+    pub(crate) fn has_empty_own_key(&self) -> bool {
+        self.empty_files.iter().any(|file| OWN_KEYS.iter().any(|key| file.ends_with(key)))
     }
 
     pub(crate) fn has_time_out(&self) -> bool {

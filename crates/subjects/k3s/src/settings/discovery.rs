@@ -94,6 +94,9 @@ pub struct Setup {
     /// Whether k3s can start with a new address of the host: it is a worker, and no option names the old one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) takes_any_address: bool,
+    /// The host's addresses that k3s's options name. `None` if they are unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) named_addresses: Option<Vec<IpAddr>>,
     #[serde(default)]
     pub(crate) etcd: EtcdOptions,
 }
@@ -195,7 +198,8 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
         kubelet_arguments: KubeletArguments::of(flags.all("kubelet-arg")),
         starts_containerd: has_kubelet && !flags.is_set("docker") && flags.last("container-runtime-endpoint").is_none(),
         flannel_interface: flags.last("flannel-iface").map(str::to_owned),
-        takes_any_address: !server && !names_address(&flags),
+        takes_any_address: !server && address_options(&flags).is_empty(),
+        named_addresses: address_options(&flags).iter().map(|text| text.trim().parse().ok()).collect(),
         etcd: EtcdOptions {
             joins: flags.last("server").is_some(),
             is_disabled: disabled("disable-etcd"),
@@ -207,9 +211,12 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
     })
 }
 
-fn names_address(flags: &Flags) -> bool {
-    let for_kubelet = flags.all("kubelet-arg").iter().any(|pair| pair.trim_start_matches('-').starts_with("node-ip="));
-    for_kubelet || flags.last("node-ip").is_some() || flags.last("bind-address").is_some()
+/// Each address in the options that tie k3s to one of the host's.
+fn address_options(flags: &Flags) -> Vec<&str> {
+    let for_kubelet =
+        flags.all("kubelet-arg").iter().filter_map(|pair| pair.trim_start_matches('-').strip_prefix("node-ip="));
+    let lists = flags.all("node-ip").iter().map(String::as_str).chain(for_kubelet).chain(flags.last("bind-address"));
+    lists.flat_map(|list| list.split(',')).collect()
 }
 
 /// A component's health port; `None` if it is switched off or not on loopback.

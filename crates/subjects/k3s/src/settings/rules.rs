@@ -9,6 +9,7 @@ pub mod pattern;
 pub mod when;
 pub mod words;
 
+use super::Role;
 use pattern::LinePattern;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -84,6 +85,22 @@ pub(crate) struct BuiltIn {
     /// The name of a rule that reports the same fault in less detail. If the operator ignores that rule, this rule is
     /// ignored too.
     ignored_with: Option<String>,
+    suspects: Suspects,
+}
+
+/// The changes that can cause a rule's fault. Another file system for k3s's data always can.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Suspects {
+    /// No other. Undoing a change does not repair a damaged datastore.
+    Volume,
+    /// The cause is in the host, a damaged file, the cluster or the operator's choice.
+    Host,
+    /// The rule blames a peer, a port, a path or a secret. An edit may have named the wrong one.
+    HostOrSetting,
+    /// Undoing a change of the host could do harm.
+    AllButHost,
+    All,
 }
 
 /// All rules, in order of priority.
@@ -119,6 +136,10 @@ impl Table {
         self.built_in.get(&rule.name)?.detected
     }
 
+    pub(crate) fn suspects(&self, name: &str) -> Suspects {
+        self.built_in.get(name).map_or(Suspects::All, |keys| keys.suspects)
+    }
+
     pub(crate) fn is_built_in(&self, name: &str) -> bool {
         self.built_in.contains_key(name)
     }
@@ -143,11 +164,12 @@ impl Table {
     }
 
     /// Finds the first built-in rule that recognises a specific cause in log line `line`. Only the rule's log pattern
-    /// is tested, not its other conditions.
-    pub(crate) fn specific_for(&self, line: &str) -> Option<&Rule> {
+    /// and role are tested, not its other conditions.
+    pub(crate) fn specific_for(&self, line: &str, role: Role) -> Option<&Rule> {
         self.rules
             .iter()
-            .find(|rule| self.is_specific(rule) && rule.when.fatal.iter().any(|pattern| pattern.is_match(line)))
+            .filter(|rule| self.is_specific(rule) && rule.when.role.is_none_or(|wanted| wanted == role))
+            .find(|rule| rule.when.fatal.iter().any(|pattern| pattern.is_match(line)))
     }
 
     pub fn built_in() -> Self {

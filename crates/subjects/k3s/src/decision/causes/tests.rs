@@ -144,3 +144,17 @@ fn a_rule_that_explains_another_gives_no_advice_on_restarting() {
         assert!(!table.as_cause(rule).contains(" A restart "), "{}: use `restart_advice`", rule.name);
     }
 }
+
+#[test]
+fn only_a_server_is_told_to_turn_its_network_policy_controller_off() {
+    let log = "FATA[0001] error getting node subnet: failed to find interface with specified node ip";
+    let runs = input::read(log.as_bytes()).unwrap().runs;
+
+    for role in [Role::Server, Role::Agent] {
+        for state in [State::CrashLoop, State::Failed] {
+            let says = diagnose(&K3sConfig::new(role), state, &runs).says;
+            assert_eq!(says.contains("disable-network-policy"), role == Role::Server, "{says}");
+            assert!(!says.contains("worker"), "{says}");
+        }
+    }
+}

@@ -11,7 +11,6 @@
 use super::recency;
 use crate::decision::conditions::Facts;
 use crate::decision::history::History;
-use crate::log::ErrorLine;
 use crate::probes::sample::Probe;
 use crate::settings::rules::pattern::Quote;
 use crate::settings::rules::words::{Detected, UnitWord};
@@ -128,7 +127,8 @@ impl<'t, 'f> Matches<'t, 'f> {
             if detected == Detected::CrashLoop && facts.is_well() && !history.crashes_while_healthy(facts.sample.at) {
                 return None;
             }
-            observed.insert(0, detected.holds(facts.sample, history, facts.unit.has_exited(), self.exit, self.grace)?);
+            let has_exited = facts.unit.has_exited();
+            observed.insert(0, detected.holds(&rule.name, facts.sample, history, has_exited, self.exit, self.grace)?);
         }
 
         // Pods can influence an error line, so it never causes a repair.
@@ -140,27 +140,22 @@ impl<'t, 'f> Matches<'t, 'f> {
         };
 
         let hides_fatal = self.precedes_exit(quote) && facts.fatal().is_some();
-        let (rule, quote) = table.cause_behind(rule, symptom, facts.errors()).unwrap_or((rule, symptom));
+        let (rule, quote) = table.cause_behind(rule, symptom, facts).unwrap_or((rule, symptom));
         (!hides_fatal).then_some(Match { rule, observed, quote: Some(quote) })
     }
 }
 
 impl Table {
     /// Looks for a more specific diagnosis than the catch-all rule `general`. Tries the log line `quote` first, then
-    /// the current `errors` that `general` matches. Returns the first specific rule whose log pattern matches, together
-    /// with that line. The rule's other conditions are ignored.
-    fn cause_behind<'a>(
-        &self,
-        general: &Rule,
-        quote: Quote<'a>,
-        errors: &'a [ErrorLine],
-    ) -> Option<(&Rule, Quote<'a>)> {
+    /// the current errors that `general` matches. Returns the first specific rule whose log pattern matches, together
+    /// with that line. Of the rule's other conditions, only its role counts.
+    fn cause_behind<'a>(&self, general: &Rule, quote: Quote<'a>, facts: &Facts<'a>) -> Option<(&Rule, Quote<'a>)> {
         let recognises =
             |rule: &Rule, line: &str| rule.when.fatal.as_ref().is_some_and(|pattern| pattern.is_match(line));
-        let others = errors.iter().filter(|error| error.is_current() && recognises(general, &error.line));
+        let others = facts.errors().iter().filter(|error| error.is_current() && recognises(general, &error.line));
         [quote]
             .into_iter()
             .chain(others.map(|error| Quote::Error(&error.line)))
-            .find_map(|quote| Some((self.specific_for(quote.line())?, quote)))
+            .find_map(|quote| Some((self.specific_for(quote.line(), facts.role)?, quote)))
     }
 }

@@ -418,6 +418,7 @@ async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
             starts_containerd: true,
             flannel_interface: None,
             takes_any_address: false,
+            named_addresses: None,
             etcd: Default::default(),
         };
         let run = Some(InvocationId([number; 16]).to_string());

@@ -3,7 +3,7 @@
 use super::pattern::{LinePattern, Pattern};
 use super::when::{Checks, When};
 use super::words::{Answer, ClockWord, Detected, Port, UnitWord};
-use super::{Act, BuiltIn, Rule};
+use super::{Act, BuiltIn, Rule, Suspects};
 use crate::settings::Role;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -39,6 +39,7 @@ pub struct FaultFragment {
     general: Written<bool>,
     no_restart: Written<bool>,
     restart_advice: Written<String>,
+    suspects: Written<Suspects>,
     pub reason: Written<Word<Reason>>,
     pub says: Spanned<String>,
 }
@@ -220,6 +221,7 @@ fn built_in_keys(fault: &FaultFragment) -> BuiltIn {
         no_restart: flag(&fault.no_restart),
         cause: fault.restart_advice.is_some().then(|| fault.says.get_ref().clone()),
         ignored_with: fault.ignored_with.as_ref().map(|name| name.get_ref().clone()),
+        suspects: fault.suspects.as_ref().map_or(Suspects::All, |suspects| *suspects.get_ref()),
     }
 }
 
@@ -260,6 +262,7 @@ pub(crate) fn rules(source: &Arc<Source>, fragments: &[FaultFragment]) -> Result
             ("restart_advice", fault.restart_advice.as_ref().map(Spanned::span)),
             ("general", fault.general.as_ref().map(Spanned::span)),
             ("no_restart", fault.no_restart.as_ref().map(Spanned::span)),
+            ("suspects", fault.suspects.as_ref().map(Spanned::span)),
             ("ignored_with", fault.ignored_with.as_ref().map(Spanned::span)),
         ] {
             if let Some(span) = span {

@@ -158,14 +158,8 @@ pub(crate) enum Detected {
     ServicesUnreachable,
     /// The same, on a node where something else does kube-proxy's job.
     ServicesUnreachableWithoutKubeProxy,
-    /// The host has lost the Node's address, and k3s would take the new one.
-    AddressChanged,
-    /// The host has lost the Node's address, and k3s may not start without it.
-    AddressLost,
-    /// IP forwarding is off, and k3s's own flannel needs it.
-    ForwardingOff,
-    /// flannel's route to another node is gone, and the cluster's DNS times out.
-    RoutesLost,
+    /// The sample has a fault of the host that names this rule.
+    HostFault,
     /// Nothing that pods need has stopped working in this run: containerd, the kubelet, kube-proxy or its rules,
     /// flannel's link or a worker's connection.
     PodSupportIntact,

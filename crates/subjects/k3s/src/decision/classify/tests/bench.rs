@@ -66,7 +66,7 @@ pub(crate) fn well() -> Sample {
         cut_off: None,
         lost_link: None,
         service_outage: None,
-        network_fault: None,
+        host_faults: Vec::new(),
         starved: None,
         other_answers: Vec::new(),
         split: None,

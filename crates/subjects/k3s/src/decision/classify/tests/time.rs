@@ -291,6 +291,34 @@ fn a_healthy_k3s_is_not_paged_for_files_that_may_have_been_read_before_it_was_re
 }
 
 #[test]
+fn only_an_empty_key_of_k3ss_own_needs_no_grace_period() {
+    let seconds_until_vote = |file: &str| {
+        let mut driver = Driver::new(judge());
+        (0..200).step_by(5).find(|second| {
+            let sample = Sample { age: Some(Duration::from_secs(*second)), ..empty(1, file).0 };
+            driver.sample(&sample, &unit(UnitWord::Activating)).is_votable()
+        })
+    };
+
+    assert_eq!(seconds_until_vote("client-kubelet.key"), Some(15));
+    assert_eq!(seconds_until_vote("client-kubelet.crt"), Some(130));
+    assert_eq!(seconds_until_vote("operators-own.key"), Some(130));
+}
+
+#[test]
+fn a_key_that_has_long_been_empty_gets_its_wait_again_in_a_new_run() {
+    let mut driver = Driver::new(judge());
+    let unused = Sample { empty_files: empty(1, "client-kubelet.key").0.empty_files, ..well() };
+    driver.samples(20, &unused, &unit(UnitWord::Active));
+    assert!(!driver.sample(&Sample { kubelet: Probe::TimedOut, ..unused }, &unit(UnitWord::Active)).is_votable());
+
+    let starting = Sample { age: Some(Duration::from_secs(1)), ..empty(2, "client-kubelet.key").0 };
+    let state = UnitState { incarnation: run(2), ..unit(UnitWord::Activating) };
+    assert!(!driver.samples(3, &starting, &state).is_votable());
+    assert!(driver.sample(&starting, &state).is_votable());
+}
+
+#[test]
 fn an_empty_key_is_moved_despite_a_repeated_fatal_line() {
     let mut driver = Driver::new(judge());
     for number in 1..=6 {

@@ -1,0 +1,12 @@
+//! Says that the host has lost an address of the Node that the pods do not need.
+
+use super::warning;
+use std::net::IpAddr;
+use zeta_bft_published::warnings::Warning;
+
+pub(crate) fn notice(address: &IpAddr) -> Warning {
+    let text =
+        format!("the host no longer has {address}, a second InternalIP of the Node, of a family that its pods lack");
+    let next_step = "Nothing is needed. k3s lists the present address at its next start.";
+    Warning { page: false, ..warning::page(format!("address {address}"), text, next_step) }
+}

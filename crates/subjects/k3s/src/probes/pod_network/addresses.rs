@@ -1,0 +1,85 @@
+//! Finds the Node's InternalIPs that the host had in this run of k3s, and now lacks.
+//!
+//! On an IPv4 cluster, k3s also lists the host's IPv6 address, whose prefix changes on many home lines. Such an address is
+//! *spare*: losing it is no fault.
+
+use super::{Facts, HostFault};
+use crate::probes::sample::Sample;
+use crate::probes::source_address;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+use zeta_bft_core::protocol::types::Incarnation;
+
+const WAIT: Duration = Duration::from_mins(1);
+
+/// The Node's InternalIPs that the host has had in one run of k3s.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HeldAddresses {
+    /// The invocation id, in hexadecimal.
+    pub(super) run: String,
+    pub(super) addresses: BTreeSet<IpAddr>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct LostAddresses {
+    pub(super) needed: Option<IpAddr>,
+    pub(super) spare: Vec<IpAddr>,
+}
+
+/// Updates `held`, and returns those of its addresses that the host lacks now.
+pub(super) fn find_lost(facts: &Facts, run: Incarnation, held: &mut Option<HeldAddresses>) -> LostAddresses {
+    let run = run.invocation.to_string();
+    held.take_if(|held| held.run != run);
+    let Some(on_host) = &facts.host_addresses else { return LostAddresses::default() };
+
+    let mut addresses = held.take().unwrap_or_default().addresses;
+    if let Some(node) = &facts.node {
+        addresses.retain(|address| node.internal_ips.contains(address));
+        addresses.extend(node.internal_ips.iter().filter(|address| on_host.contains(address)));
+    }
+
+    // The host's list leaves out an address that has moved to a bridge with a name like Docker's.
+    let lost = addresses.difference(on_host).filter(|address| source_address(**address) != Some(**address));
+    let (spare, needed): (Vec<IpAddr>, Vec<IpAddr>) = lost.partition(|address| is_spare(**address, facts));
+
+    *held = (!addresses.is_empty()).then_some(HeldAddresses { run, addresses });
+    LostAddresses { needed: needed.first().copied(), spare }
+}
+
+/// False if anything that it depends on is unknown.
+fn is_spare(address: IpAddr, facts: &Facts) -> bool {
+    let (Some(node), Some(named)) = (&facts.node, &facts.named_addresses) else { return false };
+
+    let is_primary = node.internal_ips.first() == Some(&address);
+    let pods_may_use_family =
+        node.pod_networks.is_empty() || node.pod_networks.iter().any(|network| network.is_ipv4() == address.is_ipv4());
+    !(is_primary || pods_may_use_family || named.contains(&address))
+}
+
+pub(super) fn fault(lost: IpAddr, facts: &Facts, sample: &Sample) -> Option<HostFault> {
+    let evidence = format!("the host no longer has {lost}, the Node's InternalIP");
+    if !facts.takes_any_address {
+        return Some(HostFault::new("node-address-lost", evidence, WAIT));
+    }
+
+    // A lost link has a restart rule of its own.
+    if sample.lost_link.is_some() {
+        return None;
+    }
+    Some(HostFault {
+        is_restored_by_start: facts.flannel.is_some(),
+        cuts_off_worker: true,
+        ..HostFault::new("node-address-changed", evidence, WAIT)
+    })
+}
+
+/// The kubelet keeps logging that a spare address is gone. That must not pass for the cause of another fault.
+pub(super) fn drop_errors_about(spare: &[IpAddr], sample: &mut Sample) {
+    let Some((_, log)) = &mut sample.log else { return };
+
+    for address in spare.iter().map(IpAddr::to_string) {
+        log.errors.retain(|error| !(error.line.contains(&address) && error.line.contains("network interfaces")));
+    }
+}
