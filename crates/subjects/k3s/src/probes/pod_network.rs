@@ -3,6 +3,7 @@
 //! Each check is a module that returns [`HostFault`]s. [`Watch`] runs them all, and times each fault by itself.
 
 mod addresses;
+mod bridge;
 mod kernel_settings;
 mod routes;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use crate::settings::Role;
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::cluster_dns::ClusterDns;
 use crate::settings::rules::Table;
+use bridge::BridgeWatch;
 use kernel_settings::SettingsHistory;
 use routes::RouteWatch;
 use serde::{Deserialize, Serialize};
@@ -61,6 +63,8 @@ impl Facts {
 pub(crate) struct BootMemory {
     boot: String,
     settings: SettingsHistory,
+    /// The pods' links that have left the bridge.
+    detached_links: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -69,6 +73,7 @@ pub(crate) struct Watch {
     root: PathBuf,
     grace: Duration,
     routes: RouteWatch,
+    bridge: BridgeWatch,
     /// When the fault of each rule began.
     since: BTreeMap<&'static str, Timestamp>,
     /// The Node's addresses that the host has lost, and that the pods do not need.
@@ -81,6 +86,7 @@ impl Watch {
             root: "/".into(),
             grace: config.grace,
             routes: RouteWatch::new(config.role == Role::Agent),
+            bridge: BridgeWatch::default(),
             since: BTreeMap::new(),
             lost_spare_addresses: Vec::new(),
         }
@@ -109,6 +115,7 @@ impl Watch {
             faults.extend(memory.settings.faults(&self.root, flannel, run));
             faults.extend(self.routes.fault(&self.root, flannel, run, dns));
         }
+        faults.extend(self.bridge.fault(&self.root, facts.flannel.is_some(), &mut memory.detached_links));
         faults.retain(|fault| table.row(fault.rule).is_some());
 
         self.since.retain(|rule, _| faults.iter().any(|fault| fault.rule == *rule));

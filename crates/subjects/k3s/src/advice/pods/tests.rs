@@ -412,7 +412,11 @@ fn sandboxes_page_after_three_failures_over_five_minutes_and_only_a_quiet_run_en
         let now = Timestamp::ZERO + Duration::from_mins(25);
         let found = Pages::default().of_workloads(&Report::of(&[], NOW), &sandboxes, now).unwrap();
         assert_eq!(paging(&found) == ["sandboxes"], expected == "page", "{case}");
-        assert_eq!(warnings::undecided(&Report::default(), &sandboxes) == ["sandboxes"], expected == "undecided", "{case}");
+        assert_eq!(
+            warnings::undecided(&Report::default(), &sandboxes) == ["sandboxes"],
+            expected == "undecided",
+            "{case}"
+        );
     }
 }
 

@@ -29,6 +29,8 @@ struct Node {
     dns: Reading,
     /// Each sysctl that differs from 1, with its value. `None` if it does not exist.
     settings: BTreeMap<&'static str, Option<u8>>,
+    /// The host's veth links, each with its master.
+    links: Vec<(&'static str, Option<&'static str>)>,
     has_route: bool,
     has_peer: bool,
     is_worker: bool,
@@ -53,6 +55,7 @@ impl Node {
             },
             dns: Reading { dns, result: Some(Ok(())), has_ever_passed: true },
             settings: BTreeMap::new(),
+            links: vec![("veth1", Some("cni0")), ("veth-of-another-program", None)],
             has_route: true,
             has_peer: true,
             is_worker: true,
@@ -96,6 +99,14 @@ impl Node {
 
         write("proc/self/net/route", if self.has_route { &route } else { "" });
         write("proc/self/net/arp", if self.has_peer { peer } else { no_peer });
+        _ = std::fs::remove_dir_all(root.join("sys"));
+        for (link, master) in &self.links {
+            write(&format!("sys/class/net/{link}/mtu"), "1450\n");
+            if let Some(master) = master {
+                write(&format!("sys/class/net/{link}/master"), "");
+                write(&format!("sys/class/net/{master}/brif/{link}"), "");
+            }
+        }
         for setting in [FORWARDING, IPV6_FORWARDING, BRIDGE, IPV6_BRIDGE] {
             let name = format!("proc/sys/{}", setting.replace('.', "/"));
             match self.settings.get(setting).unwrap_or(&Some(1)) {
@@ -329,4 +340,33 @@ fn a_lost_spare_address_is_listed_and_the_kubelets_error_about_it_explains_nothi
 
     assert_eq!(watcher.watch.lost_spare_addresses, [IpAddr::from(OWN_IPV6)]);
     assert_eq!(node.sample.run_log().unwrap().errors, errors[1..]);
+}
+
+#[test]
+fn a_pod_that_has_left_the_bridge_pages_without_a_restart() {
+    assert_eq!(outcome(|node, _| node.links[0].1 = None), "pod-bridge-lost pages");
+    let recreated = outcome(|node, _| node.links = vec![("veth1", None), ("veth2", Some("cni0"))]);
+    assert_eq!(recreated, "pod-bridge-lost pages");
+
+    assert_eq!(outcome(|node, _| _ = node.links.remove(0)), "well", "the pod was deleted");
+    assert_eq!(outcome(|node, _| node.links[0].1 = Some("br0")), "well");
+    assert_eq!(outcome(|node, second| node.links[0].1 = (second > 100).then_some("cni0")), "well");
+}
+
+#[test]
+fn a_lost_bridge_outlasts_restarts_and_does_not_keep_another_fault_from_its_restart() {
+    let cut_off = || Node { links: vec![("veth1", None)], ..Node::healthy() };
+    let mut watcher = Watcher::new(true);
+    watcher.probe(&mut Node::healthy());
+    watcher.probe(&mut cut_off());
+
+    let mut starting = cut_off();
+    starting.facts.flannel = None;
+    assert_eq!(watcher.restarted().probe(&mut starting), ["a pod's link, veth1, is no longer on cni0"]);
+
+    let both = outcome(|node, _| {
+        node.links[0].1 = None;
+        node.turn_off(FORWARDING);
+    });
+    assert_eq!(both, "ip-forwarding-off restarts after 20 s");
 }

@@ -343,6 +343,7 @@ fn every_built_in_rule_is_valid_and_covered_by_a_test() {
         "ip-forwarding-off",
         "ipv6-forwarding-off",
         "bridge-netfilter-off",
+        "pod-bridge-lost",
         "node-address-changed",
         "node-address-lost",
         "pause-image-missing",
