@@ -13,9 +13,9 @@ check_k3s_directory() {
     done
 }
 
-# install_k3s NODE server|agent CONFIG_LINE...
+# install_k3s NODE server|agent CONFIG_LINE...: boots the machine, unless the scenario has prepared it.
 install_k3s() {
-    add_machine "$1"
+    [[ -n ${addresses[$1]-} ]] || add_machine "$1"
     put "$1" /usr/local/bin/k3s 755 <"$k3s_directory/k3s"
     put "$1" /root/install.sh <"$k3s_directory/install.sh"
     put "$1" "$data/agent/images/${archives[0]##*/}" <"${archives[0]}"
