@@ -64,7 +64,7 @@ async fn two_personas_that_fail_together_are_repaired_without_a_freeze() {
     let stage = Stage::set("200ms", false).await;
     let before = stage.runs().await;
     stage.accuse(&["otto", "vera"], "BROKEN", false).await;
-    until("the freeze after the warden's start has ended", async || stage.state("otto").await == "suspect").await;
+    until("the freeze after the warden's start has ended", async || !stage.has_just_started()).await;
     stage.ticks_fail(true);
 
     for subject in ["otto", "vera"] {

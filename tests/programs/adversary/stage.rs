@@ -153,6 +153,11 @@ impl Stage {
         command.output().unwrap()
     }
 
+    /// Whether the warden still repairs only crashes. A subject's state does not show that until a verdict has arrived.
+    pub fn has_just_started(&self) -> bool {
+        String::from_utf8_lossy(&self.command(&["status", "--json"]).stdout).contains("the warden has just started")
+    }
+
     /// The number of repairs started, counted by their INTENT records in the journal.
     pub fn intents(&self) -> usize {
         let scan = journal::scan(&std::fs::read(self.paths.journal()).unwrap());
