@@ -5,6 +5,7 @@ use super::authority::Authority;
 use super::server::{Reply, Server, answer};
 use crate::advice::pods::{ReadError, Report, Sandboxes, Watcher};
 use crate::probes::Target;
+use crate::settings::Role;
 use crate::settings::pods::PodSettings;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -17,12 +18,13 @@ const EMPTY: &str = r#"{"kind":"PodList","metadata":{"resourceVersion":"7"},"ite
 
 /// Watches one namespace until `done` accepts a report.
 async fn until(server: &Server, node: Option<&str>, done: impl Fn(&Report) -> bool) -> Report {
-    until_with(server, node, |target| target, done).await
+    until_with(server, node, Role::Agent, |target| target, done).await
 }
 
 async fn until_with(
     server: &Server,
     node: Option<&str>,
+    role: Role,
     change: fn(Target) -> Target,
     done: impl Fn(&Report) -> bool,
 ) -> Report {
@@ -35,7 +37,7 @@ async fn until_with(
     let board = Board::new(&Paths::below(place.dir.path()), &persona, &subject);
     let (publish, mut reports) = watch::channel(Report::default());
     let settings = PodSettings { namespaces: vec!["apps".to_owned()], ..PodSettings::default() };
-    let watching = Watcher::new(settings, crate::settings::Role::Agent, target, watch::channel(Sandboxes::Quiet).1)
+    let watching = Watcher::new(settings, role, target, watch::channel(Sandboxes::Quiet).1)
         .run(board, |report| drop(publish.send_replace(report)));
     tokio::select! {
         () = watching => unreachable!("the watcher never ends"),
@@ -94,6 +96,30 @@ async fn http_403_from_an_api_server_that_is_not_ready_is_no_missing_right() {
     let server = server(|_| answer(403, "")).await;
     let starting = |target| Target { is_ready: false, ..target };
 
-    let report = until_with(&server, Some("n1"), starting, |report| !report.unreadable.is_empty()).await;
+    let report = until_with(&server, Some("n1"), Role::Agent, starting, |report| !report.unreadable.is_empty()).await;
     assert_eq!(report.unreadable[0].error, ReadError::NotReady);
+}
+
+#[tokio::test]
+async fn while_nothing_fails_only_a_server_lists_events_and_a_refusal_changes_nothing() {
+    let event_lists = async |role, code| {
+        let server = server(move |request| match request {
+            _ if request.contains("/events?") => answer(code, r#"{"kind":"EventList","items":[]}"#),
+            _ if request.contains("watch") => answer(200, ""),
+            _ => answer(200, EMPTY),
+        })
+        .await;
+
+        let complete = std::cell::Cell::new(0);
+        let is_third = |report: &Report| {
+            complete.set(complete.get() + u32::from(report.is_complete && report.unreadable.is_empty()));
+            complete.get() == 3
+        };
+        until_with(&server, Some("n1"), role, |target| target, is_third).await;
+        server.requests().iter().filter(|request| request.contains("/events?")).count()
+    };
+
+    let counts =
+        tokio::join!(event_lists(Role::Agent, 200), event_lists(Role::Server, 200), event_lists(Role::Server, 403));
+    assert_eq!(counts, (0, 1, 1));
 }

@@ -1,1 +1,201 @@
+//! The Events here are constructed, with the messages of Kubernetes 1.34.
 
+use super::creation::Listed;
+use super::*;
+use crate::advice::pods::{FailingPod, Fault};
+use proptest::prelude::*;
+use serde_json::json;
+use std::ops::RangeInclusive;
+use zeta_bft_host::dates::rfc3339_s;
+
+const START: u64 = 1_799_000_000;
+const WEBHOOK: &str = r#"Error creating: failed calling webhook "policy.example.test": service "policy" not found"#;
+/// When a controller fails, in seconds after the first time.
+const ATTEMPTS: [u64; 11] = [0, 10, 20, 41, 82, 164, 328, 655, 1311, 2311, 3311];
+
+/// An Event that occurred during `seconds` after [`START`].
+fn event(object: &serde_json::Value, reason: &str, message: &str, seconds: RangeInclusive<u64>) -> KubernetesEvent {
+    let first = rfc3339_s(START + seconds.start());
+    let event = json!({
+        "metadata": { "creationTimestamp": first },
+        "involvedObject": object,
+        "reason": reason,
+        "message": message,
+        "firstTimestamp": first,
+        "lastTimestamp": rfc3339_s(START + seconds.end()),
+    });
+    serde_json::from_value(event).unwrap()
+}
+
+fn controller(kind: &str, name: &str) -> serde_json::Value {
+    json!({ "kind": kind, "namespace": "shop", "name": name })
+}
+
+/// The seconds at which the warning begins or ends, if an agent lists the Events each minute for two hours.
+fn changes(failures: &[u64], successes: &[u64], is_readable: fn(u64) -> bool) -> Vec<u64> {
+    let mut watch = CreationWatch::default();
+    let mut was_failing = false;
+
+    let is_change = |second: &u64| {
+        let until_now = |all: &[u64]| Some(*all.first()?..=*all.iter().rfind(|at| *at <= second)?);
+        let mut listed = Listed::default();
+        if let Some(seconds) = until_now(failures) {
+            listed.add_failure(&event(&controller("ReplicaSet", "web-bcb864f48"), "FailedCreate", WEBHOOK, seconds));
+        }
+        if let Some(seconds) = until_now(successes) {
+            listed.add_success(&event(&controller("ReplicaSet", "web-5d4f6c7b9"), "SuccessfulCreate", "", seconds));
+        }
+
+        if is_readable(*second) {
+            watch.update(listed, START + second);
+        } else {
+            watch.note_unreadable();
+        }
+        let mut report = Report::default();
+        watch.add_to(&mut report, START + second);
+
+        let is_failing = report.count(Fault::NotCreated) == Some(1);
+        std::mem::replace(&mut was_failing, is_failing) != is_failing
+    };
+    (0..7200).step_by(60).filter(is_change).collect()
+}
+
+#[test]
+fn a_controller_that_keeps_failing_warns_from_five_minutes_until_it_succeeds_or_falls_silent() {
+    let always = |_| true;
+
+    assert_eq!(changes(&ATTEMPTS, &[], always), [300, 4560], "the longest back-off does not end it");
+    assert_eq!(changes(&ATTEMPTS[..8], &[700], always), [300, 720], "a new ReplicaSet succeeds");
+    assert_eq!(changes(&ATTEMPTS[..6], &[200], always), [0; 0], "it succeeds in time");
+    assert_eq!(changes(&ATTEMPTS[..4], &[], always), [0; 0], "it is scaled down after a minute");
+    assert_eq!(changes(&ATTEMPTS, &[0], always), [300, 4560], "a quota admits the first of its pods");
+}
+
+#[test]
+fn a_failure_that_repeats_an_earlier_event_is_timed_from_its_own_start() {
+    assert_eq!(changes(&[0, 3000, 3010], &[10, 3020], |_| true), [0; 0]);
+    assert_eq!(changes(&[0, 3000, 3164, 3328], &[10], |_| true), [3300, 4560]);
+}
+
+#[test]
+fn the_time_for_which_k3s_was_down_does_not_end_a_failure() {
+    let is_up = |second| !(400..3000).contains(&second);
+    assert_eq!(changes(&[0, 164, 328, 3070], &[], is_up), [300, 4320]);
+}
+
+#[test]
+fn only_controllers_of_pods_count_and_a_new_failure_keeps_its_page_undecided() {
+    let mut listed = Listed::default();
+    for (kind, name) in [("Job", "backup-29971941"), ("CronJob", "other"), ("StatefulSet", "db; reboot")] {
+        listed.add_failure(&event(&controller(kind, name), "FailedCreate", WEBHOOK, 0..=200));
+    }
+    listed.add_success(&event(&controller("CronJob", "backup"), "SuccessfulCreate", "Created job", 210..=210));
+    let mut watch = CreationWatch::default();
+    watch.update(listed, START + 220);
+
+    let [early, late] = [220, 300].map(|second| {
+        let mut report = Report::default();
+        watch.add_to(&mut report, START + second);
+        report
+    });
+    assert_eq!(early.undecided.iter().map(Workload::to_string).collect::<Vec<_>>(), ["shop/CronJob/backup"]);
+    let [failing] = &late.failing[..] else { panic!("{late:?}") };
+    assert_eq!((&*failing.pods[0].name, failing.pods[0].message.as_deref()), ("job/backup-29971941", Some(WEBHOOK)));
+}
+
+struct PodEvent {
+    reason: &'static str,
+    message: &'static str,
+    container: Option<&'static str>,
+    second: u64,
+}
+
+const fn about_pod(reason: &'static str, message: &'static str) -> PodEvent {
+    PodEvent { reason, message, container: None, second: 200 }
+}
+
+const fn about_web(reason: &'static str, message: &'static str) -> PodEvent {
+    PodEvent { container: Some("web"), ..about_pod(reason, message) }
+}
+
+/// The description and the quote of a pod whose container `web` has had `fault` since second 100.
+fn explained(fault: Fault, events: &[PodEvent]) -> String {
+    let pod = FailingPod {
+        uid: "1".into(),
+        events_since: Some(START + 100),
+        container: Some("web".into()),
+        message: Some(r#"Back-off pulling image "web""#.into()).filter(|_| fault == Fault::ImagePull),
+        ..FailingPod::new("web-1".into(), fault, "fails".into())
+    };
+    let mut report = Report::default();
+    report.add(&Workload::for_controller("shop", "StatefulSet", "web"), pod);
+
+    let mut explanations = Explanations::default();
+    for PodEvent { reason, message, container, second } in events {
+        let path = container.map(|name| format!("spec.containers{{{name}}}")).unwrap_or_default();
+        let object = json!({ "kind": "Pod", "uid": "1", "fieldPath": path });
+        explanations.offer(&event(&object, reason, message, 0..=*second), &report);
+    }
+    assert!(!format!("{explanations:?}").contains("hunter2"));
+
+    explanations.apply(&mut report);
+    let FailingPod { detail, message, .. } = &report.failing[0].pods[0];
+    format!("{detail}: {}", message.as_deref().unwrap_or("-"))
+}
+
+#[test]
+fn a_pod_gets_its_newest_event_of_this_fault_that_says_more_than_its_status() {
+    const MOUNT: PodEvent = about_pod("FailedMount", r#"secret "keys" not found"#);
+    const LIVENESS: PodEvent = about_web("Unhealthy", "Liveness probe failed: hunter2");
+    const READINESS: PodEvent = PodEvent { second: 300, ..about_web("Unhealthy", "Readiness probe failed: hunter2") };
+    const BACK_OFF: PodEvent = PodEvent { second: 300, ..about_web("BackOff", "Back-off restarting") };
+    const PULL: PodEvent = about_web("Failed", r#"Failed to pull image "web": denied"#);
+
+    for (fault, events, expected) in [
+        (Fault::Pending, &[MOUNT][..], r#"fails; its last Event is FailedMount: secret "keys" not found"#),
+        (Fault::Pending, &[PodEvent { second: 99, ..MOUNT }], "fails: -"),
+        (Fault::Pending, &[about_web("Failed", "Error: exec: mysql -phunter2")], "fails: -"),
+        (Fault::ImagePull, &[PULL], r#"fails; its last Event is Failed: Failed to pull image "web": denied"#),
+        (Fault::CrashLoop, &[LIVENESS, READINESS, BACK_OFF], "fails; it failed its liveness probe: -"),
+        (Fault::CrashLoop, &[MOUNT, PodEvent { container: Some("other"), ..LIVENESS }], "fails: -"),
+        (
+            Fault::CrashLoop,
+            &[about_web("FailedPostStartHook", "hunter2")],
+            "fails; its last Event is FailedPostStartHook: -",
+        ),
+        (Fault::CrashLoop, &[about_web("Run `reboot`", "")], "fails: -"),
+        (Fault::NotReady, &[READINESS, LIVENESS], "fails; it failed its readiness probe: -"),
+    ] {
+        assert_eq!(explained(fault, events), expected);
+    }
+}
+
+#[test]
+fn a_quoted_message_is_masked() {
+    let mount = about_pod("FailedMount", "mount -t cifs -o password=hunter2secret failed");
+    assert!(explained(Fault::Pending, &[mount]).contains("mount -t cifs"));
+}
+
+proptest! {
+    #[test]
+    fn no_event_panics_or_puts_its_text_into_a_command(
+        name in "[ -~]{0,30}", message in ".*", first in ".{0,24}", last in 0..250_000_000_000_u64,
+    ) {
+        let object = json!({
+            "involvedObject": controller("ReplicaSet", &name),
+            "message": message,
+            "firstTimestamp": first,
+            "lastTimestamp": rfc3339_s(last),
+        });
+        let mut listed = Listed::default();
+        listed.add_failure(&serde_json::from_value(object).unwrap());
+
+        let mut watch = CreationWatch::default();
+        watch.update(listed, last);
+        let mut report = Report::default();
+        watch.add_to(&mut report, last + 600);
+        for workload in report.undecided.iter().chain(report.failing.iter().map(|failing| &failing.workload)) {
+            prop_assert!(!workload.to_string().contains([' ', ';', '`', '$', '\'']));
+        }
+    }
+}
