@@ -71,6 +71,10 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
         (Health::Stopped, reason @ Some(Reason::Dependency)) if is_left_alone => {
             return Assessment { health: Health::Blocked, reason, ..found };
         }
+        // systemd forgets the invocation of such a unit, so the agents' verdicts may be about one that the warden never saw.
+        (Health::Unknown, reason @ Some(Reason::Disabled | Reason::Masked)) if is_left_alone => {
+            return Assessment { health: Health::Stopped, reason, ..found };
+        }
         _ => {}
     }
     let is_frozen = is_left_alone && subject.reason.as_deref() == Some(Reason::FrozenUnit.as_str());

@@ -101,6 +101,10 @@ fn the_command_that_init_and_doctor_print_turns_the_personas_off(stage: &'static
     node.await_until("the node is healthy", || node.exec(&["zeta-bft", "status"]).ok());
     let doctor = node.exec(&["zeta-bft", "doctor"]).out;
     assert!(!doctor.contains("was not found") && !doctor.contains("is disabled"), "{doctor}");
+
+    // systemd has unloaded the units by now, so a new warden reads no invocation ID, while the agents remember one.
+    node.ask(&["systemctl", "restart", "zeta-bft-warden.service"]);
+    node.await_until("the node is healthy again", || node.exec(&["zeta-bft", "status"]).ok());
     Ok(())
 }
 
