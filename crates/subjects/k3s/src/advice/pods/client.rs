@@ -1,7 +1,6 @@
 //! Lists and then watches one namespace's pods, and lists its Events, on connections that the health probes do not use.
 
 use super::ReadError;
-use super::events::KubernetesEvent;
 use super::namespace::{Namespace, Pods};
 use super::splitter::Splitter;
 use super::status::describe::PodDescription;
@@ -105,11 +104,11 @@ pub(crate) async fn describe_failing(target: &Target, name: &str) -> Result<Vec<
 }
 
 /// Passes on each Event of `namespace` that matches the field selector, which must be percent-encoded.
-pub(super) async fn list_events(
+pub(super) async fn list_events<T: DeserializeOwned>(
     target: &Target,
     namespace: &str,
     selector: &str,
-    mut on_event: impl FnMut(KubernetesEvent),
+    mut on_event: impl FnMut(T),
 ) -> Result<(), ReadError> {
     let path = format!("{}/events?fieldSelector={selector}", scope(namespace));
     let listing = async {

@@ -28,7 +28,7 @@ pub(super) struct LostAddresses {
     pub(super) spare: Vec<IpAddr>,
 }
 
-/// Updates `held`, and returns those of its addresses that the host lacks now.
+/// Updates `held`, and returns the addresses that the host lacks now. A needed one counts only if it was held.
 pub(super) fn find_lost(facts: &Facts, run: Incarnation, held: &mut Option<HeldAddresses>) -> LostAddresses {
     let run = run.invocation.to_string();
     held.take_if(|held| held.run != run);
@@ -41,11 +41,13 @@ pub(super) fn find_lost(facts: &Facts, run: Incarnation, held: &mut Option<HeldA
     }
 
     // The host's list leaves out an address that has moved to a bridge with a name like Docker's.
-    let lost = addresses.difference(on_host).filter(|address| source_address(**address) != Some(**address));
-    let (spare, needed): (Vec<IpAddr>, Vec<IpAddr>) = lost.partition(|address| is_spare(**address, facts));
+    let is_gone = |address: &IpAddr| !on_host.contains(address) && source_address(*address) != Some(*address);
+    let needed = addresses.iter().copied().find(|address| is_gone(address) && !is_spare(*address, facts));
+    let of_node = facts.node.iter().flat_map(|node| &node.internal_ips).copied();
+    let spare = of_node.filter(|address| is_spare(*address, facts) && is_gone(address)).collect();
 
     *held = (!addresses.is_empty()).then_some(HeldAddresses { run, addresses });
-    LostAddresses { needed: needed.first().copied(), spare }
+    LostAddresses { needed, spare }
 }
 
 /// False if anything that it depends on is unknown.

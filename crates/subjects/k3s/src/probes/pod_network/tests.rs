@@ -23,6 +23,8 @@ const BRIDGE: &str = "net.bridge.bridge-nf-call-iptables";
 const IPV6_BRIDGE: &str = "net.bridge.bridge-nf-call-ip6tables";
 const FAULT_AT: u64 = 200;
 
+type Change = fn(&mut Node);
+
 struct Node {
     sample: Sample,
     facts: Facts,
@@ -310,7 +312,7 @@ fn an_address_that_the_host_never_had_in_this_run_is_not_lost() {
 fn a_new_ipv6_prefix_is_a_fault_unless_the_address_is_known_to_be_spare() {
     assert_eq!(outcome(|node, _| _ = node.change_prefix()), "well");
 
-    let doubts: [(&str, fn(&mut Node)); 5] = [
+    let doubts: [(&str, Change); 5] = [
         ("primary", |node| node.addresses().internal_ips.reverse()),
         ("dual stack", |node| node.addresses().pod_networks.push(OWN_IPV6.into())),
         ("no podCIDRs", |node| node.addresses().pod_networks.clear()),
@@ -332,7 +334,6 @@ fn a_lost_spare_address_is_listed_and_the_kubelets_error_about_it_explains_nothi
     let line = r#"E0104 1 kubelet_node_status.go:1] "Failed to set some node status fields" err="failed to validate secondaryNodeIP: node IP: \"2001:db8:1::7\" not found in the host's network interfaces""#;
     let errors = [line, "another error"].map(|line| ErrorLine { line: line.into(), count: 9, age: Duration::ZERO });
     let mut watcher = Watcher::new(true);
-    watcher.probe(&mut Node::healthy());
 
     let mut node = Node::healthy();
     node.sample.log = Some((InvocationId([1; 16]), RunLog { errors: errors.to_vec(), ..RunLog::default() }));
