@@ -28,7 +28,7 @@ archive() {
 }
 
 # store PERSONA: the directory with the copies of its CLI and its settings.
-store() { echo "/var/lib/zeta/$1/.local/state/zeta-bft-rollback/$1"; }
+store() { echo "/var/lib/zeta/$1/.zeta-bft-rollback/$1"; }
 
 # cli PERSONA NAME VERSION: installs the script on standard input.
 cli() {
