@@ -322,6 +322,26 @@ tests:
               runbook_url: docs/operations.md#zetabftnodeerror
       - {alertname: ZetaBftNodeError, eval_time: 16m, exp_alerts: []}
 
+  - name: a warning about the node fires for an hour, and neither another cause nor a restart of the warden does
+    interval: 1m
+    input_series:
+      - series: zeta_bft_pages_total{job="zeta-bft", daemon="warden", node="a", cause="unit_failed"}
+        values: 0x9 1x80
+      - series: zeta_bft_pages_total{job="zeta-bft", daemon="warden", node="a", cause="budget"}
+        values: 0x9 1x80
+      - series: zeta_bft_pages_total{job="zeta-bft", daemon="warden", node="b", cause="disk_low"}
+        values: 2x9 0x80
+    alert_rule_test:
+      - {alertname: ZetaBftNodeWarning, eval_time: 9m, exp_alerts: []}
+      - alertname: ZetaBftNodeWarning
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: zeta-bft, daemon: warden, node: a, cause: unit_failed, severity: warning}
+            exp_annotations:
+              summary: "a: warned of unit_failed in the last hour; run zeta-bft status there"
+              runbook_url: docs/operations.md#zetabftnodewarning
+      - {alertname: ZetaBftNodeWarning, eval_time: 75m, exp_alerts: []}
+
   - name: a member fires once no node reaches it, and an alarm at once
     interval: 1m
     input_series:

@@ -134,6 +134,15 @@ groups:
           summary: "{{ $labels.node }}: work, repairs or pages are failing; run zeta-bft status there"
           runbook_url: docs/operations.md#zetabftnodeerror
 
+      # The causes that need `page_severities`. The node counts its pages even if it has no destination for them.
+      - alert: ZetaBftNodeWarning
+        expr: increase(zeta_bft_pages_total{job="zeta-bft", daemon="warden", cause=~"unit_failed|disk_low|disk_read_only|unclean_boot|cluster_dns|k3s_tunnel|k3s_peer|k3s_rolled_back"}[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: warned of {{ $labels.cause }} in the last hour; run zeta-bft status there"
+          runbook_url: docs/operations.md#zetabftnodewarning
+
       # Three nodes monitor a fleet. The aggregation makes one alert of their reports.
       - alert: ZetaBftNodeStale
         expr: max by (fleet) (zeta_bft_fleet_nodes{job="zeta-bft", daemon="fleet", state="stale"}) > 0

@@ -132,9 +132,13 @@ fn command_limit(written: Option<At<'_, Length>>, default: Duration) -> Result<D
 
 fn page(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
     let digest_time = inputs.get(|file| &file.page_digest).as_ref().map(digest_time).transpose()?;
-    let Some(header) = inputs.get(|file| &file.page) else { return Ok(PageSettings::default()) };
-    let table = inputs.table(|file| Some(file.page.as_ref()?.get_ref()));
     let severities = inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value);
+
+    // Without a destination, pages are still logged and counted.
+    let Some(header) = inputs.get(|file| &file.page) else {
+        return Ok(PageSettings { severities, digest_time, ..PageSettings::default() });
+    };
+    let table = inputs.table(|file| Some(file.page.as_ref()?.get_ref()));
     let page = zeta_bft_paging::settings::from_table(&table, &header.place, severities)?;
     Ok(PageSettings { digest_time, ..page })
 }

@@ -98,3 +98,9 @@ fn the_digests_time_is_checked_even_without_a_destination() {
         assert!(error.contains("must be a local time"), "{written}: {error}");
     }
 }
+
+#[test]
+fn severities_reach_the_warden_even_without_a_destination() {
+    let (_, page) = read(&["page_severities = true"]).unwrap();
+    assert!(page.routes().severities);
+}
