@@ -21,6 +21,7 @@ use zeta_bft_k3s::settings::rules::CLUSTER_DNS;
 use zeta_bft_k3s::{Credential, Role};
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::collector;
+use zeta_bft_runbooks::settings::missing_safe_entries;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::guard::{self, Found};
@@ -229,8 +230,7 @@ fn allow(path: &Path, addresses: &str, dry_run: bool) -> Result<bool, Failure> {
 
 /// Writes a table for each safe runbook that has none. Returns whether the configuration changed.
 fn add_safe_runbooks(paths: &Paths, settings: &config::Settings, dry_run: bool) -> Result<bool, Failure> {
-    let is_configured = |name: &str| settings.runbooks.iter().any(|it| it.runbook.name == name);
-    let missing = ENTRIES.iter().filter(|entry| entry.is_safe_anywhere && !is_configured(entry.name));
+    let missing = missing_safe_entries(&settings.runbooks);
     let tables: Vec<_> = missing.map(|entry| format!("# {}\n[runbooks.{}]\n", entry.description, entry.name)).collect();
     let text = tables.join("\n");
     let file = paths.conf_d().join("k3s-runbooks.toml");

@@ -24,6 +24,7 @@ mod permissions;
 pub mod port;
 mod probes;
 mod programs;
+mod recommended;
 pub mod rights;
 pub mod runtime;
 pub mod set_up;
@@ -47,6 +48,7 @@ use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_host::paths::{Manager, Paths, with_fallback};
 use zeta_bft_net::v1::{HistoryEntry, QuorumView};
 use zeta_bft_published::warnings::Published;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_status::committee;
 use zeta_bft_status::problems::Problem;
 use zeta_bft_status::site::Site;
@@ -114,6 +116,9 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
     if let Some(settings) = settings {
         let stopped = units.as_ref().map(|units| units::stopped_personas(settings, units)).unwrap_or_default();
         sections.extend(permissions::check(settings, &stopped));
+        if on_node {
+            sections.extend(recommended::check(settings, &stopped, platform()));
+        }
     }
     if on_node {
         match &accounts {

@@ -2,7 +2,7 @@
 
 mod built_in;
 
-use crate::catalogue::{PRUNE_IMAGES, RESTART_WORKLOAD, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG};
+use crate::catalogue::{ENTRIES, Entry, PRUNE_IMAGES, RESTART_WORKLOAD, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -81,6 +81,12 @@ pub struct RunbookFragment {
 enum UserWord {
     Root,
     Persona,
+}
+
+/// The catalogue's entries that are safe on any node, and are not among the `configured` runbooks.
+pub fn missing_safe_entries(configured: &[RunbookSettings]) -> impl Iterator<Item = &'static Entry> {
+    let is_configured = |name: &str| configured.iter().any(|it| it.runbook.name == name);
+    ENTRIES.iter().filter(move |entry| entry.is_safe_anywhere && !is_configured(entry.name))
 }
 
 /// Reads all runbooks, sorted by name.

@@ -1,0 +1,128 @@
+//! Notes the recommended settings that are off. They are the operator's choice, so no note changes the exit code.
+
+use super::finding::{Group, Section};
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::policy::Policy;
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_policy::steps::has_rollback;
+use zeta_bft_runbooks::settings::missing_safe_entries;
+use zeta_bft_settings::manual;
+use zeta_bft_settings::platform::Platform;
+
+/// One note for each recommended setting that is off, or `None` if all are on. The `stopped` personas get no note.
+pub(super) fn check(settings: &Settings, stopped: &[PersonaId], platform: Platform) -> Option<Section> {
+    let mut notes = Recommendations { settings, platform, section: Section::new(Group::Configuration) };
+
+    notes.check_severities();
+    notes.check_digest();
+    for name in settings.personas.keys().filter(|name| !stopped.contains(name)) {
+        notes.check_rollback(name);
+    }
+    notes.check_safe_runbooks();
+    notes.check_pod_logs();
+
+    (!notes.section.findings.is_empty()).then_some(notes.section)
+}
+
+struct Recommendations<'a> {
+    settings: &'a Settings,
+    platform: Platform,
+    section: Section,
+}
+
+impl Recommendations<'_> {
+    fn check_severities(&mut self) {
+        if self.settings.page.severities {
+            return;
+        }
+
+        let loss = "you get no page about a failed unit, a filling or read-only disk, an unclean boot, or k3s's DNS, \
+                    tunnels, servers and rollbacks";
+        let change = self.add_node_setting("page_severities = true", "page.severities = true");
+        let next = format!("{change}. Pages that can wait then have the severity `warning`, so route that too");
+        self.note("severities-off", "page_severities", loss, next);
+    }
+
+    fn check_digest(&mut self) {
+        let page = &self.settings.page;
+        if page.digest_time.is_some() {
+            return;
+        }
+
+        let mut next = self.add_node_setting(r#"page_digest = "08:00""#, r#"page.digest = "08:00""#);
+        if page.digest_destinations().is_empty() {
+            next += &format!(". It also needs a destination that takes it; see {}", manual::page("paging.md"));
+        }
+        self.note("digest-off", "page_digest", "you get no daily digest of outages, repairs and cost", next);
+    }
+
+    fn check_rollback(&mut self, name: &PersonaId) {
+        let Some(subject) = self.settings.policy.subject(&SubjectName::wrapper(name)) else { return };
+        if self.settings.personas[name].harness.is_none() || has_rollback(&subject.ladder) {
+            return;
+        }
+
+        let table = self.platform.persona(name);
+        let change = if self.platform.is_nixos() {
+            format!(r#"add `{{ action = "rollback"; }}` to {table}.ladder, before any `page` step"#)
+        } else if subject.ladder == Policy::persona_ladder() {
+            let steps = ["restart", "reset-failed", "rollback", "page"].map(|it| format!(r#"{{ action = "{it}" }}"#));
+            format!("set `ladder = [{}]` in {table}", steps.join(", "))
+        } else {
+            format!(r#"add `{{ action = "rollback" }}` to the ladder of {table}, before any `page` step"#)
+        };
+
+        let loss = "no `rollback` step undoes a bad CLI update or damaged settings";
+        self.note("rollback-off", name.as_str(), loss, self.then_apply(&change));
+    }
+
+    fn check_safe_runbooks(&mut self) {
+        let Some(name) = self.settings.k3s.keys().next() else { return };
+        let missing: Vec<_> = missing_safe_entries(&self.settings.runbooks).map(|entry| entry.name).collect();
+        if missing.is_empty() {
+            return;
+        }
+
+        let next = if self.platform.is_nixos() {
+            self.then_apply("add `zeta.bft.k3s.safeRunbooks = true;`")
+        } else {
+            "run `zeta-bft guard k3s --safe-runbooks`, which adds their tables".to_owned()
+        };
+        let loss = format!("you must repair by hand what these safe runbooks would: {}", missing.join(", "));
+        self.note("safe-runbooks-off", name.as_str(), &loss, next);
+    }
+
+    fn check_pod_logs(&mut self) {
+        for (name, _) in self.settings.pods.iter().filter(|(_, pods)| pods.has_watch() && !pods.quotes_logs) {
+            let change = if self.platform.is_nixos() {
+                format!("add `zeta.bft.subjects.{name}.pod_logs = true;`")
+            } else {
+                format!("add `pod_logs = true` to [subjects.{name}]")
+            };
+
+            let next =
+                format!("if all who read your pages may see a line of a pod's log, {}", self.then_apply(&change));
+            self.note("pod-logs-off", name.as_str(), "a page about a crashing pod does not quote its error", next);
+        }
+    }
+
+    /// The advice for a key at the top of node.toml. `option` is its definition below `zeta.bft`.
+    fn add_node_setting(&self, line: &str, option: &str) -> String {
+        if self.platform.is_nixos() {
+            self.then_apply(&format!("add `zeta.bft.recommended = true;`, or only `zeta.bft.{option};`"))
+        } else {
+            self.then_apply(&format!("add `{line}` at the top of node.toml"))
+        }
+    }
+
+    fn then_apply(&self, change: &str) -> String {
+        format!("{change}, then {}", self.platform.apply())
+    }
+
+    fn note(&mut self, id: &'static str, subject: &str, loss: &str, next: String) {
+        self.section.note(id, subject, format!("recommended, but off: {loss}"), Some(next));
+    }
+}
+
+#[cfg(test)]
+mod tests;
