@@ -9,7 +9,7 @@
 
   outputs = { self, nixpkgs, nixpkgs-rust }:
     let
-      perSystem = nixpkgs.lib.genAttrs [ "x86_64-linux" "aarch64-linux" ];
+      perSystem = nixpkgs.lib.genAttrs (import ./deploy/nixos/systems.nix);
     in
     {
       packages = perSystem (system: rec {

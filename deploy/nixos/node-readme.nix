@@ -34,6 +34,7 @@ in
     systemctl status zeta-bft-rollout         progress of the rolling restart after a switch
 
   Files
+    /run/current-system/sw/share/doc/zeta-bft the manual; start at docs/README.md
     /etc/zeta-bft/node.toml                   generated from the zeta.bft options
     /etc/zeta-bft/conf.d/*.toml               local overrides
     /etc/zeta-bft/env/<persona>               API keys (root, mode 0600)

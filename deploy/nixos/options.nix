@@ -1,5 +1,5 @@
 # The options below `zeta.bft`. `builtIn` holds the declared personas. `k3sFlags` and `metrics` come from the files of those names.
-{ config, lib, pkgs, builtIn, k3sFlags, metrics, defaultNode }:
+{ config, lib, pkgs, builtIn, k3sFlags, metrics, defaultNode, pageDefaults }:
 
 let
   inherit (lib) literalExpression mkDefault mkEnableOption mkIf mkOption optional types;
@@ -78,6 +78,9 @@ let
     else if user != "zeta-${name}" && declared != "/var/empty" then declared
     else "/var/lib/zeta/${name}";
 
+  # With `brief`, a preset's default prompt asks only for a report.
+  onlyReports = p: p.brief == true && p.prompt == null && p.command == null && builtins.elem p.permissions [ null "default" ];
+
   personaOptions = { name, config, ... }: {
     # Without `harness` the defaults have no rollback, so that an unchanged configuration keeps its policy digest.
     config = {
@@ -120,7 +123,8 @@ let
         "The absolute path of a file of NAME=value lines, such as API keys. It is read after /etc/zeta-bft/env/<persona>.";
       path = option packages [ ] "Packages at the front of the persona's PATH, such as its CLI. `zeta-<persona>` also has them in a login shell.";
       tickIntervalSec = inherited "tickIntervalSec" types.ints.positive "Seconds between the end of a tick and the next.";
-      tickLimit = option duration "30m" "A tick is killed after this time.";
+      tickLimit = derived duration (if cfg.recommended && onlyReports config then "10m" else "30m")
+        ''"30m", or with `recommended` "10m" for a persona that only reports'' "A tick is killed after this time.";
       memoryMax = inherited "memoryMax" types.str "The memory limit of the wrapper and its tick.";
       cpuQuota = inherited "cpuQuota" types.str "The CPU limit. 200% is two cores.";
       restartSec = inherited "restartSec" types.ints.unsigned "Seconds before systemd restarts the wrapper, if the committee has not.";
@@ -173,6 +177,9 @@ let
 in
 {
   active = mkEnableOption "zeta-bft with the personas otto, lior and vera";
+  recommended = option types.bool false
+    ("Sets the defaults that `zeta-bft init` writes on Debian: `page.severities`, `page.digest`, and a `tickLimit` of 10 minutes for a "
+      + "persona that only reports. Pages that can wait become warnings, so your routes must match that severity.");
   enable = mkOption {
     type = types.attrsOf types.bool;
     default = { };
@@ -254,8 +261,11 @@ in
             "telegram-url" "pagerduty-url" "pagerduty-token" "heartbeat-url" "command-token"
           ]
           (name: nullable types.str "A file outside the Nix store, in place of /etc/zeta-bft/keys/page-${name}.");
-        severities = option types.bool false "Whether a page that can wait has the severity `warning` instead of `critical`.";
-        digest = nullable types.str "The local time of day, such as \"08:00\", at which the daily digest is sent.";
+        severities = derived types.bool pageDefaults.severities "config.zeta.bft.recommended"
+          ("Whether a page that can wait has the severity `warning` instead of `critical`. These causes page only with it: `unit_failed`, "
+            + "`disk_low`, `disk_read_only`, `unclean_boot`, `cluster_dns`, `k3s_tunnel`, `k3s_peer` and `k3s_rolled_back`.");
+        digest = derived (types.nullOr types.str) pageDefaults.digest ''if config.zeta.bft.recommended then "08:00" else null''
+          "The local time of day at which the daily digest is sent.";
         webhookDigest = nullable types.bool "Whether the webhook gets the daily digest.";
         commandDigest = nullable types.bool "Whether the command gets the daily digest.";
         commandResolved = nullable types.bool "Whether the command is also run when a cause has ended.";

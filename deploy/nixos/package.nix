@@ -1,11 +1,12 @@
-# The zeta-bft and zeta-bft-root binaries. `pkgs.callPackage ./package.nix { }`; protos compile without protoc.
+# The zeta-bft and zeta-bft-root binaries, and the manual. `pkgs.callPackage ./package.nix { }`; protos compile without protoc.
 # `sourceRevision` is the commit that `--version` shows.
-{ lib, bash, rustPlatform, sourceRevision ? "" }:
+{ lib, stdenv, bash, rustPlatform, sourceRevision ? "" }:
 
 let
   inherit (builtins.fromTOML (builtins.readFile ../../Cargo.toml)) workspace;
   # Cargo reads the manifest of every member, including the tests and benchmarks that it does not build.
   manifests = map (member: "${member}/Cargo.toml") workspace.members;
+  manual = [ "docs" ] ++ builtins.filter (lib.hasSuffix ".md") (builtins.attrNames (builtins.readDir ../..));
 in
 rustPlatform.buildRustPackage {
   pname = "zeta-bft";
@@ -13,11 +14,11 @@ rustPlatform.buildRustPackage {
   src = builtins.path {
     name = "zeta-bft-source";
     path = ../..;
-    # What a build reads, so that a change of a document or a test does not rebuild it.
+    # What a build reads, so that a change of a test does not rebuild it.
     filter = path: _type:
       let relative = lib.removePrefix (toString ../.. + "/") (toString path);
       in builtins.any (start: lib.hasPrefix "${relative}/" "${start}/" || lib.hasPrefix "${start}/" relative)
-        ([ ".cargo" "Cargo.toml" "Cargo.lock" "build.rs" "src" "crates" "proto" "deploy" "tests/fixtures/evidence" ] ++ manifests);
+        ([ ".cargo" "Cargo.toml" "Cargo.lock" "build.rs" "src" "crates" "proto" "deploy" "tests/fixtures/evidence" ] ++ manifests ++ manual);
   };
   cargoLock.lockFile = ../../Cargo.lock;
   # buildRustPackage sets `strictDeps`, so the scripts' shebangs are patched only if their shell is listed here.
@@ -36,6 +37,13 @@ rustPlatform.buildRustPackage {
     install -D -m 644 deploy/k3s/rbac.yaml $out/share/zeta-bft/k3s/rbac.yaml
     install -m 644 deploy/k3s/rbac-*.yaml $out/share/zeta-bft/k3s/
     cp -r deploy/prometheus deploy/grafana tests/fixtures/evidence $out/share/zeta-bft/
+    bash deploy/install-manual $out/share/doc/zeta-bft
+  '' + lib.optionalString (stdenv.buildPlatform.canExecute stdenv.hostPlatform) ''
+    mkdir -p $out/share/{man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
+    $out/bin/zeta-bft man >$out/share/man/man1/zeta-bft.1
+    $out/bin/zeta-bft completions bash >$out/share/bash-completion/completions/zeta-bft
+    $out/bin/zeta-bft completions zsh >$out/share/zsh/site-functions/_zeta-bft
+    $out/bin/zeta-bft completions fish >$out/share/fish/vendor_completions.d/zeta-bft.fish
   '';
   # They need a node of their own and its root: `tests/run` in a checkout runs them.
   doCheck = false;
@@ -43,6 +51,6 @@ rustPlatform.buildRustPackage {
     description = "Quorum-based repair of a node's AI personas, k3s and other services";
     license = lib.licenses.asl20;
     mainProgram = "zeta-bft";
-    platforms = lib.platforms.linux;
+    platforms = import ./systems.nix;
   };
 }

@@ -31,6 +31,19 @@ let
     ladder = if s.ladder == null then null else rungs s.ladder;
     budget = if s.budget == { } then null else s.budget;
   });
+
+  inherit (if cfg.page == null then node.pageDefaults else cfg.page) severities digest;
+  pageTable = without null (builtins.removeAttrs cfg.page [
+    "path" "secrets" "severities" "digest" "webhookDigest" "commandDigest" "commandResolved" "heartbeatInterval"
+  ] // {
+    webhook_digest = cfg.page.webhookDigest;
+    command_digest = cfg.page.commandDigest;
+    command = if cfg.page.command == [ ] then null else cfg.page.command;
+    command_resolved = cfg.page.commandResolved;
+    heartbeat_interval = cfg.page.heartbeatInterval;
+  });
+  # `severities` and `digest` need no destination. Any other option does, and check-config refuses the table without one.
+  hasPageTable = cfg.page != null && (pageTable != { } || cfg.page.path != [ ] || without null cfg.page.secrets != { });
 in
 {
   inherit (cfg) cluster node mode f q;
@@ -46,19 +59,9 @@ in
 // optionalAttrs (cfg.subjects != { }) { subjects = mapAttrs (_: subject) cfg.subjects; }
 // optionalAttrs (cfg.runbooks != { }) { runbooks = mapAttrs (_: without null) cfg.runbooks; }
 // optionalAttrs (cfg.policy != { }) { inherit (cfg) policy; }
-// optionalAttrs (cfg.page != null && cfg.page.severities) { page_severities = true; }
-// optionalAttrs (cfg.page != null && cfg.page.digest != null) { page_digest = cfg.page.digest; }
-// optionalAttrs (cfg.page != null) {
-  page = without null (builtins.removeAttrs cfg.page [
-    "path" "secrets" "severities" "digest" "webhookDigest" "commandDigest" "commandResolved" "heartbeatInterval"
-  ] // {
-    webhook_digest = cfg.page.webhookDigest;
-    command_digest = cfg.page.commandDigest;
-    command = if cfg.page.command == [ ] then null else cfg.page.command;
-    command_resolved = cfg.page.commandResolved;
-    heartbeat_interval = cfg.page.heartbeatInterval;
-  });
-}
+// optionalAttrs severities { page_severities = true; }
+// optionalAttrs (digest != null) { page_digest = digest; }
+// optionalAttrs hasPageTable { page = pageTable; }
 // optionalAttrs (cfg.diagnosis != null) {
   diagnosis = without null {
     inherit (cfg.diagnosis) personas;

@@ -33,7 +33,7 @@ let
   homeless = filterAttrs (name: p: p.user != own name && p.home == "/var/lib/zeta/${name}") personas;
 in
 {
-  options.zeta.bft = import ./options.nix { inherit config lib pkgs; inherit (node) builtIn defaultNode k3sFlags metrics; }
+  options.zeta.bft = import ./options.nix { inherit config lib pkgs; inherit (node) builtIn defaultNode k3sFlags metrics pageDefaults; }
     // { fleet = fleet.options; };
   options.zeta.guardPosts = posts.options.guardPosts;
   options.zeta.guardPostScheduler = posts.options.guardPostScheduler;
@@ -62,6 +62,8 @@ in
         "polkit-1/rules.d/49-zeta-bft.rules" = { text = builtins.readFile ./polkit.rules; mode = "0644"; };
       };
       environment.systemPackages = [ cfg.package ] ++ optional cfg.k3s.enable k3s.mint;
+      # Hints name the manual's pages, even on a system that turns `documentation` off.
+      environment.pathsToLink = [ "/share/doc/zeta-bft" ];
 
       users.users = posts.users // {
         zeta-bft-warden = { isSystemUser = true; group = "zeta-bft-warden"; description = "zeta-bft warden"; };

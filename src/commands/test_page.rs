@@ -50,7 +50,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     if args.digest && page.digest_destinations().is_empty() {
-        let hint = "it goes to ntfy, Slack, Discord and Telegram, or with `webhook_digest` or `command_digest`; see docs/paging.md";
+        let hint = format!(
+            "it goes to ntfy, Slack, Discord and Telegram, or with `webhook_digest` or `command_digest`; see {}",
+            manual::page("paging.md")
+        );
         return Err(Failure::new("no destination takes the digest").hint(hint));
     }
     if args.digest && page.digest_time.is_none() {

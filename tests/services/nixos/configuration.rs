@@ -464,18 +464,20 @@ fn the_package_builds_from_the_lock_file() {
 
 /// Cargo refuses a workspace in which a member's manifest is missing.
 #[test]
-fn the_packages_source_has_the_manifests_of_the_tests_but_not_their_code() {
+fn the_packages_source_has_the_manual_and_the_manifests_of_the_tests_but_not_their_code() {
     node(
         r#"{ lib, ... }:
 let
   package = builtins.scopedImport { builtins = builtins // { path = source: source; }; } ./deploy/nixos/package.nix {
     inherit lib;
     bash = null;
+    stdenv = null;
     rustPlatform.buildRustPackage = attributes: attributes;
   };
   has = path: package.src.filter (toString ./. + "/${path}") "regular";
 in
 assert builtins.all has [ "benches" "benches/Cargo.toml" "tests" "tests/core" "tests/core/sim" "tests/core/sim/Cargo.toml" ];
+assert builtins.all has [ "README.md" "SECURITY.md" "docs/paging.md" ];
 assert !builtins.any has [ "benches/downtime" "tests/core/sim/main.rs" "tests/kit/src" ];
 { }"#,
     );

@@ -22,12 +22,41 @@ pub fn server() -> Node {
     with_example("server", "")
 }
 
+fn manual() -> String {
+    std::fs::read_to_string(repository().join("deploy/nixos/README.md")).unwrap()
+}
+
 #[test]
-fn the_manual_includes_each_example() {
-    let manual = std::fs::read_to_string(repository().join("deploy/nixos/README.md")).unwrap();
-    for name in ["from-shell-loops", "separate-users"] {
-        let example = std::fs::read_to_string(repository().join(format!("deploy/nixos/examples/{name}.nix"))).unwrap();
-        assert!(manual.contains(&format!("```nix\n{example}```")), "README.md lacks the current text of {name}.nix");
+fn the_manual_includes_the_example_of_separate_users() {
+    let example = std::fs::read_to_string(repository().join("deploy/nixos/examples/separate-users.nix")).unwrap();
+    assert!(manual().contains(&format!("```nix\n{example}```")), "README.md lacks its current text");
+}
+
+#[test]
+fn every_snippet_that_sets_up_a_node_sets_recommended() {
+    let manual = manual();
+    let snippets = manual.split("```nix\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let set_ups: Vec<_> = snippets.filter(|text| text.contains("active = true") || text.contains("imports")).collect();
+
+    assert_eq!(set_ups.len(), 2, "{set_ups:?}");
+    assert!(set_ups.iter().all(|text| text.contains("recommended = true;")), "{set_ups:?}");
+}
+
+#[test]
+fn the_migration_guides_snippet_repairs_pages_and_watches_progress() {
+    let manual = manual();
+    let snippet = manual.split("```").find(|text| text.contains("./from-shell-loops.nix")).unwrap();
+    let module = snippet.trim_start_matches("nix").replace("./from-", "./deploy/nixos/examples/from-");
+    let node = with_example("server", &format!("({module})"));
+    settings(&node.node_toml());
+
+    let written = &node.0["settings"];
+    assert_eq!((&written["mode"], &written["page_severities"]), (&json!("act"), &json!(true)));
+    assert!(written["page"]["ntfy"].is_string() && written["page_digest"].is_string(), "{written}");
+    assert_eq!(written["subjects"]["k3s"]["pod_logs"], true);
+    for persona in PERSONAS {
+        assert_eq!(written["personas"][persona]["progress"]["command"][1], "for-each-ref");
+        assert_eq!(written["personas"][persona]["tick_limit"], "30m", "its ticks do real work");
     }
 }
 
@@ -50,6 +79,7 @@ fn the_example_keeps_each_personas_prompt_paths_and_tmp() {
     }
 
     assert_eq!(node.0["settings"]["mode"], "observe");
+    assert!(!node.node_toml().contains("page_"), "an upgrade must not change the pages of those who import it");
     assert_eq!(node.0["settings"]["subjects"]["k3s"]["pod_namespaces"], json!(["*"]));
     assert!(!node.node_toml().contains("quiet_interval"), "it would skip the personas' work");
     assert_eq!(node.0["settings"]["runbooks"]["roll-back-k3s"], json!({}));

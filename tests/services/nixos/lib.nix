@@ -190,7 +190,6 @@ let
     concatMapStringsSep = by: f: xs: concatStringsSep by (map f xs);
     escapeShellArgs = args: concatStringsSep " " (map escapeShellArg args);
     licenses.asl20 = { spdxId = "Apache-2.0"; };
-    platforms.linux = [ "x86_64-linux" "aarch64-linux" ];
     mkDefault = mkOverride 1000;
     mkForce = mkOverride 50;
     mkOption = option:

@@ -25,6 +25,7 @@ in
       extraInputRules = option types.lines "";
     };
     networking.nftables.enable = option types.bool false;
+    environment.pathsToLink = strings;
     environment.variables = option (types.attrsOf types.str) { };
     environment.systemPackages = option (types.listOf types.package) [ ];
     environment.etc = option

@@ -18,7 +18,7 @@ let
     builder = "${pkgs.bash}/bin/bash";
     args = [ "-euc" "source $scriptPath" ];
     passAsFile = [ "script" ];
-    PATH = lib.makeBinPath [ pkgs.coreutils pkgs.findutils pkgs.gnused ];
+    PATH = lib.makeBinPath [ pkgs.bash pkgs.coreutils pkgs.findutils pkgs.gnused ];
   };
   write = name: mode: destination: text:
     build name "printf %s ${escapeShellArg text} | install -D -m ${mode} /dev/stdin $out${escapeShellArg destination}"
@@ -64,6 +64,7 @@ let
     codex = cli "codex" "codex";
     rustc.version = rust;
     stdenv.hostPlatform.system = "x86_64-linux";
+    stdenv.buildPlatform.canExecute = _: true;
 
     callPackage = file: arguments:
       import file (builtins.intersectAttrs (builtins.functionArgs (import file)) (pkgs // { inherit lib; }) // arguments);

@@ -30,6 +30,7 @@ in
   etc = lib.mapAttrs (_: etcFile) config.environment.etc;
   users = config.users.users;
   groups = lib.attrNames config.users.groups;
+  inherit (config.environment) pathsToLink;
   inherit (config.networking) firewall;
   polkit = config.security.polkit;
   tmpfiles = config.systemd.tmpfiles.rules;

@@ -1,6 +1,7 @@
 //! Tests the alerter on constructed facts. The core's tests and the simulator run it on a real warden's facts.
 
 mod inhibition;
+mod manual;
 mod news;
 mod repeats;
 mod restarts;

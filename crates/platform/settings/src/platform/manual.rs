@@ -2,9 +2,11 @@
 
 use super::platform;
 
-/// The path of a page, such as `paging.md`, on this node. NixOS does not install the manual, so there it is the path in
-/// the source.
+/// Where the NixOS module links the package's manual.
+pub const NIXOS_DIRECTORY: &str = "/run/current-system/sw/share/doc/zeta-bft";
+
+/// The path of a page, such as `paging.md`, on this node.
 pub fn page(name: &str) -> String {
-    let root = if platform().is_nixos() { "" } else { "/usr/share/doc/zeta-bft/" };
-    format!("{root}docs/{name}")
+    let directory = if platform().is_nixos() { NIXOS_DIRECTORY } else { "/usr/share/doc/zeta-bft" };
+    format!("{directory}/docs/{name}")
 }

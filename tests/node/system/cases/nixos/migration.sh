@@ -99,10 +99,23 @@ first_switch() {
     await_unchanged_ticks second
 }
 
+# The lines that doctor's notes about recommended settings advise.
+recommended_lines() {
+    { zeta-bft doctor --json || true; } | jq --raw-output '[.findings[] | select(.id | endswith("-off")).fix | split("`")[1]] | unique[]'
+}
+
+# The node has no page destination.
 start_repairs() {
+    local lines page
     json_of quorum '.mode == "observe"'
-    configure act <<<'zeta.bft.mode = "act";'
+    lines=$(recommended_lines)
+    [[ $lines == $'zeta.bft.recommended = true;\nzeta.bft.subjects.k3s.pod_logs = true;' ]]
+    page=$({ zeta-bft doctor || true; } | grep --only-matching --max-count 1 '/[^ ]*/paging\.md')
+    [[ -f $page ]]
+
+    configure act <<<"zeta.bft.mode = \"act\"; $lines"
     switch
+    [[ -z $(recommended_lines) ]]
 }
 
 bad_release() {

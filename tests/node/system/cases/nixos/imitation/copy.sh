@@ -9,5 +9,6 @@ strip -o "$1/root/binaries/zeta-bft" "$2"
 strip -o "$1/root/binaries/zeta-bft-root" "$2-root"
 
 cd "$(dirname "$0")/../../../../../.."
-cp -r --parents .cargo Cargo.toml deploy tests/fixtures/evidence tests/services/nixos tests/node/system \
-    tests/kit/src/system/kube "$1/etc/nixos/zeta-bft"
+cp -r --parents .cargo Cargo.toml ./*.md docs deploy tests/fixtures/evidence tests/services/nixos tests/node/system \
+    tests/kit/src/system/kube crates/protocol/policy/src/never.rs crates/node/evidence/src/sources/allowed-keys.txt \
+    "$1/etc/nixos/zeta-bft"

@@ -51,7 +51,10 @@ pkgs.runCommand "nixos-system" { } ''
     ln -s "$1" "$2"
   }
 
-  for package in ${toString config.environment.systemPackages}; do ln -sf $package/bin/* sw/bin; done
+  for package in ${toString config.environment.systemPackages}; do
+    ln -sf $package/bin/* sw/bin
+    for path in ${toString config.environment.pathsToLink}; do [[ ! -e $package$path ]] || link $package$path sw$path; done
+  done
 
   ${forEach config.systemd.units installUnit}
   for package in ${toString config.systemd.packages}; do cp -rs --no-preserve=mode $package/lib/systemd/system etc/systemd; done
