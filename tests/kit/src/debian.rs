@@ -17,7 +17,7 @@ if [ -n "$3" ]; then
     }
     own update; own download "$2"
 else
-    apt-get -q download "$2" || { apt-get -q -o DPkg::Lock::Timeout=300 update; apt-get -q download "$2"; }
+    apt-get -q download "$2" || { apt-get -q -o DPkg::Lock::Timeout=300 update || true; apt-get -q download "$2"; }
 fi
 dpkg-deb -x ./*.deb root
 mv -T root "$1"

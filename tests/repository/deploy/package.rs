@@ -175,6 +175,36 @@ fn a_cross_built_binary_gets_its_own_architecture_and_the_native_manual_page() {
     assert!(!sh("readelf --sections unpacked/usr/bin/*").contains(".symtab"));
 }
 
+/// cargo is a stand-in that builds nothing, and both architectures' programs are constructed.
+#[cfg(target_arch = "x86_64")]
+#[test]
+fn a_release_has_both_packages_and_their_checksums_unless_its_tag_is_wrong() {
+    if !are_installed(&["dpkg-deb", "aarch64-linux-gnu-strip"]) {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let sh = |script: &str| {
+        let mut command = Command::new("sh");
+        command.args(["-ec", script]).arg(deploy("debian/release")).current_dir(dir.path());
+        run(command.env("CARGO_TARGET_DIR", dir.path()))
+    };
+    let prepared = sh("arm=aarch64-unknown-linux-gnu/dist
+        mkdir -p bin dist $arm
+        for program in bin/cargo dist/zeta-bft; do cp /bin/true $program; done
+        echo '.globl _start; _start: mov x8, 93; svc 0' | aarch64-linux-gnu-as -o exit.o
+        aarch64-linux-gnu-ld -o $arm/zeta-bft exit.o");
+    assert!(prepared.status.success(), "{prepared:?}");
+
+    let version = env!("CARGO_PKG_VERSION");
+    let refused = sh(r#"PATH=$PWD/bin:$PATH "$0" v0.0.1 packages"#);
+    assert!(text(&refused.stderr).contains(&format!("Cargo.toml has the version {version}")), "{refused:?}");
+
+    let checked =
+        sh(&format!(r#"PATH=$PWD/bin:$PATH "$0" v{version} packages >&2; cd packages; sha256sum -c SHA256SUMS"#));
+    let expected = ["amd64", "arm64"].map(|architecture| format!("zeta-bft_{version}_{architecture}.deb: OK\n"));
+    assert_eq!(text(&checked.stdout), expected.concat(), "{checked:?}");
+}
+
 #[test]
 fn a_unit_that_limits_what_it_executes_allows_the_libraries_of_other_distributions() {
     let units = Unit::all();
