@@ -342,6 +342,21 @@ tests:
               runbook_url: docs/operations.md#zetabftnodewarning
       - {alertname: ZetaBftNodeWarning, eval_time: 75m, exp_alerts: []}
 
+  - name: an unclean boot after a long outage fires for an hour
+    interval: 1m
+    input_series:
+      - series: zeta_bft_pages_total{job="zeta-bft", daemon="warden", node="a", cause="unclean_boot"}
+        values: 0x9 _x70 1x80
+    alert_rule_test:
+      - alertname: ZetaBftNodeWarning
+        eval_time: 82m
+        exp_alerts:
+          - exp_labels: {job: zeta-bft, daemon: warden, node: a, cause: unclean_boot, severity: warning}
+            exp_annotations:
+              summary: "a: warned of unclean_boot in the last hour; run zeta-bft status there"
+              runbook_url: docs/operations.md#zetabftnodewarning
+      - {alertname: ZetaBftNodeWarning, eval_time: 145m, exp_alerts: []}
+
   - name: a member fires once no node reaches it, and an alarm at once
     interval: 1m
     input_series:

@@ -39,7 +39,9 @@ impl Recommendations<'_> {
         let loss = "you get no page about a failed unit, a filling or read-only disk, an unclean boot, or k3s's DNS, \
                     tunnels, servers and rollbacks";
         let change = self.add_node_setting("page_severities = true", "page.severities = true");
-        let next = format!("{change}. Pages that can wait then have the severity `warning`, so route that too");
+        let next = format!(
+            "{change}. Pages that can wait then have the severity `warning`, so your routes must match that too"
+        );
         self.note("severities-off", "page_severities", loss, next);
     }
 
@@ -88,7 +90,7 @@ impl Recommendations<'_> {
         } else {
             "run `zeta-bft guard k3s --safe-runbooks`, which adds their tables".to_owned()
         };
-        let loss = format!("you must repair by hand what these safe runbooks would: {}", missing.join(", "));
+        let loss = format!("the faults that these safe runbooks fix need a person: {}", missing.join(", "));
         self.note("safe-runbooks-off", name.as_str(), &loss, next);
     }
 
@@ -109,9 +111,13 @@ impl Recommendations<'_> {
     /// The advice for a key at the top of node.toml. `option` is its definition below `zeta.bft`.
     fn add_node_setting(&self, line: &str, option: &str) -> String {
         if self.platform.is_nixos() {
-            self.then_apply(&format!("add `zeta.bft.recommended = true;`, or only `zeta.bft.{option};`"))
+            self.then_apply(&format!(
+                "add `zeta.bft.recommended = true;`, or set `zeta.bft.{option};` if you have turned it off"
+            ))
         } else {
-            self.then_apply(&format!("add `{line}` at the top of node.toml"))
+            self.then_apply(&format!(
+                "set `{line}` at the top of node.toml, or of the file in conf.d that turns it off"
+            ))
         }
     }
 

@@ -12,7 +12,7 @@ set_up() {
 
     prints $old_ipv6 kubectl server get node server --output 'jsonpath={.status.addresses}'
     await pod_resolves server
-    await prints 'DNS at 10.43.0.10 answers' explain server
+    await prints 'conditions: Ready=True' explain server
 }
 
 # Outlasts the grace period after the last start, and the last repair's settling.
