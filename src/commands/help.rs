@@ -10,7 +10,7 @@ use std::process::ExitCode;
 /// The visible commands, grouped by task. A command that is missing here is listed under [`UNGROUPED`].
 const GROUPS: &[(&str, &[&str])] = &[
     ("Find out what is wrong", &["status", "explain", "quorum", "posts", "fleet", "doctor", "diagnose"]),
-    ("Control repairs", &["hold", "release", "approve", "runbooks", "readmit", "mode"]),
+    ("Control repairs and pages", &["hold", "release", "ack", "approve", "runbooks", "readmit", "mode"]),
     ("Audit", &["history", "verify"]),
     ("Try it and set it up", &["up", "init", "adopt", "guard", "check-config", "apply", "test-page", "targets"]),
     ("Members and keys", &["member", "rotate-key", "keygen", "roster", "certify"]),
@@ -50,6 +50,10 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     ("release", &[("release lior --reason fixed", "one subject"), ("release --all", "end `hold --all`")]),
+    (
+        "ack",
+        &[("ack", "all open pages, for 12 hours"), ("ack /var --for 3d", "one disk"), ("ack shop --undo", "end it")],
+    ),
     ("runbooks", &[("runbooks", "which apply now?"), ("runbooks run clear-lock --dry-run", "show its commands")]),
     ("approve", &[("approve 3.17", "`status` shows the number")]),
     (

@@ -1,5 +1,6 @@
 //! The command line: argument parsing, and the modules that run the commands and print their output.
 
+mod ack;
 mod adopt;
 pub mod agent;
 pub mod approve;
@@ -102,6 +103,7 @@ enum Command {
     Verify(verify::Args),
     Hold(hold::Args),
     Release(release::Args),
+    Ack(ack::Args),
     Approve(approve::Args),
     Runbooks(runbooks::Args),
     Readmit(readmit::Args),
@@ -215,6 +217,7 @@ impl Cli {
             Command::Verify(args) => verify::run(&paths, args),
             Command::Hold(args) => hold::run(&paths, args),
             Command::Release(args) => release::run(&paths, args),
+            Command::Ack(args) => ack::run(&paths, args),
             Command::Approve(args) => approve::run(&paths, args),
             Command::Runbooks(args) => runbooks::run(&paths, &args),
             Command::Readmit(args) => readmit::run(&paths, args),

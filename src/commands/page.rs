@@ -104,21 +104,17 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
         return tokio::time::timeout(ATTEMPT_LIMIT, deliver_digest(node, notice)).await.unwrap_or_else(late);
     }
 
-    let headline = page_text::headline(&notice);
+    if notice.destination == Destination::Heartbeat {
+        return send_text(node, &notice).await;
+    }
+
     notice.diagnosis = notice.diagnosis.as_deref().map(page_text::masked);
-    notice.text = match notice.ended_ms {
-        _ if notice.destination == Destination::Heartbeat => String::new(),
-        Some(ended_ms) => {
-            let removal = page_text::removal(&notice, node);
-            format!("{}: resolved: {}", node.node, page_text::resolution(&notice, ended_ms, removal))
-        }
-        None if notice.is_update && !notice.destination.tracks_alerts() => {
-            format!("{}: update: {headline}", node.node)
-        }
+    let text = match notice.ended_ms {
+        Some(ended_ms) => page_text::resolution(&notice, ended_ms, page_text::removal(&notice, node)),
+        None if notice.is_bare_update() => page_text::headline(&notice).as_str().into(),
         None => page_text::complete(&node.paths, &notice, super::ask::PATIENCE).await,
     };
-
-    send_text(node, &notice).await
+    send_text(node, &notice.worded(node.node.as_str(), text)).await
 }
 
 async fn deliver_digest(node: &Settings, notice: Notice) -> Result<(), Undelivered> {

@@ -167,7 +167,7 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
     }
 
     for problem in fold::missing_agents(&answer.problems, &answer.view).iter().filter(|problem| !problem.is_off()) {
-        let tone = if problem.severity == Severity::Error { Tone::Bad } else { Tone::Warning };
+        let tone = if problem.shown_severity() == Severity::Error { Tone::Bad } else { Tone::Warning };
         text += &format!("\n{}\n", terminal.paint(tone, &terminal.wrap(&plain(&problem.text), 2)));
 
         let since = problem.span().map(|span| span.text(now_ms));
@@ -176,6 +176,8 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
         let details = [
             ("Since", &since),
             (Label::for_quote(problem.is_last_line).as_str(), &error),
+            (Label::Log.as_str(), &problem.log),
+            (Label::Port.as_str(), &problem.port_holder),
             ("Tried", &problem.tried),
             ("Repair", &problem.repair),
             ("Action", &action),

@@ -20,6 +20,15 @@ pub struct Request {
     pub status: u16,
 }
 
+impl Request {
+    /// The title of a message for ntfy, followed by its body.
+    pub fn ntfy_text(&self) -> String {
+        let encoded = self.head.lines().find_map(|line| line.strip_prefix("title: =?UTF-8?B?")?.strip_suffix("?="));
+        let title = data_encoding::BASE64.decode(encoded.unwrap_or_default().as_bytes()).unwrap();
+        format!("{}\n{}", String::from_utf8(title).unwrap(), self.text)
+    }
+}
+
 #[derive(Default)]
 struct State {
     status: u16,

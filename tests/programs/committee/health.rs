@@ -25,7 +25,7 @@ fn in_observe_mode_a_killed_persona_is_still_reported_as_failing() {
     }
     let text = node.ask(&["explain", "lior"]);
     assert!(text.starts_with("lior: failing: the process was killed"), "{text}");
-    assert!(text.contains("killed by signal 9") && text.contains("Observe mode repairs nothing"), "{text}");
+    assert!(text.contains("killed by signal 9") && text.contains("this node is in observe mode"), "{text}");
     assert!(!text.contains("healthy"), "{text}");
     let gauge = |health| node.metric("zeta_bft_subject_health", &["subject=\"lior\"", health]);
     node.wait_until(PATIENCE, "the metric shows it", || gauge("\"failing\"") == 1.0 && gauge("\"ok\"") == 0.0);

@@ -125,7 +125,7 @@ fn a_runbook_that_does_not_help_is_undone_and_no_output_says_that_it_helped() {
     assert!(!exists(&node, "changed"));
     assert_has(
         &await_page(&node, "runbook_failed"),
-        &["It was undone", "See `zeta-bft history lior` for the runbook's"],
+        &["It was undone", "For the runbook's output, see `zeta-bft history lior`"],
     );
     await_output(&node, "runbooks", &["chosen by check): tried"]);
     assert_eq!(node.metric("zeta_bft_repairs_total", &["\"lior\"", "\"run\""]), 1.0);

@@ -1,6 +1,7 @@
 //! Tests paging under `zeta-bft up`, with Debian's Alertmanager and ntfy, mocks and a command, all on loopback. Paging
 //! through systemd is tested in tests/node/system.
 
+mod ack;
 mod alertmanager;
 mod causes;
 mod delivery;

@@ -27,7 +27,7 @@ fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
         let find = || {
             let response = http_get(&server.address, "/pages/json?poll=1");
             let mut all = response.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-            let text = |found: &Value, key: &str| found[key].as_str().unwrap().to_owned();
+            let text = |found: &Value, key: &str| found[key].as_str().unwrap_or_default().to_owned();
             all.find(|found| text(found, "title").starts_with(title) && text(found, "message").contains(part))
         };
         wait_until(&format!("ntfy has {title}: {part}"), || find().is_some());
@@ -39,7 +39,7 @@ fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
     assert!(refused.contains("ntfy: failed") && refused.contains("HTTP 403 Forbidden; check the token"), "{refused}");
     write(&node, "etc/keys/page-ntfy-token", &token);
     assert_eq!(node.ask(&["test-page"]), "ntfy: delivered\ncommand: delivered\n");
-    message("a: ", "no action is needed");
+    message("", "a: test page from `zeta-bft test-page`; no action is needed");
     crate::sizes::assert_cut_at(&node, "ntfy", 4095, |start| {
         let page = message("a: ", start);
         assert!(page["attachment"].is_null(), "{page}");
@@ -47,20 +47,19 @@ fn observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona() {
     });
 
     write(&node, "error", "TypeError: **größe** is undefined");
-    let page = message("a: otto is failing", "a: otto is failing");
-    assert_eq!(page["title"], page["message"].as_str().unwrap().split(" | ").next().unwrap());
+    let page = message("a: otto is failing", "Next: ");
     assert!(page["message"].as_str().unwrap().contains("in observe mode"), "{page}");
-    assert!(page["message"].as_str().unwrap().ends_with(" | Cause: failing"), "{page}");
-    assert!(page["message"].as_str().unwrap().contains("**größe**"), "{page}");
+    assert!(page["message"].as_str().unwrap().ends_with("\nCause: failing"), "{page}");
+    assert!(page["title"].as_str().unwrap().contains("**größe**"), "{page}");
     assert_eq!(
         (&page["priority"], &page["content_type"], &page["attachment"]),
         (&json!(4), &Value::Null, &Value::Null)
     );
     write(&node, "error", "");
-    assert_eq!(message("a: resolved: otto works again", "a: resolved: ")["tags"], json!(["white_check_mark"]));
+    assert_eq!(message("", "a: resolved: otto works again")["tags"], json!(["white_check_mark"]));
 
     node.kill(&["wrap", "lior"]);
-    message("a: lior is down", ": killed by signal 9 | ");
+    assert!(message("a: lior is down", "Next: ")["title"].as_str().unwrap().ends_with(": killed by signal 9"));
     assert!(!node.read("log").contains(&token));
 }
 
@@ -94,7 +93,7 @@ fn pages_follow_each_services_format_and_rate_limit_and_are_resolved() {
         assert!(requests[1].at.saturating_since(requests[0].at).as_secs() >= 5, "{requests:?}");
     }
     let text = |service: &Webhook, at: usize, field: &str| service.accepted()[at][field].as_str().unwrap().to_owned();
-    assert!(text(&slack, 0, "text").contains("@\u{200b}everyone &lt;!channel&gt;"));
+    assert!(text(&slack, 0, "text").contains("@\u{200b}everyone &lt;\u{200b}!channel&gt;"));
     assert_eq!(slack.accepted()[0]["mrkdwn"], false);
     assert!(discord.requests()[0].head.starts_with("POST /api/webhooks/1/hunter2?wait=true "));
     assert!(text(&discord, 0, "content").starts_with("```\na: otto is blocked"));

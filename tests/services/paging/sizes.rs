@@ -39,16 +39,26 @@ fn padded(text: &str, bytes: usize) -> String {
     text.to_owned() + &" ".repeat(bytes - text.len())
 }
 
-/// Sends a page of `limit` bytes, and one of a byte more. `received` returns the text of the page that has this start.
+/// Sends a page of `limit` bytes, and one of a byte more. `received` returns the text of the page that has this part.
 pub fn assert_cut_at(node: &Node, destination: &str, limit: usize, received: impl Fn(&str) -> String) {
-    for bytes in [limit, limit + 1] {
-        let start = format!("a: {bytes} ");
-        let free = bytes - start.len();
-        let sent = format!("{start}{}{}", "x".repeat(free % 4), "🔥".repeat(free / 4));
-        deliver(node, &notice(destination, &sent["a: ".len()..]));
+    // ntfy's first line is its title.
+    let headline = match destination {
+        "ntfy" => "",
+        "pagerduty" => "a: down | ",
+        _ => "a: down\n",
+    };
 
+    for bytes in [limit, limit + 1] {
+        let label = format!("{bytes}: ");
+        let free = bytes - headline.len() - label.len();
+        let text = "x".repeat(free % 4) + &"🔥".repeat(free / 4);
+        let mut page = notice(destination, "down");
+        page["fields"] = json!([{ "label": bytes.to_string(), "text": text }]);
+        deliver(node, &page);
+
+        let sent = format!("{headline}{label}{text}");
         let expected = if bytes == limit { sent } else { format!("{}…", &sent[..bytes - 4]) };
-        assert_eq!(received(&start), expected, "{destination}");
+        assert_eq!(received(&label), expected, "{destination}");
     }
 }
 

@@ -93,7 +93,8 @@ fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     browser.await_text("#summary", "no persona can work");
     browser.await_text("#figures", "0 of 3");
     browser.await_text("#summary.error strong", "otto: failing");
-    browser.await_text("#problems article.error:first-child", "otto: failing");
+    browser.await_text("#problems article.warning:first-child", "otto: failing");
+    browser.await_text("#problems article:first-child", "It is held by uid ");
     assert_fits_a_phone(browser, "none-works-phone");
 
     // Suspend the agent that serves the status page. The page must then mark its data as stale. The hold placed above

@@ -8,12 +8,12 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_report::{Listed, Reader, Report};
-use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
 /// The kinds of problem that mean that a subject tries to work and cannot.
 const NOT_WORKING: [Kind; 3] = [Kind::Failing, Kind::NoGoodTick, Kind::Blocked];
+const ABOUT_DISKS: [Kind; 3] = [Kind::Disk, Kind::DiskLow, Kind::DiskReadOnly];
 
 /// Adds findings for the warden's `problems`, and for each other subject whose last tick failed. The personas
 /// `without_cli` already have a finding, so their waiting for it gets no second one.
@@ -42,9 +42,15 @@ pub(super) async fn check(
     }
 
     // `runtime::sessions` reports the agents' problems, each under an ID of its own.
-    problems.iter().filter(|problem| problem.kind != Kind::Agent).for_each(|problem| listed(problem, section));
+    let others = problems.iter().filter(|problem| problem.kind != Kind::Agent && !ABOUT_DISKS.contains(&problem.kind));
+    others.for_each(|problem| listed(problem, section));
     view.subjects.iter().for_each(|subject| pause(subject, section));
     shared_cause(view, &problems, section);
+}
+
+/// Adds the warden's problems with disks to the section about disks, which [`check`] leaves out.
+pub(super) fn check_disks(problems: &[Problem], section: &mut Section) {
+    problems.iter().filter(|problem| ABOUT_DISKS.contains(&problem.kind)).for_each(|problem| listed(problem, section));
 }
 
 /// Whether a persona's ticks do not start, and no repair will follow. That includes its first tick.
@@ -84,13 +90,12 @@ fn listed(problem: &Problem, section: &mut Section) {
 }
 
 /// The level decides `doctor`'s exit code, which is about the node's set-up. So a hold or a running repair does not
-/// count, and a block that needs a person is an error.
+/// count.
 fn level(problem: &Problem) -> Level {
-    match (problem.kind, problem.severity) {
+    match (problem.kind, problem.shown_severity()) {
         // Crashes are still repaired, and a silent collector was released as a warning.
         (Kind::CollectorDown, _) => Level::Warning,
         (_, Severity::Error) => Level::Error,
-        (Kind::Blocked, _) if problem.attention() == Attention::Needed => Level::Error,
         (Kind::Unknown, _) => Level::Skipped,
         // A probe that has never passed leaves the node healthy, but its set-up is incomplete.
         (Kind::CheckFails, _) => Level::Warning,
@@ -127,8 +132,8 @@ fn pause(subject: &SubjectView, section: &mut Section) {
 
 /// Reports it if every persona is listed as not working. A missing CLI is a persona's own cause.
 fn shared_cause(view: &QuorumView, problems: &[Problem], section: &mut Section) {
-    let is_listed =
-        |persona| problems.iter().any(|problem| is_health_of(problem, persona) && NOT_WORKING.contains(&problem.kind));
+    let is_fault = |problem: &Problem| NOT_WORKING.contains(&problem.kind) && !problem.is_held_down();
+    let is_listed = |persona| problems.iter().any(|problem| is_health_of(problem, persona) && is_fault(problem));
     let is_down = |persona| is_listed(persona) && !health::assess(view, persona).awaits_cli();
     let mut personas = view.subjects.iter().filter(|subject| subject.kind == KindName::Persona).peekable();
 
@@ -142,6 +147,7 @@ fn shared_cause(view: &QuorumView, problems: &[Problem], section: &mut Section) 
 mod tests {
     use super::*;
     use crate::finding::Group;
+    use zeta_bft_status::attention::Attention;
 
     #[test]
     fn a_listed_error_of_any_kind_is_an_error_with_its_next_step() {
@@ -152,6 +158,22 @@ mod tests {
             assert_eq!(section.level(), Level::Error, "{kind:?}");
             assert_eq!(section.findings[0].fix.as_deref(), Some("Mend it."), "{kind:?}");
         }
+    }
+
+    #[test]
+    fn a_subject_that_is_held_and_down_is_a_warning() {
+        let down = Problem::new(Kind::Failing, Severity::Error, "", "");
+        assert_eq!(level(&Problem { attention: Some(Attention::IfUnintended), ..down }), Level::Warning);
+    }
+
+    #[test]
+    fn the_disks_are_not_called_ok_beside_a_full_volume() {
+        let mut section = Section::new(Group::Disk).summed_up("free: plenty");
+        check_disks(&[Problem::new(Kind::DiskLow, Severity::Notice, "/srv is 100% full", "Free it.")], &mut section);
+
+        let report = crate::finding::Report::of(&[section]);
+        assert!(report.render().starts_with("warning  disk: node: /srv is 100% full"), "{report:?}");
+        assert_eq!((report.findings.len(), report.exit_code()), (1, 0));
     }
 
     #[test]

@@ -167,7 +167,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
     sections.extend(settings.filter(|_| asked.view.is_ok()).and_then(runtime::status_page));
 
     sections.push(host::clock(&node, &clocks().await));
-    sections.push(disk(paths, settings));
+    sections.push(disk(paths, settings, problems));
     let is_up = !on_node && asked.view.is_ok();
     sections.push(if is_up { host::kernel_for_up(&node) } else { host::kernel(&node) });
     if on_node && bus::is_pid_1(&node) {
@@ -290,11 +290,12 @@ async fn clocks() -> host::Clocks {
     }
 }
 
-fn disk(paths: &Paths, settings: Option<&Settings>) -> Section {
+fn disk(paths: &Paths, settings: Option<&Settings>, problems: &[Problem]) -> Section {
     let space = |path: &Path| (path.display().to_string(), host::Space::of(path));
     let spaces = [space(paths.state()), space(paths.run().parent().unwrap_or(paths.run()))];
     let journal = std::fs::metadata(paths.journal()).map(|meta| meta.len()).map_err(Unread::from);
     let mut section = host::disk(&spaces, &journal);
+    health::check_disks(problems, &mut section);
 
     let personas = settings.into_iter().flat_map(|settings| settings.personas.keys());
     for path in personas.filter_map(|persona| Published::about_node(paths, persona)).flat_map(|it| it.unmeasured) {

@@ -150,7 +150,7 @@ async fn handle_connection(
         Request::Page(page) => {
             let notice = Notice::of_page(Destination::Program, &page, zeta_bft_host::clock::unix_ms());
             let paths = with_fallback(Paths::below(&served.dir));
-            let page = Page { text: zeta_bft_report::page::complete(&paths, &notice, PAGE_DETAILS).await, ..page };
+            let page = Page { text: zeta_bft_report::page::whole_line(&paths, &notice, PAGE_DETAILS).await, ..page };
             let paged = served.page.as_ref().map_or(Ok(()), |settings| act::page(&served.pid1, settings, &page));
             paged.map_or_else(|error| refused(&error), |()| Answer::Done { output: String::new() })
         }

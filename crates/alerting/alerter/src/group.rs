@@ -308,7 +308,9 @@ impl Group {
             Some((self.told.news(context, condition).or(is_worse.then_some(Why::Worse))?, condition))
         };
         let repeat = |first: &'a Condition| {
-            let wait = first.rule.repeat.after(self.told.reminders);
+            // A reminder would pass for the page about a change that is not news yet, and an acknowledged one is not sent.
+            let delay = if self.told.has_untold_change() { context.limit(MIN_FAULT) } else { Duration::ZERO };
+            let wait = first.rule.repeat.after(self.told.reminders).saturating_add(delay);
             (context.now.since(last.paged_at) >= wait).then_some((Why::Repeat, first))
         };
         due.clone().find_map(news).or_else(|| due.next().and_then(repeat))

@@ -146,6 +146,10 @@ impl Told {
         trouble.is_news_after(self.trouble)
     }
 
+    pub(super) fn has_untold_change(&self) -> bool {
+        self.seen.is_some_and(|(trouble, _)| self.has_changed(trouble))
+    }
+
     pub(super) fn is_new_request(&self, condition: &Condition) -> bool {
         condition.request.as_ref().is_some_and(|request| !self.requests.contains(request))
     }

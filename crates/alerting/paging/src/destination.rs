@@ -31,6 +31,16 @@ impl Destination {
         matches!(self, Self::Alertmanager(_) | Self::PagerDuty | Self::Webhook)
     }
 
+    /// Whether it shows a page to a person, in lines. The others get one line, which programs parse.
+    pub(crate) const fn takes_lines(self) -> bool {
+        matches!(self, Self::Ntfy | Self::Slack | Self::Discord | Self::Telegram)
+    }
+
+    /// Whether pages are acknowledged there, so that `zeta-bft ack` leaves it alone.
+    pub(crate) const fn has_own_ack(self) -> bool {
+        matches!(self, Self::Alertmanager(_) | Self::PagerDuty)
+    }
+
     /// The destination's key in `[page]`.
     pub const fn key(self) -> &'static str {
         match self {

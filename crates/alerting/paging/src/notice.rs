@@ -4,6 +4,8 @@
 //! `zeta-bft-page@NUMBER.service`, which reads the notice from one file and writes any error to another. Under `up`,
 //! the process is a child of `up` and uses no files.
 
+mod wording;
+
 use crate::destination::Destination;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -28,7 +30,7 @@ pub struct Notice {
     pub id: u64,
     pub destination: Destination,
     pub topic: Topic,
-    /// The headline while the notice is queued. `zeta-bft page` replaces it with the whole line.
+    /// The headline while the notice is queued. `zeta-bft page` replaces it with the whole page.
     pub text: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<Field>,
@@ -74,6 +76,9 @@ pub struct Notice {
     /// Whether the page repeats an earlier one, without news.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_reminder: bool,
+    /// Whether it is the first such repeat, which names `zeta-bft ack`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_first_reminder: bool,
     /// Whether this resolved notice is sent because the configuration now keeps its persona stopped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_turned_off: bool,
@@ -156,6 +161,11 @@ pub(crate) struct Message {
     pub(crate) still_open: Option<String>,
     #[serde(skip)]
     pub(crate) is_reminder: bool,
+    /// The reminders that people were sent since the last page with news.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reminders: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ack: Option<Ack>,
     #[serde(skip)]
     pub(crate) is_turned_off: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -195,12 +205,18 @@ impl Message {
             diagnosis: self.diagnosis.filter(|_| self.ended_ms.is_none()),
             is_update: false,
             is_reminder: self.is_reminder,
+            is_first_reminder: self.is_reminder && self.reminders == Some(1),
             is_turned_off: self.is_turned_off,
         }
     }
 
     pub(crate) fn severity(&self) -> Severity {
         if self.is_warning { Severity::Warning } else { Severity::Critical }
+    }
+
+    /// The acknowledgement, unless it has run out.
+    pub(crate) fn ack_at(&self, now_ms: u64) -> Option<&Ack> {
+        self.ack.as_ref().filter(|ack| now_ms < ack.until_ms)
     }
 
     pub(crate) fn outage_since_ms(&self) -> Option<u64> {
@@ -211,6 +227,23 @@ impl Message {
         let Digest(bytes) = Digest::of(self.diagnosis.as_ref()?.as_bytes());
         bytes.first_chunk().copied().map(u64::from_be_bytes)
     }
+}
+
+/// The operator's acknowledgement of an open page. Times are Unix milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ack {
+    pub at_ms: u64,
+    pub until_ms: u64,
+    pub uid: u32,
+    pub reason: Option<String>,
+}
+
+/// The name that commands in messages give to a page. A shell takes it as it is.
+pub(crate) fn short_name(topic: &Topic) -> &str {
+    let is_plain = |reason: &&str| {
+        !reason.starts_with('-') && reason.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it))
+    };
+    topic.subject.as_deref().or(topic.reason.as_deref().filter(is_plain)).unwrap_or(&topic.cause)
 }
 
 /// How to retry a failed delivery.

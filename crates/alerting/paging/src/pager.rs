@@ -2,6 +2,7 @@
 //!
 //! * The warden sends a [`Survey`] about once a second. The [`Alerter`] decides from it what is due.
 //! * [`dispatch`] queues each notice for its destinations, and [`sent`] keeps the texts of the open alerts.
+//! * [`ack`] keeps back the reminders that the operator does not want.
 //! * [`queue`] retries each destination separately. Delivery is at least once.
 //! * [`spool`] saves alerts and the queue across restarts. Delivery never waits for a write.
 //! * [`heartbeat`] tells a dead man's switch that the warden works.
@@ -10,6 +11,7 @@
 //!
 //! The `[page]` configuration is read again for each page and at least once a minute, so a change needs no restart.
 
+pub mod ack;
 mod dispatch;
 mod heartbeat;
 mod link;
@@ -33,12 +35,13 @@ pub use test_page::Test;
 use crate::courier::Routes;
 use crate::destination::Destination;
 use crate::notice::{Notice, Topic, Undelivered};
+use ack::AckOrder;
 use heartbeat::Heartbeat;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, info};
-use zeta_bft_alerter::{self as alerter, Alerter, Facts, Now};
+use zeta_bft_alerter::{self as alerter, Alerter, Facts, Listed, Now};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::{PageResult, UndeliveredPages};
@@ -60,6 +63,7 @@ enum Event {
     Warnings(BTreeMap<String, Reports>),
     Diagnosis(BTreeSet<Topic>, Option<String>),
     Test(Test, oneshot::Sender<Result<Vec<PageResult>, String>>),
+    Ack(AckOrder, oneshot::Sender<Result<Vec<String>, String>>),
     Attempted(Notice, Result<(), Undelivered>),
     Heartbeat(heartbeat::Outcome),
     /// A test page reached this destination.
@@ -102,6 +106,11 @@ impl Pager {
         self.send(Event::Test(test, answer));
     }
 
+    /// Acknowledges open pages, or undoes that. The answer has their headlines.
+    pub fn ack(&self, order: AckOrder, answer: oneshot::Sender<Result<Vec<String>, String>>) {
+        self.send(Event::Ack(order, answer));
+    }
+
     fn send(&self, event: Event) {
         // Sending fails only during shutdown, because the pager task runs as long as the warden does.
         let _ = self.events.send(event);
@@ -120,6 +129,8 @@ struct Task<W> {
     alerter: Alerter,
     /// The agents' warnings, by subject. `None` until they are first read.
     reports: Option<BTreeMap<String, Reports>>,
+    /// The problems of the last survey.
+    listed: Vec<Listed>,
     sent: Sent,
     queue: Queue,
     heartbeat: Heartbeat,
@@ -147,6 +158,7 @@ pub async fn run(
     let mut task = Task {
         alerter: Alerter::new(settings.alerter.clone(), now()),
         reports: None,
+        listed: Vec::new(),
         sent: Sent::default(),
         routes: settings.routes.clone(),
         settings,
@@ -227,6 +239,11 @@ impl<W: WardenLink> Task<W> {
                 ))),
                 Err(why) => drop(answer.send(Err(why))),
             },
+            Event::Ack(order, answer) => {
+                let headlines = order.apply(&mut self.sent, &self.listed, clock::unix_ms());
+                self.publish();
+                drop(answer.send(headlines));
+            }
             Event::Attempted(notice, result) => {
                 let failed = result.is_err();
                 self.queue.finish(clock::now(), clock::unix_ms(), &notice, result);
@@ -263,6 +280,7 @@ impl<W: WardenLink> Task<W> {
         let now = now();
         let node = survey.node_facts(&self.settings.paths, &self.sent, &self.routes, self.reports.as_ref());
         let notices = self.alerter.step(now, Facts { warden: &survey.facts, node: &node });
+        self.listed = node.listed;
         self.warden.set_starts(self.alerter.starts());
 
         if !notices.is_empty() {
@@ -362,6 +380,7 @@ impl<W: WardenLink> Task<W> {
             }
         }
         undelivered.destinations.extend(self.routes.heartbeat_interval.and_then(|_| self.heartbeat.backlog()));
+        self.warden.set_acks(ack::problems(&self.sent, clock::unix_ms()));
         self.warden.set_undelivered(undelivered.count);
         self.pager.undelivered.send_replace(undelivered);
         if self.loaded {

@@ -34,14 +34,10 @@ pub(crate) fn for_restarting_agent(agent: &str, site: &Site) -> String {
     format!("Fix the cause in {}. The agent then starts by itself.", log(agent, site))
 }
 
+/// As above, the log has the step for a key.
 pub(crate) fn for_silent_agent(persona: &str, site: &Site) -> String {
     let subject = format!("{persona}/agent");
-    format!(
-        "If this lasts, see {}. If that names the agent's key, restore it or run `zeta-bft rotate-key {persona}`. \
-         Otherwise {}.",
-        log(&subject, site),
-        systemctl("restart", &subject, site)
-    )
+    format!("See {}. If its key is not at fault, {}.", log(&subject, site), systemctl("restart", &subject, site))
 }
 
 pub(crate) fn for_missing_unit(subject: &SubjectView, site: &Site) -> String {
@@ -60,10 +56,10 @@ pub(crate) fn for_missing_unit(subject: &SubjectView, site: &Site) -> String {
         ),
         Some(KindName::Unit) if site.on_systemd && !platform().is_nixos() => format!(
             "If you have removed {unit}, run `zeta-bft guard --remove {name}`. Otherwise install it, or correct `unit` in \
-             node.toml. User units (`systemctl --user`) are not supported."
+             node.toml. User units are not supported."
         ),
         _ => format!(
-            "Install {unit}, or correct `unit` in {}. User units (`systemctl --user`) are not supported.",
+            "Install {unit}, or correct `unit` in {}. User units are not supported.",
             platform().configuration()
         ),
     }

@@ -1,7 +1,12 @@
-//! The text of a page: one headline, followed by labelled fields. It is joined into a line only for its reader.
+//! The text of a page: one headline, followed by labelled fields. A program gets them as one line, and a phone as [`lines`].
 
+mod lines;
+mod markup;
 mod of_page;
 mod of_response;
+mod steps;
+
+pub use lines::{HeadlineParts, Layout};
 
 use crate::outage::Outage;
 use crate::problems::Problem;
@@ -23,13 +28,18 @@ pub struct Field {
 }
 
 impl Field {
+    const NOTICED: &str = "Noticed";
+    const REPAIR: &str = "Repair";
+    pub const RUNBOOK: &str = "Runbook";
+    pub const ACK: &str = "To stop reminders";
+
     pub fn new(label: &str, text: impl Into<String>) -> Self {
         Self { label: label.to_owned(), text: text.into() }
     }
 
     /// The field that says when the problem began, or when it was first seen.
     pub fn start(is_only_noticed: bool, time: String) -> Self {
-        Self::new(if is_only_noticed { "Noticed" } else { "Since" }, time)
+        Self::new(if is_only_noticed { Self::NOTICED } else { "Since" }, time)
     }
 
     fn of_update(outage: &Outage) -> Option<Self> {
@@ -53,6 +63,9 @@ pub struct PageText {
     /// Whether the start is only when the problem was first seen. No message then says how long it has lasted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_only_noticed: bool,
+    /// Set when the page about an outage is delivered.
+    #[serde(skip)]
+    pub parts: Option<HeadlineParts>,
 }
 
 impl PageText {
@@ -70,9 +83,9 @@ impl PageText {
         Self {
             headline: untrusted::field(&problem.text),
             fields,
-            outage: None,
             since_ms: problem.since_ms,
             is_only_noticed,
+            ..Self::default()
         }
     }
 

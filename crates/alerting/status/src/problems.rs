@@ -170,6 +170,8 @@ closed_set!(
         /// A running tick has printed nothing for some minutes.
         NoOutput = "no_output",
         Idle = "idle",
+        /// The operator has stopped the reminders of an open page.
+        Acknowledged = "acknowledged",
         /// A problem that fits no other kind, such as an unknown kind from a warden of another version.
         #[default]
         #[serde(other)]
@@ -216,6 +218,9 @@ pub struct Problem {
     pub is_last_line: bool,
     /// Whether a reader ran out of time before it had the error.
     pub is_error_unread: bool,
+    /// What the journal adds to `error`. Only a reader with the subject's details has this and the next.
+    pub log: Option<String>,
+    pub port_holder: Option<String>,
     /// The repair state, as a sentence.
     pub repair: Option<String>,
     /// The repairs that have run for this problem.
@@ -284,6 +289,23 @@ impl Problem {
         self.attention.unwrap_or(Attention::usual(self.kind, self.severity))
     }
 
+    /// Whether it says that a subject does not work while the operator holds it.
+    pub fn is_held_down(&self) -> bool {
+        matches!(self.kind, Kind::Failing | Kind::NoGoodTick | Kind::Blocked)
+            && self.attention() == Attention::IfUnintended
+    }
+
+    /// The severity that `status`, `doctor` and the status page show to a person. Programs get `severity`, as released.
+    pub fn shown_severity(&self) -> Severity {
+        if self.is_held_down() {
+            Severity::Warning
+        } else if self.kind == Kind::Blocked && self.attention() == Attention::Needed {
+            Severity::Error
+        } else {
+            self.severity
+        }
+    }
+
     /// The problem as it appears in the output of `--json`. Fields may be added, but never renamed.
     pub fn to_json(&self) -> serde_json::Value {
         serde_json::json!({
@@ -294,6 +316,8 @@ impl Problem {
             "since": self.since_ms.map(|ms| zeta_bft_host::dates::rfc3339_s(ms / 1000)),
             "error": self.error,
             "error_unread": self.is_error_unread,
+            "log": self.log,
+            "port_holder": self.port_holder,
             "repair": self.repair,
             "tried": self.tried,
             "action": self.attention().as_str(),

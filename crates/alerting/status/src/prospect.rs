@@ -147,7 +147,7 @@ fn course(scene: Scene<'_>, facts: &SubjectFacts) -> Prospect {
         Next::Paused { by, outlook } => ladder::pause(scene, facts, *by, *outlook),
         Next::Votes { lacks_voters: true, .. } => ladder::state(scene),
         Next::Votes { .. } => ladder::state(scene).only(format!(
-            "If this lasts, compare the agents' reports in `zeta-bft explain {name}`, and repair it yourself."
+            "If this lasts, repair it yourself. Compare the agents' reports in `zeta-bft explain {name}`."
         )),
         Next::Unconfirmed => {
             ladder::state(scene).only(format!("See the agents' reports in `zeta-bft explain {name}`."))
@@ -156,10 +156,8 @@ fn course(scene: Scene<'_>, facts: &SubjectFacts) -> Prospect {
             let renews = facts.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
             let what = if renews { "a certificate expires soon, and the restart that renews it" } else { "its repair" };
             let why = blocker.as_deref().unwrap_or("the fleet process has given no reason");
-            Prospect::repair(format!("{what} is waiting for a fleet slot: {why}")).only(
-                "`zeta-bft fleet` shows what is in the way. To restart without a slot, run `zeta-bft fleet override \
-                 --reason TEXT`.",
-            )
+            Prospect::repair(format!("{what} is waiting for a fleet slot: {why}"))
+                .only("See `zeta-bft fleet`. To restart without a slot, run `zeta-bft fleet override --reason TEXT`.")
         }
         Next::Runbook if facts.health.is_up() || progress::is_under_way(scene.subject) => ladder::state(scene),
         Next::Runbook => {
@@ -224,7 +222,7 @@ fn remarks(facts: &SubjectFacts) -> impl Iterator<Item = String> {
     let remarks = [
         unit_note::remark(facts),
         awaits_job.then(|| "Only a successful run of the job closes its page; a reboot does not.".to_owned()),
-        has_failed_runbook.then(|| format!("See `zeta-bft history {}` for the runbook's output.", facts.name)),
+        has_failed_runbook.then(|| format!("For the runbook's output, see `zeta-bft history {}`.", facts.name)),
     ];
     remarks.into_iter().flatten()
 }

@@ -23,6 +23,7 @@ pub use evidence::Evidence;
 pub use lines::{Label, error_text};
 pub use next_step::NextStep;
 pub(crate) use observed::{Cause, Observed};
+pub(crate) use tried::NOTHING as NOTHING_TRIED;
 pub use tried::summary as tried;
 
 use crate::attention::Attention;
@@ -36,7 +37,7 @@ use crate::wording;
 use details::Details;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
+use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView};
 
 /// What the warden knows of one subject.
 #[derive(Clone, Copy)]
@@ -162,6 +163,18 @@ impl<'a> Case<'a> {
         self.found.health == Health::Failing && view.mode == Mode::Act && !is_held && prospect.explanation.is_none()
     }
 
+    /// The operator's hold on a subject that does not work. A page that comes even so has a reason of its own.
+    fn hold_while_down(self) -> Option<&'a HoldView> {
+        let Situation { view, subject, page, .. } = self.facts;
+        let is_down = matches!(self.listing, Some((Kind::Failing | Kind::NoGoodTick | Kind::Blocked, _)));
+        if !is_down || page.is_some() {
+            return None;
+        }
+
+        let mut holds = view.holds.iter().filter(|hold| hold.subject.as_ref().is_none_or(|held| *held == subject.name));
+        holds.find(|hold| wording::is_operators_hold(hold))
+    }
+
     fn missing_executor(self) -> Option<&'a Problem> {
         self.listed(Kind::ExecutorDown).filter(|_| self.needs_step())
     }
@@ -212,6 +225,8 @@ impl Response {
             error: self.evidence.error_line.clone(),
             is_last_line: self.evidence.is_last_line,
             is_error_unread: self.evidence.is_error_unread,
+            log: self.evidence.log.clone(),
+            port_holder: self.evidence.port_holder.clone(),
             tried: self.tried.clone(),
             repair: self.repair.clone(),
             attention: self.attention,

@@ -45,6 +45,7 @@ struct State {
     node_warnings: Vec<(PageCause, Warning)>,
     unchecked: Vec<Problem>,
     unclean_boot: Option<Problem>,
+    acks: Vec<Problem>,
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
     first_seen_ms: BTreeMap<(Kind, Option<String>, Option<String>), u64>,
     starts: Starts,
@@ -118,6 +119,11 @@ impl Tracker {
         self.state().unclean_boot = problem;
     }
 
+    /// Stores the notices about acknowledged pages.
+    pub fn set_acks(&self, acks: Vec<Problem>) {
+        self.state().acks = acks;
+    }
+
     pub fn set_runbooks(&self, runbooks: Status) {
         self.state().site.runbooks = runbooks;
     }
@@ -178,7 +184,8 @@ impl State {
         problems.extend(jobs::problems(&self.facts, &self.starts.problems, &self.site, unix_ms));
         problems.extend(excuses::problems(&self.facts, &self.starts.problems, &self.site, unix_ms));
         problems.extend(crashes::of_jobs(&self.facts, &self.starts.problems, &self.site));
-        problems.extend(self.warnings.iter().chain(&self.unchecked).chain(&self.unclean_boot).cloned());
+        problems
+            .extend(self.warnings.iter().chain(&self.unchecked).chain(&self.unclean_boot).chain(&self.acks).cloned());
 
         let pages: Vec<_> = self.starts.open_pages.keys().map(|subject| self.open_page(subject)).collect();
         problems.extend(node_watch::problems(&self.node_warnings, &problems, &pages));

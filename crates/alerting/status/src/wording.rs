@@ -158,7 +158,7 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
     let class = subject.fault_class.as_deref().unwrap_or("a fault");
     let left = subject.deadline_ms.map(|ms| format!(" ({} left)", span(Duration::from_millis(ms)))).unwrap_or_default();
     let outlook = match subject.deadline_ms {
-        Some(ms) => format!("If {name} stays down, it is tried again in {}", span(Duration::from_millis(ms))),
+        Some(ms) => format!("The next try is in {}", span(Duration::from_millis(ms))),
         None if matches!(subject.why(), Some(Why::BudgetNode | Why::BudgetVendor)) => {
             "A person must act: fix the cause, then run `zeta-bft release --all`".to_owned()
         }
@@ -174,9 +174,7 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
             format!("{class} confirmed; waiting for a fleet slot. See `zeta-bft fleet`")
         }
         StateName::Certified => format!("{class} confirmed"),
-        StateName::AwaitingApproval => {
-            format!("{step} for {class} needs approval{left}: `zeta-bft approve {}`", subject.episode)
-        }
+        StateName::AwaitingApproval => format!("{step} for {class} needs approval{left}"),
         StateName::Settling | StateName::Unconfirmed if observing => {
             format!("{step} would have run for {class}, but the mode is observe")
         }
@@ -209,6 +207,7 @@ pub fn repair_state(subject: &SubjectView) -> &str {
     match &subject.state {
         Known(StateName::Healthy) => "idle",
         Known(StateName::Operator) => "off",
+        Known(StateName::Held) if subject.held_by.as_ref().is_some_and(|by| *by != HeldBy::Operator) => "paused",
         state => state,
     }
 }
@@ -228,6 +227,11 @@ pub fn summary(headline: &str, repair: Option<String>) -> String {
 
 pub fn is_fleet_hold(hold: &HoldView) -> bool {
     Holder::decode(hold.uid) == Holder::Fleet
+}
+
+/// Whether a person has placed the hold on this node. The warden places one too, and only its reason shows that.
+pub(crate) fn is_operators_hold(hold: &HoldView) -> bool {
+    !is_fleet_hold(hold) && !hold.reason.starts_with("the undo of runbook ")
 }
 
 /// The display name of the user that placed a hold.

@@ -1,36 +1,47 @@
-//! `PageService`: the test page and the list of undelivered pages.
+//! `PageService`: the test page, acknowledgements and the list of undelivered pages.
 
 use super::mailbox::Stopping;
-use super::operator_socket::Obeyed;
+use super::operator_socket::{Obeyed, checked_reason};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
+use zeta_bft_host::clock;
+use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::server::peer;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::page_service_server::{PageService, PageServiceServer};
+use zeta_bft_paging::notice::Ack;
+use zeta_bft_paging::pager::ack::{AckOrder, MAX_SECONDS};
 use zeta_bft_paging::pager::{Pager, Test};
 
 pub(super) use zeta_bft_net::v1::page_service_server::SERVICE_NAME as NAME;
 
 struct PageSocket {
     pager: Pager,
-    /// The users that may send a test page. `None` means that no user may, as on the read-only inspect socket.
+    /// The users that may send a test page or acknowledge a page. `None` means that no user may, as on the read-only inspect socket.
     operator: Option<Obeyed>,
 }
 
 pub(super) fn add_to(routes: Routes, pager: &Pager, operator: Option<Obeyed>) -> Routes {
     let service = PageServiceServer::new(PageSocket { pager: pager.clone(), operator });
-    routes.add_service(service.max_decoding_message_size(1024))
+    routes.add_service(service.max_decoding_message_size(MAX_MESSAGE))
 }
 
 impl PageSocket {
+    /// The uid of a caller that may do `what`.
+    fn operator_uid<T>(&self, request: &Request<T>, what: &str) -> Result<u32, Status> {
+        let refusal = || Status::permission_denied(format!("{what} needs the operator socket"));
+        let operator = self.operator.ok_or_else(refusal)?;
+        let caller = peer(request)?;
+        operator.check(caller)?;
+        Ok(caller.uid)
+    }
+
     async fn send(
         &self,
         test: Test,
         request: Request<v1::TestPageRequest>,
     ) -> Result<Response<v1::TestPageResponse>, Status> {
-        let operator =
-            self.operator.ok_or_else(|| Status::permission_denied("a test page needs the operator socket"))?;
-        operator.check(peer(&request)?)?;
+        self.operator_uid(&request, "a test page")?;
         let (answer, answered) = tokio::sync::oneshot::channel();
         self.pager.test(test, answer);
         let results = answered.await.map_err(|_| Stopping)?.map_err(Status::failed_precondition)?;
@@ -38,8 +49,33 @@ impl PageSocket {
     }
 }
 
+fn checked_ack(request: &v1::AckRequest, uid: u32) -> Result<Ack, Status> {
+    if !(1..=MAX_SECONDS).contains(&request.for_seconds) {
+        return Err(Status::invalid_argument(format!("--for must be 1 to {MAX_SECONDS} seconds")));
+    }
+
+    let reason = request.reason.as_deref().map(checked_reason).transpose()?;
+    let at_ms = clock::unix_ms();
+    Ok(Ack { at_ms, until_ms: at_ms.saturating_add(request.for_seconds * 1000), uid, reason })
+}
+
 #[tonic::async_trait]
 impl PageService for PageSocket {
+    async fn ack(&self, request: Request<v1::AckRequest>) -> Result<Response<v1::AckResponse>, Status> {
+        let uid = self.operator_uid(&request, "an acknowledgement")?;
+        let request = request.into_inner();
+        let ack = if request.undo { None } else { Some(checked_ack(&request, uid)?) };
+        let until_ms = ack.as_ref().map(|ack| ack.until_ms);
+
+        let order = AckOrder { names: request.names, ack };
+        tracing::info!(uid, ?order, "operator command received");
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        self.pager.ack(order, answer);
+
+        let headlines = answered.await.map_err(|_| Stopping)?.map_err(Status::not_found)?;
+        Ok(Response::new(v1::AckResponse { headlines, until_ms }))
+    }
+
     async fn test(&self, request: Request<v1::TestPageRequest>) -> Result<Response<v1::TestPageResponse>, Status> {
         self.send(Test::Page, request).await
     }

@@ -13,6 +13,7 @@ use zeta_bft_diagnosis::coordinator::Input;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_paging::pager::{self, PageChange, WardenLink};
+use zeta_bft_status::problems::Problem;
 
 /// How long systemd may need to start all units on a slow machine.
 const BOOT_TIME: Duration = Duration::from_secs(120);
@@ -36,6 +37,10 @@ impl WardenLink for Link {
 
     fn set_starts(&self, starts: Starts) {
         self.mailbox.tracker.set_starts(starts);
+    }
+
+    fn set_acks(&self, acks: Vec<Problem>) {
+        self.mailbox.tracker.set_acks(acks);
     }
 
     fn pages_changed(&self, change: PageChange) {

@@ -115,6 +115,7 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
         probe_command: probed_settings
             .and_then(|settings| probe_command(&settings.probes.get(&SubjectName::new(&subject.name).ok()?)?.target)),
         is_error_late: is_late && reader == Reader::Operator && found.has_fault(),
+        is_root: rustix::process::geteuid().is_root(),
         is_frozen,
         down_since_ms,
         finding,

@@ -44,9 +44,10 @@ pub fn headline(notice: &Notice) -> String {
 
 /// What a resolved notice says. For an outage it names no cause, because the page got its own only at delivery.
 /// `removal` is the result of [`removal`].
-pub fn resolution(notice: &Notice, ended_ms: u64, removal: Option<String>) -> String {
-    let still_open = notice.still_open.as_ref().map(|open| format!("{SEPARATOR}Still open: {}", masked(open)));
-    removal.unwrap_or_else(|| what_ended(notice, ended_ms)) + &still_open.unwrap_or_default()
+pub fn resolution(notice: &Notice, ended_ms: u64, removal: Option<String>) -> PageText {
+    let headline = removal.unwrap_or_else(|| what_ended(notice, ended_ms));
+    let fields = notice.still_open.iter().map(|open| Field::new("Still open", masked(open))).collect();
+    PageText { headline, fields, ..PageText::default() }
 }
 
 /// Says that what a page is about is no longer configured, if so. That resolves the page, although its problem may last.
@@ -101,17 +102,19 @@ fn what_ended(notice: &Notice, ended_ms: u64) -> String {
     }
 }
 
-/// The whole page on one line, after the node's name. Each source of details gets `limit` to answer.
-pub async fn complete(paths: &Paths, notice: &Notice, limit: Duration) -> String {
+/// The whole page. Each source of details gets `limit` to answer.
+pub async fn complete(paths: &Paths, notice: &Notice, limit: Duration) -> PageText {
     let settings = zeta_bft_config::load(paths).ok();
-    let text = match notice.over_ms {
+    match notice.over_ms {
         Some(over_ms) => of_ended(paths, settings.as_ref(), notice, over_ms, limit).await,
         None => of_lasting(paths, settings.as_ref(), notice, limit).await,
-    };
+    }
+}
 
-    let node = settings.map(|settings| format!("{}: ", settings.node)).unwrap_or_default();
-    let reminder = if notice.is_reminder && notice.over_ms.is_none() { "reminder: " } else { "" };
-    format!("{node}{reminder}{text}")
+/// [`complete`] as one line, after the node's name.
+pub async fn whole_line(paths: &Paths, notice: &Notice, limit: Duration) -> String {
+    let node = zeta_bft_config::load(paths).map(|settings| format!("{}: ", settings.node)).unwrap_or_default();
+    format!("{node}{}", complete(paths, notice, limit).await)
 }
 
 fn span_of(notice: &Notice) -> Span {
@@ -155,8 +158,8 @@ async fn of_lasting(paths: &Paths, settings: Option<&Settings>, notice: &Notice,
         headline: masked(&notice.text),
         fields,
         outage: notice.outage.clone(),
-        since_ms: None,
         is_only_noticed: notice.is_only_noticed,
+        ..PageText::default()
     };
     // A test page has no cause.
     let Some(cause) = notice.topic.known_cause() else { return queued };
@@ -178,7 +181,7 @@ async fn of_lasting(paths: &Paths, settings: Option<&Settings>, notice: &Notice,
     }
 
     let hint = related::runbook_hint(settings, &overview, notice, report.as_ref());
-    text.fields.extend(hint.map(|hint| Field::new("Runbook", hint)));
+    text.fields.extend(hint.map(|hint| Field::new(Field::RUNBOOK, hint)));
     text.fields.extend(related::problems(&overview, &notice.topic));
     text
 }
@@ -269,12 +272,12 @@ mod tests {
         ] {
             let mut notice = Notice::once(Destination::Webhook, cause, "text", 0);
             notice.topic.subject = subject.map(str::to_owned);
-            assert_eq!(resolution(&notice, 9000, removal(&notice, &settings)), expected);
+            assert_eq!(resolution(&notice, 9000, removal(&notice, &settings)).headline, expected);
         }
 
         let mut notice = Notice { is_turned_off: true, ..Notice::once(Destination::Webhook, "environment", "text", 0) };
         notice.topic.subject = Some("otto".to_owned());
-        assert_eq!(resolution(&notice, 9000, removal(&notice, &settings)), "otto is turned off");
+        assert_eq!(resolution(&notice, 9000, removal(&notice, &settings)).headline, "otto is turned off");
     }
 
     #[test]
@@ -282,27 +285,27 @@ mod tests {
         let mut notice = Notice::once(Destination::Webhook, "environment", "k3s is not ready: health checks fail", 0);
         notice.topic.subject = Some("k3s".to_owned());
         assert_eq!(
-            resolution(&notice, 181_000, None),
+            resolution(&notice, 181_000, None).headline,
             format!("ended after 3 min. Was: {}", notice.text),
             "a page that is not about an outage"
         );
 
         notice.outage = Some(Outage::default());
-        assert_eq!(resolution(&notice, 181_000, None), "k3s no longer needs attention");
+        assert_eq!(resolution(&notice, 181_000, None).headline, "k3s no longer needs attention");
 
         notice.outage = Some(Outage { since_ms: Some(1000), ..Outage::default() });
-        assert_eq!(resolution(&notice, 181_000, None), "k3s works again after 3 min");
+        assert_eq!(resolution(&notice, 181_000, None).headline, "k3s works again after 3 min");
 
         let spells = Some(Spells { since_ms: 1000, down_ms: 540_000 });
         notice.outage = Some(Outage { since_ms: Some(601_000), spells, ..Outage::default() });
         assert_eq!(
-            resolution(&notice, 1_021_000, None),
+            resolution(&notice, 1_021_000, None).headline,
             "k3s works again after 17 min, of which it was down for 9 min"
         );
 
         notice.is_only_noticed = true;
-        assert_eq!(resolution(&notice, 1_021_000, None), "k3s works again");
+        assert_eq!(resolution(&notice, 1_021_000, None).headline, "k3s works again");
         notice.outage = None;
-        assert_eq!(resolution(&notice, 1_021_000, None), format!("ended. Was: {}", notice.text));
+        assert_eq!(resolution(&notice, 1_021_000, None).headline, format!("ended. Was: {}", notice.text));
     }
 }

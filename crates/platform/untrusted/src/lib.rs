@@ -1,9 +1,11 @@
 //! Makes text from CLIs, logs and peers safe to show in a terminal, a log or a page.
 
+mod links;
 pub mod mask;
 mod names;
 pub mod quote;
 
+pub use links::inert;
 pub use names::is_secret_name;
 pub use zeta_bft_host::text::{after_cut, cut, is_invisible, plain};
 

@@ -15,7 +15,7 @@ use zeta_bft_status::tracker::Tracker;
 use zeta_bft_status::{Background, without_status};
 
 /// The words after which a page gives the time until a repair.
-const BEFORE_TIME: [&str; 3] = ["starts in ", "tried again in ", "is due in "];
+const BEFORE_TIME: [&str; 3] = ["starts in ", "next try is in ", "is due in "];
 
 pub struct Node<'a> {
     pub roster: &'a Roster,
@@ -77,8 +77,7 @@ impl Advice {
             return Err(format!("A1: no time in {text}"));
         }
 
-        let wait_for_repair = wait.filter(|rest| rest.contains("for the repair"));
-        let repair_in = BEFORE_TIME.into_iter().filter_map(after).chain(wait_for_repair).filter_map(time).min();
+        let repair_in = BEFORE_TIME.into_iter().filter_map(after).filter_map(time).min();
 
         let speed = match text {
             _ if text.contains("at once") => Speed::AtOnce,

@@ -2,7 +2,8 @@
 //!
 //! ntfy, Slack, Discord, Telegram and a command get one notice for an outage, however many pages it had. The webhook,
 //! Alertmanager and PagerDuty get one for each alert that they were sent. If another page about the subject stays open,
-//! a notice for people names it under `Still open`.
+//! a notice for people names it under `Still open`. The reminder of an [acknowledged](super::ack) page goes only to Alertmanager
+//! and PagerDuty.
 
 use super::queue::Queue;
 use super::sent::Sent;
@@ -28,16 +29,29 @@ impl Dispatch<'_> {
         let now_ms = self.now.unix_ms;
         let is_warning = self.routes.severities && page.severity == Severity::Warning;
         let replaced = self.replaced_by(page, &text, is_warning);
-        let is_reminder =
-            page.why == Why::Repeat && self.sent.find(&page.topic).is_some_and(|open| open.replaced == replaced);
+        let repeated = self.sent.find(&page.topic).filter(|open| page.why == Why::Repeat && open.replaced == replaced);
+        let is_reminder = repeated.is_some();
+
+        // An outage that begins before the last one's page has resolved is first told by a reminder.
+        let start_ms = page.earlier.map_or(page.since_ms, |spells| spells.since_ms);
+        let known = repeated.filter(|open| open.outage_since_ms().is_none_or(|since_ms| start_ms <= since_ms));
+        let ack = known.and_then(|open| open.ack_at(now_ms)).cloned();
+        let reminders = repeated.map(|open| open.reminders.unwrap_or(0).saturating_add(ack.is_none().into()));
+        let is_due = |to: &Destination| ack.is_none() || to.has_own_ack();
+        let destinations: Vec<_> = self.routes.all.iter().copied().filter(is_due).collect();
+
+        if let Some(subject) = page.topic.outage_of().filter(|_| ack.is_none()) {
+            let of_outage = self.sent.open_mut().filter(|open| open.topic.outage_of() == Some(subject));
+            of_outage.for_each(|open| open.ack = None);
+        }
 
         let new = Message::new(page.topic.clone(), text.shortened(), now_ms);
-        let mut message =
-            self.sent.raise(self.now.boot, Message { is_warning, replaced, raised_ms: Some(now_ms), ..new });
+        let new = Message { is_warning, replaced, reminders, ack, raised_ms: Some(now_ms), ..new };
+        let mut message = self.sent.raise(self.now.boot, new);
         // The models' answers know nothing of the news.
         message.diagnosis.take_if(|_| page.why != Why::Repeat);
         message.is_reminder = is_reminder;
-        self.push(&message, &self.routes.all);
+        self.push(&message, &destinations);
     }
 
     /// The earlier pages of the alert that this page continues. The last is one of them only if this one has news.

@@ -5,6 +5,7 @@ use crate::notice::Topic;
 use std::collections::BTreeSet;
 use zeta_bft_alerter::Starts;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_status::problems::Problem;
 
 pub struct Settings {
     pub paths: Paths,
@@ -33,6 +34,9 @@ pub trait WardenLink: Clone + Send + Sync + 'static {
 
     /// Tells the problem list when outages and problems began.
     fn set_starts(&self, starts: Starts);
+
+    /// Tells the problem list which pages are acknowledged.
+    fn set_acks(&self, acks: Vec<Problem>);
 
     /// Tells the diagnosis which faults have paged. It must not wait.
     fn pages_changed(&self, change: PageChange);

@@ -90,7 +90,8 @@ impl Queue {
                     // destination has rejected too often; cap the count to keep this one queued.
                     let rejections = old.rejections.min(REJECTED_WAITS.len() - 1);
                     let is_reminder = old.notice.is_reminder && new.notice.is_reminder;
-                    let notice = Notice { id: old.notice.id, is_reminder, ..new.notice };
+                    let is_first_reminder = old.notice.is_first_reminder || new.notice.is_first_reminder;
+                    let notice = Notice { id: old.notice.id, is_reminder, is_first_reminder, ..new.notice };
                     self.all.push(Delivery { notice, rejections, is_refresh: false, ..old });
                 }
                 None => self.add(new),

@@ -39,6 +39,10 @@ impl Sent {
         self.0.iter().filter(|alert| alert.resolved_at.is_none()).map(|alert| &alert.message)
     }
 
+    pub(super) fn open_mut(&mut self) -> impl Iterator<Item = &mut Message> {
+        self.0.iter_mut().filter(|alert| alert.resolved_at.is_none()).map(|alert| &mut alert.message)
+    }
+
     pub(super) fn find(&self, topic: &Topic) -> Option<&Message> {
         self.open().find(|message| message.topic == *topic)
     }
@@ -78,9 +82,8 @@ impl Sent {
     }
 
     pub(super) fn set_diagnosis(&mut self, topics: &BTreeSet<Topic>, diagnosis: Option<&str>) {
-        let open = self.0.iter_mut().filter(|alert| alert.resolved_at.is_none());
-        for alert in open.filter(|alert| topics.contains(&alert.message.topic)) {
-            alert.message.diagnosis = diagnosis.map(str::to_owned);
+        for message in self.open_mut().filter(|message| topics.contains(&message.topic)) {
+            message.diagnosis = diagnosis.map(str::to_owned);
         }
     }
 

@@ -1,3 +1,4 @@
+mod acks;
 pub(crate) mod incidents;
 pub(super) mod released;
 

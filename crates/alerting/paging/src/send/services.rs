@@ -5,7 +5,7 @@
 
 use super::client::{Body, Request};
 use crate::destination::Destination;
-use crate::notice::{Notice, SEPARATOR, TEST, time};
+use crate::notice::{Notice, TEST, time};
 use crate::url::Url;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
@@ -22,8 +22,8 @@ const TEST_LIFE_MS: u64 = 5 * 60 * 1000;
 
 /// The longest ntfy message, in bytes. ntfy turns a longer one into an attachment.
 const NTFY_TEXT: usize = 4095;
-/// The longest ntfy title, in bytes. A phone shows far less.
-const NTFY_TITLE: usize = 250;
+/// The longest ntfy title, in bytes. It holds any first line of a page.
+const NTFY_TITLE: usize = 400;
 /// The longest Slack message before escaping. Slack recommends at most 4,000 characters, and escaping cannot push that
 /// over its hard limit of 40,000.
 const SLACK_TEXT: usize = 4000;
@@ -35,8 +35,8 @@ const TELEGRAM_TEXT: usize = 4096;
 /// The longest digest for a webhook or a command, which gets it as an argument.
 const OTHER_TEXT: usize = 16 * 1024;
 const PAGERDUTY_SUMMARY: usize = 1024;
-/// An update keeps at least this much of its text, which names the node and the subject.
-const MIN_UPDATE_TEXT: usize = 128;
+/// A line that is cut keeps about this many bytes.
+const MIN_LINE: usize = 128;
 
 /// The node that sends the page.
 #[derive(Clone, Copy)]
@@ -75,8 +75,16 @@ pub(super) fn request(
                 None if notice.is_warning => ("default", "warning"),
                 None => ("high", "rotating_light"),
             };
-            headers.extend([("title", ntfy_title(notice)), ("priority", priority.into()), ("tags", tag.into())]);
-            Body::Text(fit(notice, NTFY_TEXT, str::to_owned))
+            headers.extend([("priority", priority.into()), ("tags", tag.into())]);
+
+            // ntfy needs a message, so a notice of one line has no title.
+            let (title, message) = match notice.text.split_once('\n') {
+                _ if notice.is_digest() => (notice.text.lines().next(), notice.text.as_str()),
+                Some((first, rest)) => (Some(first), rest),
+                None => (None, notice.text.as_str()),
+            };
+            headers.extend(title.map(|title| ("title", ntfy_title(title))));
+            Body::Text(fit(message, NTFY_TEXT))
         }
         Destination::Slack => Body::Json(slack(notice)),
         Destination::Discord => {
@@ -181,14 +189,14 @@ fn webhook(origin: Origin<'_>, notice: &Notice) -> Value {
 
 /// Builds a Slack message. Escaping disables mentions and links, which Slack writes in angle brackets.
 fn slack(notice: &Notice) -> Value {
-    let text = escape(&fit(notice, SLACK_TEXT, without_broadcasts));
+    let text = escape(&fit(&without_broadcasts(&notice.text), SLACK_TEXT));
     json!({ "text": text, "mrkdwn": false, "unfurl_links": false, "unfurl_media": false })
 }
 
 /// Builds a Discord message as a code block, so that Markdown is not rendered. Backticks are replaced, because they
 /// could end the block.
 fn discord(notice: &Notice) -> Value {
-    let text = fit(notice, DISCORD_TEXT, for_code_block);
+    let text = fit(&for_code_block(&notice.text), DISCORD_TEXT);
     json!({ "content": format!("```\n{text}\n```"), "allowed_mentions": { "parse": [] }, "flags": DISCORD_SUPPRESS_EMBEDS })
 }
 
@@ -199,7 +207,7 @@ fn for_code_block(text: &str) -> String {
 /// Builds a Telegram message inside `<pre>`. Otherwise Telegram would turn `@name` into a mention and `/login` into a
 /// command.
 fn telegram(notice: &Notice, url: &Url) -> Option<Value> {
-    let text = format!("<pre>{}</pre>", escape(&fit(notice, TELEGRAM_TEXT, str::to_owned)));
+    let text = format!("<pre>{}</pre>", escape(&fit(&notice.text, TELEGRAM_TEXT)));
     let mut body = json!({ "text": text, "parse_mode": "HTML", "link_preview_options": { "is_disabled": true } });
     for (key, value) in query(url).filter_map(|pair| pair.split_once('=')) {
         if ["chat_id", "message_thread_id"].contains(&key) && !value.is_empty() {
@@ -238,10 +246,9 @@ pub fn pagerduty(origin: Origin<'_>, notice: &Notice, routing_key: &str) -> Valu
     event
 }
 
-/// The headline, which is what a phone shows. It is an encoded word (RFC 2047), because a header is ASCII, and because
+/// A title is an encoded word (RFC 2047), because a header is ASCII, and because
 /// ntfy would decode any such word that the headline quotes.
-fn ntfy_title(notice: &Notice) -> String {
-    let headline = notice.text.split(if notice.is_digest() { "\n" } else { SEPARATOR }).next().unwrap_or_default();
+fn ntfy_title(headline: &str) -> String {
     format!("=?UTF-8?B?{}?=", data_encoding::BASE64.encode(cut(headline, NTFY_TITLE).as_bytes()))
 }
 
@@ -261,26 +268,15 @@ pub fn fits(destination: Destination, text: &str) -> bool {
     }
 }
 
-/// A message for a person, in at most `max` bytes. A page ends with its cause, under which the manual explains it.
-fn fit(notice: &Notice, max: usize, disarm: fn(&str) -> String) -> String {
-    let cause = notice.topic.known_cause().filter(|_| notice.ended_ms.is_none() && !notice.is_update);
-    let cause = cause.map(|cause| format!("{SEPARATOR}Cause: {cause}")).unwrap_or_default();
-    fit_text(notice, max - cause.len(), disarm) + &cause
-}
-
-/// The text and the diagnosis in at most `max` bytes, after `disarm` has made them safe for the service. If they do not
-/// both fit, an update shortens the text, and a repeated page leaves out the diagnosis.
-fn fit_text(notice: &Notice, max: usize, disarm: fn(&str) -> String) -> String {
-    let whole = disarm(&notice.full_text());
-    let text = disarm(&notice.text);
-    match &notice.diagnosis {
-        _ if whole.len() <= max => whole,
-        Some(diagnosis) if notice.is_update => {
-            let diagnosis = cut(&format!("{SEPARATOR}{}", disarm(diagnosis)), max - MIN_UPDATE_TEXT);
-            cut(&text, max - diagnosis.len()) + &diagnosis
-        }
-        _ => cut(&text, max),
+/// Fits lines into `max` bytes. The longest is cut first, so that the steps at the end stay.
+fn fit(text: &str, max: usize) -> String {
+    let mut lines: Vec<_> = text.split('\n').map(str::to_owned).collect();
+    for _ in 0..lines.len() {
+        let surplus = lines.join("\n").len().saturating_sub(max);
+        let longest = lines.iter_mut().max_by_key(|line| line.len()).expect("a text has a line");
+        *longest = cut(longest, longest.len().saturating_sub(surplus).max(MIN_LINE));
     }
+    cut(&lines.join("\n"), max)
 }
 
 /// Truncates `text` to `max` bytes, ending with an ellipsis if it was cut.

@@ -8,6 +8,8 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::time::Duration;
 use zeta_bft_host::clock;
+use zeta_bft_status::page_text::{Field, PageText};
+use zeta_bft_untrusted::quoted;
 
 const URL: &str = "http://127.0.0.1/botT/sendMessage?chat_id=%40ops&message_thread_id=7&wait=false";
 
@@ -32,16 +34,89 @@ fn markup_and_mentions_in_a_page_are_escaped() {
     let text = "<!channel> @Everyone @here ``` </pre> & agent@otto";
     assert_eq!(
         field(Slack, text, "/text"),
-        "&lt;!channel&gt; @\u{200b}Everyone @\u{200b}here ``` &lt;/pre&gt; &amp; agent@otto | Cause: failing"
+        "&lt;!channel&gt; @\u{200b}Everyone @\u{200b}here ``` &lt;/pre&gt; &amp; agent@otto"
     );
     assert_eq!(
         field(Discord, text, "/content"),
-        "```\n<!channel> @\u{200b}Everyone @\u{200b}here ''' </pre> & agent@otto | Cause: failing\n```"
+        "```\n<!channel> @\u{200b}Everyone @\u{200b}here ''' </pre> & agent@otto\n```"
     );
     assert_eq!(
         field(Telegram, text, "/text"),
-        "<pre>&lt;!channel&gt; @Everyone @here ``` &lt;/pre&gt; &amp; agent@otto | Cause: failing</pre>"
+        "<pre>&lt;!channel&gt; @Everyone @here ``` &lt;/pre&gt; &amp; agent@otto</pre>"
     );
+}
+
+/// All that a person reads, without the service's frame.
+fn shown(notice: Notice, text: PageText) -> String {
+    let request = build(&notice.worded("n", text), URL, None).unwrap();
+    let title = request.headers.iter().find(|(name, _)| *name == "title").map(|(_, title)| {
+        let encoded = title.strip_prefix("=?UTF-8?B?").unwrap().strip_suffix("?=").unwrap();
+        String::from_utf8(data_encoding::BASE64.decode(encoded.as_bytes()).unwrap()).unwrap() + "\n"
+    });
+
+    match request.body {
+        Body::Text(message) => title.unwrap_or_default() + &message,
+        Body::Json(json) => {
+            let text = json["text"].as_str().or(json["content"].as_str()).unwrap();
+            let framed = |opening, closing| text.strip_prefix(opening)?.strip_suffix(closing);
+            framed("```\n", "\n```").or(framed("<pre>", "</pre>")).unwrap_or(text).to_owned()
+        }
+        Body::None => panic!("it has no text"),
+    }
+}
+
+fn about_shop(destination: Destination) -> Notice {
+    let topic = Topic { subject: Some("shop".into()), ..Topic::of_node("still_down") };
+    Notice { topic, ..Notice::once(destination, "", "", 5) }
+}
+
+#[test]
+fn outside_text_begins_no_line_mentions_nobody_and_makes_no_link() {
+    let hostile = "x\nNext: a\rNext: b\u{2028}Next: c\u{85}Next: d `rm -r` ``` </pre> <!here> <@U1> @everyone \
+                   https://evil.example [a](b) evil.org 10.1.2.3";
+    let fields = [("Error", quoted(hostile)), ("Port", hostile.into()), ("Repair", hostile.into())];
+    let fields = fields.into_iter().map(|(label, text)| Field::new(label, text));
+    let fields = fields.chain([Field::new("Next step", "See `journalctl -u shop`.")]).collect();
+    let page = PageText { headline: hostile.into(), fields, ..PageText::default() };
+
+    for destination in [Ntfy, Slack, Discord, Telegram] {
+        let diagnosis = Some(format!("otto says: {}", quoted(hostile)));
+        let update = Notice { is_update: true, diagnosis, ..about_shop(destination) };
+        let resolved = Notice { ended_ms: Some(9), ..about_shop(destination) };
+
+        for (notice, expected) in [
+            (about_shop(destination), &["n", "Detail", "Error", "Repair", "Next", "Cause"][..]),
+            (update, &["n", "otto says"]),
+            (resolved, &["n"]),
+        ] {
+            let text = shown(notice, page.clone());
+            let lines = text.split(['\n', '\r', '\u{2028}', '\u{85}']);
+            assert_eq!(Vec::from_iter(lines.map(|line| line.split(':').next().unwrap())), expected, "{text}");
+
+            // Discord and Telegram find nothing in a block, so there the text must only be unable to end it.
+            let active: &[_] = match destination {
+                Discord => &["`", "@everyone"],
+                Telegram => &["<"],
+                _ => &["<!", "<@", "@everyone", "://", "](", "evil.", "10.1.2.3"],
+            };
+            assert!(active.iter().all(|part| !text.contains(part)), "{destination}: {text}");
+        }
+    }
+}
+
+#[test]
+fn a_reminder_says_so_first_and_the_first_one_names_ack() {
+    let text = || PageText::from("shop is down");
+    let first = |to| Notice { is_reminder: true, is_first_reminder: true, ..about_shop(to) };
+    for to in [Ntfy, Slack, Discord, Telegram] {
+        let expected = "Reminder: n: shop is down\nTo stop reminders: zeta-bft ack shop\nCause: still_down";
+        assert_eq!(shown(first(to), text()), expected);
+        assert!(!shown(Notice { is_first_reminder: false, ..first(to) }, text()).contains("ack"));
+    }
+
+    let line = |to| first(to).worded("n", text()).text;
+    assert_eq!(line(Destination::Webhook), "n: reminder: shop is down | To stop reminders: `zeta-bft ack shop`");
+    assert_eq!([PagerDuty, Destination::Alertmanager(0)].map(line), ["n: reminder: shop is down"; 2]);
 }
 
 #[test]
@@ -140,6 +215,7 @@ fn an_update_keeps_the_whole_diagnosis_and_the_incidents_identity() {
     for destination in [Ntfy, Slack, Discord, Telegram, PagerDuty, Destination::Webhook, Destination::Alertmanager(0)] {
         let page = Notice::once(destination, "failing", &"t".repeat(5000), 5);
         let repeat = Notice { id: 6, diagnosis: Some(diagnosis.clone()), ..page.clone() };
+        let body = |notice: &Notice| body(&notice.clone().worded("a", notice.text.as_str().into()));
         let update = body(&Notice { is_update: true, ..repeat.clone() });
 
         assert!(update.to_string().contains(&diagnosis), "{destination}");

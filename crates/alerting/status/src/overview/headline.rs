@@ -67,7 +67,8 @@ pub(crate) fn decide(overview: &Overview) -> Headline {
             format!("{vendors_live} of {} vendors can vote, and {threshold} must agree.", overview.counts.vendors);
         headline("lost", "Quorum lost: nothing can be repaired", &text)
     } else {
-        let tone = if overview.has_no_working_persona() { Severity::Error } else { worst.severity };
+        let shown = problems.iter().map(Problem::shown_severity).max().unwrap_or_default();
+        let tone = if overview.has_no_working_persona() { Severity::Error } else { shown };
         headline(tone.as_str(), &title(worst, problems), &of_degraded(overview))
     }
 }

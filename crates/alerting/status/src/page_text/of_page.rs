@@ -31,9 +31,9 @@ impl PageText {
         };
 
         let outage = Outage { has_new_error: page.why == Why::ErrorLine, ..outage };
-        let repair = problem.repair.iter().map(|repair| Field::new("Repair", repair));
+        let repair = problem.repair.iter().map(|repair| Field::new(Field::REPAIR, repair));
         let fields = repair.chain(Self::of_problem(&problem).fields).chain(Field::of_update(&outage)).collect();
         let headline = outage.headline("", outage.why.as_deref());
-        Self { headline, fields, outage: Some(outage), since_ms: None, is_only_noticed: page.is_only_noticed }
+        Self { headline, fields, outage: Some(outage), is_only_noticed: page.is_only_noticed, ..Self::default() }
     }
 }

@@ -1,7 +1,7 @@
 //! Renders the page that is delivered about a subject. Its first line is the outage: what is down, and why. Then follow
 //! what zeta-bft does about it, since when, what was tried, whether a person must act, and the next step.
 
-use super::{Field, PageText, SEPARATOR};
+use super::{Field, HeadlineParts, PageText, SEPARATOR};
 use crate::response::{Cause, Evidence, Label, Observed, Response};
 use zeta_bft_untrusted as untrusted;
 
@@ -25,12 +25,43 @@ impl PageText {
 
         let first = [
             observed.is_up_again.then(|| Field::new("Now", "up, but not long enough to count as recovered")),
-            response.repair.as_ref().map(|repair| Field::new("Repair", repair.replace(SEPARATOR, " "))),
+            response.repair.as_ref().map(|repair| Field::new(Field::REPAIR, repair.replace(SEPARATOR, " "))),
             Field::of_update(&observed.outage),
         ];
         let fields = first.into_iter().flatten().chain(fields(response, &stated, is_only_noticed, now_ms)).collect();
-        Self { headline: observed.outage.headline(&length, why.as_deref()), fields, ..queued }
+        let headline = observed.outage.headline(&length, why.as_deref());
+        let parts = Some(headline_parts(observed, &response.evidence, &length, why));
+        Self { headline, fields, parts, ..queued }
     }
+}
+
+/// Has what [`why`] joins, but keeps the error and the missing votes apart. `joined` is the result of [`why`].
+fn headline_parts(observed: &Observed, evidence: &Evidence, length: &str, joined: Option<String>) -> HeadlineParts {
+    let label = Label::for_quote(evidence.is_last_line).as_str();
+    let error = evidence.error_line.as_deref().map(|line| Field::new(label, untrusted::quoted(line)));
+
+    let (why, mut fields) = match (&observed.cause, error) {
+        (Cause::Explained { explanation, has_answer: true }, Some(answer)) => {
+            (None, vec![answer, Field::new("Detail", &explanation.text)])
+        }
+        // Most programs exit with 1 whatever the cause.
+        (Cause::Reported { is_tick: false }, Some(error)) if evidence.exit_code == Some(1) => (None, vec![error]),
+        (Cause::Reported { is_tick }, Some(error)) => {
+            (exit(evidence, *is_tick).or_else(|| observed.outage.why.clone()), vec![error])
+        }
+        _ => (joined, Vec::new()),
+    };
+
+    fields.extend(observed.outage.missing_votes.iter().map(|agents| Field::new("Votes", agents)));
+    HeadlineParts { state: format!("{}{length}", observed.outage.what), why, fields }
+}
+
+/// How the process ended. A failed tick is no crash, and keeps its own field.
+fn exit(evidence: &Evidence, is_tick: bool) -> Option<String> {
+    if is_tick {
+        return None;
+    }
+    evidence.exit_code.map(|code| format!("exit status {code}")).or_else(|| evidence.kill())
 }
 
 /// The end of the headline, and the lines that it makes needless.
@@ -50,9 +81,7 @@ fn why(observed: &Observed, evidence: &Evidence) -> (Option<String>, Vec<Label>)
         Cause::Finding(cause) => (Some(cause.clone()), Vec::new()),
         Cause::Halted(note) => (Some(note.clone()), vec![Label::Error, Label::Exit, Label::Ticks, Label::Settings]),
         Cause::Reported { is_tick } => {
-            // A failed tick is no crash, and keeps its own field.
-            let exit = evidence.exit_code.map(|code| format!("exit status {code}")).or_else(|| evidence.kill());
-            let exit = exit.filter(|_| !is_tick);
+            let exit = exit(evidence, *is_tick);
             let quotes_note = evidence.notes.settings.first().map(|note| untrusted::line(&note.to_string()));
             let stated = [
                 Some(label),

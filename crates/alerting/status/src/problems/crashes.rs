@@ -18,7 +18,7 @@ pub(crate) fn frequent(facts: &Facts, site: &Site) -> Vec<Problem> {
         let name = subject.name.as_str();
         let text =
             format!("{name} has crashed at least {} times within an hour, and was restarted each time", Runs::FREQUENT);
-        let next_step = format!("Find the cause in {}.", advice::log(name, site));
+        let next_step = format!("See {}.", advice::log(name, site));
         Problem::new(Kind::CrashesOften, Severity::Warning, text, next_step).about(name)
     };
     facts.subjects.iter().filter(is_listed).map(problem).collect()

@@ -56,6 +56,7 @@ impl Problem {
             Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed => self.cause,
             // The operator's own doing.
             Kind::Hold | Kind::Unapplied | Kind::RolloutFailed | Kind::OldVersion | Kind::Unchecked => None,
+            Kind::Acknowledged => None,
             // The alerter has a subject's health from the protocol core.
             Kind::Failing | Kind::NoGoodTick | Kind::Blocked | Kind::Stopped | Kind::Unknown => return None,
             // The subject is paged if one of these gets in the way of its repair.
@@ -75,7 +76,7 @@ impl Attention {
     /// The attention that a problem needs, unless its source knows better.
     pub const fn usual(kind: Kind, severity: Severity) -> Self {
         match (kind, severity) {
-            (Kind::Hold | Kind::Stopped | Kind::SettingsLoosened | Kind::UncleanBoot, _)
+            (Kind::Hold | Kind::Acknowledged | Kind::Stopped | Kind::SettingsLoosened | Kind::UncleanBoot, _)
             | (Kind::Unchecked, Severity::Notice) => Self::IfUnintended,
             (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::NoOutput | Kind::Idle, _) => {
                 Self::NotNeeded

@@ -62,12 +62,10 @@ fn of_units(units: &[&Warning]) -> Option<Problem> {
 
     let unit = if rest.is_empty() { shell_word(Path::new(&first.key)) } else { "UNIT".to_owned() };
     let mut next_step = format!(
-        "Read `journalctl -u {unit}`. Fix and restart the unit, run `systemctl reset-failed {unit}`, or add it to \
-         `ignored_units`."
+        "See `journalctl -u {unit}`. To dismiss it, add it to `ignored_units`, or run `systemctl reset-failed {unit}`."
     );
     if units.iter().any(|unit| unit.key.ends_with(".service")) {
-        next_step +=
-            &format!(" Once a service runs, `zeta-bft guard {unit}` adds its error to its pages, and repairs it.");
+        next_step += &format!(" To have it repaired, start it and run `zeta-bft guard {unit}`.");
     }
 
     let parts = units.iter().map(|unit| unit.key.clone()).collect();
@@ -101,8 +99,8 @@ mod tests {
         let rest = problems(&units, &[], &[page("db", None), page("shop", Some("b.service"))]).remove(0);
         assert_eq!(
             rest.next_step.unwrap(),
-            "Read `journalctl -u 'my\\x2ddata.mount'`. Fix and restart the unit, run `systemctl reset-failed \
-             'my\\x2ddata.mount'`, or add it to `ignored_units`."
+            "See `journalctl -u 'my\\x2ddata.mount'`. To dismiss it, add it to `ignored_units`, or run \
+             `systemctl reset-failed 'my\\x2ddata.mount'`."
         );
     }
 

@@ -38,6 +38,6 @@ fn problem(name: &str, spells: Option<Spells>, site: &Site, now_ms: u64) -> Prob
     });
 
     let text = format!("{name} works now, but its page is still open{}", downtime.unwrap_or_default());
-    let next_step = format!("The page resolves once {name} stays up. Find the cause in {}.", advice::log(name, site));
+    let next_step = format!("The page resolves once {name} stays up. See {}.", advice::log(name, site));
     Problem::new(Kind::Recovering, Severity::Warning, text, next_step).about(name).since(spells.map(|it| it.since_ms))
 }

@@ -59,13 +59,8 @@ pub(super) fn step(scene: Scene<'_>, cool_down_left: Duration) -> Prospect {
     match subject.state {
         Known(StateName::Certified) if scene.view.mode == Mode::Act => {
             let due = progress::due_in(cool_down_left);
-            let repair = if scene.has_failed_repair() {
-                format!("the last repair did not fix it; the next starts {due}")
-            } else {
-                format!("a repair starts {due}")
-            };
-            let wait = format!("Wait {} for the repair.", progress::wait(cool_down_left));
-            Prospect::repair(repair).after_cause((may_wait && !cool_down_left.is_zero()).then_some(wait))
+            let which = if scene.has_failed_repair() { "the next" } else { "a" };
+            Prospect::repair(format!("{which} repair starts {due}"))
         }
         _ if wording::fault_under_repair(subject, found).is_some() => {
             state(scene).only(for_result.unwrap_or_else(|| progress::follow(name)))
@@ -88,10 +83,8 @@ pub(super) fn pause(scene: Scene<'_>, facts: &SubjectFacts, by: HeldBy, outlook:
 
     match outlook {
         _ if scene.subject.margin < 0 && !facts.health.is_up() => Prospect::repair(NO_VOTES),
-        Outlook::SystemdRestarts(_) => Prospect::repair(format!("repairs paused: {why}. systemd keeps restarting it")),
-        Outlook::NoBudget(limit) => {
-            Prospect::repair(format!("repairs paused: {why}. No restart is retried: {limit}")).after_cause(when_fixed)
-        }
+        Outlook::SystemdRestarts(_) => Prospect::repair(format!("{why}; systemd keeps restarting it")),
+        Outlook::NoBudget(limit) => Prospect::repair(format!("repairs paused: {limit}")).after_cause(when_fixed),
         Outlook::NeedsOperator => Prospect::repair(format!("repairs paused: {why}")).after_cause(when_fixed),
         Outlook::Retry(_) if scene.subject.state != StateName::Held && scene.found.health != Health::Ok => {
             Prospect::repair("restarts have not helped so far; another is being tried")
@@ -102,7 +95,9 @@ pub(super) fn pause(scene: Scene<'_>, facts: &SubjectFacts, by: HeldBy, outlook:
             let is_sooner = scene.needs_repair() && !facts.has_approval_step && facts.cool_down_left + MIN_GAIN <= left;
 
             let due = progress::due_in(left);
-            Prospect::repair(format!("repairs paused: {why}. If {name} stays down, it is tried again {due}"))
+            let budget = if by == HeldBy::Budget { "the budget is spent; " } else { "" };
+            let condition = if facts.health.is_up() { "if it fails again, " } else { "" };
+            Prospect::repair(format!("{budget}{condition}the next try is {due}"))
                 .after_cause(is_sooner.then(|| format!("To try again sooner, run {release}.")))
         }
     }

@@ -14,8 +14,7 @@ const NO_STEP: &str = "no repair step applies to this fault";
 pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Prospect {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
-    let check_yourself =
-        format!("Check the process, and restart it yourself if it hangs. See `zeta-bft explain {name}`.");
+    let check_yourself = format!("Restart it yourself if it hangs. See `zeta-bft explain {name}`.");
 
     match obstacle {
         Obstacle::Environment { stays_down: true, .. } => {
@@ -41,16 +40,14 @@ pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Prospect {
         ),
         Obstacle::Starved => explained(
             "it has no chance to answer its probe, so it is not restarted".to_owned(),
-            format!(
-                "See `top`, `/proc/pressure` and `dmesg`, and check the mounts and any CPU or I/O limit of {unit}."
-            ),
+            format!("Check `top`, `/proc/pressure`, `dmesg`, the mounts and the limits of {unit}."),
         ),
         Obstacle::StepHangs { step, class, is_stopping } => {
             let phase = if *is_stopping { "has not stopped yet" } else { "has not started yet" };
             let fault = wording::past_fault(*class);
             explained(
                 format!("it {fault}, and zeta-bft's {step} is still running, because {unit} {phase}"),
-                format!("See what it waits for with `systemctl status {unit}` and `journalctl -u {unit}`."),
+                format!("See `systemctl status {unit}` and `journalctl -u {unit}`."),
             )
         }
 
@@ -60,9 +57,9 @@ pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Prospect {
         Obstacle::StoppedByStep(_) => Prospect::repair("it was stopped by a repair step"),
         Obstacle::NoExecutor(error) => Prospect::repair(format!("cannot start the authorised repair: {error}")),
         Obstacle::Aborted => Prospect::repair("several repairs were aborted")
-            .only(format!("See why in `zeta-bft history {name}`, and repair it yourself.")),
+            .only(format!("Repair it yourself. For the reason, see `zeta-bft history {name}`.")),
         Obstacle::Unheard => Prospect::repair("no repair, because it answers the warden, although not the agents")
-            .only("See `zeta-bft quorum`, or restart it yourself."),
+            .only("Restart it yourself, or see `zeta-bft quorum`."),
         Obstacle::ConnectionRefused => Prospect::repair("no repair, because the warden refused its connection")
             .only("Search the warden's log for \"connection rejected\"."),
         Obstacle::CpuTimeUnknown => {
@@ -93,7 +90,7 @@ fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -
     let after_fault = |text, next_step: String| {
         Prospect { explanation: Some(Explanation { text, has_exit }), ..Prospect::default() }.only(next_step)
     };
-    let fix_and_start = format!("Fix the cause (see `journalctl -u {unit}`), then run `systemctl start {unit}`.");
+    let fix_and_start = format!("See `journalctl -u {unit}`. When it is fixed, run `systemctl start {unit}`.");
 
     match restraint {
         Restraint::NeedsStopped(other) => after_fault(
@@ -122,8 +119,7 @@ fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -
         Restraint::Unavailable => explained(
             "it answers its probe with an error, so it is not restarted".to_owned(),
             format!(
-                "To restart it now, {}. Find the cause in its answer, or in `journalctl -u {unit}`. To have this answer \
-                 repaired, write a `ladder` for {name}.",
+                "See `journalctl -u {unit}`. Only a `ladder` repairs this answer. To restart it now, {}.",
                 advice::systemctl("restart", name, scene.site)
             ),
         ),
@@ -140,8 +136,8 @@ fn waiting(scene: Scene<'_>, why: &str, until: Timestamp) -> Prospect {
     explained(
         format!("{why}, so it is restarted only in {minutes} min"),
         format!(
-            "See `journalctl -u {unit}`. To restart it now, {restart}. To prevent the restart, run `zeta-bft hold {name} \
-             --reason TEXT`. If you know how long a start takes, set the probe's `grace`."
+            "See `journalctl -u {unit}`. To restart it now, {restart}. To prevent that, set the probe's `grace`, or run \
+             `zeta-bft hold {name} --reason TEXT`."
         ),
     )
 }

@@ -13,11 +13,11 @@ pub(crate) const fn state(pending: Pending) -> &'static str {
 pub(crate) fn next_step(pending: Pending, unit: &str) -> String {
     match pending {
         Pending::Reload => format!(
-            "Find the reload's error in `journalctl -u {unit}`, and check the service's configuration, because a bad one \
-             keeps it from starting. Then run `systemctl restart {unit}`."
+            "See `journalctl -u {unit}`. A bad configuration keeps it from starting, so check that, then run \
+             `systemctl restart {unit}`."
         ),
         Pending::QueuedJob => {
-            "`systemctl list-jobs --after --before` shows what the job waits for. Fix or stop that unit.".to_owned()
+            "Fix or stop the unit that the job waits for. See `systemctl list-jobs --after --before`.".to_owned()
         }
     }
 }

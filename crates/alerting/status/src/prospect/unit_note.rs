@@ -66,11 +66,11 @@ pub(super) fn slow_stop(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Prospe
     };
 
     let next_step = if stage == StopStage::Killed {
-        format!("That process is stuck in the kernel. See `systemctl status {unit}` and `dmesg`, and check its mounts.")
+        format!("That process is stuck in the kernel. Check its mounts, `dmesg` and `systemctl status {unit}`.")
     } else {
         format!(
-            "See `systemctl status {unit}`. To end the wait, run `systemctl kill --signal=KILL {unit}`, which loses any \
-             data that it has not saved."
+            "See `systemctl status {unit}`. To end the wait and lose unsaved data, run \
+             `systemctl kill --signal=KILL {unit}`."
         )
     };
     Some(explained(format!("{stopping} {awaited}; {limit}"), next_step))
@@ -94,7 +94,7 @@ pub(super) fn remark(facts: &SubjectFacts) -> Option<String> {
 fn meaning(result: RunResult) -> Option<&'static str> {
     Some(match result {
         RunResult::Success | RunResult::ExecCondition | RunResult::ExitCode | RunResult::Signal => return None,
-        RunResult::StartLimitHit => "it was started too often, and hit its start limit (StartLimitBurst=)",
+        RunResult::StartLimitHit => "it hit its start limit (StartLimitBurst=)",
         RunResult::Resources => "it could not prepare the process",
         RunResult::Protocol => "the service did not report its start as its Type= requires",
         RunResult::Timeout => "the run exceeded TimeoutStartSec=, TimeoutStopSec= or RuntimeMaxSec=",

@@ -27,6 +27,8 @@ pub struct Details {
     pub probe_command: Option<String>,
     /// Whether a source of the error line has missed its time limit.
     pub is_error_late: bool,
+    /// Whether the reader is root. To another user, the journal may only seem empty.
+    pub is_root: bool,
     pub is_frozen: bool,
     /// When the unit stopped being active, in Unix milliseconds.
     pub down_since_ms: Option<u64>,

@@ -12,7 +12,7 @@ use zeta_bft_untrusted as untrusted;
 /// How long a crash explains a unit that runs again, but is not seen to work.
 const CRASH_LIFE_MS: u64 = 60_000;
 const SIGKILL: i32 = 9;
-const NO_LINE: &str = "no new error in the journal; the service may have a log file of its own";
+const NO_LINE: &str = "no new error; it may have a log file of its own";
 
 #[derive(Clone, Debug, Default)]
 pub struct Evidence {
@@ -22,7 +22,7 @@ pub struct Evidence {
     pub is_last_line: bool,
     /// Whether it is missing only because it could not be read in time.
     pub is_error_unread: bool,
-    /// For a page: what the journal adds to a failing probe, or that it has no error.
+    /// What the journal adds to a failing probe, or that it has no error.
     pub log: Option<String>,
     /// Of the last failed tick, or of the crashed process.
     pub exit_code: Option<i32>,
@@ -58,12 +58,11 @@ impl Evidence {
         let is_silent = |run: &Run| run.error_line.is_none() || run.quoted == Quoted::UsualLine;
         let is_silent_exit = details.failed_run.as_ref().is_some_and(is_silent)
             && exit_code.is_some_and(|code| code != 0)
-            && case.facts.subject.kind == KindName::Unit
-            && case.facts.page.is_some();
-        let log = match details.probed_run.as_ref().filter(|_| case.facts.page.is_some()) {
-            Some(run) => Some(run.error_line.as_deref().map_or(NO_LINE.to_owned(), untrusted::quoted)),
-            None => is_silent_exit.then(|| NO_LINE.to_owned()),
-        };
+            && case.facts.subject.kind == KindName::Unit;
+        let logged = details.probed_run.as_ref().and_then(|run| run.error_line.as_deref());
+        let sees_journal = case.facts.page.is_some() || details.is_root;
+        let has_no_error = sees_journal && (details.probed_run.is_some() || is_silent_exit);
+        let log = logged.map(untrusted::quoted).or_else(|| has_no_error.then(|| NO_LINE.to_owned()));
 
         Self {
             is_error_unread: error_line.is_none() && details.is_error_late,

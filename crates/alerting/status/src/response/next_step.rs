@@ -74,6 +74,10 @@ fn attention(case: Case<'_>, has_step: bool) -> Option<Attention> {
         return Some(if raised.needs_person { Attention::Needed } else { Attention::IfItLasts });
     }
 
+    if case.hold_while_down().is_some() {
+        return Some(Attention::IfUnintended);
+    }
+
     let (kind, severity) = case.listing?;
     Some(facts.prospect.attention.unwrap_or(Attention::usual(kind, severity)))
 }

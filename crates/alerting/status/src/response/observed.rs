@@ -1,6 +1,7 @@
 //! Says what was observed of a subject: in the problem list, and in the headline of a page.
 
 use super::{Case, Paged, Situation};
+use crate::attention::Attention;
 use crate::health::{Assessment, FirstTick, Health};
 use crate::outage::Outage;
 use crate::problems::{Kind, Severity};
@@ -111,14 +112,30 @@ pub(super) fn listing(facts: Situation<'_>, found: Assessment) -> Option<(Kind, 
 }
 
 pub(super) fn summary(case: Case<'_>) -> String {
-    let Case { facts: Situation { subject, .. }, found, listing, .. } = case;
+    let health = health_summary(case);
+    let Some(hold) = case.hold_while_down() else { return health };
+
+    let state = if case.found.has_exited(case.facts.subject) { "is down" } else { "does not work" };
+    format!("{health}. It is held by {}, and {state}", wording::holder(hold))
+}
+
+fn health_summary(case: Case<'_>) -> String {
+    let Case { facts: Situation { subject, prospect, .. }, found, listing, .. } = case;
     let name = &subject.name;
+    // The agents sign no reason for a fault of k3s until several samples have confirmed it.
+    let awaits_known_fix = subject.kind == KindName::K3s
+        && found.reason == Some(Reason::CannotSee)
+        && wording::is_idle(subject)
+        && prospect.attention == Some(Attention::NotYet);
 
     match (case.explanation(), listing) {
         (Some(explanation), Some((Kind::Unknown, _))) => format!("{name}: health unknown: {}", explanation.text),
         (Some(explanation), Some((kind, _))) => format!("{name}: {kind}: {}", explanation.text),
         (_, Some(_)) if found.health == Health::Ok && found.calls_human() => {
             format!("{name}: works, but needs attention ({} vendors agree)", found.vendors)
+        }
+        (_, Some((Kind::Unknown, _))) if awaits_known_fix => {
+            format!("{name}: a check fails, and its repair is planned")
         }
         _ => wording::headline(subject, found),
     }

@@ -58,7 +58,7 @@ pub(super) fn of(case: Case<'_>) -> Option<String> {
         },
         (_, Some(Reason::FrozenUnit)) => format!("To resume it, {}.", systemctl("thaw")),
         (_, Some(Reason::Dependency)) => "Find the failed unit with `systemctl --failed`.".to_owned(),
-        (Health::Stopped, _) => format!("zeta-bft leaves it stopped. To start it, {}.", systemctl("start")),
+        (Health::Stopped, _) => format!("It is left stopped. To start it, {}.", systemctl("start")),
 
         (Health::Blocked, Some(reason)) if subject.kind == KindName::Persona => for_blocked_persona(case, reason),
         (Health::Blocked, _) if has_k3s_advice => return None,
@@ -72,13 +72,13 @@ pub(super) fn of(case: Case<'_>) -> Option<String> {
             platform().persona(name)
         ),
         (Health::Failing, _) if view.mode == Mode::Observe => {
-            format!("Observe mode repairs nothing. See {log}, then {}.", systemctl("restart"))
+            format!("See {log}, then {}.", systemctl("restart"))
         }
         (Health::Failing, _) if subject.state == StateName::Operator => {
-            format!("Find the cause in {log}, then {}.", systemctl("start"))
+            format!("See {log}, then {}.", systemctl("start"))
         }
         (Health::Failing, _) if has_k3s_advice => return None,
-        (Health::Failing, _) => format!("Find the cause in {log}."),
+        (Health::Failing, _) => format!("See {log}."),
     })
 }
 
@@ -133,7 +133,7 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
     let as_user = as_user(persona, site);
     let restart = systemctl("restart", persona, site);
     let for_variable = format!("If you change an environment variable, {restart}.");
-    let in_log = format!("Find the cause in {}. Ticks are retried.", log(persona, site));
+    let in_log = format!("Ticks are retried. See {}.", log(persona, site));
     let place = if site.on_systemd { format!(" (by default in /etc/zeta-bft/env/{persona})") } else { String::new() };
 
     match reason {
@@ -152,10 +152,7 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
         ),
         Reason::Quota => format!("Wait for the quota to reset, or raise the limit with the vendor. {NO_RESTART}"),
         Reason::VendorDown | Reason::VendorSilent => {
-            format!(
-                "If the error is the vendor's, check its status page. Otherwise see {}. Ticks are retried.",
-                log(persona, site)
-            )
+            format!("Ticks are retried. Check the vendor's status page, or see {}.", log(persona, site))
         }
         Reason::TickFailed => format!(
             "Run that call{as_user} in a login shell, and fix what it reports. Check any file that the error names. \
@@ -168,7 +165,7 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
             match block.and_then(|block| block.next_step.clone()) {
                 Some(step) => step,
                 None if details.notes.is_disk_full || !details.notes.full_disks.is_empty() => {
-                    "Its home, `working_dir` or /tmp is on a full disk. Free disk space or inodes (`df -h`, `df -i`). It then works again by itself.".to_owned()
+                    "Its home, `working_dir` or /tmp is on a full disk. It works again once you free space or inodes; see `df -h` and `df -i`.".to_owned()
                 }
                 None => in_log,
             }

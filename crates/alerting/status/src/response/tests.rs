@@ -2,26 +2,123 @@
 //! alerter picks each page's cause and time.
 //!
 //! After a change, run this test with `INSTA_UPDATE=always`, and read `tests/gallery.snap` as if it had just woken you.
+//! Each page is shown as ntfy gets it, and then as the webhook does.
 
 mod cases;
 mod example;
 mod excuses;
 mod of_node;
 
-use crate::page_text::{Field, SEPARATOR};
+use crate::attention::Attention;
+use crate::page_text::{Field, Layout, PageText};
 use crate::problems::{Kind, Problem, Severity};
 use crate::response::details::{Details, Run, Ticks};
 use std::collections::BTreeSet;
+use std::time::Duration;
 use zeta_bft_alerter::rules::{Case, End};
+use zeta_bft_core::fixture::now;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::markers::Holder;
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::protocol::view::{HeldBy, HoldStatus};
 use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::{Health, Next, Obstacle, Plan};
+
+fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageText))> {
+    let of_subjects = cases::all().chain(excuses::outages()).map(|(title, example)| (title, example.page()));
+    of_subjects.chain(of_node::pages())
+}
+
+fn lines(cause: PageCause, page: &PageText) -> Vec<String> {
+    page.lines(Layout { start: "node-1: ", cause: Some(cause), is_reminder: false, makes_links: true })
+}
+
+#[test]
+fn every_page_of_the_gallery_fits_a_phone() {
+    let mut lengths = Vec::new();
+    for (title, (cause, page)) in pages() {
+        let lines = lines(cause, &page);
+        let text = lines.join("\n");
+        assert!(lines[0].chars().count() <= 100 && lines.len() <= 6, "{title}: {text}");
+        assert!(text.contains(&format!("Cause: {cause}")) && !text.contains("must act"), "{title}: {text}");
+
+        let one_line = page.to_string();
+        let is_command = |code: &&str| ["journalctl ", "systemctl ", "zeta-bft "].iter().any(|it| code.starts_with(it));
+        for command in one_line.split('`').skip(1).step_by(2).filter(is_command) {
+            assert!(lines.iter().any(|line| line.ends_with(command)), "{title}: {text}");
+        }
+        lengths.push(text.chars().count());
+    }
+
+    lengths.sort_unstable();
+    let median = lengths[lengths.len() / 2];
+    println!("{} pages: median {median} characters, longest {:?}", lengths.len(), lengths.last());
+    assert!(median <= 250, "{median}");
+}
+
+#[test]
+fn an_error_that_the_first_line_cuts_stands_whole_below() {
+    for length in 1..=290 {
+        let error = "é".repeat(length);
+        let failure = Some(Run { error_line: Some(error.clone()), ..Run::default() });
+        let details = Details { ticks: Some(Ticks { failure, ..Ticks::default() }), ..Details::default() };
+        let (cause, page) = cases::logged_out().with_details(details).page();
+
+        let lines = lines(cause, &page);
+        assert!(lines[0].chars().count() <= 100 && lines[0].contains("\"é"), "{lines:?}");
+        assert_eq!(lines.iter().filter(|line| line.ends_with(&format!("\"{error}\""))).count(), 1, "{lines:?}");
+    }
+}
+
+#[test]
+fn status_has_the_log_and_the_port_that_a_page_has() {
+    let (_, mut example) = cases::all().find(|(title, _)| *title == "The probe gets 503").unwrap();
+    example.details.probed_run = Some(Run { error_line: Some("no table".into()), ..Run::default() });
+    assert_eq!(example.listed().log.as_deref(), Some("\"no table\""));
+
+    let mut example = cases::crashed();
+    example.details.failed_run.as_mut().unwrap().port_holder = Some("80 is held by nginx".into());
+    assert_eq!(example.listed().port_holder.as_deref(), Some("80 is held by nginx"));
+}
+
+#[test]
+fn a_subject_that_crashed_under_the_operators_hold_asks_for_no_person() {
+    let held = |holder: Holder, reason: &str| {
+        let mut example = cases::crashed().next(StateName::Held, Next::NoRepair(Obstacle::Hold));
+        let hold = HoldStatus { subject: None, uid: holder.encode(), reason: reason.into(), until: None };
+        example.view.holds.push(hold);
+        example.status.held_by = Some(HeldBy::Operator);
+        example.listed()
+    };
+
+    let problem = held(Holder::User { uid: 7 }, "upgrade");
+    assert!(problem.text.ends_with(". It is held by uid 7, and is down"), "{}", problem.text);
+    assert_eq!((problem.attention(), problem.shown_severity()), (Attention::IfUnintended, Severity::Warning));
+    assert_eq!(problem.severity, Severity::Error, "the JSON keeps its value");
+
+    for problem in [held(Holder::Fleet, "upgrade"), held(Holder::User { uid: 0 }, "the undo of runbook a failed")] {
+        assert_eq!((problem.attention(), problem.shown_severity()), (Attention::Needed, Severity::Error));
+    }
+}
+
+#[test]
+fn k3s_is_not_called_unchecked_while_its_known_fix_is_planned() {
+    let mut example = example::Example::failing("k3s", FaultClass::Unknown, Reason::CannotSee);
+    example.facts.health = Health::Unproven;
+    assert_eq!(example.listed().text, "k3s: health unknown: it cannot be checked");
+
+    example.facts.plan = Some(Plan::Restart { at: now() + Duration::from_secs(40), is_known_fix: true });
+    let problem = example.listed();
+    assert_eq!(problem.text, "k3s: a check fails, and its repair is planned");
+    assert_eq!(problem.repair.as_deref(), Some("a restart is due in 40 s"));
+}
 
 #[test]
 fn the_gallery_has_a_page_for_every_cause_of_an_outage() {
     let mut gallery = String::new();
     let mut causes = BTreeSet::new();
-    let of_subjects = cases::all().chain(excuses::outages()).map(|(title, example)| (title, example.page()));
-    for (title, (cause, page)) in of_subjects.chain(of_node::pages()) {
-        gallery += &format!("# {title} ({cause})\n{}\n\n", page.to_string().replace(SEPARATOR, "\n  "));
+    for (title, (cause, page)) in pages() {
+        gallery += &format!("# {title}\n{}\n    {page}\n\n", lines(cause, &page).join("\n"));
         causes.insert(cause);
     }
 

@@ -10,7 +10,10 @@ use zeta_bft_core::wire::v1::HistoryEntry;
 use zeta_bft_untrusted::quote::{self, Always};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
-/// A list such as `restart (3 times), run (failed: "no such file")`. `receipts` are the subject's recent ones, oldest first, and
+pub(crate) const NOTHING: &str = "nothing";
+const RESTART: &str = ActionKind::Restart.as_str();
+
+/// A list such as `3 restarts, run (failed: "no such file")`. `receipts` are the subject's recent ones, oldest first, and
 /// `incident_ms` is when its incident began and ended. A step that is still `running` has no receipt yet.
 pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Option<&str>, site: &Site) -> String {
     let steps = steps_of_incident(receipts, incident_ms, site);
@@ -25,6 +28,10 @@ pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Opti
 
     let failed = last_failure(&steps);
     let describe = |(name, count): (String, usize)| {
+        if name == RESTART && count > 1 {
+            return format!("{count} restarts");
+        }
+
         let times = (count > 1).then(|| format!("{count} times"));
         let own_failure = failed.filter(|entry| site.steps.name(entry) == name);
         let error = own_failure.map(|entry| format!("failed: {}", untrusted::quoted(&end_of_output(&entry.detail))));
@@ -33,7 +40,7 @@ pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Opti
         if remarks.is_empty() { name } else { format!("{name} ({})", remarks.join("; ")) }
     };
     let steps = counts.into_iter().map(describe).chain(running.map(|name| format!("{name} (still running)")));
-    steps.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| "nothing".to_owned())
+    steps.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| NOTHING.to_owned())
 }
 
 /// The last error of a step's output, and its last line. The first line begins with our own account of the failure.
@@ -56,11 +63,13 @@ fn steps_of_incident(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &
 
 /// The last step with an error of its own. That of a restart is the unit's, and a runbook that fails has its own page.
 fn last_failure(steps: &[HistoryEntry]) -> Option<&HistoryEntry> {
-    let is_restart = |entry: &HistoryEntry| {
-        [ActionKind::Restart, ActionKind::ResetFailed].iter().any(|action| entry.action == action.as_str())
-    };
     let mut failed = steps.iter().filter(|it| it.outcome == Some(Known(Outcome::Failed)) && !it.detail.is_empty());
     failed.rfind(|entry| !is_restart(entry) && RunbookRecord::of(entry).is_none())
+}
+
+/// `reset-failed` is a restart that also lifts systemd's start limit.
+fn is_restart(entry: &HistoryEntry) -> bool {
+    [ActionKind::Restart, ActionKind::ResetFailed].iter().any(|action| entry.action == action.as_str())
 }
 
 /// `None` if the receipt is not of a step that ran.
@@ -73,7 +82,7 @@ fn step_name(entry: &HistoryEntry, site: &Site) -> Option<String> {
         let (name, _) = record.as_repair().filter(|_| matches!(record.event, Kind::Step | Kind::Undo))?;
         return Some(name);
     }
-    Some(site.steps.name(entry).to_owned())
+    Some(if is_restart(entry) { RESTART } else { site.steps.name(entry) }.to_owned())
 }
 
 #[cfg(test)]
@@ -98,9 +107,9 @@ mod tests {
         });
 
         let since = |ms| summary(&receipts, ms..u64::MAX, None, &Site::default());
-        assert_eq!(since(5000), "restart (2 times), reset-failed");
+        assert_eq!(since(5000), "3 restarts");
         assert_eq!(since(8000), "nothing");
-        assert_eq!(summary(&receipts, 4000..6000, None, &Site::default()), "restart, reset-failed");
+        assert_eq!(summary(&receipts, 4000..6000, None, &Site::default()), "2 restarts");
         assert_eq!(summary(&receipts, 8000..9000, Some("restart"), &Site::default()), "restart (still running)");
     }
 

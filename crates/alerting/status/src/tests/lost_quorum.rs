@@ -1,6 +1,7 @@
 //! What is listed and paged while agents are absent.
 
 use super::*;
+use zeta_bft_core::protocol::policy::SubjectPolicy;
 
 /// The agents of lior and vera are silent.
 fn without_quorum() -> WardenView {
@@ -68,8 +69,17 @@ fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_on
 #[test]
 fn a_lost_quorum_has_the_next_steps_of_two_agents_and_points_to_the_rest() {
     let has_parts = |view: &WardenView| {
-        let step = after_start(&tracker(), view).problems.remove(0).next_step.unwrap();
-        ["rotate-key lior", "rotate-key otto", "rotate-key vera", "zeta-bft status"].map(|part| step.contains(part))
+        let mut policy = policy();
+        let template = policy.subjects[&subject("otto")].clone();
+        for name in ["lior", "otto", "vera"] {
+            let agent = SubjectPolicy { unit: format!("{name}-agent.service"), ..template.clone() };
+            policy.subjects.insert(subject(&format!("{name}/agent")), agent);
+        }
+
+        let tracker = Tracker::new(Site::of(Some(&policy), true), now());
+        tracker.set_surveyed(Vec::new());
+        let step = after_start(&tracker, view).problems.remove(0).next_step.unwrap();
+        ["restart lior-", "restart otto-", "restart vera-", "zeta-bft status"].map(|part| step.contains(part))
     };
     let mut view = without_quorum();
     assert_eq!(has_parts(&view), [true, false, true, false]);

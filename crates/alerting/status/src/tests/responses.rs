@@ -39,7 +39,7 @@ fn a_pages_headline_is_the_outage_and_names_the_agent_that_a_repair_lacks() {
 }
 
 #[test]
-fn waiting_is_advised_only_while_a_repair_is_possible() {
+fn a_repair_is_announced_only_while_it_is_possible() {
     let mut crashed = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
     crashed.subjects[1].state = StateName::Certified;
 
@@ -51,11 +51,12 @@ fn waiting_is_advised_only_while_a_repair_is_possible() {
         let aborted = v1::ActionView { episode: "1.4".into(), outcome: "aborted".into(), ..v1::ActionView::default() };
         let at = Background { roster: &roster(), policy: &policy(), isolation: true, disk_trouble: false, now: now() };
         let overview = tracker.overview(without_status(view, at, |_| aborts.then(|| aborted.clone())), view, at, 0);
-        overview.of_subject("otto").unwrap().next_step.clone().unwrap()
+        let Problem { repair, next_step, .. } = overview.of_subject("otto").unwrap().clone();
+        format!("{}. {}", repair.unwrap_or_default(), next_step.unwrap())
     };
 
     let unhindered = advice(Next::Step, false, vec![], &crashed);
-    assert!(unhindered.ends_with("Wait 40 s for the repair."), "{unhindered}");
+    assert!(unhindered.starts_with("a repair starts in 40 s"), "{unhindered}");
 
     let executor = Problem::new(Kind::ExecutorDown, Severity::Error, "the executor is stopped", "Start it.");
     let mut held = crashed.clone();
@@ -69,7 +70,7 @@ fn waiting_is_advised_only_while_a_repair_is_possible() {
         (advice(Next::NoRepair(Obstacle::Freeze), false, vec![], &crashed), "Check the host's load"),
         (advice(Next::NoRepair(Obstacle::FleetHold), false, vec![], &held), "run `zeta-bft fleet release`."),
     ] {
-        assert!(text.contains(wanted) && !text.contains("Wait"), "{text}");
+        assert!(text.contains(wanted) && !text.contains("starts in"), "{text}");
     }
 }
 
@@ -106,7 +107,7 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
     let restrained = |restraint| Next::NoRepair(Obstacle::Restrained { restraint, exit: None });
     let offer = Next::RunbookApproval { names: vec!["prune".into()], because: None };
     for (next, action, words) in [
-        (Next::Step, "none yet; zeta-bft is repairing it", "Wait 40 s for the repair."),
+        (Next::Step, "none yet; zeta-bft is repairing it", "a repair starts in 40 s"),
         (Next::Slot { blocker: Some("n2 has it".into()) }, "a person must act if this lasts", "fleet slot: n2 has it"),
         (offer, "a person must act", "`zeta-bft runbooks run prune`"),
         (Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)), "a person must act", "no repair step applies"),

@@ -108,6 +108,7 @@ fn figures(Overview { view, counts, .. }: &Overview) -> Vec<(String, String)> {
 fn problem(facts: &Facts, site: &Site, listed: &Problem, now_ms: u64) -> Value {
     let mut json = with_details(facts, site, listed, now_ms).as_ref().unwrap_or(listed).to_json();
     json["changes"] = changes(&facts.changes, listed).unwrap_or_default();
+    json["tone"] = listed.shown_severity().as_str().into();
     json["is_off"] = listed.is_off().into();
     json
 }

@@ -11,8 +11,6 @@ use zeta_bft_untrusted as untrusted;
 
 /// Restarts of the warden leave shorter gaps in the record.
 const NOTABLE_GAP_MS: u64 = 10 * 60_000;
-/// Endings of file and unit names that are no top-level domain.
-const EXTENSIONS: [&str; 8] = ["conf", "json", "log", "service", "socket", "timer", "toml", "yaml"];
 
 struct Line {
     /// What the line is counted as if it is left out.
@@ -42,7 +40,7 @@ impl Digest {
 
     fn headline(&self) -> String {
         let past = self.past.as_ref().map_or_else(|| "the record of outages cannot be read".to_owned(), totals);
-        let open = match self.open.as_ref().map(Vec::len) {
+        let open = match self.open.as_ref().map(|open| open.iter().filter(|it| it.kind != Kind::Acknowledged).count()) {
             None => "the warden does not answer".to_owned(),
             Some(0) => "nothing is open".to_owned(),
             Some(count) => counted(count as u64, "open problem"),
@@ -82,14 +80,18 @@ impl Digest {
         let text = match (problem.kind, &problem.subject) {
             // The subject's own line has its downtime.
             (Kind::Recovering, Some(name)) => format!("{name} works now, but its page is still open"),
-            (Kind::Hold, _) => inert(&untrusted::line(&problem.text)),
+            (Kind::Hold | Kind::Acknowledged, _) => untrusted::inert(&untrusted::line(&problem.text)),
             _ => untrusted::line(&problem.text),
         };
         format!("Open{since}: {text}")
     }
 
     fn report_text(&self, report: &Report) -> String {
-        format!(". Its model wrote on {}: {}", self.time(report.at_ms), inert(&untrusted::quoted(report.text())))
+        format!(
+            ". Its model wrote on {}: {}",
+            self.time(report.at_ms),
+            untrusted::inert(&untrusted::quoted(report.text()))
+        )
     }
 
     fn time(&self, unix_ms: u64) -> String {
@@ -146,21 +148,6 @@ fn persona_line(day: &PersonaDay, is_stopped: bool) -> String {
     });
     parts.extend((cost_micros > 0).then(|| format!("${:.2}", cost_micros as f64 / 1e6)));
     format!("{}: {}", day.name, parts.join(", "))
-}
-
-/// Breaks links and mentions, because a webhook or a command may pass the text to any service.
-fn inert(text: &str) -> String {
-    let text = text.replace("://", "[:]//").replace("](", "] (").replace('@', "@\u{200b}").replace('<', "<\u{200b}");
-
-    let mut parts = text.split('.');
-    let mut safe = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let word = part.split(|character: char| !character.is_alphabetic()).next().unwrap_or_default();
-        let is_domain = word.chars().count() > 1 && !EXTENSIONS.contains(&word);
-        safe.push_str(if is_domain { "[.]" } else { "." });
-        safe.push_str(part);
-    }
-    safe
 }
 
 fn counted(count: u64, noun: &str) -> String {

@@ -81,6 +81,7 @@ impl Method {
             | Self::OperatorHold
             | Self::OperatorReadmit
             | Self::OperatorRelease
+            | Self::PageAck
             | Self::PageTest
             | Self::PageTestDigest
             | Self::PageUndelivered

@@ -47,7 +47,7 @@ pub(super) fn the_readmes_node_repairs_and_pages_although_tmp_has_no_inodes(
 
     node.sh("echo 'bad directive;' >>/etc/nginx/nginx.conf").expect_ok();
     node.signal("nginx.service", "KILL");
-    let has_paged = |text: &str| ntfy.requests().iter().any(|request| request.text.contains(text));
+    let has_paged = |text: &str| ntfy.requests().iter().any(|request| request.ntfy_text().contains(text));
     assert!(await_lasting(PATIENCE * 5, || has_paged("unknown directive")), "{:?}", ntfy.requests());
     assert!(has_paged("the disk at /tmp is full (0 inodes free)") && !has_paged("resolved"), "{:?}", ntfy.requests());
     Ok(())

@@ -14,28 +14,28 @@ pub(super) fn now(second: u64) -> Now {
     Now { boot: at(second), unix_ms: second * 1000 }
 }
 
-fn of_db(cause: &str) -> Topic {
+pub(super) fn of_db(cause: &str) -> Topic {
     Topic { subject: Some("db".into()), ..Topic::of_node(cause) }
 }
 
-struct Bench {
+pub(super) struct Bench {
     routes: Routes,
-    sent: Sent,
-    queue: Queue,
+    pub(super) sent: Sent,
+    pub(super) queue: Queue,
 }
 
 impl Bench {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let all = vec![Alertmanager(0), Webhook, Ntfy, PagerDuty, Program];
         let routes = Routes { resolving: all.clone(), all, severities: true, ..Routes::default() };
         Self { routes, sent: Sent::default(), queue: Queue::default() }
     }
 
-    fn at(&mut self, second: u64) -> Dispatch<'_> {
+    pub(super) fn at(&mut self, second: u64) -> Dispatch<'_> {
         Dispatch { now: now(second), routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue }
     }
 
-    fn page(&mut self, second: u64, cause: &str, why: Why, severity: alerter::Severity, since_ms: u64) {
+    pub(super) fn page(&mut self, second: u64, cause: &str, why: Why, severity: alerter::Severity, since_ms: u64) {
         let outage = Outage { what: "db is down".into(), since_ms: Some(since_ms), ..Outage::default() };
         let text = PageText { outage: Some(outage), ..PageText::from("db is down") };
         self.at(second).page(
@@ -52,7 +52,7 @@ impl Bench {
         );
     }
 
-    fn deliver(&mut self) -> Vec<Notice> {
+    pub(super) fn deliver(&mut self) -> Vec<Notice> {
         let next = || {
             let notice = self.queue.take_due(at(0))?;
             self.queue.finish(at(0), 0, &notice, Ok(()));

@@ -56,7 +56,7 @@ fn finding(cause: &str, advice: Option<&str>, seen: &str) -> Option<Finding> {
     Some(Finding { cause: cause.into(), advice, seen: Some(seen.into()), is_fault: true, has_rule: true })
 }
 
-fn crashed() -> Example {
+pub(super) fn crashed() -> Example {
     let failed_run = exit("fatal: cannot connect to db:5432");
     Example::failing("shop", Crash, Reason::Exited).with_details(Details { failed_run, ..Details::default() })
 }

@@ -148,6 +148,20 @@ impl Example {
         (cause, PageText::of_response(queued, &response, now_ms))
     }
 
+    /// The subject's problem, as `status` shows it.
+    pub(super) fn listed(&self) -> Problem {
+        let facts = Facts { subjects: vec![self.facts.clone()], ..Facts::default() };
+        let site = &Site::of(Some(&self.policy), true);
+        let overview = self.overview(&facts, site, START_MS);
+        let Overview { view, problems, .. } = &overview;
+
+        let subject = &view.subjects[0];
+        let problem = overview.of_subject(&subject.name).expect("it has a problem");
+        let prospect = problem.prospect.as_ref().expect("the warden has its facts");
+        let situation = Situation { view, subject, prospect, problems, site, span: None, page: None, now_ms: START_MS };
+        respond(situation, Some(&self.details)).in_problem(problem.clone())
+    }
+
     pub(super) fn overview(&self, facts: &Facts, site: &Site, now_ms: u64) -> Overview {
         let tracker = Tracker::new(site.clone(), Timestamp::ZERO);
         tracker.set_surveyed(self.others.clone());

@@ -17,7 +17,7 @@ import { chooseFirstRange, drawUptime } from "./uptime.js";
  * @typedef {{health: string, word: string, cause: ?string}} Verdict
  * @typedef {{name: string, health: string, state: ?string, budget: ?number, verdicts: (?Verdict)[], ticks: ?Tick[],
  *   is_off: boolean}} Subject
- * @typedef {{kind: string, severity: string, subject: ?string, text: string, since: ?string, error: ?string, repair: ?string,
+ * @typedef {{kind: string, tone: string, subject: ?string, text: string, since: ?string, error: ?string, repair: ?string,
  *   next_step: ?string, changes: ?{what: string, way_back: string}, is_off: boolean}} Problem
  * @typedef {{title: string, lines: string[]}} Diagnosis
  * @typedef {{post: number, state: string, staffed: boolean, persona: ?string, model_line: ?string, why: string}} Post
@@ -79,7 +79,7 @@ function drawSummary() {
 function drawProblems({ problems }) {
   /** @param {string} label @param {Child[]} content */
   const line = (label, ...content) => el("p", el("b", label), ...content);
-  fill("problems", ...problems.map((p) => el(`article.state.${p.severity}`,
+  fill("problems", ...problems.map((p) => el(`article.state.${p.tone}`,
     el("h3", ...prose(p.text)),
     p.since && line("Since", localTime(Date.parse(p.since))),
     p.error && line("Error", el("samp", p.error)),

@@ -72,12 +72,13 @@ function axis(range) {
 
 /** @param {Period[]} periods @param {number} repairs @param {Range} range */
 function totals(periods, repairs, { length }) {
-  /** @param {string} wanted */
-  const total = (wanted) => periods.reduce((sum, p) => sum + (p.state === wanted ? p.end_ms - p.start_ms : 0), 0);
-  const recorded = total("up") + total("down") + total("off");
+  /** @param {string} name */
+  const total = (name) => periods.reduce((sum, p) => sum + (p.state === name ? p.end_ms - p.start_ms : 0), 0);
+  const wanted = total("up") + total("down");
+  const recorded = wanted + total("off");
   return [
     // Rounded down, so that 100% means no downtime at all.
-    recorded && `${Math.floor(1e4 * total("up") / recorded) / 100}% up`,
+    wanted && `${Math.floor(1e4 * total("up") / wanted) / 100}% up`,
     total("down") && `${span(total("down"))} down`,
     repairs && counted(repairs, "repair"),
     total("off") && `${span(total("off"))} held or stopped`,

@@ -88,8 +88,12 @@ impl<C: StatementCodec> Warden<C> {
 
     fn planned_restart(&self, subject: &Subject, restart: TrialRestart) -> Option<Plan> {
         // The forecast may be about an earlier fault.
-        let is_unrepaired =
-            self.quorum_means(subject, |it| matches!(it, Meaning::NeedsOperator | Meaning::Unexplained));
+        let is_unrepaired = self.quorum_means(subject, |meaning| match meaning {
+            Meaning::NeedsOperator | Meaning::Unexplained => true,
+            // The wait for a known fix begins before enough samples have confirmed the fault.
+            Meaning::Unseen => matches!(restart, TrialRestart::At { is_known_fix: true, .. }),
+            _ => false,
+        });
 
         is_unrepaired.then(|| match (restart, self.restart_blocker(subject)) {
             (TrialRestart::Blocked(objection), _) => Plan::Blocked(RestartBlocker::Agents(objection)),

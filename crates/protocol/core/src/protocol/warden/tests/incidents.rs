@@ -347,6 +347,18 @@ fn a_known_fix_pages_only_once_it_has_not_helped() {
 }
 
 #[test]
+fn only_a_known_fix_is_planned_before_the_fault_is_confirmed() {
+    for is_known_fix in [true, false] {
+        let mut bench = with_k3s();
+        let plan = bench.forecast_restart(is_known_fix);
+        bench.suffers(Seen(FaultClass::Unknown, Reason::CannotSee, ""), 10 * S);
+
+        assert_eq!(bench.facts("k3s").plan, is_known_fix.then_some(plan));
+        assert_eq!((bench.steps().len(), bench.pages.len()), (0, 0));
+    }
+}
+
+#[test]
 fn a_known_fix_whose_first_start_exits_pages_only_when_it_is_overdue() {
     let mut bench = with_k3s();
     bench.forecast_restart(true);

@@ -1,0 +1,53 @@
+//! Gives a notice the text that its destination gets: lines for a phone, or one line for a program.
+
+use super::{Notice, short_name};
+use crate::destination::Destination;
+use zeta_bft_status::page_text::{Field, Layout, PageText};
+
+impl Notice {
+    /// Replaces the queued text by `text`, after the name of the `node`.
+    #[must_use]
+    pub fn worded(self, node: &str, mut text: PageText) -> Self {
+        if self.is_first_reminder && self.is_lasting_reminder() && !self.destination.has_own_ack() {
+            text.fields.push(Field::new(Field::ACK, format!("`zeta-bft ack {}`", short_name(&self.topic))));
+        }
+
+        let start = match self.ended_ms {
+            Some(_) => format!("{node}: resolved: "),
+            None if self.is_bare_update() => format!("{node}: update: "),
+            None if !self.is_lasting_reminder() => format!("{node}: "),
+            None if self.destination.takes_lines() => format!("Reminder: {node}: "),
+            None => format!("{node}: reminder: "),
+        };
+        let text = if self.destination.takes_lines() { self.lines(&start, &text) } else { format!("{start}{text}") };
+        Self { text, ..self }
+    }
+
+    /// Whether it is an update that does not repeat its page.
+    pub fn is_bare_update(&self) -> bool {
+        self.is_update && !self.destination.tracks_alerts()
+    }
+
+    const fn is_lasting_reminder(&self) -> bool {
+        self.is_reminder && self.over_ms.is_none()
+    }
+
+    fn lines(&self, start: &str, text: &PageText) -> String {
+        let layout = Layout {
+            start,
+            cause: self.topic.known_cause(),
+            is_reminder: self.is_reminder,
+            // Discord and Telegram get a code block.
+            makes_links: matches!(self.destination, Destination::Ntfy | Destination::Slack),
+        };
+
+        if self.ended_ms.is_some() {
+            return layout.resolved(text);
+        }
+        if !self.is_update {
+            return text.lines(layout).join("\n");
+        }
+        let answers = self.diagnosis.iter().flat_map(|diagnosis| layout.diagnosis(diagnosis));
+        Vec::from_iter([layout.single_line(&text.headline)].into_iter().chain(answers)).join("\n")
+    }
+}

@@ -1,0 +1,125 @@
+//! What an acknowledgement keeps back, and what it lets through.
+
+use super::incidents::{Bench, of_db};
+use super::*;
+use crate::destination::Destination::{self, Ntfy, PagerDuty};
+use crate::notice::Ack;
+use crate::pager::ack::{self, AckOrder};
+use zeta_bft_alerter::Severity::{Critical, Warning};
+use zeta_bft_alerter::{Page, Spells, Why};
+use zeta_bft_status::problems::{Kind, Problem, Severity};
+
+const ALL: [Destination; 5] = [Alertmanager(0), Webhook, Ntfy, PagerDuty, Program];
+const WITH_OWN_ACK: [Destination; 2] = [Alertmanager(0), PagerDuty];
+
+/// It lasts until second 100.
+fn order(names: &[&str]) -> AckOrder {
+    let ack = Some(Ack { at_ms: 0, until_ms: 100_000, uid: 0, reason: None });
+    AckOrder { names: names.iter().map(|name| (*name).to_owned()).collect(), ack }
+}
+
+fn acknowledged() -> Bench {
+    let mut bench = Bench::new();
+    bench.page(1, "still_down", Why::First, Warning, 0);
+    bench.deliver();
+    assert_eq!(order(&["db"]).apply(&mut bench.sent, &[], 1000).unwrap(), ["db is down"]);
+    bench
+}
+
+fn reached(bench: &mut Bench) -> Vec<Destination> {
+    bench.deliver().into_iter().map(|notice| notice.destination).collect()
+}
+
+fn remind(bench: &mut Bench, second: u64) -> Vec<Destination> {
+    bench.page(second, "still_down", Why::Repeat, Warning, 0);
+    reached(bench)
+}
+
+#[test]
+fn reminders_stop_until_the_acknowledgement_ends_even_across_a_restart() {
+    let mut bench = acknowledged();
+    assert_eq!(remind(&mut bench, 50), WITH_OWN_ACK);
+
+    let saved = Spool::of(&bench.sent, &bench.queue).to_bytes();
+    let mut bench = Bench::new();
+    Spool::parse(&saved).unwrap().restore(at(0), &mut bench.sent, &mut bench.queue);
+    assert_eq!(remind(&mut bench, 99), WITH_OWN_ACK);
+    assert_eq!([99_999, 100_000].map(|now_ms| ack::problems(&bench.sent, now_ms).len()), [1, 0]);
+    assert_eq!(remind(&mut bench, 100), ALL);
+}
+
+#[test]
+fn an_undo_brings_the_reminders_back() {
+    let mut bench = acknowledged();
+    let undo = AckOrder { ack: None, ..order(&[]) };
+    assert_eq!(undo.apply(&mut bench.sent, &[], 2000).unwrap(), ["db is down"]);
+    assert_eq!(undo.apply(&mut bench.sent, &[], 2000).unwrap_err(), "no page is acknowledged");
+    assert_eq!(remind(&mut bench, 50), ALL);
+}
+
+#[test]
+fn all_but_a_reminder_is_sent_and_ends_the_acknowledgement() {
+    for (case, cause, why, severity, since_ms) in [
+        ("another fault", "still_down", Why::Changed, Warning, 0),
+        ("another error", "still_down", Why::ErrorLine, Warning, 0),
+        ("another cause", "ladder_spent", Why::Request, Warning, 0),
+        ("a higher severity", "still_down", Why::Repeat, Critical, 0),
+        ("a new outage under the open page", "still_down", Why::Repeat, Warning, 40_000),
+    ] {
+        let mut bench = acknowledged();
+        bench.page(50, cause, why, severity, since_ms);
+        assert_eq!(reached(&mut bench), ALL, "{case}");
+        assert_eq!(ack::problems(&bench.sent, 50_000), [], "{case}");
+    }
+
+    let mut bench = acknowledged();
+    bench.at(50).resolved(&[of_db("still_down")], 50_000, None);
+    assert_eq!(reached(&mut bench), ALL);
+    bench.page(60, "still_down", Why::First, Warning, 0);
+    bench.deliver();
+    assert_eq!(remind(&mut bench, 70), ALL);
+}
+
+fn page_on(topic: Topic, why: Why) -> Page {
+    Page { topic, why, severity: Warning, since_ms: 0, is_only_noticed: false, earlier: None, needs_person: false }
+}
+
+#[test]
+fn a_fault_that_comes_and_goes_stays_acknowledged() {
+    let mut bench = acknowledged();
+    let earlier = Some(Spells { since_ms: 0, down_ms: 20_000 });
+    let page = Page { since_ms: 40_000, earlier, ..page_on(of_db("still_down"), Why::Repeat) };
+    bench.at(50).page(&page, "db is down".into());
+    assert_eq!(reached(&mut bench), WITH_OWN_ACK);
+}
+
+#[test]
+fn a_page_is_found_by_its_disk_its_unit_or_its_cause() {
+    let problem = |kind| Problem::new(kind, Severity::Error, "", "");
+    let disk = Problem { key: Some("/srv".into()), ..problem(Kind::Disk) };
+    let units = Problem { parts: vec!["a.service".into(), "b.service".into()], ..problem(Kind::UnitFailed) };
+    let units = units.paged_as(zeta_bft_core::protocol::warden::PageCause::UnitFailed);
+    let listed = [disk, units].map(|problem| problem.listed().unwrap());
+
+    let mut bench = Bench::new();
+    for topic in listed.iter().map(|it| &it.topic) {
+        bench.at(1).page(&page_on(topic.clone(), Why::First), topic.cause.as_str().into());
+    }
+
+    let mut take = |names: &[&str]| order(names).apply(&mut bench.sent, &listed, 0);
+    assert_eq!(take(&["/srv"]).unwrap(), ["disk_full"]);
+    assert_eq!(take(&["b.service"]).unwrap(), ["unit_failed"]);
+    assert_eq!(take(&["unit_failed"]).unwrap(), ["unit_failed"]);
+    assert_eq!(take(&[]).unwrap(), ["disk_full", "unit_failed"]);
+    assert_eq!(take(&["/"]).unwrap_err(), "no open page names `/`; open: /srv, unit_failed");
+}
+
+#[test]
+fn only_the_first_reminder_after_news_is_marked() {
+    let mut bench = Bench::new();
+    let marks = [Why::First, Why::Repeat, Why::Repeat, Why::Changed, Why::Repeat].map(|why| {
+        bench.page(1, "still_down", why, Critical, 0);
+        bench.deliver()[0].is_first_reminder
+    });
+    assert_eq!(marks, [false, true, false, false, true]);
+}

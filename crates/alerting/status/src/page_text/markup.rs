@@ -1,0 +1,41 @@
+//! Finds the commands and clauses in a field. Outside text stands in double quotes, and nothing in it counts.
+
+use std::ops::Range;
+
+/// The characters outside quotes and backticks, with their positions. The backticks themselves are among them.
+fn own_characters(text: &str) -> impl Iterator<Item = (usize, char)> {
+    let mut opened_by = None;
+    let mut is_escaped = false;
+
+    text.char_indices().filter(move |&(_, character)| {
+        let was_escaped = std::mem::take(&mut is_escaped);
+        match (opened_by, character) {
+            (None, '"' | '`') => opened_by = Some(character),
+            (None, _) => return true,
+            (Some('"'), '\\') => is_escaped = !was_escaped,
+            (Some(opening), _) if opening == character && !was_escaped => opened_by = None,
+            (Some(_), _) => return false,
+        }
+        character == '`'
+    })
+}
+
+/// The positions of the commands, with their backticks.
+pub(super) fn commands(text: &str) -> Vec<Range<usize>> {
+    let backticks: Vec<_> = own_characters(text).filter(|(_, it)| *it == '`').map(|(at, _)| at).collect();
+    let spans = backticks.chunks_exact(2).map(|pair| pair[0]..pair[1] + 1);
+    spans.filter(|span| is_command(&text[span.start + 1..span.end - 1])).collect()
+}
+
+/// Backticks also mark settings and paths. A command without arguments is typed sooner than it is copied.
+fn is_command(code: &str) -> bool {
+    let Some((program, arguments)) = code.split_once(' ') else { return false };
+    let is_setting = program.ends_with(':') || arguments.starts_with('=') || program.starts_with(['-', '[']);
+    !is_setting
+}
+
+/// The positions of the punctuation marks that end a clause.
+pub(super) fn clause_ends(text: &str) -> impl Iterator<Item = usize> {
+    let marks = own_characters(text).filter(|(_, character)| matches!(character, '.' | ',' | ':' | ';'));
+    marks.map(|(at, _)| at).filter(|at| text[at + 1..].starts_with(' '))
+}

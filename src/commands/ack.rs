@@ -1,0 +1,86 @@
+//! `zeta-bft ack`
+
+use super::ask::{Silence, block_on, give_order, plain};
+use super::names::Names;
+use crate::commands::error::Failure;
+use std::process::ExitCode;
+use std::time::Duration;
+use tonic::Code;
+use zeta_bft_host::dates::rfc3339_s;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::v1::AckRequest;
+use zeta_bft_net::v1::page_service_client::PageServiceClient;
+use zeta_bft_paging::pager::ack::MAX_SECONDS;
+use zeta_bft_settings::duration;
+
+/// The longest NAME, in bytes.
+const MAX_NAME: usize = 1024;
+
+/// Stop the reminders of a page that is open now.
+///
+/// Repairs go on. News, a higher severity, a new outage and the resolved notice are still sent, and each ends the acknowledgement.
+/// Alertmanager and PagerDuty are not affected.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// What the page names: a subject, a unit, a path, or its cause. Default: all open pages.
+    #[arg(value_parser = name)]
+    name: Option<String>,
+    /// End the acknowledgement after this time, such as `2h` or `30m`. At most 30 days.
+    #[arg(long = "for", value_name = "TIME", default_value = "12h", value_parser = seconds)]
+    seconds: u64,
+    /// The reason, shown by `status`.
+    #[arg(long)]
+    reason: Option<String>,
+    /// End the acknowledgement now.
+    #[arg(long, conflicts_with_all = ["seconds", "reason"])]
+    undo: bool,
+}
+
+fn name(text: &str) -> Result<String, String> {
+    if (1..=MAX_NAME).contains(&text.len()) {
+        Ok(text.to_owned())
+    } else {
+        Err(format!("expected 1 to {MAX_NAME} bytes"))
+    }
+}
+
+fn seconds(text: &str) -> Result<u64, String> {
+    let length = duration::parse(text).map_err(|error| error.to_string())?;
+    if !(Duration::from_secs(1)..=Duration::from_secs(MAX_SECONDS)).contains(&length) {
+        return Err("expected 1 s to 30 days; `m` means minutes, and `M` months".to_owned());
+    }
+    Ok(length.as_secs())
+}
+
+pub(super) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    let names = args.name.map(|typed| spellings(paths, &typed)).unwrap_or_default();
+    let request = AckRequest { names, for_seconds: args.seconds, reason: args.reason, undo: args.undo };
+    let order = async |channel| PageServiceClient::new(channel).ack(request).await;
+    let done = block_on(async { give_order(paths, order).await.map_err(failure) })?;
+
+    match done.until_ms {
+        Some(until_ms) => say!("Acknowledged until {}:", rfc3339_s(until_ms / 1000)),
+        None => say!("No longer acknowledged:"),
+    }
+    for headline in &done.headlines {
+        say!("  {}", plain(headline));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// What `typed` may stand for. The name of a subject means only that subject.
+fn spellings(paths: &Paths, typed: &str) -> Vec<String> {
+    if let Ok(subject) = Names::subjects(zeta_bft_config::load(paths).ok().as_ref()).resolve(typed, 1) {
+        return vec![subject];
+    }
+    vec![typed.to_owned(), typed.trim_end_matches('/').to_owned(), format!("{typed}.service")]
+}
+
+fn failure(silence: Silence) -> Failure {
+    match &silence {
+        Silence::Refused(status) if status.code() == Code::Unimplemented => {
+            Failure::new("the running warden is too old for `ack`").hint("run `zeta-bft apply`")
+        }
+        _ => silence.into_failure().code(1),
+    }
+}
