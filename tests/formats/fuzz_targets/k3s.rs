@@ -177,6 +177,7 @@ pub(crate) fn sample(data: &[u8]) {
             lost_link: None,
             service_outage: None,
             host_faults: Vec::new(),
+            lacks_named_address: false,
             certificates_start: None,
             starved: None,
             other_answers: Vec::new(),

@@ -112,10 +112,21 @@ pub(crate) async fn unreadable_events(settings: &Settings) -> Vec<Section> {
         let Some(config) = settings.k3s.get(name) else { continue };
         let Ok(api) = Api::new(config, &settings.policy.subjects[name].unit) else { continue };
 
-        // The namespaces share one role, and the first is kube-system or all of them.
-        if api.may_list_events(&pods.namespaces[0]).await == Some(false) {
-            let text = "the agents may not list Events, so a controller that cannot create pods goes unnoticed, and \
-                        warnings about pods may lack the cause";
+        let mut refused = Vec::new();
+        for namespace in &pods.namespaces {
+            match api.may_list_events(namespace).await {
+                Some(true) => {}
+                Some(false) => refused.push(namespace.as_str()),
+                None => break,
+            }
+        }
+
+        if !refused.is_empty() {
+            let text = format!(
+                "the agents may not list Events in {}, so a controller that cannot create pods goes unnoticed, and \
+                 warnings about pods may lack the cause",
+                refused.join(", ")
+            );
             let mut section = Section::new(Group::K3s);
             let fix = format!("on a server, {}", platform().grant_pod_rights());
             section.note("k3s-events-unreadable", name.as_str(), text, Some(fix));

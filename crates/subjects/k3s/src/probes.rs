@@ -474,6 +474,7 @@ impl Observer {
             lost_link,
             service_outage: None,
             host_faults: Vec::new(),
+            lacks_named_address: false,
             starved: None,
             etcd: details.etcd,
         };

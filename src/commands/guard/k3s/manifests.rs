@@ -36,7 +36,9 @@ pub(super) const PODS: Manifest = Manifest {
         "5abfb04f337b11b938a19fa9015ee9d3166aedb2e8dcd5f7f8841fc9b65a4ae5",
         "b2878ea7e34ba58ddb41994c62a1bb71b540c72f8eb46b9fb037b88660f91f4b",
     ],
-    update_note: Some("Every existing binding of the role zeta-bft-pods now also lets the agents list Events."),
+    update_note: Some(
+        "With this update, every existing binding of the role zeta-bft-pods also lets the agents list Events.",
+    ),
 };
 
 /// Updates the installed manifests. A missing one stays so, because the operator may have withdrawn its rights.
@@ -68,13 +70,16 @@ impl Manifest {
 
         if path.is_symlink() || (path.exists() && !old.as_ref().is_some_and(|old| self.was_shipped(old))) {
             say!("kept {}, because it was edited. Compare it with {}", path.display(), source.display());
-        } else if dry_run {
+            return Ok(());
+        }
+
+        if dry_run {
             say!("# {} would become a copy of {}", path.display(), source.display());
         } else {
             write(&path, &new)?;
-            if let Some(note) = self.update_note.filter(|_| old.is_some()) {
-                say!("{note}");
-            }
+        }
+        if let Some(note) = self.update_note.filter(|_| old.is_some()) {
+            say!("{}{note}", if dry_run { "# " } else { "" });
         }
         Ok(())
     }

@@ -131,6 +131,9 @@ impl Detected {
                 outage.filter(|it| !it.is_kube_proxys(sample)).map(ToString::to_string)
             }
             Self::HostFault => host_evidence(rule, sample),
+            Self::NamedAddressesPresent => {
+                (!sample.lacks_named_address).then(|| "no address in node-ip is missing".to_owned())
+            }
             Self::PodSupportIntact => {
                 let has_stopped =
                     |port: &Port| port.of(sample).fails() && (*port.of(sample) != Probe::Refused || answered(port));

@@ -22,7 +22,7 @@ use crate::settings::Role;
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::cluster_dns::ClusterDns;
 use crate::settings::rules::Table;
-use bridge::BridgeWatch;
+use bridge::PodLinks;
 use kernel_settings::SettingsHistory;
 use routes::RouteWatch;
 use serde::{Deserialize, Serialize};
@@ -63,8 +63,7 @@ impl Facts {
 pub(crate) struct BootMemory {
     boot: String,
     settings: SettingsHistory,
-    /// The pods' links that have left the bridge.
-    detached_links: BTreeSet<String>,
+    pod_links: PodLinks,
 }
 
 #[derive(Debug)]
@@ -73,7 +72,6 @@ pub(crate) struct Watch {
     root: PathBuf,
     grace: Duration,
     routes: RouteWatch,
-    bridge: BridgeWatch,
     /// When the fault of each rule began.
     since: BTreeMap<&'static str, Timestamp>,
     /// The Node's addresses that the host has lost, and that the pods do not need.
@@ -86,7 +84,6 @@ impl Watch {
             root: "/".into(),
             grace: config.grace,
             routes: RouteWatch::new(config.role == Role::Agent),
-            bridge: BridgeWatch::default(),
             since: BTreeMap::new(),
             lost_spare_addresses: Vec::new(),
         }
@@ -109,13 +106,14 @@ impl Watch {
         let lost = addresses::find_lost(facts, run, &mut experience.held_addresses);
         addresses::drop_errors_about(&lost.spare, sample);
         self.lost_spare_addresses = lost.spare;
+        sample.lacks_named_address = addresses::lacks_named(facts);
 
         let mut faults = Vec::from_iter(lost.needed.and_then(|address| addresses::fault(address, facts, sample)));
         if let Some(flannel) = &facts.flannel {
             faults.extend(memory.settings.faults(&self.root, flannel, run));
             faults.extend(self.routes.fault(&self.root, flannel, run, dns));
         }
-        faults.extend(self.bridge.fault(&self.root, facts.flannel.is_some(), &mut memory.detached_links));
+        faults.extend(memory.pod_links.fault(&self.root, facts.flannel.is_some()));
         faults.retain(|fault| table.row(fault.rule).is_some());
 
         self.since.retain(|rule, _| faults.iter().any(|fault| fault.rule == *rule));

@@ -198,6 +198,8 @@ pub struct Sample {
     pub lost_link: Option<LostLink>,
     pub service_outage: Option<ServiceOutage>,
     pub host_faults: Vec<HostFault>,
+    /// Whether the host lacks an address that `node-ip` or `bind-address` names.
+    pub lacks_named_address: bool,
     /// Why k3s could not run since the previous sample. Set only if both samples had a time-out.
     pub starved: Option<Kept>,
     /// What etcd's files show, after k3s has exited because they are damaged.

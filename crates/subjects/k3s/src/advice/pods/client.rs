@@ -120,7 +120,7 @@ pub(super) async fn list_events<T: DeserializeOwned>(
     timeout(EVENTS_LIMIT, listing).await.unwrap_or(Err(late))
 }
 
-/// `None` if the API server does not say.
+/// Whether the credential may list the Events of `namespace`. `None` if the API server does not say.
 pub(crate) async fn may_list_events(target: &Target, namespace: &str) -> Option<bool> {
     let path = format!("{}/events?limit=1", scope(namespace));
     match timeout(EVENTS_LIMIT, request(target, Ok(path))).await.ok()? {

@@ -17,9 +17,11 @@ use super::{ReadError, Report, Workload};
 use crate::probes::Target;
 use creation::CreationWatch;
 use explanation::Explanations;
+use futures_util::future::join_all;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tracing::warn;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 
@@ -60,12 +62,13 @@ struct InvolvedObject {
 }
 
 impl KubernetesEvent {
-    /// A controller reuses the first timestamp of an Event that has long expired, so the object's own age counts too.
+    /// The time of its first occurrence. A controller reuses the timestamp of an Event that has long expired, so the object's
+    /// own age counts too.
     fn first_at(&self) -> u64 {
         self.first_timestamp.0.max(self.metadata.creation_timestamp.0).min(self.last_at())
     }
 
-    /// An Event that was written through `events.k8s.io` has no timestamps of its own here.
+    /// The time of its last occurrence. An Event that was written through `events.k8s.io` has no timestamps of its own here.
     fn last_at(&self) -> u64 {
         if self.last_timestamp.0 == 0 { self.metadata.creation_timestamp.0 } else { self.last_timestamp.0 }
     }
@@ -114,9 +117,8 @@ impl EventWatch {
 
     /// Makes the requests that are due. It comes before the warnings, so that the first page has the cause.
     pub(super) async fn refresh(&mut self, target: &Target, report: &Report) {
-        for watch in self.controllers.iter_mut().filter(|watch| watch.due <= clock::now()) {
-            watch.refresh(target).await;
-        }
+        let due = self.controllers.iter_mut().filter(|watch| watch.due <= clock::now());
+        join_all(due.map(|watch| watch.refresh(target))).await;
 
         let failing: BTreeSet<_> = explanation::wanted(report).map(|(workload, _)| workload.clone()).collect();
         if failing.is_empty() {
@@ -146,6 +148,9 @@ impl EventWatch {
 impl ControllerWatch {
     async fn refresh(&mut self, target: &Target) {
         let result = self.read(target).await;
+        if let Err(ReadError::Response(error)) = &result {
+            warn!(namespace = self.namespace, error, "cannot list Events");
+        }
         match result {
             Ok(()) => {}
             Err(ReadError::Forbidden) => self.creation = CreationWatch::default(),
@@ -172,6 +177,8 @@ impl ControllerWatch {
         if self.creation.needs_successes(&listed, now) {
             let on_event = |event| listed.add_success(&event);
             list_events(target, &self.namespace, "reason%3DSuccessfulCreate", on_event).await?;
+            let on_event = |event| listed.add_scaling(&event);
+            list_events(target, &self.namespace, "reason%3DScalingReplicaSet", on_event).await?;
         }
         self.creation.update(listed, now);
         Ok(())

@@ -40,17 +40,26 @@ pub(super) fn find_lost(facts: &Facts, run: Incarnation, held: &mut Option<HeldA
         addresses.extend(node.internal_ips.iter().filter(|address| on_host.contains(address)));
     }
 
-    // The host's list leaves out an address that has moved to a bridge with a name like Docker's.
-    let is_gone = |address: &IpAddr| !on_host.contains(address) && source_address(*address) != Some(*address);
-    let needed = addresses.iter().copied().find(|address| is_gone(address) && !is_spare(*address, facts));
-    let of_node = facts.node.iter().flat_map(|node| &node.internal_ips).copied();
-    let spare = of_node.filter(|address| is_spare(*address, facts) && is_gone(address)).collect();
+    let needed = addresses.iter().copied().find(|address| is_gone(*address, on_host) && !is_spare(*address, facts));
+    let listed = facts.node.iter().flat_map(|node| &node.internal_ips).copied();
+    let spare = listed.filter(|address| is_spare(*address, facts) && is_gone(*address, on_host)).collect();
 
     *held = (!addresses.is_empty()).then_some(HeldAddresses { run, addresses });
     LostAddresses { needed, spare }
 }
 
-/// False if anything that it depends on is unknown.
+/// Whether the host lacks an address that k3s's options name.
+pub(super) fn lacks_named(facts: &Facts) -> bool {
+    let (Some(named), Some(on_host)) = (&facts.named_addresses, &facts.host_addresses) else { return false };
+    named.iter().any(|address| !address.is_unspecified() && is_gone(*address, on_host))
+}
+
+/// The host's list leaves out an address that has moved to a bridge with a name like Docker's, so the kernel is asked too.
+fn is_gone(address: IpAddr, on_host: &BTreeSet<IpAddr>) -> bool {
+    !on_host.contains(&address) && source_address(address) != Some(address)
+}
+
+/// Whether the pods are known not to need this InternalIP.
 fn is_spare(address: IpAddr, facts: &Facts) -> bool {
     let (Some(node), Some(named)) = (&facts.node, &facts.named_addresses) else { return false };
 

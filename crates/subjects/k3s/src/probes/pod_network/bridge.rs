@@ -4,36 +4,32 @@
 //! seen on the bridge, still exist, and have no master. Any other link may be another program's.
 
 use super::HostFault;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(20);
 
-#[derive(Debug, Default)]
-pub(super) struct BridgeWatch {
-    /// The bridge's links at the last sample.
-    attached: BTreeSet<String>,
-}
+/// The links that have been on the bridge, and have neither gone nor moved to another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PodLinks(BTreeSet<String>);
 
-impl BridgeWatch {
-    /// Updates `detached`. The bridge is read only while k3s's own flannel runs, but a restart of k3s ends no fault.
-    pub(super) fn fault(
-        &mut self,
-        root: &Path,
-        has_flannel: bool,
-        detached: &mut BTreeSet<String>,
-    ) -> Option<HostFault> {
-        let links = root.join("sys/class/net");
-
-        if has_flannel {
-            let entries = std::fs::read_dir(links.join("cni0/brif")).into_iter().flatten().flatten();
-            let attached = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
-            detached.extend(&self.attached - &attached);
-            self.attached = attached;
+impl PodLinks {
+    /// Updates the links, and returns the fault if one has no master. The check begins with k3s's own flannel, and goes on
+    /// while k3s restarts.
+    pub(super) fn fault(&mut self, root: &Path, has_flannel: bool) -> Option<HostFault> {
+        if !has_flannel && self.0.is_empty() {
+            return None;
         }
-        detached
-            .retain(|name| links.join(name).exists() && links.join(name).join("master").symlink_metadata().is_err());
+        let links = root.join("sys/class/net");
+        let entries = std::fs::read_dir(links.join("cni0/brif")).into_iter().flatten().flatten();
+        let attached: BTreeSet<_> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+
+        let has_no_master =
+            |name: &&String| links.join(name).exists() && links.join(name).join("master").symlink_metadata().is_err();
+        let detached: BTreeSet<_> = self.0.difference(&attached).filter(has_no_master).cloned().collect();
+        self.0 = &attached | &detached;
 
         let evidence = format!("a pod's link, {}, is no longer on cni0", detached.first()?);
         Some(HostFault::new("pod-bridge-lost", evidence, WAIT))

@@ -50,8 +50,8 @@ const SETTINGS: [KernelSetting; 4] = [
 #[serde(default)]
 pub(super) struct SettingsHistory {
     were_right: BTreeSet<String>,
-    /// The invocation id of the k3s under which each was first lost.
-    first_lost_in: BTreeMap<String, String>,
+    /// The invocation id of the k3s under which each was lost until a restart.
+    lost_in: BTreeMap<String, String>,
 }
 
 impl SettingsHistory {
@@ -64,11 +64,15 @@ impl SettingsHistory {
 
     fn fault(&mut self, setting: &KernelSetting, root: &Path, run: Incarnation) -> Option<HostFault> {
         let KernelSetting { name, rule, module, .. } = *setting;
+        let run = run.invocation.to_string();
 
         let mut evidence = match std::fs::read(root.join("proc/sys").join(name.replace('.', "/"))) {
             Ok(value) if value == b"0\n" => format!("{name} is 0"),
             Ok(_) => {
                 self.were_right.insert(name.to_owned());
+                if self.lost_in.get(name) == Some(&run) {
+                    self.lost_in.remove(name);
+                }
                 return None;
             }
             Err(error) if error.kind() == ErrorKind::NotFound => format!("the module {} is not loaded", module?),
@@ -79,8 +83,7 @@ impl SettingsHistory {
             return None;
         }
 
-        let run = run.invocation.to_string();
-        if was_right && *self.first_lost_in.entry(name.to_owned()).or_insert_with(|| run.clone()) != run {
+        if was_right && *self.lost_in.entry(name.to_owned()).or_insert_with(|| run.clone()) != run {
             evidence.push_str(" again after a restart of k3s, so something keeps changing it");
         }
         Some(HostFault { is_restored_by_start: true, ..HostFault::new(rule, evidence, WAIT) })

@@ -228,7 +228,10 @@ fn a_setting_that_is_lost_again_after_a_restart_is_said_to_keep_changing() {
 
     let mut restarted = off();
     restarted.sample.run.as_mut().unwrap().invocation = InvocationId([2; 16]);
-    assert!(watcher.probe(&mut restarted)[0].ends_with("something keeps changing it"));
+    assert!(watcher.restarted().probe(&mut restarted)[0].ends_with("something keeps changing it"));
+
+    watcher.probe(&mut Node::healthy());
+    assert_eq!(watcher.probe(&mut restarted), ["net.ipv4.ip_forward is 0"], "it was turned on without a restart");
 }
 
 #[test]
@@ -359,7 +362,6 @@ fn a_lost_bridge_outlasts_restarts_and_does_not_keep_another_fault_from_its_rest
     let cut_off = || Node { links: vec![("veth1", None)], ..Node::healthy() };
     let mut watcher = Watcher::new(true);
     watcher.probe(&mut Node::healthy());
-    watcher.probe(&mut cut_off());
 
     let mut starting = cut_off();
     starting.facts.flannel = None;

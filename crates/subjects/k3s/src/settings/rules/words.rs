@@ -160,6 +160,8 @@ pub(crate) enum Detected {
     ServicesUnreachableWithoutKubeProxy,
     /// The sample has a fault of the host that names this rule.
     HostFault,
+    /// The host is not known to lack an address that k3s's options name.
+    NamedAddressesPresent,
     /// Nothing that pods need has stopped working in this run: containerd, the kubelet, kube-proxy or its rules,
     /// flannel's link or a worker's connection.
     PodSupportIntact,

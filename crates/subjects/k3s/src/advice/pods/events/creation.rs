@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use zeta_bft_untrusted as untrusted;
 
 const WAIT: u64 = 5 * 60;
-/// The failure must have recurred this long after its start. A controller that is scaled down just falls silent.
-const MIN_SPAN: u64 = 2 * 60;
+/// For how long CoreDNS's failure must have recurred. Any other must recur after [`WAIT`], because a deleted controller
+/// just falls silent. That takes until the sixth minute, when the DNS warning would have paged in its place.
+const COREDNS_SPAN: u64 = 2 * 60;
 /// A failure that has not recurred for this long is over.
 const SILENCE: u64 = 20 * 60;
 /// Maximum number of controllers that are kept for one namespace.
@@ -19,63 +20,87 @@ const MAX_CONTROLLERS: usize = 1000;
 /// A CronJob reports the same reasons, but about its Jobs.
 const POD_CONTROLLERS: [&str; 5] = ["DaemonSet", "Job", "ReplicaSet", "ReplicationController", "StatefulSet"];
 
+/// An object that creates pods, such as one of a Deployment's ReplicaSets. Its names are validated.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Controller {
+    namespace: String,
+    kind: String,
+    name: String,
+}
+
+impl Controller {
+    fn new(namespace: &str, kind: &str, name: &str) -> Option<Self> {
+        if !POD_CONTROLLERS.contains(&kind) || !is_name(namespace) || !is_name(name) {
+            return None;
+        }
+        Some(Self { namespace: namespace.to_owned(), kind: kind.to_owned(), name: name.to_owned() })
+    }
+
+    fn involved_in(event: &KubernetesEvent) -> Option<Self> {
+        let object = &event.involved_object;
+        Self::new(&object.namespace, &object.kind, &object.name)
+    }
+}
+
 #[derive(Clone, Debug)]
 struct CreationFailure {
     since: u64,
     last_at: u64,
-    /// The kind and name of the object that creates the pods, such as a Deployment's ReplicaSet.
-    controller: String,
     message: String,
 }
 
 /// The Events of one round of requests.
 #[derive(Debug, Default)]
 pub(super) struct Listed {
-    /// The newest failure of each workload, and the first time of each of its Events.
-    failures: BTreeMap<Workload, (CreationFailure, Vec<u64>)>,
-    succeeded_at: BTreeMap<Workload, u64>,
+    /// The newest failure of each controller, and the first time of each of its Events.
+    failures: BTreeMap<Controller, (CreationFailure, Vec<u64>)>,
+    /// When each controller last created a pod, or was scaled to zero.
+    ended_at: BTreeMap<Controller, u64>,
 }
 
 impl Listed {
     pub(super) fn add_failure(&mut self, event: &KubernetesEvent) {
-        let Some(workload) = owning_workload(event) else { return };
-        if self.failures.len() >= MAX_CONTROLLERS && !self.failures.contains_key(&workload) {
+        let Some(controller) = Controller::involved_in(event) else { return };
+        if self.failures.len() >= MAX_CONTROLLERS && !self.failures.contains_key(&controller) {
             return;
         }
 
-        let object = &event.involved_object;
-        let failure = CreationFailure {
-            since: event.last_at(),
-            last_at: event.last_at(),
-            controller: format!("{}/{}", object.kind.to_lowercase(), object.name),
-            message: untrusted::line(event.text()),
-        };
-        let (newest, first_times) = self.failures.entry(workload).or_insert_with(|| (failure.clone(), Vec::new()));
-        if failure.last_at > newest.last_at {
+        let last_at = event.last_at();
+        let failure = CreationFailure { since: last_at, last_at, message: untrusted::line(event.text()) };
+        let (newest, first_times) = self.failures.entry(controller).or_insert_with(|| (failure.clone(), Vec::new()));
+        if last_at > newest.last_at {
             *newest = failure;
         }
         first_times.push(event.first_at());
     }
 
     pub(super) fn add_success(&mut self, event: &KubernetesEvent) {
-        let Some(workload) = owning_workload(event) else { return };
-
-        let latest = self.succeeded_at.entry(workload).or_default();
-        *latest = event.last_at().max(*latest);
+        if let Some(controller) = Controller::involved_in(event) {
+            self.end(controller, event.last_at());
+        }
     }
-}
 
-fn owning_workload(event: &KubernetesEvent) -> Option<Workload> {
-    let object = &event.involved_object;
-    if !POD_CONTROLLERS.contains(&object.kind.as_str()) || !is_name(&object.namespace) || !is_name(&object.name) {
-        return None;
+    /// Takes a Deployment's `ScalingReplicaSet`. A rollout scales the ReplicaSet that it replaces to zero.
+    pub(super) fn add_scaling(&mut self, event: &KubernetesEvent) {
+        let Some(rest) = event.text().strip_prefix("Scaled down replica set ") else { return };
+        let words: Vec<_> = rest.split(' ').collect();
+
+        if let [name, "to", "0", ..] | [name, "from", _, "to", "0"] = words[..]
+            && let Some(controller) = Controller::new(&event.involved_object.namespace, "ReplicaSet", name)
+        {
+            self.end(controller, event.last_at());
+        }
     }
-    Some(Workload::for_controller(&object.namespace, &object.kind, &object.name))
+
+    fn end(&mut self, controller: Controller, at: u64) {
+        let latest = self.ended_at.entry(controller).or_default();
+        *latest = at.max(*latest);
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct CreationWatch {
-    failures: BTreeMap<Workload, CreationFailure>,
+    failures: BTreeMap<Controller, CreationFailure>,
     /// Since when every request has worked. A controller does not retry while the API server is down.
     readable_since: Option<u64>,
 }
@@ -96,40 +121,43 @@ impl CreationWatch {
 
     pub(super) fn update(&mut self, listed: Listed, now: u64) {
         let readable_since = *self.readable_since.get_or_insert(now);
-        let succeeded_at = |workload: &Workload| listed.succeeded_at.get(workload).copied().unwrap_or(0);
+        let ended_at = |controller: &Controller| listed.ended_at.get(controller).copied().unwrap_or(0);
 
         // A failure that a success has followed is over, even if another has begun since.
-        self.failures.retain(|workload, known| {
-            succeeded_at(workload) <= known.since && now < known.last_at.max(readable_since) + SILENCE
+        self.failures.retain(|controller, known| {
+            ended_at(controller) <= known.since && now < known.last_at.max(readable_since) + SILENCE
         });
 
-        for (workload, (newest, first_times)) in &listed.failures {
-            let success = succeeded_at(workload);
-            if success >= newest.last_at {
-                self.failures.remove(workload);
+        for (controller, (newest, first_times)) in &listed.failures {
+            let ended = ended_at(controller);
+            if ended >= newest.last_at {
+                self.failures.remove(controller);
             } else if now < newest.last_at + SILENCE {
                 // An Event that began before the last success does not tell when this failure began.
-                let starts = first_times.iter().copied().filter(|first| *first >= success);
-                let known_since = self.failures.get(workload).map(|known| known.since);
+                let starts = first_times.iter().copied().filter(|first| *first >= ended);
+                let known_since = self.failures.get(controller).map(|known| known.since);
                 let since = known_since.or(starts.min()).unwrap_or(newest.last_at);
-                self.failures.insert(workload.clone(), CreationFailure { since, ..newest.clone() });
+                self.failures.insert(controller.clone(), CreationFailure { since, ..newest.clone() });
             }
         }
     }
 
     pub(super) fn add_to(&self, report: &mut Report, now: u64) {
-        for (workload, failure) in &self.failures {
-            if now < failure.since + WAIT || failure.last_at < failure.since + MIN_SPAN {
-                report.undecided.push(workload.clone());
+        for (Controller { namespace, kind, name }, failure) in &self.failures {
+            let workload = Workload::for_controller(namespace, kind, name);
+            let is_coredns = workload.namespace == "kube-system" && workload.name == "coredns";
+            let span = if is_coredns { COREDNS_SPAN } else { WAIT };
+            if now < failure.since + WAIT || failure.last_at < failure.since + span {
+                report.undecided.push(workload);
                 continue;
             }
 
             let detail = format!("its controller has been failing for over {} min (FailedCreate)", WAIT / 60);
             let pod = FailingPod {
                 message: Some(failure.message.clone()),
-                ..FailingPod::new(failure.controller.clone(), Fault::NotCreated, detail.into())
+                ..FailingPod::new(format!("{}/{name}", kind.to_lowercase()), Fault::NotCreated, detail.into())
             };
-            report.add(workload, pod);
+            report.add(&workload, pod);
         }
     }
 }

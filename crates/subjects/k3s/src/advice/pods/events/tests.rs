@@ -28,11 +28,16 @@ fn event(object: &serde_json::Value, reason: &str, message: &str, seconds: Range
 }
 
 fn controller(kind: &str, name: &str) -> serde_json::Value {
-    json!({ "kind": kind, "namespace": "shop", "name": name })
+    json!({ "kind": kind, "namespace": "kube-system", "name": name })
 }
 
 /// The seconds at which the warning begins or ends, if an agent lists the Events each minute for two hours.
 fn changes(failures: &[u64], successes: &[u64], is_readable: fn(u64) -> bool) -> Vec<u64> {
+    changes_for("coredns-bcb864f48", failures, successes, is_readable)
+}
+
+fn changes_for(replica_set: &str, failures: &[u64], successes: &[u64], is_readable: fn(u64) -> bool) -> Vec<u64> {
+    let object = controller("ReplicaSet", replica_set);
     let mut watch = CreationWatch::default();
     let mut was_failing = false;
 
@@ -40,10 +45,10 @@ fn changes(failures: &[u64], successes: &[u64], is_readable: fn(u64) -> bool) ->
         let until_now = |all: &[u64]| Some(*all.first()?..=*all.iter().rfind(|at| *at <= second)?);
         let mut listed = Listed::default();
         if let Some(seconds) = until_now(failures) {
-            listed.add_failure(&event(&controller("ReplicaSet", "web-bcb864f48"), "FailedCreate", WEBHOOK, seconds));
+            listed.add_failure(&event(&object, "FailedCreate", WEBHOOK, seconds));
         }
         if let Some(seconds) = until_now(successes) {
-            listed.add_success(&event(&controller("ReplicaSet", "web-5d4f6c7b9"), "SuccessfulCreate", "", seconds));
+            listed.add_success(&event(&object, "SuccessfulCreate", "", seconds));
         }
 
         if is_readable(*second) {
@@ -65,10 +70,35 @@ fn a_controller_that_keeps_failing_warns_from_five_minutes_until_it_succeeds_or_
     let always = |_| true;
 
     assert_eq!(changes(&ATTEMPTS, &[], always), [300, 4560], "the longest back-off does not end it");
-    assert_eq!(changes(&ATTEMPTS[..8], &[700], always), [300, 720], "a new ReplicaSet succeeds");
+    assert_eq!(changes(&ATTEMPTS[..8], &[700], always), [300, 720], "it succeeds");
     assert_eq!(changes(&ATTEMPTS[..6], &[200], always), [0; 0], "it succeeds in time");
     assert_eq!(changes(&ATTEMPTS[..4], &[], always), [0; 0], "it is scaled down after a minute");
     assert_eq!(changes(&ATTEMPTS, &[0], always), [300, 4560], "a quota admits the first of its pods");
+}
+
+#[test]
+fn any_other_controller_than_coredns_must_fail_again_after_five_minutes() {
+    assert_eq!(changes_for("web-bcb864f48", &ATTEMPTS, &[], |_| true), [360, 4560]);
+    assert_eq!(changes_for("web-bcb864f48", &ATTEMPTS[..6], &[], |_| true), [0; 0], "it is deleted after 3 minutes");
+}
+
+#[test]
+fn another_replica_sets_pod_ends_nothing_but_a_rollout_that_replaces_the_failing_one_does() {
+    for (scaling, is_failing) in [
+        ("Scaled down replica set web-5d4f6c7b9 from 1 to 0", true),
+        ("Scaled down replica set web-bcb864f48 from 2 to 1", true),
+        ("Scaled down replica set web-bcb864f48 from 1 to 0", false),
+        ("Scaled down replica set web-bcb864f48 to 0 from 1", false),
+    ] {
+        let mut listed = Listed::default();
+        listed.add_failure(&event(&controller("ReplicaSet", "web-bcb864f48"), "FailedCreate", WEBHOOK, 0..=328));
+        listed.add_success(&event(&controller("ReplicaSet", "web-5d4f6c7b9"), "SuccessfulCreate", "", 400..=400));
+        listed.add_scaling(&event(&controller("Deployment", "web"), "ScalingReplicaSet", scaling, 410..=410));
+
+        let mut watch = CreationWatch::default();
+        watch.update(listed, START + 420);
+        assert_eq!(watch.has_failures(), is_failing, "{scaling}");
+    }
 }
 
 #[test]
@@ -87,18 +117,18 @@ fn the_time_for_which_k3s_was_down_does_not_end_a_failure() {
 fn only_controllers_of_pods_count_and_a_new_failure_keeps_its_page_undecided() {
     let mut listed = Listed::default();
     for (kind, name) in [("Job", "backup-29971941"), ("CronJob", "other"), ("StatefulSet", "db; reboot")] {
-        listed.add_failure(&event(&controller(kind, name), "FailedCreate", WEBHOOK, 0..=200));
+        listed.add_failure(&event(&controller(kind, name), "FailedCreate", WEBHOOK, 0..=300));
     }
-    listed.add_success(&event(&controller("CronJob", "backup"), "SuccessfulCreate", "Created job", 210..=210));
+    listed.add_success(&event(&controller("CronJob", "backup"), "SuccessfulCreate", "Created job", 310..=310));
     let mut watch = CreationWatch::default();
-    watch.update(listed, START + 220);
+    watch.update(listed, START + 320);
 
     let [early, late] = [220, 300].map(|second| {
         let mut report = Report::default();
         watch.add_to(&mut report, START + second);
         report
     });
-    assert_eq!(early.undecided.iter().map(Workload::to_string).collect::<Vec<_>>(), ["shop/CronJob/backup"]);
+    assert_eq!(early.undecided.iter().map(Workload::to_string).collect::<Vec<_>>(), ["kube-system/CronJob/backup"]);
     let [failing] = &late.failing[..] else { panic!("{late:?}") };
     assert_eq!((&*failing.pods[0].name, failing.pods[0].message.as_deref()), ("job/backup-29971941", Some(WEBHOOK)));
 }

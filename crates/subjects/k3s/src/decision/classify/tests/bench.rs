@@ -67,6 +67,7 @@ pub(crate) fn well() -> Sample {
         lost_link: None,
         service_outage: None,
         host_faults: Vec::new(),
+        lacks_named_address: false,
         starved: None,
         other_answers: Vec::new(),
         split: None,

@@ -34,6 +34,21 @@ fn a_lost_flannel_link_only_pages_if_k3s_could_not_start_again() {
 }
 
 #[test]
+fn a_server_that_lacks_its_node_ip_is_not_taken_for_one_that_has_moved() {
+    for (lacks_named_address, rule) in [(false, "node-address-outdated"), (true, "no-network")] {
+        let mut driver = Driver::new(judge());
+        let mut exit = |number| {
+            let fatal = words(number, "level=fatal msg=\"failed to find interface with specified node ip\"");
+            let sample = Sample { age: None, run: Some(run(number)), fatal, lacks_named_address, ..silent() };
+            driver.sample(&sample, &UnitState { incarnation: run(number), ..unit(UnitWord::AutoRestart) })
+        };
+
+        exit(1);
+        assert_eq!(exit(2).row, rule);
+    }
+}
+
+#[test]
 fn an_agent_in_another_network_namespace_does_not_report_a_lost_link() {
     let refused = Sample { ping: Probe::Refused, livez: Probe::Refused, readyz: Probe::Refused, ..lost(120, None) };
     let finding = found(&Sample { kubelet: Probe::Refused, kube_proxy: Probe::Refused, ..refused });
