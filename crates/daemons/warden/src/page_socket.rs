@@ -68,7 +68,7 @@ impl PageService for PageSocket {
         let until_ms = ack.as_ref().map(|ack| ack.until_ms);
 
         let order = AckOrder { names: request.names, ack };
-        tracing::info!(uid, ?order, "operator command received");
+        tracing::info!(uid, command = "ack", name = order.names.first(), until_ms, "operator command received");
         let (answer, answered) = tokio::sync::oneshot::channel();
         self.pager.ack(order, answer);
 

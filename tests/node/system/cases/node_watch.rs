@@ -88,7 +88,9 @@ fn failed_units_get_one_warning_and_leave_the_node_healthy(stage: &'static Stage
     let first =
         ["backup.service has failed (exit-code, exit status 3)", "restart(s) (exit-code, exit status 4)", "mnt.mount"];
     let page = await_sent(&node, &first);
-    assert!(page.starts_with("unit_failed ") && page.contains("`systemctl reset-failed UNIT`"), "{page}");
+    let (_, newest) = page.split_once("`systemctl reset-failed ").expect(&page);
+    let newest = newest.split('`').next().expect("a split has a first part");
+    assert!(page.starts_with("unit_failed ") && page.contains(&format!(": {newest} ")), "{page}");
 
     await_sent(&node, &["unit_failed ", "taken.socket has failed (resources)"]);
 

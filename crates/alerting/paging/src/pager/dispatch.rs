@@ -34,7 +34,12 @@ impl Dispatch<'_> {
 
         // An outage that begins before the last one's page has resolved is first told by a reminder.
         let start_ms = page.earlier.map_or(page.since_ms, |spells| spells.since_ms);
-        let known = repeated.filter(|open| open.outage_since_ms().is_none_or(|since_ms| start_ms <= since_ms));
+        // The need for a person does not count, because it wavers after a boot, until the agents have voted.
+        let is_known = |open: &&Message| {
+            let is_worse = open.is_warning && !is_warning;
+            page.why == Why::Repeat && !is_worse && open.outage_since_ms().is_none_or(|since_ms| start_ms <= since_ms)
+        };
+        let known = self.sent.find(&page.topic).filter(is_known);
         let ack = known.and_then(|open| open.ack_at(now_ms)).cloned();
         let reminders = repeated.map(|open| open.reminders.unwrap_or(0).saturating_add(ack.is_none().into()));
         let is_due = |to: &Destination| ack.is_none() || to.has_own_ack();

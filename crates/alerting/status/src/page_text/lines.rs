@@ -48,21 +48,26 @@ impl Layout<'_> {
         self.harmless(&format!("{label}: {text}"))
     }
 
+    /// Our own advice keeps its addresses, so that it can be copied. What it quotes does not.
+    fn steps(self, label: Option<&str>, advice: &str) -> Vec<String> {
+        steps::lines(label, &markup::map_quotes(advice, |quote| self.harmless(quote)))
+    }
+
     /// A first line that no other line completes.
     pub fn single_line(self, headline: &str) -> String {
         shortened(&format!("{}{}", self.start, self.harmless(headline)), MAX_FIRST_LINE)
     }
 
-    /// A resolved notice. A page that is still open is named in full.
+    /// A resolved notice, which is one line of any length.
     pub fn resolved(self, text: &PageText) -> String {
         let fields = text.fields.iter().map(|field| format!(". {}", self.line(field)));
-        self.single_line(&text.headline) + &fields.collect::<String>()
+        format!("{}{}{}", self.start, self.harmless(&text.headline), fields.collect::<String>())
     }
 
     /// The lines of the models' answers, which are stored as joined fields.
     pub fn diagnosis(self, diagnosis: &str) -> impl Iterator<Item = String> {
         diagnosis.split(SEPARATOR).flat_map(move |field| {
-            if markup::commands(field).is_empty() { vec![self.harmless(field)] } else { steps::lines(None, field) }
+            if markup::commands(field).is_empty() { vec![self.harmless(field)] } else { self.steps(None, field) }
         })
     }
 }
@@ -80,9 +85,9 @@ impl PageText {
         let mut repairs = Vec::from_iter(repair_line(find(Label::Tried.as_str()), find(Field::REPAIR), layout));
         for field in fields.iter().filter(|field| Some(*field) != error) {
             match (Label::from_word(&field.label), field.label.as_str()) {
-                (Some(Label::NextStep), _) => steps.extend(steps::lines(Some("Next"), &field.text)),
+                (Some(Label::NextStep), _) => steps.extend(layout.steps(Some("Next"), &field.text)),
                 (Some(Label::WayBack), label) | (_, label @ (Field::RUNBOOK | Field::ACK)) => {
-                    last_steps.extend(steps::lines(Some(label), &field.text));
+                    last_steps.extend(layout.steps(Some(label), &field.text));
                 }
                 (Some(Label::Action), _) if asks_for_person(field) => {}
                 (Some(Label::Action), _) => repairs.push(layout.line(field)),

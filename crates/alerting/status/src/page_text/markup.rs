@@ -34,8 +34,46 @@ fn is_command(code: &str) -> bool {
     !is_setting
 }
 
-/// The positions of the punctuation marks that end a clause.
+/// The positions of the punctuation marks that end a clause. None inside brackets does.
 pub(super) fn clause_ends(text: &str) -> impl Iterator<Item = usize> {
-    let marks = own_characters(text).filter(|(_, character)| matches!(character, '.' | ',' | ':' | ';'));
+    let mut depth = 0_usize;
+    let marks = own_characters(text).filter(move |(_, character)| {
+        match character {
+            '(' => depth += 1,
+            ')' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        depth == 0 && matches!(character, '.' | ',' | ':' | ';')
+    });
     marks.map(|(at, _)| at).filter(|at| text[at + 1..].starts_with(' '))
+}
+
+/// `text` with `change` applied to each quotation in it.
+pub(super) fn map_quotes(text: &str, change: impl Fn(&str) -> String) -> String {
+    let mut changed = String::new();
+    let mut done = 0;
+
+    for (at, character) in own_characters(text).chain([(text.len(), ' ')]) {
+        let enclosed = &text[done..at];
+        changed += &if enclosed.starts_with('"') { change(enclosed) } else { enclosed.to_owned() };
+        done = text.len().min(at + character.len_utf8());
+        changed += &text[at..done];
+    }
+    changed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_clause_ends_inside_brackets() {
+        assert_eq!(Vec::from_iter(clause_ends("a failed (code, status 1); b failed")), [25]);
+    }
+
+    #[test]
+    fn only_quotations_are_changed() {
+        let text = r#"It says "a \" b". Run `echo "c"`, é "d"#;
+        assert_eq!(map_quotes(text, str::to_uppercase), r#"It says "A \" B". Run `echo "c"`, é "D"#);
+    }
 }

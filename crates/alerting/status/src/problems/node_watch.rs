@@ -50,7 +50,11 @@ fn disk_problem(kind: Kind, disk: &Warning) -> Problem {
 }
 
 fn of_units(units: &[&Warning]) -> Option<Problem> {
-    let (first, rest) = units.split_first()?;
+    // A lock screen shows only the start, which must have the news.
+    let mut newest_first = units.to_vec();
+    newest_first.sort_by_key(|unit| std::cmp::Reverse(unit.since_ms));
+
+    let (first, rest) = newest_first.split_first()?;
     let mut text = first.text.line();
     for unit in rest {
         if text.len() > MAX_LIST {
@@ -60,11 +64,11 @@ fn of_units(units: &[&Warning]) -> Option<Problem> {
         text += &format!("; {}", unit.text.line());
     }
 
-    let unit = if rest.is_empty() { shell_word(Path::new(&first.key)) } else { "UNIT".to_owned() };
+    let unit = shell_word(Path::new(&first.key));
     let mut next_step = format!(
         "See `journalctl -u {unit}`. To dismiss it, add it to `ignored_units`, or run `systemctl reset-failed {unit}`."
     );
-    if units.iter().any(|unit| unit.key.ends_with(".service")) {
+    if first.key.ends_with(".service") {
         next_step += &format!(" To have it repaired, start it and run `zeta-bft guard {unit}`.");
     }
 
@@ -102,6 +106,18 @@ mod tests {
             "See `journalctl -u 'my\\x2ddata.mount'`. To dismiss it, add it to `ignored_units`, or run \
              `systemctl reset-failed 'my\\x2ddata.mount'`."
         );
+    }
+
+    #[test]
+    fn the_newest_failed_unit_comes_first_and_is_named_in_the_commands() {
+        let units = [("a.service", 1), ("b.service", 2)].map(|(unit, at)| {
+            let (cause, warning) = warning(PageCause::UnitFailed, unit, &[]);
+            (cause, Warning { since_ms: Some(at), ..warning })
+        });
+
+        let all = problems(&units, &[], &[]).remove(0);
+        assert_eq!(all.text, "b.service is bad; a.service is bad");
+        assert!(all.next_step.unwrap().starts_with("See `journalctl -u b.service`."));
     }
 
     #[test]

@@ -83,7 +83,8 @@ impl Digest {
             (Kind::Hold | Kind::Acknowledged, _) => untrusted::inert(&untrusted::line(&problem.text)),
             _ => untrusted::line(&problem.text),
         };
-        format!("Open{since}: {text}")
+        let label = if problem.kind == Kind::Acknowledged { "Acknowledged" } else { "Open" };
+        format!("{label}{since}: {text}")
     }
 
     fn report_text(&self, report: &Report) -> String {

@@ -7,6 +7,8 @@ use crate::notice::Ack;
 use crate::pager::ack::{self, AckOrder};
 use zeta_bft_alerter::Severity::{Critical, Warning};
 use zeta_bft_alerter::{Page, Spells, Why};
+use zeta_bft_status::outage::Outage;
+use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
 const ALL: [Destination; 5] = [Alertmanager(0), Webhook, Ntfy, PagerDuty, Program];
@@ -91,6 +93,18 @@ fn a_fault_that_comes_and_goes_stays_acknowledged() {
     let page = Page { since_ms: 40_000, earlier, ..page_on(of_db("still_down"), Why::Repeat) };
     bench.at(50).page(&page, "db is down".into());
     assert_eq!(reached(&mut bench), WITH_OWN_ACK);
+}
+
+#[test]
+fn a_repeat_before_the_agents_have_voted_stays_acknowledged() {
+    let mut bench = acknowledged();
+
+    for (second, needs_person) in [(50, true), (60, false)] {
+        let outage = Outage { since_ms: Some(0), needs_person, ..Outage::default() };
+        let text = PageText { outage: Some(outage), ..PageText::from("db is not shown to work") };
+        bench.at(second).page(&page_on(of_db("still_down"), Why::Repeat), text);
+        assert_eq!(reached(&mut bench), WITH_OWN_ACK);
+    }
 }
 
 #[test]
