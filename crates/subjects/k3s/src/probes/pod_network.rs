@@ -99,9 +99,9 @@ impl Watch {
         experience: &mut Experience,
     ) {
         let Some(run) = sample.run else { return };
-        let boot = run.boot.to_string();
-        experience.this_boot.take_if(|memory| memory.boot != boot);
-        let memory = experience.this_boot.get_or_insert_with(|| BootMemory { boot, ..BootMemory::default() });
+        let nothing_learnt = BootMemory { boot: run.boot.to_string(), ..BootMemory::default() };
+        let stored = experience.this_boot.take().filter(|memory| memory.boot == nothing_learnt.boot);
+        let mut memory = stored.unwrap_or_else(|| nothing_learnt.clone());
 
         let lost = addresses::find_lost(facts, run, &mut experience.held_addresses);
         addresses::drop_errors_about(&lost.spare, sample);
@@ -114,6 +114,7 @@ impl Watch {
             faults.extend(self.routes.fault(&self.root, flannel, run, dns));
         }
         faults.extend(memory.pod_links.fault(&self.root, facts.flannel.is_some()));
+        experience.this_boot = (memory != nothing_learnt).then_some(memory);
         faults.retain(|fault| table.row(fault.rule).is_some());
 
         self.since.retain(|rule, _| faults.iter().any(|fault| fault.rule == *rule));
